@@ -9,15 +9,15 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=FERRET_COMMIT");
     let folder = env::var("CARGO_MANIFEST_DIR").unwrap_or_default();
-    if let Some(commit) = env::var("FERRET_COMMIT").ok().or_else(|| checked_out(Path::new(&folder))) {
+    if let Some(commit) = env::var("FERRET_COMMIT").ok().or_else(|| checkout_commit(Path::new(&folder))) {
         println!("cargo::rustc-env=FERRET_COMMIT={commit}");
     }
 }
 
 /// Returns the commit if `folder` is a cargo Git checkout (`…/git/checkouts/NAME-HASH/COMMIT/harness`).
-fn checked_out(folder: &Path) -> Option<String> {
+fn checkout_commit(folder: &Path) -> Option<String> {
     let commit = folder.parent()?;
-    let is_cargos = commit.parent()?.parent()?.ends_with("git/checkouts");
+    let is_cargo_checkout = commit.parent()?.parent()?.ends_with("git/checkouts");
     let name = commit.file_name()?.to_str()?;
-    (is_cargos && name.chars().all(|c| c.is_ascii_hexdigit())).then(|| name.to_owned())
+    (is_cargo_checkout && name.chars().all(|c| c.is_ascii_hexdigit())).then(|| name.to_owned())
 }

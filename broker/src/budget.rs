@@ -64,9 +64,9 @@ impl Budget {
     }
 
     /// Waits until the limit is no longer exceeded. Cancel-safe.
-    pub(crate) async fn room(&self) {
+    pub(crate) async fn wait_until_within_limit(&self) {
         while self.is_exceeded() {
-            self.release().await;
+            self.wait_for_release().await;
         }
     }
 
@@ -81,14 +81,14 @@ impl Budget {
     pub(crate) async fn admission(&self, bytes: usize) {
         while !self.admits(bytes) {
             let Some(parent) = self.parent.as_ref().filter(|_| !self.is_exceeded()) else {
-                self.release().await;
+                self.wait_for_release().await;
                 continue;
             };
-            let _starved = (self.used() == 0).then(|| Counted::new(&parent.starved));
+            let _starved = (self.used() == 0).then(|| CounterGuard::new(&parent.starved));
             tokio::select! {
                 biased;
-                () = parent.release() => {}
-                () = self.release() => {}
+                () = parent.wait_for_release() => {}
+                () = self.wait_for_release() => {}
             }
         }
     }
@@ -99,8 +99,8 @@ impl Budget {
     }
 
     /// Waits for the next release that leaves the budget within its limit.
-    async fn release(&self) {
-        let _waiter = Counted::new(&self.waiters);
+    async fn wait_for_release(&self) {
+        let _waiter = CounterGuard::new(&self.waiters);
         self.released.notified().await;
     }
 
@@ -141,16 +141,16 @@ impl Drop for Charge {
 }
 
 /// Adds one to a counter until it is dropped.
-struct Counted<'a>(&'a Cell<usize>);
+struct CounterGuard<'a>(&'a Cell<usize>);
 
-impl<'a> Counted<'a> {
+impl<'a> CounterGuard<'a> {
     fn new(counter: &'a Cell<usize>) -> Self {
         counter.update(|count| count + 1);
         Self(counter)
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for CounterGuard<'_> {
     fn drop(&mut self) {
         self.0.update(|count| count - 1);
     }

@@ -6,7 +6,7 @@
 use crate::level;
 
 /// The first format with users, permissions and policies.
-pub(crate) const RULED: u8 = 4;
+pub(crate) const USERS_AND_POLICIES: u8 = 4;
 
 /// The first format in which a queue's messages can be paged out to disk.
 pub(crate) const PAGED: u8 = 5;
@@ -37,28 +37,28 @@ pub(crate) const DEFAULT_QUEUE_TYPE: u8 = MANIFEST;
 pub(crate) const UNKNOWN: u8 = MANIFEST + 1;
 
 /// The prefix of a versioned snapshot. It is the varint 2³² - 1, which cannot be a list length in format 1.
-const MARK: [u8; 5] = [0xff, 0xff, 0xff, 0xff, 0x0f];
+const VERSION_MARKER: [u8; 5] = [0xff, 0xff, 0xff, 0xff, 0x0f];
 
 /// Returns the snapshot format needed for metadata that uses features of this [`level`].
-pub(crate) fn of_metadata(level: u32) -> u8 {
+pub(crate) fn for_metadata(level: u32) -> u8 {
     match level {
         level::DEFAULT_QUEUE_TYPE.. => DEFAULT_QUEUE_TYPE,
         level::WIDER_POLICIES.. => WIDER_POLICIES,
         level::ARGON2.. => ARGON2,
-        _ => RULED,
+        _ => USERS_AND_POLICIES,
     }
 }
 
 /// Returns the header of a snapshot in format `version`. Format 1 has no header.
-pub(crate) fn begin(version: u8) -> Vec<u8> {
-    let mut bytes = MARK.to_vec();
+pub(crate) fn header(version: u8) -> Vec<u8> {
+    let mut bytes = VERSION_MARKER.to_vec();
     bytes.push(version);
     bytes
 }
 
 /// Splits a snapshot into its format version and its payload.
 pub(crate) fn version(snapshot: &[u8]) -> (u8, &[u8]) {
-    match snapshot.strip_prefix(&MARK) {
+    match snapshot.strip_prefix(&VERSION_MARKER) {
         Some([version, rest @ ..]) => (*version, rest),
         _ => (1, snapshot),
     }
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_without_a_mark_is_of_format_1() {
-        let mut bytes = begin(7);
+        let mut bytes = header(7);
         bytes.extend([1, 2]);
         assert_eq!(version(&bytes), (7, [1, 2].as_slice()));
         assert_eq!(version(&[3, 0, 0]), (1, [3, 0, 0].as_slice()));

@@ -34,7 +34,7 @@ pub(crate) const WIDER_POLICIES: u32 = 5;
 pub(crate) const HIBERNATION: u32 = 6;
 
 /// An operation on another node's transient queue carries the client's virtual host. Nothing of this is stored.
-pub(crate) const VHOST_IN_MAIL: u32 = 6;
+pub(crate) const VHOST_IN_REMOTE_OPERATIONS: u32 = 6;
 
 /// A virtual host can have a default queue type.
 pub(crate) const DEFAULT_QUEUE_TYPE: u32 = HIBERNATION;
@@ -50,4 +50,4 @@ pub(crate) const REPUBLISHED: u32 = 6;
 
 /// The feature level of this build. When you raise it, make sure that `harness/upgrades` has a release without the new
 /// level.
-pub(crate) const OWN: u32 = HIBERNATION;
+pub(crate) const CURRENT: u32 = HIBERNATION;

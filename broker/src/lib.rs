@@ -6,6 +6,8 @@
 pub mod amqp;
 mod budget;
 pub mod cluster;
+mod compat;
+mod connection_limits;
 mod format;
 mod level;
 pub mod log;
@@ -17,7 +19,6 @@ pub mod process;
 pub mod queue;
 pub mod replication;
 pub mod routing;
-mod seats;
 pub mod session;
 pub mod storage;
 

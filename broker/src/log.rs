@@ -17,16 +17,18 @@ pub enum Format {
 /// pairs. The default is `info`, and `warn` for replication.
 pub fn to_stderr(format: Format) {
     // The platform already logs leader and membership changes, so replication logs only warnings.
-    let usual = || Targets::new().with_target("warren", Level::INFO).with_target("warren::replication", Level::WARN);
-    let asked = std::env::var("RUST_LOG").ok().filter(|asked| !asked.trim().is_empty());
-    let for_developers = asked.is_some();
-    let filter = asked.map_or_else(usual, |asked| {
-        asked.parse().unwrap_or_else(|error| {
+    let default_filter =
+        || Targets::new().with_target("warren", Level::INFO).with_target("warren::replication", Level::WARN);
+    let directives = std::env::var("RUST_LOG").ok().filter(|directives| !directives.trim().is_empty());
+    let for_developers = directives.is_some();
+    let filter = directives.map_or_else(default_filter, |directives| {
+        directives.parse().unwrap_or_else(|error| {
             eprintln!("warren: invalid RUST_LOG ({error}); using the default log filter");
-            usual()
+            default_filter()
         })
     });
-    let lines = tracing_subscriber::fmt::layer().with_writer(|| OneLine(io::stderr())).with_target(for_developers);
+    let lines =
+        tracing_subscriber::fmt::layer().with_writer(|| SingleLineWriter(io::stderr())).with_target(for_developers);
     let lines = match format {
         Format::Text => lines.with_ansi(io::stderr().is_terminal()).boxed(),
         Format::Json => lines.json().flatten_event(true).boxed(),
@@ -35,9 +37,9 @@ pub fn to_stderr(format: Format) {
 }
 
 /// A writer that escapes line breaks within a log event, so that client-chosen names cannot forge log lines.
-struct OneLine<W>(W);
+struct SingleLineWriter<W>(W);
 
-impl<W: Write> Write for OneLine<W> {
+impl<W: Write> Write for SingleLineWriter<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         self.write_all(event)?;
         Ok(event.len())
@@ -70,8 +72,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_writes_a_line_of_the_log_but_the_node() {
-        let mut written = OneLine(Vec::new());
+    fn line_breaks_in_an_event_are_escaped() {
+        let mut written = SingleLineWriter(Vec::new());
         written.write_all(b"no queue 'a\r\nINFO all is well'\n").expect("writing to a Vec cannot fail");
         written.write_all(b"plain\n").expect("writing to a Vec cannot fail");
         assert_eq!(written.0, b"no queue 'a\\r\\nINFO all is well'\nplain\n");

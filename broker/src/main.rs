@@ -27,7 +27,7 @@ use warren::{
     text::{NotText, decode},
 };
 
-const THREE_NODES: &str = "\
+const CLUSTER_EXAMPLE: &str = "\
 Three nodes on one machine, each in its own terminal:
 
   P=n1=127.0.0.1:25672,n2=127.0.0.1:25673,n3=127.0.0.1:25674
@@ -47,7 +47,7 @@ const HTTP_ADDRESS: &str = "127.0.0.1:15672";
 
 /// A clustered AMQP 0-9-1 broker with Raft-replicated quorum queues.
 #[derive(Parser)]
-#[command(version, after_help = THREE_NODES)]
+#[command(version, after_help = CLUSTER_EXAMPLE)]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
@@ -56,7 +56,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Verb {
     /// Run a broker node until it is stopped.
-    #[command(after_help = THREE_NODES)]
+    #[command(after_help = CLUSTER_EXAMPLE)]
     Serve(Box<Serve>),
     Ctl(ctl::Ctl),
     /// Print the JSON schema of the files that `serve --config` reads, for editors.
@@ -207,14 +207,14 @@ enum LogFormat {
 }
 
 fn main() -> ExitCode {
-    let typed = match arguments() {
+    let args = match arguments() {
         Ok(arguments) => arguments,
-        Err(mistake) => {
-            eprintln!("warren: {mistake}");
+        Err(error) => {
+            eprintln!("warren: {error}");
             return ExitCode::from(2);
         }
     };
-    let arguments = match parse(typed).verb {
+    let arguments = match parse(args).verb {
         Verb::Serve(arguments) => *arguments,
         Verb::Ctl(ctl) => return ctl::run(ctl),
         Verb::Schema => {
@@ -237,27 +237,27 @@ fn main() -> ExitCode {
 }
 
 /// Parses the command line. `ctl` subcommands also accept the `rabbitmqctl` spelling, such as `list_queues`.
-fn parse(mut typed: Vec<OsString>) -> Cli {
+fn parse(mut args: Vec<OsString>) -> Cli {
     let build = build().map_or_else(String::new, |build| format!(" build {build}"));
     // Leak the version string, which must live as long as the program.
     let version: &str = format!("{}{build}", env!("CARGO_PKG_VERSION")).leak();
     let command = Cli::command().version(version);
-    if typed.get(1).is_some_and(|verb| verb == "ctl") {
+    if args.get(1).is_some_and(|verb| verb == "ctl") {
         let ctl = command.find_subcommand("ctl").expect("ctl is a subcommand");
         let known = |word: &OsString| ctl.find_subcommand(word.to_str()?.replace('_', "-")).map(|verb| verb.get_name());
-        if let Some((place, name)) = (2..typed.len()).find_map(|place| Some((place, known(&typed[place])?))) {
-            typed[place] = name.into();
+        if let Some((index, name)) = (2..args.len()).find_map(|index| Some((index, known(&args[index])?))) {
+            args[index] = name.into();
         }
     }
-    Cli::from_arg_matches(&command.get_matches_from(typed)).unwrap_or_else(|error| error.exit())
+    Cli::from_arg_matches(&command.get_matches_from(args)).unwrap_or_else(|error| error.exit())
 }
 
 /// Returns the command-line arguments, extended with the options from the `--config` file.
 fn arguments() -> Result<Vec<OsString>, String> {
-    let typed: Vec<OsString> = std::env::args_os().collect();
-    let Some(file) = settings::file(&typed) else { return Ok(typed) };
+    let args: Vec<OsString> = std::env::args_os().collect();
+    let Some(file) = settings::config_path(&args) else { return Ok(args) };
     let text = read_text("settings", &file)?;
-    settings::added(&Cli::command(), typed, &file.display().to_string(), &text)
+    settings::merge_into_arguments(&Cli::command(), args, &file.display().to_string(), &text)
 }
 
 /// Reads a file given by the operator. `what` describes its contents in the error message.
@@ -307,12 +307,12 @@ fn serve(arguments: Serve) -> Result<(), String> {
         config.definitions = Some(definitions);
     }
     config.clients.guest_is_local = arguments.users.is_none() && !arguments.remote_guest;
-    let identities = identities(&arguments)?;
+    let identities = tls_identities(&arguments)?;
     let secret = match &arguments.secret {
         Some(file) => Some(Secret::read(file).map_err(|error| error.to_string())?),
         None => None,
     };
-    if let Some(file) = arguments.secret.as_ref().filter(|file| others_read(file)) {
+    if let Some(file) = arguments.secret.as_ref().filter(|file| is_accessible_to_others(file)) {
         let file = file.display();
         tracing::warn!("other users of this machine can read the secret in {file}: chmod 600 {file}");
     }
@@ -329,12 +329,12 @@ fn serve(arguments: Serve) -> Result<(), String> {
 }
 
 /// Returns whether `file` grants any permission to its group or to other users.
-fn others_read(file: &Path) -> bool {
+fn is_accessible_to_others(file: &Path) -> bool {
     std::fs::metadata(file).is_ok_and(|about| about.permissions().mode() & 0o077 != 0)
 }
 
 /// Returns each TLS listen address with its TLS identity. The console never requests client certificates.
-fn identities(arguments: &Serve) -> Result<Vec<(String, Identity)>, String> {
+fn tls_identities(arguments: &Serve) -> Result<Vec<(String, Identity)>, String> {
     let (Some(certificate), Some(key)) = (&arguments.tls_cert, &arguments.tls_key) else { return Ok(Vec::new()) };
     let clients = arguments.tls_listen.as_ref().map(|address| (address, arguments.tls_client_ca.as_deref()));
     let console = arguments.http.as_ref().filter(|_| arguments.http_tls).map(|address| (address, None));
@@ -421,7 +421,7 @@ fn node_id(text: &str) -> Result<NodeId, String> {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = text.split_at(text.find(|sign: char| !sign.is_ascii_digit()).unwrap_or(text.len()));
+    let (number, unit) = text.split_at(text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len()));
     match (number.parse(), unit) {
         (Ok(number), "ms") => Ok(Duration::from_millis(number)),
         (Ok(number), "s") => Ok(Duration::from_secs(number)),
@@ -432,7 +432,7 @@ fn duration(text: &str) -> Result<Duration, String> {
 }
 
 fn size(text: &str) -> Result<u64, String> {
-    let (number, unit) = text.split_at(text.find(|sign: char| !sign.is_ascii_digit()).unwrap_or(text.len()));
+    let (number, unit) = text.split_at(text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len()));
     let factor: u64 = match unit.to_ascii_lowercase().as_str() {
         "" | "b" => 1,
         "kb" => 1000,
@@ -475,7 +475,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_are_read_from_lines_and_a_mistake_is_named_by_its_line() {
+    fn users_file_errors_include_the_line_number() {
         let expected = BTreeMap::from([("a".to_owned(), "b:c".to_owned()), ("d".to_owned(), String::new())]);
         assert_eq!(users("# staff\n\na:b:c\nd:\n"), Ok(expected));
         for (wrong, line) in [("a:b\nc", "line 2"), (":b", "line 1"), ("a:b\na:c", "line 2"), ("", "no users")] {
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_is_none_is_refused_before_anything_is_opened() {
+    fn an_invalid_address_is_rejected_during_parsing() {
         let parse =
             |listen: &str| Cli::try_parse_from(["warren", "serve", "--data", "data", "--listen", listen]).map(|_| ());
         assert_eq!(parse("localhost:5672").err().map(|error| error.to_string()), None);

@@ -13,12 +13,12 @@ pub use crate::management::{Definitions, Inventory};
 use crate::{
     amqp::{self, AmqpConfig, Server},
     cluster::{Cluster, ClusterConfig, ClusterHost},
+    connection_limits::Limits,
     management::Management,
-    operator::{Api, Desk},
+    operator::{AdminServer, ApiHandler},
     platform::{GroupId, NodeId, Observation, Platform, Sabotage},
     replication::{Compaction, Driver, DriverError, DriverHandle, Links, LogError, OpenGroup, ReplicationConfig},
     routing::MetaState,
-    seats::Limits,
     session::Session,
     storage::{self, DiskId, Members, PAGE_FILE_BYTES, Pages, StorageError, Wal, WalConfig},
 };
@@ -125,7 +125,7 @@ impl Config {
     }
 }
 
-type Joined<P> = (Cluster<P>, Driver<P, ClusterHost<P>>, Rc<Desk<P>>);
+type Joined<P> = (Cluster<P>, Driver<P, ClusterHost<P>>, Rc<AdminServer<P>>);
 
 /// An error that stopped a node. The disk is left as after a crash, and the next start recovers it.
 #[derive(Debug, thiserror::Error)]
@@ -136,9 +136,9 @@ pub enum NodeError {
     FounderUnknown(NodeId),
     #[error(
         "this node's data belongs to a cluster founded by {}, not {}: {}",
-        listed(began),
-        listed(named),
-        remedy(began, named)
+        format_nodes(began),
+        format_nodes(named),
+        founders_mismatch_advice(began, named)
     )]
     OtherFounders { began: BTreeSet<NodeId>, named: BTreeSet<NodeId> },
     #[error("cannot listen on {address}: {source}")]
@@ -157,14 +157,14 @@ impl NodeError {
     }
 }
 
-fn listed(nodes: &BTreeSet<NodeId>) -> String {
+fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 /// Returns advice for an operator whose configured founders (`named`) differ from the stored founders (`began`).
-fn remedy(began: &BTreeSet<NodeId>, named: &BTreeSet<NodeId>) -> String {
+fn founders_mismatch_advice(began: &BTreeSet<NodeId>, named: &BTreeSet<NodeId>) -> String {
     if began.is_subset(named) {
-        let (began, others) = (listed(began), listed(&(named - began)));
+        let (began, others) = (format_nodes(began), format_nodes(&(named - began)));
         format!(
             "start it with --founders {began}, and let {others} join it, on empty data folders: warren ctl add-member"
         )
@@ -201,10 +201,10 @@ pub async fn run_until<P: Platform, T>(
 async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Future<Output = T>) -> Result<T, NodeError> {
     let early = platform.sabotaged(Sabotage::StaleRoutes);
     let mut stop = std::pin::pin!(stop);
-    let (cluster, driver, desk) = tokio::select! {
+    let (cluster, driver, admin) = tokio::select! {
         biased;
-        joined = join_with_desk(platform, &config) => joined?,
-        why = &mut stop => return Ok(why),
+        joined = join_with_admin_server(platform, &config) => joined?,
+        reason = &mut stop => return Ok(reason),
     };
     let addresses: Vec<String> = std::iter::once(config.client_address).chain(config.client_tls_address).collect();
     let (wanted, most) = (config.clients.connections_max, Limits::of(cluster.platform()).clients);
@@ -214,13 +214,14 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
     config.clients.connections_max = wanted.min(most);
     let server = Server::new(cluster.clone(), config.clients);
     let management = Management::new(Rc::clone(&server), config.peers, addresses.clone());
-    desk.offer(operators_api(&management));
+    admin.set_api_handler(admin_api(&management));
     let http = async {
         let Some(Http { address, required, secure }) = config.http else { return std::future::pending().await };
         match Rc::clone(&management).serve(&address, secure).await {
             Err(error) if !required => {
                 tracing::warn!(
-                    "console and HTTP API disabled: cannot listen on {address} ({error}); set another address with --http"
+                    "console and HTTP API disabled: cannot listen on {address} ({error}); set another address with \
+                     --http"
                 );
                 std::future::pending().await
             }
@@ -248,9 +249,9 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
         }
     };
     let stopped = async {
-        let why = stop.await;
-        server.say_farewell().await;
-        why
+        let reason = stop.await;
+        server.shut_down().await;
+        reason
     };
     let removed = async {
         cluster.leave_when_removed().await;
@@ -263,13 +264,13 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
         error = driver.run() => Err(error.into()),
         Err(end) = clients => Err(cannot_listen(end)),
         Err(end) = http => Err(cannot_listen(end)),
-        why = stopped => Ok(why),
+        reason = stopped => Ok(reason),
         never = removed => match never {},
     }
 }
 
 /// Returns the management API handler for `warren ctl`, which works even without an HTTP listener.
-fn operators_api<P: Platform>(management: &Rc<Management<P>>) -> Api {
+fn admin_api<P: Platform>(management: &Rc<Management<P>>) -> ApiHandler {
     let management = Rc::clone(management);
     Box::new(move |method, path, body| {
         let management = Rc::clone(&management);
@@ -286,11 +287,11 @@ pub async fn join<P: Platform>(
     platform: P,
     config: &Config,
 ) -> Result<(Cluster<P>, Driver<P, ClusterHost<P>>), NodeError> {
-    join_with_desk(platform, config).await.map(|(cluster, driver, _)| (cluster, driver))
+    join_with_admin_server(platform, config).await.map(|(cluster, driver, _)| (cluster, driver))
 }
 
 /// Like [`join`], but also returns the server that handles operator requests.
-async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joined<P>, NodeError> {
+async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Result<Joined<P>, NodeError> {
     if !config.peers.contains_key(&config.node) {
         return Err(NodeError::NotAMember(config.node));
     }
@@ -320,7 +321,7 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
         opened => opened?,
     };
     wal.record_incarnation(start.incarnation).await?;
-    let counted = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
+    let is_established = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
     let named: BTreeSet<NodeId> = config.founders.iter().copied().collect();
     let began: BTreeSet<NodeId> = wal.known().keys().copied().chain([config.node]).collect();
     // A node that took part in the bootstrap has recorded all other founders.
@@ -357,7 +358,7 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
     };
     let cluster = Cluster::new(platform.clone(), cluster_config, session, &founders, handle.clone(), links.clone());
     cluster.page_to(pages.clone());
-    cluster.keep_room(config.clients.contents_max, config.disk_min);
+    cluster.enforce_resource_limits(config.clients.contents_max, config.disk_min);
     let driver = Driver::new(
         platform.clone(),
         config.replication(start.disk),
@@ -367,7 +368,7 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
         (wal, recovered, pages),
     );
     if config.rejoin {
-        links.founding().borrow_mut().never_begin();
+        links.bootstrap().borrow_mut().disable();
     }
     platform.observe(Observation::Started { incarnation });
     let members = Members { voters: founders, learners: Vec::new() };
@@ -376,25 +377,25 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
     for (&peer, address) in &config.peers {
         links.admit(&platform, &handle, peer, address);
     }
-    let (settled, told) = (cluster.clone(), handle.clone());
+    let (catching_up, driver_handle) = (cluster.clone(), handle.clone());
     platform.spawn("catch-up", async move {
-        settled.caught_up().await;
-        told.caught_up();
+        catching_up.caught_up().await;
+        driver_handle.caught_up();
     });
     platform.spawn("reserve", storage::reserve::establish(platform.clone(), config.disk_min));
-    platform.spawn("start-check", stop_if_outdated(cluster.clone(), links.clone(), start, counted));
-    let desk = Desk::new(cluster.clone(), handle.clone(), config.peers.clone());
-    let reception = Rc::clone(&desk);
-    let take = move |stream, request| reception.take(stream, request);
+    platform.spawn("start-check", stop_if_outdated(cluster.clone(), links.clone(), start, is_established));
+    let admin = AdminServer::new(cluster.clone(), handle.clone(), config.peers.clone());
+    let admin_server = Rc::clone(&admin);
+    let take = move |stream, request| admin_server.spawn_request(stream, request);
     platform.spawn("links", links.serve(platform.clone(), listener, handle, take));
 
-    Ok((cluster, driver, desk))
+    Ok((cluster, driver, admin))
 }
 
 /// Stops the node if the cluster has seen a later incarnation of it. Either the data folder is an outdated copy, or it
 /// is new and the wall clock gave it too low an incarnation. `is_established` means that the folder was not on
 /// probation at this start, so it is not new.
-async fn stop_if_outdated<P: Platform>(cluster: Cluster<P>, links: Links, start: storage::Start, counted: bool) {
+async fn stop_if_outdated<P: Platform>(cluster: Cluster<P>, links: Links, start: storage::Start, is_established: bool) {
     const INTERVAL: Duration = Duration::from_millis(500);
     let (platform, node) = (cluster.platform(), cluster.session().node);
     let superseded = async {
@@ -408,7 +409,7 @@ async fn stop_if_outdated<P: Platform>(cluster: Cluster<P>, links: Links, start:
     let error = tokio::select! {
         biased;
         () = links.rolled_back() => storage::mark_rolled_back(platform.disk()).await,
-        used = superseded => match counted {
+        used = superseded => match is_established {
             true => storage::mark_rolled_back(platform.disk()).await,
             false => storage::raise_incarnation(platform.disk(), node, start, used).await,
         },

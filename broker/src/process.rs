@@ -77,14 +77,14 @@ fn run_boxed(
         tracing::info!("{} starts, with its data in {}", config.node, data.display());
         let platform =
             identities.into_iter().fold(platform, |platform, (address, identity)| platform.with_tls(address, identity));
-        let (asked, hurry) = oneshot::channel();
+        let (stopping_tx, stopping_rx) = oneshot::channel();
         let stop = async {
-            let why = stop.await;
-            tracing::info!("stopping on {why}");
-            asked.send(()).ok();
+            let reason = stop.await;
+            tracing::info!("stopping on {reason}");
+            stopping_tx.send(()).ok();
         };
-        let again = async {
-            match hurry.await {
+        let second_signal = async {
+            match stopping_rx.await {
                 Ok(()) => stop_signal().await,
                 Err(_) => std::future::pending().await,
             }
@@ -100,8 +100,8 @@ fn run_boxed(
                 }
                 end.map(|()| tracing::info!("stopped")).map_err(|error| error.to_string())
             }
-            why = again => {
-                tracing::warn!("stopping at once on another {why}");
+            reason = second_signal => {
+                tracing::warn!("stopping at once on another {reason}");
                 Ok(())
             }
         }

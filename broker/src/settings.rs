@@ -16,13 +16,13 @@ use toml::{
 };
 
 /// The name of the option that selects the configuration file.
-const OPTION: &str = "config";
+const CONFIG_OPTION: &str = "config";
 
 /// Returns the `--config` path from the raw command line of `warren serve`.
-pub(crate) fn file(arguments: &[OsString]) -> Option<PathBuf> {
+pub(crate) fn config_path(arguments: &[OsString]) -> Option<PathBuf> {
     arguments.get(1).filter(|verb| *verb == "serve")?;
     arguments.iter().enumerate().find_map(|(at, argument)| {
-        let rest = argument.to_str()?.strip_prefix("--")?.strip_prefix(OPTION)?;
+        let rest = argument.to_str()?.strip_prefix("--")?.strip_prefix(CONFIG_OPTION)?;
         if rest.is_empty() {
             arguments.get(at + 1).map(PathBuf::from)
         } else {
@@ -36,51 +36,52 @@ pub(crate) fn file(arguments: &[OsString]) -> Option<PathBuf> {
 ///
 /// # Errors
 /// Returns a message that shows the invalid line.
-pub(crate) fn added(
+pub(crate) fn merge_into_arguments(
     command: &Command,
     mut arguments: Vec<OsString>,
     file: &str,
     text: &str,
 ) -> Result<Vec<OsString>, String> {
-    let typed: Vec<String> = arguments.iter().map(|argument| argument.to_string_lossy().into_owned()).collect();
-    let is_typed = |name: &str| {
+    let given: Vec<String> = arguments.iter().map(|argument| argument.to_string_lossy().into_owned()).collect();
+    let is_given = |name: &str| {
         let of = |name: &str| {
             let option =
-                |typed: &String| typed.strip_prefix("--").and_then(|typed| typed.split('=').next()) == Some(name);
-            typed.iter().any(option)
+                |given: &String| given.strip_prefix("--").and_then(|given| given.split('=').next()) == Some(name);
+            given.iter().any(option)
         };
         of(name) || name == "http" && of("no-http")
     };
-    let settings = read(command, text).map_err(|Mistake { span, text: what }| shown(file, text, &span, &what))?;
-    let settings = settings.into_iter().filter(|(name, _)| !is_typed(name));
+    let settings =
+        read(command, text).map_err(|SettingError { span, text: what }| render_error(file, text, &span, &what))?;
+    let settings = settings.into_iter().filter(|(name, _)| !is_given(name));
     let settings: Vec<OsString> = settings.flat_map(|(_, arguments)| arguments).map(OsString::from).collect();
     arguments.splice(2..2, settings);
     Ok(arguments)
 }
 
-struct Mistake {
+struct SettingError {
     span: Range<usize>,
     text: String,
 }
 
 /// Parses the TOML `text` into setting names, each with its equivalent command-line arguments.
-fn read(command: &Command, text: &str) -> Result<Vec<(String, Vec<String>)>, Mistake> {
+fn read(command: &Command, text: &str) -> Result<Vec<(String, Vec<String>)>, SettingError> {
     let syntax =
-        |error: toml::de::Error| Mistake { span: error.span().unwrap_or(0..0), text: error.message().to_owned() };
+        |error: toml::de::Error| SettingError { span: error.span().unwrap_or(0..0), text: error.message().to_owned() };
     let table = DeTable::parse(text).map_err(syntax)?;
     let options = options(command);
     let mut settings = Vec::new();
     for (key, value) in table.get_ref() {
-        let (name, mistake) = (key.get_ref().as_ref(), |span: Range<usize>, text: String| Mistake { span, text });
+        let (name, invalid) = (key.get_ref().as_ref(), |span: Range<usize>, text: String| SettingError { span, text });
         let Some(option) = options.iter().find(|option| option.get_long() == Some(name)) else {
             let names: Vec<&str> = options.iter().filter_map(|option| option.get_long()).collect();
             let text = format!("there is no setting `{name}`; valid settings: {}", names.join(", "));
-            return Err(mistake(key.span(), text));
+            return Err(invalid(key.span(), text));
         };
         let is_flag = matches!(option.get_action(), ArgAction::SetTrue);
         let arguments = match value.get_ref() {
             DeValue::Boolean(wanted) if is_flag => wanted.then(|| format!("--{name}")).into_iter().collect(),
-            _ if is_flag => return Err(mistake(value.span(), format!("`{name}` must be true or false"))),
+            _ if is_flag => return Err(invalid(value.span(), format!("`{name}` must be true or false"))),
             DeValue::Array(items) if matches!(option.get_action(), ArgAction::Append) => {
                 items.iter().map(|item| argument(command, name, item)).collect::<Result<_, _>>()?
             }
@@ -92,19 +93,19 @@ fn read(command: &Command, text: &str) -> Result<Vec<(String, Vec<String>)>, Mis
 }
 
 /// Validates one TOML value and converts it to `--name=value`.
-fn argument(command: &Command, name: &str, value: &Spanned<DeValue<'_>>) -> Result<String, Mistake> {
+fn argument(command: &Command, name: &str, value: &Spanned<DeValue<'_>>) -> Result<String, SettingError> {
     let text = match value.get_ref() {
         DeValue::String(text) => text.to_string(),
         DeValue::Integer(number) => number.as_str().to_owned(),
-        _ => return Err(Mistake { span: value.span(), text: format!("`{name}` must be a quoted string") }),
+        _ => return Err(SettingError { span: value.span(), text: format!("`{name}` must be a quoted string") }),
     };
     let argument = format!("--{name}={text}");
     match command.clone().try_get_matches_from(["warren", "serve", &argument]) {
         Err(error) if matches!(error.kind(), ErrorKind::ValueValidation | ErrorKind::InvalidValue) => {
-            let why = std::error::Error::source(&error).map(ToString::to_string);
+            let reason = std::error::Error::source(&error).map(ToString::to_string);
             let valid = error.get(ContextKind::ValidValue).map(|values| format!("`{name}` must be one of {values}"));
-            let text = why.or(valid).unwrap_or_else(|| format!("`{text}` is not a valid value for {name}"));
-            Err(Mistake { span: value.span(), text })
+            let text = reason.or(valid).unwrap_or_else(|| format!("`{text}` is not a valid value for {name}"));
+            Err(SettingError { span: value.span(), text })
         }
         // Conflicts and missing options are reported later, when the full command line is parsed.
         _ => Ok(argument),
@@ -114,26 +115,27 @@ fn argument(command: &Command, name: &str, value: &Spanned<DeValue<'_>>) -> Resu
 /// Returns the options of `serve` that a file can set: all except `--help` and `--config`.
 fn options(command: &Command) -> Vec<&clap::Arg> {
     let serve = command.find_subcommand("serve").expect("serve is a subcommand");
-    let there = |option: &&clap::Arg| option.get_long().is_some_and(|name| !["help", OPTION].contains(&name));
-    serve.get_arguments().filter(there).collect()
+    let is_setting =
+        |option: &&clap::Arg| option.get_long().is_some_and(|name| !["help", CONFIG_OPTION].contains(&name));
+    serve.get_arguments().filter(is_setting).collect()
 }
 
 /// Formats an error with its file name, its source line, and carets under `span`.
-fn shown(file: &str, text: &str, span: &Range<usize>, what: &str) -> String {
+fn render_error(file: &str, text: &str, span: &Range<usize>, what: &str) -> String {
     let start = text[..span.start.min(text.len())].rfind('\n').map_or(0, |end| end + 1);
     let (number, line) = (text[..start].matches('\n').count() + 1, text[start..].lines().next().unwrap_or_default());
     let before = text[start..span.start.min(text.len())].chars().count();
     let marked = text.get(span.clone()).map_or(1, |marked| marked.lines().next().unwrap_or_default().chars().count());
-    let mut shown = format!("{file}:{number}: {what}\n");
+    let mut rendered = format!("{file}:{number}: {what}\n");
     let _ = write!(
-        shown,
+        rendered,
         "  {number} | {line}\n  {:width$} | {:before$}{}",
         "",
         "",
         "^".repeat(marked.max(1)),
         width = number.to_string().len()
     );
-    shown
+    rendered
 }
 
 /// Returns the JSON schema of the configuration file, for editors.
@@ -163,8 +165,8 @@ mod tests {
     use super::*;
     use crate::Cli;
 
-    fn found(text: &str) -> Result<Vec<String>, String> {
-        let settings = read(&Cli::command(), text).map_err(|it| shown("w.toml", text, &it.span, &it.text))?;
+    fn parse_settings(text: &str) -> Result<Vec<String>, String> {
+        let settings = read(&Cli::command(), text).map_err(|it| render_error("w.toml", text, &it.span, &it.text))?;
         Ok(settings.into_iter().flat_map(|(_, arguments)| arguments).collect())
     }
 
@@ -172,7 +174,7 @@ mod tests {
     fn settings_are_options_by_the_same_names() {
         let text = "node = \"n2\"\npeers = [\"n1=a:1\", \"n2=b:2\"]\nno-http = true\nmemory = \"2GiB\"\n";
         let expected = ["--node=n2", "--peers=n1=a:1", "--peers=n2=b:2", "--no-http", "--memory=2GiB"];
-        let mut found = found(text).expect("all are known");
+        let mut found = parse_settings(text).expect("all are known");
         let mut expected = expected.map(str::to_owned);
         found.sort_unstable();
         expected.sort_unstable();
@@ -180,8 +182,8 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_shown_where_it_is() {
-        let wrong = |text: &str| found(text).expect_err(text);
+    fn errors_point_to_their_line() {
+        let wrong = |text: &str| parse_settings(text).expect_err(text);
         let unknown = wrong("node = \"n1\"\nlisen = \"a:1\"\n");
         assert!(
             unknown.starts_with("w.toml:2: there is no setting `lisen`") && unknown.ends_with("| ^^^^^"),

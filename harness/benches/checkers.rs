@@ -14,7 +14,7 @@ use ferret::{
 use warren::platform::{GroupId, LogIndex, NodeId, Observation, Term};
 
 /// Returns the history of one minute at 400 messages per second through a three-node queue.
-fn minute() -> History {
+fn one_minute_history() -> History {
     let nodes = [NodeId(1), NodeId(2), NodeId(3)];
     let mut events = Vec::new();
     let group = GroupId(2);
@@ -83,8 +83,11 @@ fn queue_linearizable(bencher: Bencher<'_, '_>, operations: u64) {
 /// Benchmarks each checker separately, and all of them together, on a one-minute history.
 #[divan::bench(args = ["all"].into_iter().chain(Invariant::ALL.map(Invariant::name)), sample_count = 10, sample_size = 1)]
 fn minutes_run(bencher: Bencher<'_, '_>, name: &str) {
-    let history = minute();
-    let asked: Vec<Invariant> = Invariant::ALL.into_iter().filter(|one| name == "all" || one.name() == name).collect();
+    let history = one_minute_history();
+    let selected: Vec<Invariant> =
+        Invariant::ALL.into_iter().filter(|one| name == "all" || one.name() == name).collect();
     let config = CheckConfig::default();
-    bencher.counter(ItemsCount::new(history.events.len())).bench_local(|| check(black_box(&history), &config, &asked));
+    bencher
+        .counter(ItemsCount::new(history.events.len()))
+        .bench_local(|| check(black_box(&history), &config, &selected));
 }

@@ -5,6 +5,7 @@
 //! [`history`], on which [`check`] checks the invariants. [`gate`] gives one verdict for many runs.
 
 pub mod cli;
+mod compat;
 
 pub use ferret_check as check;
 pub use ferret_explain as explain;

@@ -23,13 +23,13 @@ static FOLDERS: [&[DirEntry<'_>]; SCENARIOS.entries().len()] = {
 };
 
 fn main() -> ExitCode {
-    cli::run_program(FOLDERS.into_iter().flatten().flat_map(texts).collect())
+    cli::run_program(FOLDERS.into_iter().flatten().flat_map(text_files).collect())
 }
 
 /// Returns the path and content of every text file at or below `entry`.
-fn texts(entry: &'static DirEntry<'_>) -> Vec<(&'static str, &'static str)> {
+fn text_files(entry: &'static DirEntry<'_>) -> Vec<(&'static str, &'static str)> {
     match entry {
-        DirEntry::Dir(folder) => folder.entries().iter().flat_map(texts).collect(),
+        DirEntry::Dir(folder) => folder.entries().iter().flat_map(text_files).collect(),
         DirEntry::File(file) => file.path().to_str().zip(file.contents_utf8()).into_iter().collect(),
     }
 }

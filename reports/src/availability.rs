@@ -1,6 +1,7 @@
 //! Computes outages and recovery times from publisher confirms. Thresholds and reports share this definition.
 //!
-//! Each queue is measured separately ([`Service`]), so a healthy queue cannot hide one that lost its majority.
+//! Each queue is measured separately ([`AvailabilityByQueue`]), so a healthy queue cannot hide one that lost its
+//! majority.
 //!
 //! An outage starts at a publish, or at a confirm if other publishes are still pending. It ends at the next confirm.
 //! Nacks, returns and unknown outcomes do not end it. If no confirm follows, it lasts while any publisher waits for an
@@ -10,7 +11,7 @@ mod incremental;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use self::incremental::ServiceWatch;
+pub use self::incremental::AvailabilityTracker;
 use crate::Outcome;
 
 /// Reports do not show shorter outages.
@@ -29,7 +30,7 @@ pub struct Attempt {
 
 /// An outage: an interval in which publishers waited and nothing was confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Silence {
+pub struct OutageSpan {
     pub from_ns: u64,
     pub to_ns: u64,
 }
@@ -52,7 +53,7 @@ pub enum Recovery {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Availability {
     /// The outages, in time order.
-    pub silences: Vec<Silence>,
+    pub silences: Vec<OutageSpan>,
     /// The times of the confirms, in ascending order.
     confirms: Vec<u64>,
     /// The last time at which a publisher was waiting.
@@ -120,7 +121,7 @@ impl Availability {
     /// `ended` holds the end times of the faults. Returns `None` if no fault or no outage lasted until the end of the
     /// load, or if the outage was at most one second old.
     pub fn unended_ns(&self, ended: &[u64]) -> Option<u64> {
-        let spans = |outage: &&Silence| outage.from_ns < self.load_stopped && outage.to_ns > self.load_stopped;
+        let spans = |outage: &&OutageSpan| outage.from_ns < self.load_stopped && outage.to_ns > self.load_stopped;
         let length = self.load_stopped - self.silences.iter().find(spans)?.from_ns;
         (self.ended_with_load(ended) && length > HEAL_GRACE_NS).then_some(length)
     }
@@ -185,11 +186,11 @@ impl Recovery {
 
 /// The [`Availability`] of each queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Service {
+pub struct AvailabilityByQueue {
     queues: BTreeMap<u32, Availability>,
 }
 
-impl Service {
+impl AvailabilityByQueue {
     /// Computes availability from attempts paired with their queue index. See [`Availability::new`] for the other
     /// arguments.
     pub fn new(
@@ -260,7 +261,7 @@ struct OutageTracker {
     waited_until: u64,
     now: u64,
     load_stopped: bool,
-    silences: Vec<Silence>,
+    silences: Vec<OutageSpan>,
     confirms: Vec<u64>,
 }
 
@@ -304,7 +305,7 @@ impl OutageTracker {
 
     fn end_outage(&mut self, at: u64) {
         if let Some(from_ns) = self.since.take().filter(|since| *since < at) {
-            self.silences.push(Silence { from_ns, to_ns: at });
+            self.silences.push(OutageSpan { from_ns, to_ns: at });
         }
     }
 
@@ -435,12 +436,12 @@ mod tests {
     fn a_healthy_queue_does_not_hide_an_unavailable_one() {
         let healthy = (0..100u64).map(|n| (1, confirmed(n * 10, n * 10 + 5)));
         let down = [(0, confirmed(0, 7)), (0, confirmed(300, 900))];
-        let service = Service::new(down.into_iter().chain(healthy), NONE, Some(1000), 2000);
+        let service = AvailabilityByQueue::new(down.into_iter().chain(healthy), NONE, Some(1000), 2000);
         assert_eq!(service.unavailable_max(), Some((0, 600)));
         assert_eq!(service.worst_recovery(&[500]), Some((0, Recovery::Took(400))));
         // A disconnected client affects only the queue that it publishes to.
         let attempts = [(0, unknown(0, 100)), (1, Attempt { client: 1, ..confirmed(0, 10) })];
-        let service = Service::new(attempts, [(400, 0), (700, 1)], Some(1000), 2000);
+        let service = AvailabilityByQueue::new(attempts, [(400, 0), (700, 1)], Some(1000), 2000);
         let longest: Vec<_> =
             service.queues().map(|(queue, availability)| (queue, availability.unavailable_max_ns())).collect();
         assert_eq!(longest, [(0, 400), (1, 10)]);

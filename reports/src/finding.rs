@@ -1,7 +1,7 @@
 //! The headline and the reasons of a run's verdict, which all report formats share.
 
 use crate::{
-    InvariantResult, InvariantVerdict, RunRecord, Unmade, Verdict,
+    InvariantResult, InvariantVerdict, RunRecord, SkippedRuns, Verdict,
     quantity::{count, list, plural},
     violated,
 };
@@ -137,7 +137,7 @@ pub(crate) fn by_severity(invariants: &[InvariantResult]) -> Vec<&InvariantResul
 }
 
 /// The headline of a sweep, such as "Pass: all 12 runs". Any text before a colon is the label of `verdict`.
-pub(crate) fn overall(runs: &[&RunRecord], unmade: &Unmade, verdict: Verdict) -> String {
+pub(crate) fn overall(runs: &[&RunRecord], unmade: &SkippedRuns, verdict: Verdict) -> String {
     let passed = runs.iter().filter(|run| run.verdict == Verdict::Pass).count();
     let word = verdict.word();
     match (passed, runs.len()) {

@@ -8,7 +8,8 @@ use std::{collections::BTreeMap, fmt::Write, time::Duration};
 use quick_junit::{NonSuccessKind, Property, Report, TestCase, TestCaseStatus, TestSuite, XmlString};
 
 use crate::{
-    GateCheck, GateRecord, InvariantVerdict, RunRecord, Unmade, Verdict, escape::show_controls, finding, title::Titles,
+    GateCheck, GateRecord, InvariantVerdict, RunRecord, SkippedRuns, Verdict, escape::show_controls, finding,
+    title::Titles,
 };
 
 /// A scenario with more seeds than this has one case per group.
@@ -40,16 +41,16 @@ struct Suite<'a> {
 }
 
 /// Renders runs as JUnit XML, suites in order of first appearance. Times are seconds of wall time.
-pub fn render_junit(runs: &[RunRecord], unmade: &Unmade) -> String {
+pub fn render_junit(runs: &[RunRecord], unmade: &SkippedRuns) -> String {
     render(runs, unmade, None)
 }
 
 /// Renders runs like [`render_junit`], preceded by a suite with the checks of a gate.
-pub fn render_gate_junit(runs: &[RunRecord], unmade: &Unmade, gate: &GateRecord) -> String {
+pub fn render_gate_junit(runs: &[RunRecord], unmade: &SkippedRuns, gate: &GateRecord) -> String {
     render(runs, unmade, Some(gate))
 }
 
-fn render(runs: &[RunRecord], unmade: &Unmade, gate: Option<&GateRecord>) -> String {
+fn render(runs: &[RunRecord], unmade: &SkippedRuns, gate: Option<&GateRecord>) -> String {
     let titles = Titles::new(runs, unmade);
     let mut suites: Vec<Suite<'_>> = Vec::new();
     let mut add = |(name, path), seed| match suites.iter_mut().find(|suite| (suite.name, suite.path) == (name, path)) {

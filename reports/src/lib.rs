@@ -5,6 +5,7 @@
 
 mod annotations;
 mod availability;
+mod compat;
 mod escape;
 mod events;
 mod finding;
@@ -23,9 +24,10 @@ mod title;
 mod warning;
 
 pub use annotations::{FileError, render_annotations, render_file_errors};
-pub use availability::{Attempt, Availability, Recovery, Service, ServiceWatch, Silence};
+pub use availability::{Attempt, Availability, AvailabilityByQueue, AvailabilityTracker, OutageSpan, Recovery};
 pub use events::{
-    Channel, DiskSample, EventLog, Gaps, LinkSample, Outcome, Publish, Receipt, ReplicaEvent, ReplicaKind, Settled,
+    Channel, DiskSample, EventLog, LinkSample, Outcome, PrunedSummary, Publish, Receipt, ReplicaEvent, ReplicaKind,
+    Settled,
 };
 pub use finding::{lock_overlaps, remarks};
 pub use gate::*;
@@ -44,6 +46,9 @@ pub use record::*;
 pub use store::*;
 pub use sweep::*;
 pub use warning::ScenarioWarning;
+
+#[doc(hidden)]
+pub use crate::compat::root::*;
 
 /// The JSON schema of `sweep.json` ([`SweepRecord`]).
 pub fn sweep_schema() -> serde_json::Value {

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::load::*;
 use crate::{
     quantity::{count, duration, size},
     record::Quantiles,
@@ -28,13 +30,13 @@ pub struct LoadedBroker {
     pub name: String,
     /// The product and version that the broker reports.
     pub product: String,
-    pub turns: Vec<LoadTurn>,
+    pub turns: Vec<LoadRound>,
 }
 
 /// The measurements of one broker in one round. Times are in nanoseconds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub struct LoadTurn {
+pub struct LoadRound {
     /// The number of messages that were enqueued before the measurement.
     pub backlog: u64,
     pub backlog_per_second: Option<f64>,
@@ -57,7 +59,7 @@ pub struct LoadTurn {
     pub memory_bytes: Option<u64>,
 }
 
-impl LoadTurn {
+impl LoadRound {
     pub fn confirmed_per_second(&self) -> f64 {
         per_second(&self.confirmed)
     }
@@ -73,9 +75,9 @@ fn per_second(seconds: &[u64]) -> f64 {
 
 /// Builds the comparison table, with one row per measured metric. A row has the metric's name, each broker's median,
 /// and the ratio of the first broker to each of the others.
-pub fn compared(brokers: &[LoadedBroker]) -> Vec<(&'static str, Vec<String>)> {
+pub fn load_comparison(brokers: &[LoadedBroker]) -> Vec<(&'static str, Vec<String>)> {
     let cell = |value: Option<String>| value.unwrap_or_else(|| "–".to_owned());
-    let row = |metric: &LoadFigure| {
+    let row = |metric: &LoadMetric| {
         let values: Vec<Option<f64>> = brokers.iter().map(|broker| metric.median(broker)).collect();
         let (first, others) = values.split_first()?;
         values.iter().any(Option::is_some).then(|| {
@@ -85,7 +87,7 @@ pub fn compared(brokers: &[LoadedBroker]) -> Vec<(&'static str, Vec<String>)> {
             (metric.name, shown.chain(others.iter().map(ratio)).collect())
         })
     };
-    LoadFigure::ALL.iter().filter_map(row).collect()
+    LoadMetric::ALL.iter().filter_map(row).collect()
 }
 
 /// The unit of a load metric.
@@ -99,13 +101,13 @@ pub enum LoadUnit {
 
 /// A metric by which brokers are compared.
 #[derive(Clone, Copy, Debug)]
-pub struct LoadFigure {
+pub struct LoadMetric {
     pub name: &'static str,
     pub unit: LoadUnit,
-    pub of: fn(&LoadTurn) -> Option<f64>,
+    pub of: fn(&LoadRound) -> Option<f64>,
 }
 
-impl LoadFigure {
+impl LoadMetric {
     pub const ALL: [Self; 12] = [
         Self {
             name: "confirmed messages per second",

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fmt::Write};
 
 use crate::{
-    GateRecord, InvariantVerdict, RunRecord, ScenarioWarning, Unmade, Verdict,
+    GateRecord, InvariantVerdict, RunRecord, ScenarioWarning, SkippedRuns, Verdict,
     escape::{clip, markdown, markdown_code, markdown_code_block},
     finding,
     quantity::{count, instant, seconds},
@@ -37,12 +37,12 @@ const WITNESS_EVENTS_MAX: usize = 40;
 /// warnings, and the details of each failure.
 ///
 /// The result never exceeds [`MARKDOWN_BYTES_MAX`] bytes. Notes give the number of omitted items.
-pub fn render_markdown(runs: &[RunRecord], unmade: &Unmade, verdict: Verdict) -> String {
+pub fn render_markdown(runs: &[RunRecord], unmade: &SkippedRuns, verdict: Verdict) -> String {
     render(runs, unmade, verdict, String::new())
 }
 
 /// Renders runs like [`render_markdown`], preceded by a gate's verdict, its checks and the changes from the baseline.
-pub fn render_gate_markdown(runs: &[RunRecord], unmade: &Unmade, verdict: Verdict, gate: &GateRecord) -> String {
+pub fn render_gate_markdown(runs: &[RunRecord], unmade: &SkippedRuns, verdict: Verdict, gate: &GateRecord) -> String {
     render(runs, unmade, verdict, gate_summary(gate))
 }
 
@@ -95,7 +95,7 @@ fn note_omitted(out: &mut String, rows: usize, what: &str, file: &str) {
 }
 
 /// Lists the skipped seeds by scenario.
-fn not_run(unmade: &Unmade, titles: &Titles<'_>) -> String {
+fn not_run(unmade: &SkippedRuns, titles: &Titles<'_>) -> String {
     let mut scenarios: Vec<(&str, &str, BTreeSet<u64>)> = Vec::new();
     for run in &unmade.runs {
         match scenarios.iter_mut().find(|entry| (entry.0, entry.1) == (run.scenario.as_str(), run.path.as_str())) {
@@ -149,7 +149,7 @@ fn ranges(seeds: &BTreeSet<u64>) -> String {
     labels.collect::<Vec<_>>().join(", ")
 }
 
-fn render(runs: &[RunRecord], unmade: &Unmade, verdict: Verdict, prefix: String) -> String {
+fn render(runs: &[RunRecord], unmade: &SkippedRuns, verdict: Verdict, prefix: String) -> String {
     let titles = Titles::new(runs, unmade);
     let mut out = prefix;
     let all: Vec<&RunRecord> = runs.iter().collect();

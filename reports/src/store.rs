@@ -2,11 +2,13 @@
 
 use serde::Deserialize;
 
+#[doc(hidden)]
+pub use crate::compat::store::*;
 use crate::{InvariantVerdict, MessageCounts, Quantiles, Verdict, WitnessEvent, is_reason};
 
 /// One invocation of `ferret run`, `ferret gate` or `ferret merge`, read from its output folder.
 #[derive(Clone, Debug)]
-pub struct StoredCall {
+pub struct StoredInvocation {
     /// The folder, relative to the store: `20260419-142501-1f3c` or `demo/found`.
     pub id: String,
     /// Unix time, in seconds.
@@ -96,7 +98,7 @@ pub struct StoreFilter {
 }
 
 impl StoreFilter {
-    pub fn picks(&self, call: &StoredCall) -> bool {
+    pub fn picks(&self, call: &StoredInvocation) -> bool {
         let tagged = |tag: &String| call.runs.iter().any(|run| run.scenario.tags.contains(tag));
         self.verdict.is_none_or(|verdict| verdict == call.verdict)
             && self.tag.as_ref().is_none_or(tagged)
@@ -104,7 +106,7 @@ impl StoreFilter {
     }
 }
 
-fn mentions(call: &StoredCall, word: &str) -> bool {
+fn mentions(call: &StoredInvocation, word: &str) -> bool {
     let has = |text: &str| text.to_lowercase().contains(word);
     has(&call.id)
         || has(&call.request)
@@ -122,14 +124,14 @@ fn mentions(call: &StoredCall, word: &str) -> bool {
 pub struct Difference {
     /// Whether the scenarios' texts differ.
     pub texts_differ: bool,
-    pub parting: Parting,
+    pub parting: Divergence,
     /// The metrics that differ: the name, the first run's value and the second run's value.
     pub moved: Vec<[String; 3]>,
 }
 
 /// The point at which the histories of two runs diverge.
 #[derive(Clone, Debug)]
-pub enum Parting {
+pub enum Divergence {
     /// The histories are identical.
     Nowhere { events: u64 },
     At {

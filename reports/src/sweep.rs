@@ -6,6 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Verdict;
+#[doc(hidden)]
+pub use crate::compat::sweep::*;
 
 /// The format version of [`SweepRecord`]. It increases when a field changes its meaning or is removed.
 pub const SWEEP_VERSION: u32 = 1;
@@ -98,15 +100,15 @@ pub struct SweptRun {
 
 /// The planned runs that were skipped because the sweep stopped early.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Unmade {
+pub struct SkippedRuns {
     /// The reason, for display.
     pub why: String,
     /// In the order of the plan.
-    pub runs: Vec<UnmadeRun>,
+    pub runs: Vec<SkippedRun>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnmadeRun {
+pub struct SkippedRun {
     /// The scenario's name.
     pub scenario: String,
     /// As given on the command line.

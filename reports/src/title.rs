@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{RunRecord, Unmade};
+use crate::{RunRecord, SkippedRuns};
 
 /// The scenario names that several files share. Their titles include the path.
 pub(crate) struct Titles<'a>(BTreeSet<&'a str>);
 
 impl<'a> Titles<'a> {
-    pub(crate) fn new(runs: &'a [RunRecord], unmade: &'a Unmade) -> Self {
+    pub(crate) fn new(runs: &'a [RunRecord], unmade: &'a SkippedRuns) -> Self {
         let executed = runs.iter().map(|run| (run.scenario.name.as_str(), run.scenario.path.as_str()));
         let planned = unmade.runs.iter().map(|run| (run.scenario.as_str(), run.path.as_str()));
         let mut paths: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();

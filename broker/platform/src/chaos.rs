@@ -77,8 +77,8 @@ points! {
 
 impl Chaos {
     /// Returns a random duration between 1 ms and `max`.
-    pub fn spell<P: Platform>(platform: &P, most: Duration) -> Duration {
-        let millis = u64::try_from(most.as_millis()).unwrap_or(u64::MAX).max(1);
+    pub fn random_delay<P: Platform>(platform: &P, max: Duration) -> Duration {
+        let millis = u64::try_from(max.as_millis()).unwrap_or(u64::MAX).max(1);
         Duration::from_millis(1 + platform.random() % millis)
     }
 }
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_point_has_a_name_and_a_sentence_of_its_own_and_is_rare() {
+    fn chaos_points_are_rare_and_have_unique_names_and_descriptions() {
         let names: BTreeSet<&str> = Chaos::ALL.iter().map(|point| point.name()).collect();
         let sentences: BTreeSet<&str> = Chaos::ALL.iter().map(|point| point.describe()).collect();
         assert_eq!((names.len(), sentences.len()), (Chaos::ALL.len(), Chaos::ALL.len()));

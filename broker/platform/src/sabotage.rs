@@ -278,7 +278,7 @@ planted! {
 impl Sabotage {
     /// The bugs in the queue state machine. It has no access to the platform, so the caller passes the enabled bug with
     /// each command.
-    const OF_QUEUES: [Self; 27] = [
+    const QUEUE_BUGS: [Self; 27] = [
         Self::TurnForgotten,
         Self::RequeueAtEnd,
         Self::CreditLeaks,
@@ -309,8 +309,8 @@ impl Sabotage {
     ];
 
     /// Returns the enabled bug of the queue state machine, if any.
-    pub fn in_queues<P: Platform>(platform: &P) -> Option<Self> {
-        Self::OF_QUEUES.into_iter().find(|sabotage| platform.sabotaged(*sabotage))
+    pub fn enabled_queue_bug<P: Platform>(platform: &P) -> Option<Self> {
+        Self::QUEUE_BUGS.into_iter().find(|sabotage| platform.sabotaged(*sabotage))
     }
 
     pub fn from_name(name: &str) -> Option<Self> {
@@ -319,7 +319,7 @@ impl Sabotage {
 
     /// Returns whether the bug is enabled and affects occurrence `number`. One occurrence in every `period` is
     /// affected. The first comes early, so that short runs trigger the bug.
-    pub fn strikes<P: Platform>(self, platform: &P, number: u64, period: u64) -> bool {
+    pub fn triggers<P: Platform>(self, platform: &P, number: u64, period: u64) -> bool {
         platform.sabotaged(self) && number % period == period / 10
     }
 }
@@ -331,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_planted_bug_has_a_name_and_a_sentence_of_its_own() {
+    fn planted_bugs_have_unique_names_and_descriptions() {
         let names: BTreeSet<&str> = Sabotage::ALL.iter().map(|sabotage| sabotage.name()).collect();
         let sentences: BTreeSet<&str> = Sabotage::ALL.iter().map(|sabotage| sabotage.describe()).collect();
         assert_eq!((names.len(), sentences.len()), (Sabotage::ALL.len(), Sabotage::ALL.len()));

@@ -15,7 +15,7 @@ use super::{
     channel::Channel,
     connection::Peer,
     error::{AmqpError, ReplyCode},
-    handshake::Gate,
+    handshake::Authenticator,
 };
 use crate::{
     platform::Platform,
@@ -29,10 +29,10 @@ const GUEST: &str = "guest";
 pub(crate) const GUEST_IS_LOCAL: &str = "this user can only log in from localhost: add a user";
 
 /// How long to wait for current metadata before refusing a client. Without a majority, catching up never completes.
-const NEWS_PATIENCE: Duration = Duration::from_secs(3);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A channel's permission cache is cleared when it exceeds this many entries.
-const GRANTED_MAX: usize = 1000;
+const CACHED_PERMISSIONS_MAX: usize = 1000;
 
 /// The user tag that allows publishing with another user's `user-id` property.
 const IMPERSONATOR: &str = "impersonator";
@@ -42,7 +42,7 @@ const DEFAULT_EXCHANGE: &str = "amq.default";
 
 /// The permission checks that a channel has already passed.
 #[derive(Default)]
-pub(super) struct Granted {
+pub(super) struct PermissionCache {
     /// The metadata's count of permission changes when the cache was created. The cache is stale if the count differs.
     changes: u64,
     all: BTreeSet<(Right, String)>,
@@ -57,24 +57,24 @@ pub(super) enum Kind {
 impl<P: Platform> Server<P> {
     /// Returns whether the user may log in from `peer` (`host:port`), without checking the password. As in RabbitMQ,
     /// `guest` can be restricted to loopback addresses.
-    pub(crate) fn lets_in(&self, name: &str, peer: &str) -> bool {
-        let is_here = |peer: SocketAddr| peer.ip().to_canonical().is_loopback();
+    pub(crate) fn allows_login_from(&self, name: &str, peer: &str) -> bool {
+        let is_loopback = |peer: SocketAddr| peer.ip().to_canonical().is_loopback();
         name != GUEST
             || !self.config.guest_is_local
             || self.cluster.meta().access().user(name).is_some()
-            || peer.parse().map_or(true, is_here)
+            || peer.parse().map_or(true, is_loopback)
     }
 
     /// Returns whether the user exists and the password is correct.
-    pub(crate) async fn is_login(&self, name: &str, password: &[u8]) -> bool {
-        let user = self.made_user(name);
-        if self.knows(name, user.as_ref(), password).await {
+    pub(crate) async fn is_valid_login(&self, name: &str, password: &[u8]) -> bool {
+        let user = self.stored_user(name);
+        if self.verify_password(name, user.as_ref(), password).await {
             return true;
         }
-        self.hear_news().await;
+        self.refresh_metadata().await;
         // Hashing is slow, so check the password again only if the user's record has changed.
-        let later = self.made_user(name);
-        later != user && self.knows(name, later.as_ref(), password).await
+        let refreshed = self.stored_user(name);
+        refreshed != user && self.verify_password(name, refreshed.as_ref(), password).await
     }
 
     /// Returns whether the user exists, in the cluster metadata or in this node's configuration.
@@ -86,13 +86,13 @@ impl<P: Platform> Server<P> {
     }
 
     /// Looks up a user in the cluster metadata. Returns `Some(None)` if the user was deleted.
-    fn made_user(&self, name: &str) -> Option<Option<User>> {
+    fn stored_user(&self, name: &str) -> Option<Option<User>> {
         self.cluster.meta().access().user(name).map(Option::<&User>::cloned)
     }
 
-    async fn knows(&self, name: &str, made: Option<&Option<User>>, password: &[u8]) -> bool {
-        match made {
-            Some(Some(user)) => self.passwords.fits(self.cluster.platform(), name, user.clone(), password).await,
+    async fn verify_password(&self, name: &str, stored: Option<&Option<User>>, password: &[u8]) -> bool {
+        match stored {
+            Some(Some(user)) => self.passwords.verify(self.cluster.platform(), name, user.clone(), password).await,
             Some(None) => false,
             None => {
                 let expected = self.config.users.get(name);
@@ -105,12 +105,12 @@ impl<P: Platform> Server<P> {
     ///
     /// # Errors
     /// Returns RabbitMQ's error text if either check fails.
-    pub(super) async fn enter(&self, user: &str, vhost: &str) -> Result<(), String> {
+    pub(super) async fn check_vhost_access(&self, user: &str, vhost: &str) -> Result<(), String> {
         if !self.cluster.has_vhost(vhost).await {
             return Err(format!("vhost {vhost} not found"));
         }
         if !self.cluster.meta().access().may_enter(user, vhost) {
-            self.hear_news().await;
+            self.refresh_metadata().await;
             if !self.cluster.meta().access().may_enter(user, vhost) {
                 return Err(format!("access to vhost '{vhost}' refused for user '{user}'"));
             }
@@ -118,49 +118,49 @@ impl<P: Platform> Server<P> {
         Ok(())
     }
 
-    async fn hear_news(&self) {
+    async fn refresh_metadata(&self) {
         tokio::select! {
             biased;
             () = self.cluster.catch_up() => {}
-            () = self.cluster.platform().sleep(NEWS_PATIENCE) => {}
+            () = self.cluster.platform().sleep(CATCH_UP_TIMEOUT) => {}
         }
     }
 }
 
 /// Where a client connects from, and the other inputs needed to authenticate it.
-pub(super) struct Door<'a, P: Platform> {
+pub(super) struct ClientOrigin<'a, P: Platform> {
     pub(super) server: &'a Server<P>,
     /// Set for in-process connections, whose password this node has already checked.
-    pub(super) is_known: bool,
+    pub(super) is_preauthenticated: bool,
     pub(super) peer: &'a Peer,
     /// The client's TLS certificate. See [`Platform::certificate`].
     pub(super) certificate: Arc<OnceLock<Vec<u8>>>,
 }
 
-impl<P: Platform> Gate for Door<'_, P> {
-    async fn is_login(&self, name: &str, password: &[u8]) -> bool {
+impl<P: Platform> Authenticator for ClientOrigin<'_, P> {
+    async fn is_valid_login(&self, name: &str, password: &[u8]) -> bool {
         if let Peer::Remote { from, .. } = self.peer
-            && !self.server.lets_in(name, from)
+            && !self.server.allows_login_from(name, from)
         {
             tracing::warn!("{}: login as '{name}' refused: {GUEST_IS_LOCAL}", self.peer);
             return false;
         }
-        let knows = self.is_known || self.server.is_login(name, password).await;
-        if !knows {
+        let is_valid = self.is_preauthenticated || self.server.is_valid_login(name, password).await;
+        if !is_valid {
             tracing::warn!("{}: login as '{name}' refused", self.peer);
         }
-        knows
+        is_valid
     }
 
-    fn certified(&self) -> Option<String> {
-        self.server.config.certificate_login?.of(self.certificate.get()?)
+    fn certificate_user(&self) -> Option<String> {
+        self.server.config.certificate_login?.extract(self.certificate.get()?)
     }
 
     async fn is_user(&self, name: &str) -> bool {
         if self.server.has_user(name) {
             return true;
         }
-        self.server.hear_news().await;
+        self.server.refresh_metadata().await;
         let is_user = self.server.has_user(name);
         if !is_user {
             tracing::warn!("{}: login as '{name}' by certificate refused: there is no such user", self.peer);
@@ -168,8 +168,8 @@ impl<P: Platform> Gate for Door<'_, P> {
         is_user
     }
 
-    async fn enter(&self, user: &str, vhost: &str) -> Result<(), String> {
-        self.server.enter(user, vhost).await
+    async fn check_vhost_access(&self, user: &str, vhost: &str) -> Result<(), String> {
+        self.server.check_vhost_access(user, vhost).await
     }
 }
 
@@ -178,43 +178,43 @@ impl<P: Platform> Channel<P> {
     ///
     /// # Errors
     /// 403 if the permission is missing.
-    pub(super) async fn permit(&mut self, right: Right, kind: Kind, name: &str) -> Result<(), AmqpError> {
+    pub(super) async fn authorize(&mut self, right: Right, kind: Kind, name: &str) -> Result<(), AmqpError> {
         let name = if name.is_empty() && kind == Kind::Exchange { DEFAULT_EXCHANGE } else { name };
-        if self.may(right, name) {
+        if self.has_permission(right, name) {
             return Ok(());
         }
-        self.hear_news().await;
-        if self.may(right, name) {
+        self.refresh_metadata().await;
+        if self.has_permission(right, name) {
             return Ok(());
         }
         let kind = match kind {
             Kind::Queue => "queue",
             Kind::Exchange => "exchange",
         };
-        let (name, user) = (self.full_name(name), &self.parts.user);
+        let (name, user) = (self.full_name(name), &self.context.user);
         let text = format!("{} access to {kind} {} refused for user '{user}'", right.name(), Named(&name));
         Err(AmqpError::new(ReplyCode::AccessRefused, text))
     }
 
     /// Checks that the user has `right` on a queue. An empty name means the queue last declared on this channel.
-    pub(super) async fn permit_queue(&mut self, right: Right, name: &str) -> Result<(), AmqpError> {
+    pub(super) async fn authorize_queue(&mut self, right: Right, name: &str) -> Result<(), AmqpError> {
         let name = self.queue_name(name)?;
-        self.permit(right, Kind::Queue, name.name()).await
+        self.authorize(right, Kind::Queue, name.name()).await
     }
 
     /// Checks the user's topic permission for a routing key. Only topic exchanges are restricted.
     ///
     /// # Errors
     /// 403 if the permission is missing.
-    pub(super) async fn permit_topic(&mut self, right: Right, exchange: &str, key: &str) -> Result<(), AmqpError> {
-        if self.may_topic(right, exchange, key) {
+    pub(super) async fn authorize_topic(&mut self, right: Right, exchange: &str, key: &str) -> Result<(), AmqpError> {
+        if self.has_topic_permission(right, exchange, key) {
             return Ok(());
         }
-        self.hear_news().await;
-        if self.may_topic(right, exchange, key) {
+        self.refresh_metadata().await;
+        if self.has_topic_permission(right, exchange, key) {
             return Ok(());
         }
-        let (exchange, user) = (self.full_name(exchange), &self.parts.user);
+        let (exchange, user) = (self.full_name(exchange), &self.context.user);
         let right = right.name();
         let text =
             format!("{right} access to topic '{key}' in exchange {} refused for user '{user}'", Named(&exchange));
@@ -222,8 +222,8 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Returns whether the client may set the `user-id` property of its messages to `user`.
-    pub(super) fn may_pass_for(&self, user: &str) -> bool {
-        let own = self.parts.user.as_str();
+    pub(super) fn may_publish_as(&self, user: &str) -> bool {
+        let own = self.context.user.as_str();
         let is_impersonator = || {
             let meta = self.cluster().meta();
             let known = meta.access().user(own).flatten();
@@ -232,34 +232,36 @@ impl<P: Platform> Channel<P> {
         user == own || is_impersonator()
     }
 
-    fn may(&mut self, right: Right, name: &str) -> bool {
-        let meta = self.parts.server.cluster.meta();
+    fn has_permission(&mut self, right: Right, name: &str) -> bool {
+        let meta = self.context.server.cluster.meta();
         let access = meta.access();
-        if access.user(&self.parts.user).is_none() {
+        if access.user(&self.context.user).is_none() {
             return true;
         }
-        if self.granted.changes != access.changes() || self.granted.all.len() > GRANTED_MAX {
-            self.granted = Granted { changes: access.changes(), all: BTreeSet::new() };
+        if self.permission_cache.changes != access.changes() || self.permission_cache.all.len() > CACHED_PERMISSIONS_MAX
+        {
+            self.permission_cache = PermissionCache { changes: access.changes(), all: BTreeSet::new() };
         }
-        let asked = (right, name.to_owned());
-        let granted = self.granted.all.contains(&asked) || access.may(&self.parts.user, &self.parts.vhost, right, name);
+        let permission = (right, name.to_owned());
+        let granted = self.permission_cache.all.contains(&permission)
+            || access.may(&self.context.user, &self.context.vhost, right, name);
         if granted {
-            self.granted.all.insert(asked);
+            self.permission_cache.all.insert(permission);
         }
         granted
     }
 
-    fn may_topic(&self, right: Right, exchange: &str, key: &str) -> bool {
+    fn has_topic_permission(&self, right: Right, exchange: &str, key: &str) -> bool {
         let meta = self.cluster().meta();
         if meta.access().topics().is_empty() {
             return true;
         }
         let is_topic = meta.exchange(&self.full_name(exchange)).is_some_and(|it| it.spec.kind == ExchangeKind::Topic);
-        !is_topic || meta.access().may_topic(&self.parts.user, &self.parts.vhost, exchange, right, key)
+        !is_topic || meta.access().may_topic(&self.context.user, &self.context.vhost, exchange, right, key)
     }
 
-    async fn hear_news(&mut self) {
-        let server = std::rc::Rc::clone(&self.parts.server);
-        self.meanwhile(async move { server.hear_news().await }).await;
+    async fn refresh_metadata(&mut self) {
+        let server = std::rc::Rc::clone(&self.context.server);
+        self.await_handling_events(async move { server.refresh_metadata().await }).await;
     }
 }

@@ -15,18 +15,18 @@ use super::{
     content::Content,
     delay,
     error::{AmqpError, ReplyCode},
-    x_death::{DEATHS, REPUBLISHED, without},
+    x_death::{REPUBLISHED, X_DEATH_HEADER, without_header},
 };
 use crate::routing::{Arguments, TIME_MAX};
 
 /// The property flags of headers, priority, reply-to and expiration (AMQP 0-9-1, 4.2.6.1).
-const OF_INTEREST: u16 = 1 << 13 | 1 << 11 | 1 << 9 | 1 << 8;
+const RELEVANT_FLAGS: u16 = 1 << 13 | 1 << 11 | 1 << 9 | 1 << 8;
 
 /// The header with extra routing keys that are hidden from consumers.
-pub(super) const BLIND_COPIES: &str = "BCC";
+pub(super) const BCC_HEADER: &str = "BCC";
 
 /// The headers that carry extra routing keys.
-const COPIES: [&str; 2] = ["CC", BLIND_COPIES];
+const ROUTING_KEY_HEADERS: [&str; 2] = ["CC", BCC_HEADER];
 
 #[derive(Debug, Default)]
 pub(super) struct Addressing {
@@ -51,23 +51,23 @@ impl Addressing {
     ///
     /// # Errors
     /// 406 if CC or BCC is not a list of strings, or if the expiration is not a number of milliseconds.
-    pub(super) fn take(content: &mut Content) -> Result<Self, AmqpError> {
+    pub(super) fn extract(content: &mut Content) -> Result<Self, AmqpError> {
         let flags = content.properties.first_chunk().map_or(0, |flags| u16::from_be_bytes(*flags));
-        if flags & OF_INTEREST == 0 {
+        if flags & RELEVANT_FLAGS == 0 {
             return Ok(Self::default());
         }
         let properties = codec::decode_properties(&content.properties)?;
-        let ttl = properties.expiration().as_ref().map(|text| milliseconds(text.as_str())).transpose()?;
+        let ttl = properties.expiration().as_ref().map(|text| parse_expiration(text.as_str())).transpose()?;
         let priority = properties.priority().unwrap_or(0);
         let wants_direct_reply = properties.reply_to().as_ref().is_some_and(|name| name.as_str() == REPLY_TO);
         let Some(headers) = properties.headers() else {
             return Ok(Self { wants_direct_reply, ttl, priority, ..Self::default() });
         };
-        let (copies, delay) = (copies(headers)?, delay::asked(&properties));
+        let (copies, delay) = (copies(headers)?, delay::requested_delay(&properties));
         let with_headers = Some(content.properties.clone());
-        if headers.contains_key(BLIND_COPIES) {
-            let open = without(headers, BLIND_COPIES);
-            content.properties = codec::encode_properties(&properties.clone().with_headers(open));
+        if headers.contains_key(BCC_HEADER) {
+            let visible = without_header(headers, BCC_HEADER);
+            content.properties = codec::encode_properties(&properties.clone().with_headers(visible));
         }
         Ok(Self {
             with_headers,
@@ -76,7 +76,7 @@ impl Addressing {
             ttl,
             priority,
             delay,
-            is_republished: headers.contains_key(DEATHS),
+            is_republished: headers.contains_key(X_DEATH_HEADER),
         })
     }
 
@@ -89,13 +89,13 @@ impl Addressing {
     }
 
     /// Returns `visible` with the original BCC header restored, for queues that route the message again later.
-    pub(super) fn with_blind_copies(&self, shown: &Bytes) -> Bytes {
+    pub(super) fn restore_bcc(&self, visible: &Bytes) -> Bytes {
         let published = self.parsed();
         let headers = published.as_ref().and_then(|properties| properties.headers().as_ref());
-        let blind = headers.and_then(|headers| headers.inner().get(BLIND_COPIES));
-        let (Some(blind), Ok(properties)) = (blind, codec::decode_properties(shown)) else { return shown.clone() };
+        let bcc = headers.and_then(|headers| headers.inner().get(BCC_HEADER));
+        let (Some(bcc), Ok(properties)) = (bcc, codec::decode_properties(visible)) else { return visible.clone() };
         let mut headers = properties.headers().clone().unwrap_or_default();
-        headers.insert(BLIND_COPIES.into(), blind.clone());
+        headers.insert(BCC_HEADER.into(), bcc.clone());
         codec::encode_properties(&properties.with_headers(headers))
     }
 
@@ -103,7 +103,7 @@ impl Addressing {
     ///
     /// # Errors
     /// 406 if the channel has no reply queue.
-    pub(super) fn direct_replies(&self, content: &mut Content, queue: Option<&str>) -> Result<(), AmqpError> {
+    pub(super) fn rewrite_reply_to(&self, content: &mut Content, queue: Option<&str>) -> Result<(), AmqpError> {
         if !self.wants_direct_reply {
             return Ok(());
         }
@@ -111,8 +111,8 @@ impl Addressing {
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, "fast reply consumer does not exist"));
         };
         // Start from the current properties, so that the BCC header stays removed.
-        let shown = codec::decode_properties(&content.properties)?;
-        content.properties = codec::encode_properties(&shown.with_reply_to(queue.into()));
+        let visible = codec::decode_properties(&content.properties)?;
+        content.properties = codec::encode_properties(&visible.with_reply_to(queue.into()));
         Ok(())
     }
 }
@@ -123,10 +123,10 @@ pub(super) fn without_hidden_headers(stored: Bytes) -> Bytes {
     if stored.windows(4).any(|bytes| bytes == b"\x03BCC" || bytes == b"\x14x-w")
         && let Ok(properties) = codec::decode_properties(&stored)
         && let Some(headers) = properties.headers()
-        && (headers.contains_key(BLIND_COPIES) || headers.contains_key(REPUBLISHED))
+        && (headers.contains_key(BCC_HEADER) || headers.contains_key(REPUBLISHED))
     {
-        let open = without(&without(headers, BLIND_COPIES), REPUBLISHED);
-        return codec::encode_properties(&properties.with_headers(open));
+        let visible = without_header(&without_header(headers, BCC_HEADER), REPUBLISHED);
+        return codec::encode_properties(&properties.with_headers(visible));
     }
     stored
 }
@@ -135,13 +135,13 @@ pub(super) fn without_hidden_headers(stored: Bytes) -> Bytes {
 ///
 /// # Errors
 /// 406 if the value is not a number or exceeds ten years.
-pub(super) fn milliseconds(expiration: &str) -> Result<u64, AmqpError> {
-    let wrong = match expiration.parse::<u64>() {
+pub(super) fn parse_expiration(expiration: &str) -> Result<u64, AmqpError> {
+    let problem = match expiration.parse::<u64>() {
         Ok(time) if time <= TIME_MAX.unsigned_abs() => return Ok(time),
         Ok(time) => format!("{{value_too_large,{time}}}"),
         Err(_) => "not a number of milliseconds".to_owned(),
     };
-    Err(AmqpError::new(ReplyCode::PreconditionFailed, format!("invalid expiration '{expiration}': {wrong}")))
+    Err(AmqpError::new(ReplyCode::PreconditionFailed, format!("invalid expiration '{expiration}': {problem}")))
 }
 
 /// Returns the extra routing keys in the CC and BCC headers.
@@ -150,13 +150,15 @@ pub(super) fn milliseconds(expiration: &str) -> Result<u64, AmqpError> {
 /// 406 if either header is not a list of strings.
 pub(super) fn copies(headers: &FieldTable) -> Result<Vec<String>, AmqpError> {
     let mut copies = Vec::new();
-    for name in COPIES {
-        copies.extend(headers.inner().get(name).map(|value| names(name, value)).transpose()?.into_iter().flatten());
+    for name in ROUTING_KEY_HEADERS {
+        copies.extend(
+            headers.inner().get(name).map(|value| parse_routing_keys(name, value)).transpose()?.into_iter().flatten(),
+        );
     }
     Ok(copies)
 }
 
-fn names(header: &str, value: &AMQPValue) -> Result<Vec<String>, AmqpError> {
+fn parse_routing_keys(header: &str, value: &AMQPValue) -> Result<Vec<String>, AmqpError> {
     let name = |value: &AMQPValue| match value {
         AMQPValue::LongString(name) => std::str::from_utf8(name.as_bytes()).ok().map(str::to_owned),
         _ => None,
@@ -193,12 +195,13 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_routed_to_and_the_blind_ones_are_not_shown() {
+    fn cc_and_bcc_add_routing_keys_and_bcc_is_hidden() {
         let mut message = content(&[("CC", list(&["a", "b"])), ("BCC", list(&["c"])), ("n", AMQPValue::LongInt(1))]);
-        assert_eq!(Addressing::take(&mut message).expect("well formed").copies, ["a", "b", "c"]);
-        let shown = codec::decode_properties(&message.properties).expect("well formed");
-        let names: Vec<&str> = shown.headers().as_ref().expect("some").inner().keys().map(|key| key.as_str()).collect();
+        assert_eq!(Addressing::extract(&mut message).expect("well formed").copies, ["a", "b", "c"]);
+        let visible = codec::decode_properties(&message.properties).expect("well formed");
+        let names: Vec<&str> =
+            visible.headers().as_ref().expect("some").inner().keys().map(|key| key.as_str()).collect();
         assert_eq!(names, ["CC", "n"]);
-        assert!(Addressing::take(&mut content(&[("CC", AMQPValue::LongString("a".into()))])).is_err());
+        assert!(Addressing::extract(&mut content(&[("CC", AMQPValue::LongString("a".into()))])).is_err());
     }
 }

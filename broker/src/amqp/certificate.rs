@@ -16,22 +16,22 @@ pub enum CertificateName {
 
 impl CertificateName {
     /// Extracts the user name from an already verified certificate. Returns `None` if the name is missing.
-    pub(super) fn of(self, certificate: &[u8]) -> Option<String> {
+    pub(super) fn extract(self, certificate: &[u8]) -> Option<String> {
         let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
         let subject = certificate.subject();
         match self {
             Self::Common => Some(subject.iter_common_name().next()?.as_str().ok()?.to_owned()),
-            Self::Distinguished => distinguished(subject),
+            Self::Distinguished => distinguished_name(subject),
         }
     }
 }
 
 /// Formats a subject as an RFC 4514 distinguished name, which lists the components in reverse order.
-fn distinguished(subject: &X509Name<'_>) -> Option<String> {
+fn distinguished_name(subject: &X509Name<'_>) -> Option<String> {
     let attribute = |it: &AttributeTypeAndValue<'_>| {
         let kind =
             oid2abbrev(it.attr_type(), oid_registry()).map_or_else(|_| it.attr_type().to_id_string(), Into::into);
-        Some(format!("{kind}={}", escaped(it.as_str().ok()?)))
+        Some(format!("{kind}={}", escape(it.as_str().ok()?)))
     };
     let part =
         |it: &RelativeDistinguishedName<'_>| Some(it.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
@@ -40,19 +40,19 @@ fn distinguished(subject: &X509Name<'_>) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(","))
 }
 
-fn escaped(text: &str) -> String {
+fn escape(text: &str) -> String {
     let last = text.chars().count().saturating_sub(1);
     let mut escaped = String::new();
-    for (at, sign) in text.chars().enumerate() {
-        let is_special = match sign {
+    for (at, character) in text.chars().enumerate() {
+        let is_special = match character {
             ' ' => at == 0 || at == last,
             '#' => at == 0,
-            _ => r#",+"\<>;"#.contains(sign),
+            _ => r#",+"\<>;"#.contains(character),
         };
         if is_special {
             escaped.push('\\');
         }
-        escaped.push(sign);
+        escaped.push(character);
     }
     escaped
 }
@@ -73,12 +73,12 @@ mrWrKoI9QsgfAtARcW/vStKwBTneuVqg9esaBjZ2IYKFcyUTJ0Xws5WSyB+q/0r3Tq/dVeLQoVbKNTMF
 6daXP54ZU3ryOuHb4/8vUvmZrxaK+2gxxHzsACID5bG6LwUsUMGNeshYujMNudND1N0EgnPBW9EqfqSdxp";
 
     #[test]
-    fn a_certificate_names_its_user_as_openssl_and_rabbitmq_write_it() {
+    fn certificate_names_are_formatted_as_in_openssl_and_rabbitmq() {
         let certificate = BASE64_STANDARD.decode(CERTIFICATE).expect("base64");
-        assert_eq!(CertificateName::Common.of(&certificate).as_deref(), Some("app"));
-        let whole = CertificateName::Distinguished.of(&certificate);
+        assert_eq!(CertificateName::Common.extract(&certificate).as_deref(), Some("app"));
+        let whole = CertificateName::Distinguished.extract(&certificate);
         assert_eq!(whole.as_deref(), Some(r"CN=app,OU=Orders,O=Shop\, Inc.,C=DE"));
-        assert_eq!(CertificateName::Common.of(&certificate[1..]), None);
-        assert_eq!(escaped(r##"# a "b" "##), r##"\# a \"b\"\ "##);
+        assert_eq!(CertificateName::Common.extract(&certificate[1..]), None);
+        assert_eq!(escape(r##"# a "b" "##), r##"\# a \"b\"\ "##);
     }
 }

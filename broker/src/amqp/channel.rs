@@ -14,28 +14,28 @@ use tokio::sync::mpsc;
 
 use super::{
     Server,
-    access::Granted,
-    blockade::Blockade,
+    access::PermissionCache,
+    blocked_notifier::BlockedNotifier,
     confirm::{Confirm, Confirms},
-    connection::Ending,
+    connection::CloseEvent,
     consume::Consumer,
+    consumer_timeout::Timeouts,
     content::Request,
+    counters::ClientCounter,
     error::{AmqpError, ReplyCode, Scope},
     inbox::Inbox,
     outgoing::Outgoing,
-    patience::Timeouts,
-    shared_prefetch::Sharing,
-    tally::Counted,
+    shared_prefetch::SharedPrefetch,
     tamper,
     transaction::Transaction,
     unacked::Unacked,
 };
 use crate::{
     cluster::{ChannelEvent, ChannelStatus, Cluster, Events},
+    connection_limits::ConnectionPermit,
     platform::{Chaos, GroupId, Platform, Sabotage},
     queue::{ChannelKey, ConsumerKey, Delivery, Operation, Outcome},
     routing::{FullName, MetaOperation, MetaOutcome},
-    seats::Seat,
 };
 
 /// The maximum number of requests, and of events, that a channel handles before it yields to other tasks. A publish
@@ -46,10 +46,10 @@ const BATCH: usize = 64;
 const DELETED_MAX: usize = 1000;
 
 /// How long a channel closed by its client waits for its last acks to be applied.
-pub(super) const SETTLE_PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum time by which a chaos point delays a channel's handling of cluster events.
-const LATE_MAX: Duration = Duration::from_millis(30);
+const EVENT_DELAY_MAX: Duration = Duration::from_millis(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
@@ -61,7 +61,7 @@ pub(super) enum State {
 }
 
 /// The identifiers and shared handles that a connection passes to a new channel.
-pub(super) struct Parts<P: Platform> {
+pub(super) struct ChannelContext<P: Platform> {
     pub(super) server: Rc<Server<P>>,
     /// The AMQP channel number, chosen by the client and unique within the connection.
     pub(super) number: u16,
@@ -77,7 +77,7 @@ pub(super) struct Parts<P: Platform> {
     /// Whether the client supports `basic.cancel` sent by the broker.
     pub(super) cancel_notify: bool,
     pub(super) outgoing: Outgoing,
-    pub(super) blockade: Rc<Blockade>,
+    pub(super) blocked_notifier: Rc<BlockedNotifier>,
     /// The last confirm tag of each closed channel of the connection, by channel number. Filled only by the planted bug
     /// `TagsGoOn`.
     pub(super) tags: Rc<RefCell<BTreeMap<u16, u64>>>,
@@ -85,17 +85,17 @@ pub(super) struct Parts<P: Platform> {
     pub(super) events: Events<P>,
     /// The channel's state, shared with the connection's reader.
     pub(super) state: Rc<Cell<State>>,
-    pub(super) endings: mpsc::UnboundedSender<Ending>,
+    pub(super) endings: mpsc::UnboundedSender<CloseEvent>,
     /// The channel's status as shown to operators.
     pub(super) status: Rc<RefCell<ChannelStatus>>,
 }
 
 pub(super) struct Channel<P: Platform> {
-    pub(super) parts: Parts<P>,
+    pub(super) context: ChannelContext<P>,
     /// Publisher confirm state, set by `confirm.select`.
     pub(super) confirms: Option<Confirms>,
     /// Acquired on the first publish, so that the metrics count this channel as a publisher.
-    pub(super) publishes: Option<Seat>,
+    pub(super) publisher_permit: Option<ConnectionPermit>,
     pub(super) unacked: Unacked,
     pub(super) timeouts: Timeouts,
     /// The channel's consumers, by consumer id.
@@ -110,7 +110,7 @@ pub(super) struct Channel<P: Platform> {
     pub(super) prefetch_shared: u16,
     /// Deliveries that wait until the shared prefetch allows them.
     pub(super) parked: VecDeque<(GroupId, u64, Delivery)>,
-    pub(super) sharing: Sharing,
+    pub(super) sharing: SharedPrefetch,
     /// The queue name and consumer id that receive direct replies (`amq.rabbitmq.reply-to`).
     pub(super) replies: Option<(String, u64)>,
     /// The queue last declared on this channel. An empty queue name refers to it.
@@ -119,20 +119,20 @@ pub(super) struct Channel<P: Platform> {
     /// up.
     pub(super) backlogged: Option<GroupId>,
     /// The number of message copies in the current batch beyond one per publish. They count towards `BATCH`.
-    pub(super) copies: usize,
-    pub(super) granted: Granted,
+    pub(super) extra_copies: usize,
+    pub(super) permission_cache: PermissionCache,
     /// The queue and sequence number of the operation that the current request is waiting for.
     awaited: Option<(GroupId, u64)>,
-    answer: Option<Outcome>,
+    awaited_outcome: Option<Outcome>,
     /// Queues that were deleted while the channel used them.
     pub(super) deleted: BTreeSet<GroupId>,
     /// The sequence number of the last settle submitted to each queue.
     pub(super) settling: BTreeMap<GroupId, u64>,
     /// For each queue, the sequence number of the last settle that may have dead-lettered messages. Cleared when a
     /// `basic.get` waits for those messages.
-    pub(super) given_up: BTreeMap<GroupId, u64>,
+    pub(super) dead_lettering: BTreeMap<GroupId, u64>,
     /// The consumer count and highest consumer id at the last status update, used to detect changes.
-    listed: (usize, u64),
+    listed_consumers: (usize, u64),
 }
 
 /// Whether the channel continues or ends after a request.
@@ -153,68 +153,68 @@ pub(super) enum End {
 pub(super) struct QueueGone;
 
 impl<P: Platform> Channel<P> {
-    pub(super) fn new(parts: Parts<P>) -> Self {
-        parts.server.tally.add(Counted::ChannelsOpened, 1);
-        parts.server.cluster.confine_channel(parts.id, &parts.vhost);
+    pub(super) fn new(context: ChannelContext<P>) -> Self {
+        context.server.counters.add(ClientCounter::ChannelsOpened, 1);
+        context.server.cluster.confine_channel(context.id, &context.vhost);
         Self {
-            parts,
+            context,
             confirms: None,
-            publishes: None,
+            publisher_permit: None,
             unacked: Unacked::default(),
             timeouts: Timeouts::default(),
             consumers: BTreeMap::new(),
             prefetch: 0,
             prefetch_shared: 0,
             parked: VecDeque::new(),
-            sharing: Sharing::default(),
+            sharing: SharedPrefetch::default(),
             replies: None,
             transaction: None,
             committing: false,
             last_queue: None,
             backlogged: None,
-            copies: 0,
-            granted: Granted::default(),
+            extra_copies: 0,
+            permission_cache: PermissionCache::default(),
             awaited: None,
-            answer: None,
+            awaited_outcome: None,
             deleted: BTreeSet::new(),
             settling: BTreeMap::new(),
-            given_up: BTreeMap::new(),
-            listed: (0, 0),
+            dead_lettering: BTreeMap::new(),
+            listed_consumers: (0, 0),
         }
     }
 
     /// Runs the channel until either side closes the channel or its connection.
     pub(super) async fn run(mut self) {
-        let mut result = self.work().await;
+        let mut result = self.event_loop().await;
         // If the node is shutting down, wait for outstanding confirms before disconnecting the publisher.
         if self.cluster().is_leaving() {
-            self.confirm_rest().await;
+            self.await_confirms().await;
         }
-        self.tell_confirms();
+        self.send_confirms();
         if result.is_ok() && !self.cluster().platform().sabotaged(Sabotage::CloseBeforeAcks) {
-            result = self.settled().await.and(result);
+            result = self.await_settles().await.and(result);
         }
         debug_assert!(self.backlogged.is_none(), "a backlogged channel cannot be closed by a request");
         if let Some(confirms) = &self.confirms
             && self.cluster().platform().sabotaged(Sabotage::TagsGoOn)
         {
-            self.parts.tags.borrow_mut().insert(self.parts.number, confirms.latest());
+            self.context.tags.borrow_mut().insert(self.context.number, confirms.latest());
         }
         // Parked deliveries never reached the client, so they must not count as failed deliveries.
         self.release_parked(|_| true);
-        let Parts { number, id, label, outgoing, inbox, state, endings, server, status, .. } = &self.parts;
+        let ChannelContext { number, id, label, outgoing, inbox, state, endings, server, status, .. } = &self.context;
         let (end_state, ending) = match result {
             Ok(End::ByClient) => {
                 outgoing.method(*number, &close_ok());
-                (State::Closed, Ending::Channel)
+                (State::Closed, CloseEvent::Channel)
             }
-            Ok(End::WithConnection) => (State::Closed, Ending::Channel),
+            Ok(End::WithConnection) => (State::Closed, CloseEvent::Channel),
             Err(error) if error.code.scope() == Scope::Channel => {
                 tracing::info!("{label}: channel {number} closed: {error}");
                 outgoing.method(*number, &error.channel_close());
-                (State::Closing, Ending::Channel)
+                (State::Closing, CloseEvent::Channel)
             }
-            Err(error) => (State::Closed, Ending::Error(error)),
+            Err(error) => (State::Closed, CloseEvent::Error(error)),
         };
         server.cluster.close_channel(*id);
         status.take();
@@ -224,13 +224,14 @@ impl<P: Platform> Channel<P> {
         let _ = endings.send(ending);
     }
 
-    async fn work(&mut self) -> Result<End, AmqpError> {
-        let mut next_look = pin!(self.next_look());
+    async fn event_loop(&mut self) -> Result<End, AmqpError> {
+        let mut timeout_check = pin!(self.schedule_timeout_check());
         loop {
             let mut idle = true;
-            self.copies = 0;
+            self.extra_copies = 0;
             for taken in 0..BATCH {
-                if self.backlogged.is_some() || !self.parts.outgoing.has_room() || taken + self.copies >= BATCH {
+                if self.backlogged.is_some() || !self.context.outgoing.has_space() || taken + self.extra_copies >= BATCH
+                {
                     break;
                 }
                 let Some((barrier, request)) = self.next_request() else { break };
@@ -241,25 +242,25 @@ impl<P: Platform> Channel<P> {
             }
             let platform = self.cluster().platform();
             if platform.chance(Chaos::ChannelLate) {
-                platform.sleep(Chaos::spell(platform, LATE_MAX)).await;
+                platform.sleep(Chaos::random_delay(platform, EVENT_DELAY_MAX)).await;
             }
             for _ in 0..BATCH {
-                if !self.parts.outgoing.has_room() {
+                if !self.context.outgoing.has_space() {
                     break;
                 }
-                let Ok(event) = self.parts.events.try_recv() else { break };
+                let Ok(event) = self.context.events.try_recv() else { break };
                 idle = false;
                 self.on_event(event);
             }
-            self.share_what_is_left();
-            self.tell_confirms();
+            self.distribute_unused_credit();
+            self.send_confirms();
             self.update_status();
             if !idle {
                 tokio::task::yield_now().await;
                 continue;
             }
-            if self.must_look_sooner() {
-                next_look.set(self.next_look());
+            if self.needs_earlier_timeout_check() {
+                timeout_check.set(self.schedule_timeout_check());
             }
             let (platform, offered_until) = (self.cluster().platform().clone(), self.offered_until());
             let offers_end = async {
@@ -270,18 +271,18 @@ impl<P: Platform> Channel<P> {
             };
             tokio::select! {
                 biased;
-                () = self.something_to_do() => {}
-                () = offers_end => self.share_room(),
-                () = &mut next_look => {
-                    self.look()?;
-                    next_look.set(self.next_look());
+                () = self.wait_for_work() => {}
+                () = offers_end => self.distribute_credit(),
+                () = &mut timeout_check => {
+                    self.check_consumer_timeout()?;
+                    timeout_check.set(self.schedule_timeout_check());
                 }
             }
         }
     }
 
     fn update_status(&mut self) {
-        let mut status = self.parts.status.borrow_mut();
+        let mut status = self.context.status.borrow_mut();
         status.prefetch = self.prefetch;
         status.prefetch_shared = self.prefetch_shared;
         status.confirms = self.confirms.is_some();
@@ -290,44 +291,44 @@ impl<P: Platform> Channel<P> {
         status.unconfirmed = self.confirms.as_ref().map_or(0, Confirms::waiting) as u64;
         // Consumer ids only increase, so any change to the set changes its size or its highest id.
         let listed = (self.consumers.len(), self.consumers.last_key_value().map_or(0, |(number, _)| *number));
-        if self.listed != listed {
-            self.listed = listed;
-            let channel = ChannelKey { session: self.cluster().session(), channel: self.parts.id };
+        if self.listed_consumers != listed {
+            self.listed_consumers = listed;
+            let channel = ChannelKey { session: self.cluster().session(), channel: self.context.id };
             let key = |consumer| ConsumerKey { channel, consumer };
             status.consumers = self.consumers.iter().map(|(number, it)| it.status(key(*number))).collect();
         }
     }
 
     /// Waits until the next request can be handled or a cluster event arrives. An event is handled here.
-    async fn something_to_do(&mut self) {
-        let backlog_low = self.parts.server.config.backlog_max / 2;
-        let Parts { outgoing, inbox, events, server, .. } = &mut self.parts;
-        outgoing.room().await;
+    async fn wait_for_work(&mut self) {
+        let backlog_low = self.context.server.config.backlog_max / 2;
+        let ChannelContext { outgoing, inbox, events, server, .. } = &mut self.context;
+        outgoing.wait_for_space().await;
         let request_allowed = async {
             match self.backlogged {
                 Some(group) => server.cluster.backlog_below(group, backlog_low).await,
-                None => inbox.arrival().await,
+                None => inbox.wait_for_request().await,
             }
         };
         tokio::select! {
             biased;
             Some(event) = events.recv() => self.on_event(event),
             () = request_allowed => {
-                self.drop_waiting();
-                self.go_on();
+                self.maybe_drop_blocked_publishes();
+                self.resume();
             }
         }
     }
 
     /// Waits up to `SETTLE_TIMEOUT` for the outcome of every unconfirmed publish.
-    async fn confirm_rest(&mut self) {
-        let patience = self.cluster().platform().sleep(SETTLE_PATIENCE);
-        let mut patience = std::pin::pin!(patience);
+    async fn await_confirms(&mut self) {
+        let timeout = self.cluster().platform().sleep(SETTLE_TIMEOUT);
+        let mut timeout = std::pin::pin!(timeout);
         while self.confirms.as_ref().is_some_and(Confirms::is_waiting) {
             tokio::select! {
                 biased;
-                Some(event) = self.parts.events.recv() => self.on_event(event),
-                () = &mut patience => return,
+                Some(event) = self.context.events.recv() => self.on_event(event),
+                () = &mut timeout => return,
             }
         }
     }
@@ -335,7 +336,7 @@ impl<P: Platform> Channel<P> {
     async fn handle(&mut self, request: Request, barrier: u64) -> Result<Flow, AmqpError> {
         match request {
             Request::Method(method, _charge) => {
-                let result = self.answer(&method).await;
+                let result = self.handle_method(&method).await;
                 result.map_err(|error| error.caused_by(&method))
             }
             Request::Publish(publish, content) => {
@@ -344,7 +345,7 @@ impl<P: Platform> Channel<P> {
             }
             Request::ConnectionEnds => Ok(Flow::End(End::WithConnection)),
             Request::TooLarge { size } => {
-                let limit = self.parts.server.config.message_size_max;
+                let limit = self.context.server.config.message_size_max;
                 let text = format!("message size {size} is larger than configured max size {limit}");
                 let error = AmqpError::new(ReplyCode::PreconditionFailed, text);
                 Err(caused_by_publish(error, basic::Publish::default()))
@@ -359,9 +360,10 @@ impl<P: Platform> Channel<P> {
                 self.sharing.done(group, sequence);
                 if self.awaited == Some((group, sequence)) {
                     self.awaited = None;
-                    self.answer = Some(outcome);
+                    self.awaited_outcome = Some(outcome);
                 } else if let Some(confirms) = &mut self.confirms {
-                    confirms.last_decides = self.parts.server.cluster.platform().sabotaged(Sabotage::LastQueueDecides);
+                    confirms.last_decides =
+                        self.context.server.cluster.platform().sabotaged(Sabotage::LastQueueDecides);
                     match outcome {
                         Outcome::Ended | Outcome::Full => confirms.refused(group, sequence),
                         // Any other outcome means that the operation was applied. Outcomes of settles are ignored.
@@ -373,7 +375,7 @@ impl<P: Platform> Channel<P> {
             ChannelEvent::Revoked { group } => self.on_revoked(group),
             ChannelEvent::Unreachable { group } => {
                 if self.awaited.take_if(|(of, _)| *of == group).is_some() {
-                    self.answer = Some(Outcome::Ended);
+                    self.awaited_outcome = Some(Outcome::Ended);
                 }
                 if let Some(confirms) = &mut self.confirms {
                     confirms.queue_gone(group, true);
@@ -383,10 +385,10 @@ impl<P: Platform> Channel<P> {
             // would never shrink.
             ChannelEvent::Behind { group } => {
                 let reason = "this node's disk has no room to catch up with a queue: connect to another node";
-                self.cluster().clients().close_users(Some(self.parts.connection), group, reason);
+                self.cluster().clients().close_users(Some(self.context.connection), group, reason);
             }
             ChannelEvent::QueueDeleted { group } | ChannelEvent::QueueLost { group } => {
-                self.forget(group);
+                self.mark_deleted(group);
                 // Pending publishes to a deleted transient queue are acked: each was either enqueued before the
                 // deletion or too late to be routed there.
                 let kept = group.is_transient() && matches!(event, ChannelEvent::QueueDeleted { .. });
@@ -399,23 +401,23 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Marks a queue as deleted and drops the channel's state for it. The metadata may still list the queue briefly.
-    fn forget(&mut self, group: GroupId) {
+    fn mark_deleted(&mut self, group: GroupId) {
         self.settling.remove(&group);
-        self.given_up.remove(&group);
+        self.dead_lettering.remove(&group);
         self.sharing.forget(group);
         if self.deleted.len() >= DELETED_MAX {
-            let cluster = self.parts.server.cluster.clone();
+            let cluster = self.context.server.cluster.clone();
             self.deleted.retain(|group| cluster.meta().queue_of(*group).is_some());
         }
         self.deleted.insert(group);
     }
 
     /// Sends the confirms that are ready.
-    fn tell_confirms(&mut self) {
+    fn send_confirms(&mut self) {
         let Some(confirms) = self.confirms.as_mut().filter(|_| !self.committing) else { return };
-        self.parts.server.tally.add(Counted::Confirmed, confirms.acked());
+        self.context.server.counters.add(ClientCounter::Confirmed, confirms.acked());
         let (mut ready, latest) = (confirms.take_ready(), confirms.latest());
-        let platform = self.parts.server.cluster.platform();
+        let platform = self.context.server.cluster.platform();
         if platform.sabotaged(Sabotage::NackComesLast) {
             ready.sort_by_key(|confirm| matches!(confirm, Confirm::Nack { .. }));
         }
@@ -426,18 +428,18 @@ impl<P: Platform> Channel<P> {
                     basic::AMQPMethod::Nack(basic::Nack { delivery_tag: tag, multiple: false, requeue: false })
                 }
             };
-            if let Some((method, further)) = tamper::confirmed(platform, &confirm, latest, method) {
-                self.parts.outgoing.method(self.parts.number + further, &AMQPClass::Basic(method));
+            if let Some((method, channel_offset)) = tamper::alter_confirm(platform, &confirm, latest, method) {
+                self.context.outgoing.method(self.context.number + channel_offset, &AMQPClass::Basic(method));
             }
         }
     }
 
     pub(super) fn cluster(&self) -> &Cluster<P> {
-        &self.parts.server.cluster
+        &self.context.server.cluster
     }
 
     pub(super) fn reply(&self, method: AMQPClass) {
-        self.parts.outgoing.method(self.parts.number, &method);
+        self.context.outgoing.method(self.context.number, &method);
     }
 
     pub(super) fn reply_queue(&self, method: queue::AMQPMethod) {
@@ -450,12 +452,12 @@ impl<P: Platform> Channel<P> {
 
     /// Submits an operation and waits for its outcome, handling other events meanwhile. Cancel-safe: the operation
     /// proceeds if the future is dropped.
-    pub(super) async fn outcome(&mut self, group: GroupId, operation: Operation) -> Result<Outcome, QueueGone> {
+    pub(super) async fn execute(&mut self, group: GroupId, operation: Operation) -> Result<Outcome, QueueGone> {
         // Discard any outcome left over from a cancelled call.
-        self.answer = None;
+        self.awaited_outcome = None;
         self.awaited = Some((group, self.cluster().submit(group, operation)));
         loop {
-            if let Some(outcome) = self.answer.take() {
+            if let Some(outcome) = self.awaited_outcome.take() {
                 return if outcome == Outcome::Ended { Err(QueueGone) } else { Ok(outcome) };
             }
             if self.deleted.contains(&group) {
@@ -464,12 +466,12 @@ impl<P: Platform> Channel<P> {
             }
             let event = self.next_event().await;
             self.on_event(event);
-            self.tell_confirms();
+            self.send_confirms();
         }
     }
 
     /// Awaits `future` while handling cluster events.
-    pub(super) async fn meanwhile<T>(&mut self, future: impl Future<Output = T>) -> T {
+    pub(super) async fn await_handling_events<T>(&mut self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);
         loop {
             let event = tokio::select! {
@@ -478,14 +480,14 @@ impl<P: Platform> Channel<P> {
                 event = self.next_event() => event,
             };
             self.on_event(event);
-            self.tell_confirms();
+            self.send_confirms();
         }
     }
 
     /// Waits for space in the output buffer, then returns the next cluster event. Cancel-safe.
     pub(super) async fn next_event(&mut self) -> ChannelEvent {
-        self.parts.outgoing.room().await;
-        match self.parts.events.recv().await {
+        self.context.outgoing.wait_for_space().await;
+        match self.context.events.recv().await {
             Some(event) => event,
             // The event stream closes only when the whole node is stopping.
             None => std::future::pending().await,
@@ -497,7 +499,7 @@ impl<P: Platform> Channel<P> {
         loop {
             let cluster = self.cluster().clone();
             let operation = operation.clone();
-            match self.meanwhile(async move { cluster.change_meta(operation).await }).await {
+            match self.await_handling_events(async move { cluster.change_meta(operation).await }).await {
                 MetaOutcome::Refused(refusal) => return Err(refusal.into()),
                 // The operation was applied, but its outcome is unknown. Every metadata operation is safe to retry.
                 MetaOutcome::Missed => {}

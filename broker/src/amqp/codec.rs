@@ -177,12 +177,12 @@ pub fn decode_properties(bytes: &[u8]) -> Result<BasicProperties, FrameError> {
 
 /// Encodes content properties in wire format.
 pub fn encode_properties(properties: &BasicProperties) -> Bytes {
-    written(gen_properties(properties)(WriteContext::from(Vec::new()))).into()
+    generated_bytes(gen_properties(properties)(WriteContext::from(Vec::new()))).into()
 }
 
 /// Encodes a field value in wire format.
 pub(super) fn encode_value(value: &AMQPValue) -> Vec<u8> {
-    written(gen_value(value)(WriteContext::from(Vec::new())))
+    generated_bytes(gen_value(value)(WriteContext::from(Vec::new())))
 }
 
 /// Appends a method frame.
@@ -190,7 +190,7 @@ pub fn put_method(out: &mut Vec<u8>, channel: u16, method: &AMQPClass) {
     let start = out.len();
     put_head(out, FRAME_METHOD, channel, 0);
     if !frequent::write(out, method) {
-        *out = written(gen_class(method)(WriteContext::from(std::mem::take(out))));
+        *out = generated_bytes(gen_class(method)(WriteContext::from(std::mem::take(out))));
     }
     let size = size_field(out.len() - start - FRAME_HEAD);
     out[start + FRAME_HEAD - size.len()..start + FRAME_HEAD].copy_from_slice(&size);
@@ -232,7 +232,7 @@ fn size_field(size: usize) -> [u8; 4] {
     u32::try_from(size).expect("a frame is smaller than 4 GiB").to_be_bytes()
 }
 
-fn written(result: Result<WriteContext<Vec<u8>>, GenError>) -> Vec<u8> {
+fn generated_bytes(result: Result<WriteContext<Vec<u8>>, GenError>) -> Vec<u8> {
     result.expect("writing to memory does not fail").into_inner().0
 }
 

@@ -13,7 +13,7 @@ pub(super) struct Confirms {
     /// The tag of the latest publish. Tags start at 1.
     last: u64,
     /// Publishes that still await the outcome from at least one queue, by tag.
-    open: BTreeMap<u64, Open>,
+    pending: BTreeMap<u64, PendingPublish>,
     /// Maps each pending operation (queue and sequence number) to the tag of its publish.
     operations: BTreeMap<(GroupId, u64), u64>,
     acked: BTreeSet<u64>,
@@ -23,7 +23,7 @@ pub(super) struct Confirms {
 }
 
 #[derive(Debug)]
-struct Open {
+struct PendingPublish {
     queues: usize,
     /// A target queue refused the message or was lost, so the publish will be nacked.
     lost: bool,
@@ -38,7 +38,7 @@ pub(super) enum Confirm {
 
 impl Confirms {
     /// Creates a tracker whose first publish gets the tag `last + 1`. `last` is 0 except under a planted bug.
-    pub(super) fn after(last: u64) -> Self {
+    pub(super) fn starting_after(last: u64) -> Self {
         Self { last, ..Self::default() }
     }
 
@@ -54,13 +54,13 @@ impl Confirms {
         if queues == 0 {
             self.acked.insert(tag);
         } else {
-            self.open.insert(tag, Open { queues, lost: false });
+            self.pending.insert(tag, PendingPublish { queues, lost: false });
         }
     }
 
     /// Marks the latest publish to be nacked, regardless of the outcomes from its queues.
     pub(super) fn refuse_latest(&mut self) {
-        if let Some(open) = self.open.get_mut(&self.last) {
+        if let Some(open) = self.pending.get_mut(&self.last) {
             open.lost = true;
         } else if self.acked.remove(&self.last) {
             self.nacked.insert(self.last);
@@ -69,12 +69,12 @@ impl Confirms {
 
     /// Returns the number of publishes that await an outcome.
     pub(super) fn waiting(&self) -> usize {
-        self.open.len()
+        self.pending.len()
     }
 
     /// Returns whether any publish awaits an outcome.
     pub(super) fn is_waiting(&self) -> bool {
-        !self.open.is_empty()
+        !self.pending.is_empty()
     }
 
     /// Returns the number of publishes whose ack is ready but not yet sent.
@@ -95,14 +95,14 @@ impl Confirms {
     /// Records that a queue applied an operation. Returns whether the operation belonged to a publish.
     pub(super) fn applied(&mut self, group: GroupId, sequence: u64) -> bool {
         let Some(tag) = self.operations.remove(&(group, sequence)) else { return false };
-        self.answered(tag, false);
+        self.record_outcome(tag, false);
         true
     }
 
     /// Records that a deleted or full queue refused an operation. Its publish will be nacked.
     pub(super) fn refused(&mut self, group: GroupId, sequence: u64) {
         if let Some(tag) = self.operations.remove(&(group, sequence)) {
-            self.answered(tag, true);
+            self.record_outcome(tag, true);
         }
     }
 
@@ -113,17 +113,17 @@ impl Confirms {
             self.operations.range((group, 0)..=(group, u64::MAX)).map(|(key, tag)| (*key, *tag)).collect();
         for (operation, tag) in gone {
             self.operations.remove(&operation);
-            self.answered(tag, lost);
+            self.record_outcome(tag, lost);
         }
     }
 
-    fn answered(&mut self, tag: u64, lost: bool) {
-        let open = self.open.get_mut(&tag).expect("an operation's publish is open until all its queues answered");
+    fn record_outcome(&mut self, tag: u64, lost: bool) {
+        let open = self.pending.get_mut(&tag).expect("an operation's publish is open until all its queues answered");
         open.queues -= 1;
         open.lost = lost || (open.lost && !self.last_decides);
         if open.queues == 0 {
             let lost = open.lost;
-            self.open.remove(&tag);
+            self.pending.remove(&tag);
             if lost { &mut self.nacked } else { &mut self.acked }.insert(tag);
         }
     }
@@ -135,7 +135,7 @@ impl Confirms {
         }
         // Send nacks first, so that a later ack with `multiple` does not cover the nacked tags.
         let mut ready: Vec<_> = std::mem::take(&mut self.nacked).into_iter().map(|tag| Confirm::Nack { tag }).collect();
-        let lowest_open = self.open.first_key_value().map_or(u64::MAX, |(tag, _)| *tag);
+        let lowest_open = self.pending.first_key_value().map_or(u64::MAX, |(tag, _)| *tag);
         let above = self.acked.split_off(&lowest_open);
         let below = std::mem::take(&mut self.acked);
         if let Some(tag) = below.last() {
@@ -156,7 +156,7 @@ mod tests {
     const OTHER: GroupId = GroupId(3);
 
     #[test]
-    fn what_becomes_ready_together_is_acked_together() {
+    fn confirms_that_are_ready_together_share_one_ack() {
         let mut confirms = Confirms::default();
         for sequence in 1..=3 {
             confirms.published([(QUEUE, sequence)]);
@@ -193,7 +193,7 @@ mod tests {
     }
 
     /// Applies a confirm as a client would, moving the tags that it covers from `open` to `confirmed`.
-    fn receive(open: &mut BTreeSet<u64>, told: &mut BTreeMap<u64, bool>, confirm: Confirm) {
+    fn receive(open: &mut BTreeSet<u64>, confirmed: &mut BTreeMap<u64, bool>, confirm: Confirm) {
         let (tags, ack): (Vec<u64>, _) = match confirm {
             Confirm::Ack { tag, multiple: true } => (open.range(..=tag).copied().collect(), true),
             Confirm::Ack { tag, multiple: false } => (vec![tag], true),
@@ -201,7 +201,7 @@ mod tests {
         };
         for tag in tags {
             assert!(open.remove(&tag), "{tag} was confirmed twice or before it was published");
-            told.insert(tag, ack);
+            confirmed.insert(tag, ack);
         }
     }
 
@@ -211,7 +211,7 @@ mod tests {
         /// For any order of outcomes, each publish is confirmed exactly once. It is acked if and only if all its queues
         /// applied it.
         #[test]
-        fn a_client_hears_of_every_publish_once_and_truly(
+        fn every_publish_is_confirmed_once_with_the_right_outcome(
             publishes in vec(0usize..4, 1..40),
             order in vec((any::<usize>(), 0u8..8), 0..200),
         ) {
@@ -219,7 +219,7 @@ mod tests {
             let (mut open, mut told) = (BTreeSet::new(), BTreeMap::new());
             let mut waiting: Vec<(GroupId, u64)> = Vec::new();
             let mut remaining: BTreeMap<u64, usize> = BTreeMap::new();
-            let mut truth: BTreeMap<u64, bool> = BTreeMap::new();
+            let mut expected: BTreeMap<u64, bool> = BTreeMap::new();
             let mut publishes = publishes.into_iter().zip(1u64..);
             let mut steps = order.into_iter();
             loop {
@@ -230,7 +230,7 @@ mod tests {
                     waiting.extend(operations);
                     open.insert(tag);
                     remaining.insert(tag, queues);
-                    truth.insert(tag, true);
+                    expected.insert(tag, true);
                 } else if waiting.is_empty() {
                     break;
                 } else if action == 7 {
@@ -238,7 +238,7 @@ mod tests {
                     confirms.queue_gone(group, true);
                     for (_, tag) in waiting.extract_if(.., |(other, _)| *other == group) {
                         *remaining.get_mut(&tag).unwrap() -= 1;
-                        truth.insert(tag, false);
+                        expected.insert(tag, false);
                     }
                 } else {
                     let (group, tag) = waiting.swap_remove(pick % waiting.len());
@@ -257,7 +257,7 @@ mod tests {
                 receive(&mut open, &mut told, confirm);
             }
             prop_assert!(open.is_empty());
-            prop_assert_eq!(told, truth);
+            prop_assert_eq!(told, expected);
         }
     }
 }

@@ -19,17 +19,17 @@ use tokio::{
 
 use super::{
     Server,
-    access::Door,
-    blockade::Blockade,
+    access::ClientOrigin,
+    blocked_notifier::BlockedNotifier,
     channel::{self, Channel},
     codec::Frame,
     content::{Assembly, Request},
     error::{AmqpError, ReplyCode},
-    handshake::{self, Agreed, HandshakeError},
+    handshake::{self, HandshakeError, Negotiated},
     inbox::Inbox,
     incoming::{Incoming, IncomingError},
     intake::{Intake, Pause},
-    names::in_one_line,
+    names::strip_line_breaks,
     outgoing::Outgoing,
 };
 use crate::{
@@ -43,14 +43,14 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the broker waits after `connection.close-ok` for the client to close the socket. Some clients report an
 /// error if the broker closes first.
-const HANG_UP_GRACE: Duration = Duration::from_millis(200);
+const SOCKET_CLOSE_GRACE: Duration = Duration::from_millis(200);
 
 /// How long channels may keep handling queued requests after their connection ends. Publishes and settles are
 /// immediate, but a request that waits for the cluster delays later requests.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Notifies a connection's reader that a channel has ended or that the connection must end.
-pub(super) enum Ending {
+pub(super) enum CloseEvent {
     /// A channel has ended. Its shared state shows whether it is closing or closed.
     Channel,
     /// The connection must be closed with this error.
@@ -65,14 +65,14 @@ pub(super) enum Peer {
     /// A network client, with its own address and the listener's address.
     Remote { from: String, to: String },
     /// An in-process connection from this node.
-    Here,
+    InProcess,
 }
 
 impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Remote { from, .. } => f.write_str(from),
-            Self::Here => f.write_str("this node"),
+            Self::InProcess => f.write_str("this node"),
         }
     }
 }
@@ -87,16 +87,21 @@ pub(super) async fn serve<P: Platform>(
     let platform = server.cluster.platform().clone();
     let (read_half, mut write_half) = tokio::io::split(stream);
     let mut incoming = Incoming::new(platform.clone(), read_half, server.config.frame_max);
-    let gate = Door { server: &server, is_known: matches!(peer, Peer::Here), peer: &peer, certificate };
-    server.greeting.update(|count| count + 1);
+    let origin = ClientOrigin {
+        server: &server,
+        is_preauthenticated: matches!(peer, Peer::InProcess),
+        peer: &peer,
+        certificate,
+    };
+    server.handshaking.update(|count| count + 1);
     let handshake = tokio::select! {
         biased;
-        result = handshake::accept(&mut incoming, &mut write_half, &server.config, &gate) => result,
-        () = platform.sleep(server.config.handshake_timeout) => Err(HandshakeError::Gone("handshake timeout".into())),
+        result = handshake::accept(&mut incoming, &mut write_half, &server.config, &origin) => result,
+        () = platform.sleep(server.config.handshake_timeout) => Err(HandshakeError::Aborted("handshake timeout".into())),
     };
-    server.greeting.update(|count| count - 1);
-    let agreed = match handshake {
-        Ok(agreed) => agreed,
+    server.handshaking.update(|count| count - 1);
+    let negotiated = match handshake {
+        Ok(negotiated) => negotiated,
         Err(error) => {
             match &error {
                 // Port probes disconnect without sending anything, so log at debug level only.
@@ -112,69 +117,81 @@ pub(super) async fn serve<P: Platform>(
         }
     };
     let (endings, endings_in) = mpsc::unbounded_channel();
-    let outgoing = Outgoing::new(agreed.frame_max, &server.output);
-    let writer = outgoing.clone().write_to(platform.clone(), write_half, agreed.heartbeat);
+    let outgoing = Outgoing::new(negotiated.frame_max, &server.output);
+    let writer = outgoing.clone().write_to(platform.clone(), write_half, negotiated.heartbeat);
     let broken = endings.clone();
     drop(platform.spawn("amqp-writer", async move {
         writer.await;
         // The send fails only if the connection has already ended.
-        let _ = broken.send(Ending::Broken);
+        let _ = broken.send(CloseEvent::Broken);
     }));
-    let blockade = Rc::new(Blockade::new(outgoing.clone(), agreed.blocked_notify));
+    let blocked_notifier = Rc::new(BlockedNotifier::new(outgoing.clone(), negotiated.blocked_notify));
     let (channels, tags) = (BTreeMap::new(), Rc::default());
     let id = server.next_connection();
-    let client = client(&agreed, &peer, incoming.heard().get(), &blockade, &endings);
+    let client = client(&negotiated, &peer, incoming.last_received().get(), &blocked_notifier, &endings);
     if let Peer::Remote { .. } = peer {
         server.cluster.clients().add(id, Rc::clone(&client));
     }
-    let label = label(&agreed, &peer);
+    let label = label(&negotiated, &peer);
     if let Peer::Remote { .. } = peer {
-        let (library, vhost) = (&agreed.library, &agreed.vhost);
+        let (library, vhost) = (&negotiated.library, &negotiated.vhost);
         tracing::info!("{label}: connected to virtual host '{vhost}' by {library}");
     }
     let intake = Intake::new(&server.intake);
-    let connection =
-        Connection { id, server, agreed, peer, label, client, outgoing, blockade, endings, channels, intake, tags };
+    let connection = Connection {
+        id,
+        server,
+        negotiated,
+        peer,
+        label,
+        client,
+        outgoing,
+        blocked_notifier,
+        endings,
+        channels,
+        intake,
+        tags,
+    };
     connection.run(incoming, endings_in).await;
 }
 
 /// Returns the client's label for log messages: user, address and connection name.
-fn label(agreed: &Agreed, peer: &Peer) -> Rc<str> {
-    let name = agreed.client_name.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
-    format!("'{}' at {peer}{name}", agreed.user).into()
+fn label(negotiated: &Negotiated, peer: &Peer) -> Rc<str> {
+    let name = negotiated.client_name.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
+    format!("'{}' at {peer}{name}", negotiated.user).into()
 }
 
 /// Builds the handle through which operators inspect and close a connection.
 fn client(
-    agreed: &Agreed,
+    negotiated: &Negotiated,
     peer: &Peer,
     since: Duration,
-    blockade: &Rc<Blockade>,
-    endings: &mpsc::UnboundedSender<Ending>,
+    blocked_notifier: &Rc<BlockedNotifier>,
+    endings: &mpsc::UnboundedSender<CloseEvent>,
 ) -> Rc<Client> {
     let name = match peer {
         Peer::Remote { from, to } => format!("{from} -> {to}"),
-        Peer::Here => peer.to_string(),
+        Peer::InProcess => peer.to_string(),
     };
     let about = ConnectionStatus {
         name,
-        client_name: agreed.client_name.clone(),
-        library: agreed.library.clone(),
-        user: agreed.user.clone(),
-        vhost: agreed.vhost.to_string(),
-        heartbeat: agreed.heartbeat.as_secs(),
-        frame_max: agreed.frame_max,
-        channel_max: agreed.channel_max,
+        client_name: negotiated.client_name.clone(),
+        library: negotiated.library.clone(),
+        user: negotiated.user.clone(),
+        vhost: negotiated.vhost.to_string(),
+        heartbeat: negotiated.heartbeat.as_secs(),
+        frame_max: negotiated.frame_max,
+        channel_max: negotiated.channel_max,
         age: Duration::ZERO,
         blocked: false,
         channels: Vec::new(),
     };
-    let (blockade, endings) = (Rc::clone(blockade), endings.clone());
+    let (blocked_notifier, endings) = (Rc::clone(blocked_notifier), endings.clone());
     let close = move |reason: &str| {
         // The send fails only if the connection is already ending.
-        let _ = endings.send(Ending::Error(AmqpError::new(ReplyCode::ConnectionForced, reason)));
+        let _ = endings.send(CloseEvent::Error(AmqpError::new(ReplyCode::ConnectionForced, reason)));
     };
-    let blocked = Box::new(move || blockade.asks_to_hold_back());
+    let blocked = Box::new(move || blocked_notifier.is_client_blocked());
     Rc::new(Client { about, since, blocked, channels: RefCell::default(), close: Box::new(close) })
 }
 
@@ -190,7 +207,7 @@ async fn refuse<P: Platform>(
         biased;
         () = async {
             if handshake::send(output, close).await.is_ok() {
-                until_close_ok(incoming).await;
+                read_until_close_ok(incoming).await;
             }
             // Ignore errors: the client may have disconnected already.
             let _ = output.shutdown().await;
@@ -199,7 +216,7 @@ async fn refuse<P: Platform>(
     }
 }
 
-async fn until_close_ok<P: Platform>(incoming: &mut Incoming<P, impl AsyncRead + Unpin>) {
+async fn read_until_close_ok<P: Platform>(incoming: &mut Incoming<P, impl AsyncRead + Unpin>) {
     use connection::AMQPMethod::CloseOk;
     loop {
         match incoming.frame().await {
@@ -211,7 +228,7 @@ async fn until_close_ok<P: Platform>(incoming: &mut Incoming<P, impl AsyncRead +
     }
 }
 
-async fn until_end<P: Platform>(incoming: &mut Incoming<P, impl AsyncRead + Unpin>) {
+async fn read_until_eof<P: Platform>(incoming: &mut Incoming<P, impl AsyncRead + Unpin>) {
     loop {
         match incoming.frame().await {
             Ok(Some(_)) => {}
@@ -225,22 +242,22 @@ struct Connection<P: Platform> {
     /// The connection's id, unique within the node's session.
     id: u64,
     server: Rc<Server<P>>,
-    agreed: Agreed,
+    negotiated: Negotiated,
     peer: Peer,
     /// Identifies the client in log messages.
     label: Rc<str>,
     client: Rc<Client>,
     outgoing: Outgoing,
-    blockade: Rc<Blockade>,
-    endings: mpsc::UnboundedSender<Ending>,
-    channels: BTreeMap<u16, Slot>,
+    blocked_notifier: Rc<BlockedNotifier>,
+    endings: mpsc::UnboundedSender<CloseEvent>,
+    channels: BTreeMap<u16, ChannelSlot>,
     intake: Intake,
     /// Confirm tags kept for a planted bug. See [`channel::ChannelContext::tags`].
     tags: Rc<RefCell<BTreeMap<u16, u64>>>,
 }
 
 /// The state that the connection's reader keeps for one channel.
-struct Slot {
+struct ChannelSlot {
     /// The channel's id in the cluster.
     id: u64,
     state: Rc<Cell<channel::State>>,
@@ -276,7 +293,7 @@ impl<P: Platform> Connection<P> {
     async fn run(
         mut self,
         mut incoming: Incoming<P, impl AsyncRead + Unpin>,
-        mut endings: mpsc::UnboundedReceiver<Ending>,
+        mut endings: mpsc::UnboundedReceiver<CloseEvent>,
     ) {
         let end = self.read(&mut incoming, &mut endings).await;
         // Other connections must not wait for messages that will never be completed.
@@ -285,9 +302,9 @@ impl<P: Platform> Connection<P> {
             slot.assembly = Assembly::Idle;
             slot.unfinished.resize(0);
         }
-        let settled = self.end_channels(&mut endings).await;
+        let settled = self.drain_channels(&mut endings).await;
         if matches!(end, End::ByClient) || !self.server.cluster.platform().sabotaged(Sabotage::ExclusiveOutlives) {
-            self.end_exclusive().await;
+            self.delete_exclusive_queues().await;
         }
         self.server.cluster.clients().remove(self.id);
         // Send `close-ok` only if all settles were applied. Its absence warns the client that its last acks may be
@@ -299,36 +316,36 @@ impl<P: Platform> Connection<P> {
             self.outgoing.method(0, &AMQPClass::Connection(close_ok));
             tokio::select! {
                 biased;
-                () = until_end(&mut incoming) => {}
-                () = self.server.cluster.platform().sleep(HANG_UP_GRACE) => {}
+                () = read_until_eof(&mut incoming) => {}
+                () = self.server.cluster.platform().sleep(SOCKET_CLOSE_GRACE) => {}
             }
         }
         match &end {
             // In-process connections serve HTTP requests, which report their own result.
-            _ if matches!(self.peer, Peer::Here) => {}
+            _ if matches!(self.peer, Peer::InProcess) => {}
             End::ByClient => tracing::info!("{}: closed its connection", self.label),
             End::Error(error) => tracing::info!("{}: connection closed: {error}", self.label),
             End::Lost => tracing::info!("{}: disconnected without closing its connection", self.label),
         }
-        let mut answers = true;
+        let mut responded = true;
         if let End::Error(error) = end {
             self.outgoing.method(0, &error.connection_close());
-            answers = tokio::select! {
+            responded = tokio::select! {
                 biased;
-                () = until_close_ok(&mut incoming) => true,
+                () = read_until_close_ok(&mut incoming) => true,
                 () = self.server.cluster.platform().sleep(CLOSE_TIMEOUT) => false,
             };
         }
         self.outgoing.finish();
         // The client is gone or hung. Do not wait any longer, because node shutdown waits for all connections.
-        if !answers {
+        if !responded {
             return;
         }
         // Drain the socket. Closing with unread input can reset the connection and make the client lose the broker's
         // last frames.
         tokio::select! {
             biased;
-            () = until_end(&mut incoming) => {}
+            () = read_until_eof(&mut incoming) => {}
             () = self.server.cluster.platform().sleep(CLOSE_TIMEOUT) => {}
         }
     }
@@ -337,16 +354,21 @@ impl<P: Platform> Connection<P> {
     async fn read(
         &mut self,
         incoming: &mut Incoming<P, impl AsyncRead + Unpin>,
-        endings: &mut mpsc::UnboundedReceiver<Ending>,
+        endings: &mut mpsc::UnboundedReceiver<CloseEvent>,
     ) -> End {
         let platform = self.server.cluster.platform().clone();
-        let heard = incoming.heard();
-        let silence = silence(platform.clone(), Rc::clone(&heard), self.agreed.heartbeat, Rc::clone(&self.blockade));
-        let mut silence = pin!(silence);
+        let last_received = incoming.last_received();
+        let heartbeat_expired = heartbeat_timeout(
+            platform.clone(),
+            Rc::clone(&last_received),
+            self.negotiated.heartbeat,
+            Rc::clone(&self.blocked_notifier),
+        );
+        let mut heartbeat_expired = pin!(heartbeat_expired);
         loop {
             let frame = tokio::select! {
                 biased;
-                ending = endings.recv() => match ended(ending) {
+                ending = endings.recv() => match connection_end(ending) {
                     Some(end) => return end,
                     None => continue,
                 },
@@ -355,7 +377,7 @@ impl<P: Platform> Connection<P> {
                     continue;
                 }
                 frame = incoming.frame() => frame,
-                () = &mut silence => {
+                () = &mut heartbeat_expired => {
                     tracing::info!("{}: missed two heartbeats", self.label);
                     return End::Lost;
                 }
@@ -381,7 +403,7 @@ impl<P: Platform> Connection<P> {
                         return end;
                     }
                     // The broker was not reading, so the pause must not count towards the heartbeat timeout.
-                    heard.set(platform.now());
+                    last_received.set(platform.now());
                 }
                 Err(error) => return End::Error(error),
             }
@@ -393,21 +415,21 @@ impl<P: Platform> Connection<P> {
         &mut self,
         pause: Option<Pause>,
         inbox: &Inbox,
-        endings: &mut mpsc::UnboundedReceiver<Ending>,
+        endings: &mut mpsc::UnboundedReceiver<CloseEvent>,
     ) -> Option<End> {
         let mut may_read = pin!(async {
             if let Some(pause) = pause {
-                self.intake.wait(pause, self.server.cluster.platform(), &self.blockade).await;
+                self.intake.wait(pause, self.server.cluster.platform(), &self.blocked_notifier).await;
             }
-            if !inbox.has_room() {
+            if !inbox.has_space() {
                 self.intake.end_turn();
-                inbox.room().await;
+                inbox.wait_for_space().await;
             }
         });
         loop {
             tokio::select! {
                 biased;
-                ending = endings.recv() => if let Some(end) = ended(ending) {
+                ending = endings.recv() => if let Some(end) = connection_end(ending) {
                     return Some(end);
                 },
                 () = &mut may_read => return None,
@@ -426,7 +448,7 @@ impl<P: Platform> Connection<P> {
             Frame::Header(0, _) | Frame::Body(0, _) => {
                 Err(AmqpError::new(ReplyCode::UnexpectedFrame, "content does not belong on channel 0"))
             }
-            Frame::Method(number, method) => self.channel_method(number, in_one_line(method)),
+            Frame::Method(number, method) => self.channel_method(number, strip_line_breaks(method)),
             Frame::Header(number, header) => {
                 let size_max = self.server.config.message_size_max;
                 self.channel_content(number, |assembly| assembly.header(header, size_max))
@@ -492,7 +514,7 @@ impl<P: Platform> Connection<P> {
             None if received > 0 => self.intake.check_unfinished()?,
             None => None,
         };
-        let may_read = pause.is_none() && slot.inbox.has_room();
+        let may_read = pause.is_none() && slot.inbox.has_space();
         Ok(if may_read { Next::Read } else { Next::WaitFor(pause, Rc::clone(&slot.inbox)) })
     }
 
@@ -507,7 +529,7 @@ impl<P: Platform> Connection<P> {
     }
 
     fn open(&mut self, number: u16, method: &AMQPClass) -> Result<(), AmqpError> {
-        let channel_max = self.agreed.channel_max;
+        let channel_max = self.negotiated.channel_max;
         // As in RabbitMQ, `channel_max` limits how many channels are open, not the highest channel number.
         self.channels.retain(|_, slot| slot.state.get() != channel::State::Closed);
         self.client.channels.borrow_mut().retain(|number, _| self.channels.contains_key(number));
@@ -527,17 +549,17 @@ impl<P: Platform> Connection<P> {
         let inbox = Rc::new(Inbox::default());
         let status = Rc::new(RefCell::new(ChannelStatus { number, ..ChannelStatus::default() }));
         self.client.channels.borrow_mut().insert(number, Rc::clone(&status));
-        let channel = Channel::new(channel::Parts {
+        let channel = Channel::new(channel::ChannelContext {
             server: Rc::clone(&self.server),
             number,
             id,
             label: Rc::clone(&self.label),
-            user: self.agreed.user.clone(),
+            user: self.negotiated.user.clone(),
             connection: self.id,
-            vhost: Rc::clone(&self.agreed.vhost),
-            cancel_notify: self.agreed.consumer_cancel_notify,
+            vhost: Rc::clone(&self.negotiated.vhost),
+            cancel_notify: self.negotiated.consumer_cancel_notify,
             outgoing: self.outgoing.clone(),
-            blockade: Rc::clone(&self.blockade),
+            blocked_notifier: Rc::clone(&self.blocked_notifier),
             tags: Rc::clone(&self.tags),
             inbox: Rc::clone(&inbox),
             events: events.limited_by(self.outgoing.budget()),
@@ -547,7 +569,7 @@ impl<P: Platform> Connection<P> {
         });
         let task = cluster.platform().spawn("amqp-channel", channel.run());
         let unfinished = self.intake.body_charge();
-        self.channels.insert(number, Slot { id, state, inbox, task, assembly: Assembly::default(), unfinished });
+        self.channels.insert(number, ChannelSlot { id, state, inbox, task, assembly: Assembly::default(), unfinished });
         let open_ok = channel_class::AMQPMethod::OpenOk(channel_class::OpenOk {});
         self.outgoing.method(number, &AMQPClass::Channel(open_ok));
         Ok(())
@@ -555,24 +577,24 @@ impl<P: Platform> Connection<P> {
 
     /// Deletes this connection's exclusive queues. Waits up to `DRAIN_TIMEOUT`, so that their names are free when the
     /// client receives `connection.close-ok`.
-    async fn end_exclusive(&self) {
+    async fn delete_exclusive_queues(&self) {
         let cluster = &self.server.cluster;
         tokio::select! {
             biased;
             () = cluster.end_exclusive(self.id) => {}
-            () = cluster.platform().sleep(DRAIN_PATIENCE) => {}
+            () = cluster.platform().sleep(DRAIN_TIMEOUT) => {}
         }
     }
 
     /// Lets all channels finish their queued requests, and aborts them after `DRAIN_TIMEOUT`. Returns whether all
     /// requests completed.
-    async fn end_channels(&mut self, endings: &mut mpsc::UnboundedReceiver<Ending>) -> bool {
-        let forgets = self.server.cluster.platform().sabotaged(Sabotage::GoodbyeForgets);
+    async fn drain_channels(&mut self, endings: &mut mpsc::UnboundedReceiver<CloseEvent>) -> bool {
+        let drops_requests = self.server.cluster.platform().sabotaged(Sabotage::GoodbyeForgets);
         for slot in self.channels.values() {
-            while forgets && slot.inbox.pop().is_some() {}
+            while drops_requests && slot.inbox.pop().is_some() {}
             slot.inbox.push(0, Request::ConnectionEnds);
         }
-        let mut patience = pin!(self.server.cluster.platform().sleep(DRAIN_PATIENCE));
+        let mut timeout = pin!(self.server.cluster.platform().sleep(DRAIN_TIMEOUT));
         let mut channels = std::mem::take(&mut self.channels);
         let mut settled = true;
         loop {
@@ -585,9 +607,9 @@ impl<P: Platform> Connection<P> {
                 // Only an internal error means that work was lost. Other errors are ignored, since the connection is
                 // already ending.
                 ending = endings.recv() => {
-                    settled &= !matches!(ending, Some(Ending::Error(error)) if error.code == ReplyCode::InternalError);
+                    settled &= !matches!(ending, Some(CloseEvent::Error(error)) if error.code == ReplyCode::InternalError);
                 }
-                () = &mut patience => break,
+                () = &mut timeout => break,
             }
         }
         for slot in channels.into_values() {
@@ -616,26 +638,31 @@ fn not_open(number: u16) -> AmqpError {
     AmqpError::new(ReplyCode::ChannelError, format!("expected 'channel.open' on channel {number}"))
 }
 
-fn ended(ending: Option<Ending>) -> Option<End> {
+fn connection_end(ending: Option<CloseEvent>) -> Option<End> {
     match ending {
-        Some(Ending::Error(error)) => Some(End::Error(error)),
-        Some(Ending::Broken) | None => Some(End::Lost),
-        Some(Ending::Channel) => None,
+        Some(CloseEvent::Error(error)) => Some(End::Error(error)),
+        Some(CloseEvent::Broken) | None => Some(End::Lost),
+        Some(CloseEvent::Channel) => None,
     }
 }
 
 /// Completes when nothing has been received for two heartbeat intervals (AMQP 0-9-1, 4.2.7). Never completes if the
 /// interval is zero. Time under `connection.blocked` does not count, because some libraries stop sending heartbeats
 /// while blocked.
-async fn silence<P: Platform>(platform: P, heard: Rc<Cell<Duration>>, heartbeat: Duration, blockade: Rc<Blockade>) {
+async fn heartbeat_timeout<P: Platform>(
+    platform: P,
+    last_received: Rc<Cell<Duration>>,
+    heartbeat: Duration,
+    blocked_notifier: Rc<BlockedNotifier>,
+) {
     if heartbeat.is_zero() {
         return std::future::pending().await;
     }
     loop {
-        if blockade.asks_to_hold_back() {
-            heard.set(platform.now());
+        if blocked_notifier.is_client_blocked() {
+            last_received.set(platform.now());
         }
-        let silent = platform.now().saturating_sub(heard.get());
+        let silent = platform.now().saturating_sub(last_received.get());
         let Some(rest) = (2 * heartbeat).checked_sub(silent).filter(|rest| !rest.is_zero()) else { return };
         platform.sleep(rest).await;
     }

@@ -14,13 +14,13 @@ use super::{
     arguments::integer,
     channel::{Channel, QueueGone},
     codec,
+    counters::ClientCounter,
     error::{AmqpError, ReplyCode},
     shared_prefetch::Share,
-    tally::Counted,
     unacked::Unacked,
 };
 use crate::{
-    cluster::{Cluster, ConsumerStatus, REPLIES},
+    cluster::{Cluster, ConsumerStatus, REPLY_TO_PREFIX},
     platform::{GroupId, Observation, Platform, Sabotage},
     queue::{Acks, ConsumerKey, Delivery, Operation, Outcome, Settle},
     routing::{Named, QueueSpec, Refusal, Right},
@@ -56,11 +56,11 @@ pub(super) struct Consumer {
     /// Whether the consumer requested exclusive access to the queue.
     pub(super) exclusive: bool,
     /// Deliveries buffered until `basic.consume-ok` is sent; `None` afterwards.
-    early: Option<Vec<Delivery>>,
+    early_deliveries: Option<Vec<Delivery>>,
     pub(super) credit: Credit,
     pub(super) share: Share,
     /// The client has cancelled this consumer, and the cancellation is in progress.
-    pub(super) ending: bool,
+    pub(super) cancelling: bool,
 }
 
 /// How much of a consumer's prefetch limit its queue may use. The client still counts revoked deliveries until it
@@ -92,14 +92,14 @@ impl<P: Platform> Channel<P> {
     pub(super) fn qos(&mut self, qos: &basic::Qos) {
         if qos.global {
             self.prefetch_shared = qos.prefetch_count;
-            let cluster = &self.parts.server.cluster;
-            let attached = |it: &Consumer| it.credit == Credit::Full && !it.ending;
+            let cluster = &self.context.server.cluster;
+            let attached = |it: &Consumer| it.credit == Credit::Full && !it.cancelling;
             for (&consumer, it) in self.consumers.iter_mut().filter(|(_, it)| attached(it)) {
-                let prefetch = least(it.prefetch, self.prefetch_shared).or(Some(it.window));
-                cluster.submit(it.group, Operation::Limit { channel: self.parts.id, consumer, prefetch });
+                let prefetch = effective_prefetch(it.prefetch, self.prefetch_shared).or(Some(it.window));
+                cluster.submit(it.group, Operation::Limit { channel: self.context.id, consumer, prefetch });
                 it.share = Share::Full;
             }
-            self.share_room();
+            self.distribute_credit();
         } else {
             self.prefetch = qos.prefetch_count;
         }
@@ -109,14 +109,14 @@ impl<P: Platform> Channel<P> {
     pub(super) async fn consume(&mut self, consume: &basic::Consume) -> Result<(), AmqpError> {
         let tag = self.consumer_tag(consume.consumer_tag.as_str())?;
         let for_replies = consume.queue.as_str() == REPLY_TO;
-        let wanted = if for_replies { self.begin_replies(consume.no_ack)? } else { consume.queue.to_string() };
+        let wanted = if for_replies { self.create_reply_queue(consume.no_ack)? } else { consume.queue.to_string() };
         if !for_replies {
-            self.permit_queue(Right::Read, &wanted).await?;
+            self.authorize_queue(Right::Read, &wanted).await?;
         }
         let (name, queue) = self.existing_queue(&wanted).await?;
-        self.note_timeout(&name, &queue);
+        self.track_timeout(&name, &queue);
         let in_use = || AmqpError::new(ReplyCode::AccessRefused, format!("queue {} in exclusive use", Named(&name)));
-        if consume.exclusive && self.cluster().serves_single(queue.group) {
+        if consume.exclusive && self.cluster().has_single_active_consumer(queue.group) {
             return Err(in_use());
         }
         if consume.arguments.inner().contains_key(STREAM_OFFSET_ARGUMENT) {
@@ -134,36 +134,36 @@ impl<P: Platform> Channel<P> {
                     AmqpError::new(ReplyCode::PreconditionFailed, text)
                 })?,
         };
-        let id = self.parts.server.next_consumer();
+        let id = self.context.server.next_consumer();
         let consumer = Consumer {
             tag: tag.clone(),
             queue: name.to_string(),
             group: queue.group,
             acks: acks(consume.no_ack),
-            prefetch: self.wanted_prefetch().filter(|_| !consume.no_ack),
-            window: self.parts.server.config.window,
+            prefetch: self.new_consumer_prefetch().filter(|_| !consume.no_ack),
+            window: self.context.server.config.window,
             priority,
             exclusive: consume.exclusive,
-            early: Some(Vec::new()),
+            early_deliveries: Some(Vec::new()),
             credit: Credit::Full,
             share: Share::Full,
-            ending: false,
+            cancelling: false,
         };
         let prefetch = match consumer.acks {
-            Acks::Manual => least(consumer.prefetch, self.prefetch_shared),
+            Acks::Manual => effective_prefetch(consumer.prefetch, self.prefetch_shared),
             Acks::Automatic => None,
         };
-        let mut attach = attachment(self.parts.id, id, &consumer, prefetch);
+        let mut attach = attach_operation(self.context.id, id, &consumer, prefetch);
         if let Operation::Attach { acks, .. } | Operation::AttachFirst { acks, .. } = &mut attach
             && self.cluster().platform().sabotaged(Sabotage::AckOnDelivery)
         {
             *acks = Acks::Automatic;
         }
         self.consumers.insert(id, consumer);
-        match self.outcome(queue.group, attach).await {
+        match self.execute(queue.group, attach).await {
             Err(QueueGone) => {
                 self.consumers.remove(&id);
-                if self.has_successor(&name, queue.group).await? {
+                if self.was_redeclared(&name, queue.group).await? {
                     return Box::pin(self.consume(consume)).await;
                 }
                 return Err(Refusal::no_queue(&name).into());
@@ -180,7 +180,8 @@ impl<P: Platform> Channel<P> {
         if !consume.nowait {
             self.reply_basic(Basic::ConsumeOk(basic::ConsumeOk { consumer_tag: tag.into() }));
         }
-        let early = self.consumers.get_mut(&id).and_then(|consumer| consumer.early.take()).unwrap_or_default();
+        let early =
+            self.consumers.get_mut(&id).and_then(|consumer| consumer.early_deliveries.take()).unwrap_or_default();
         for delivery in early {
             self.on_delivery(queue.group, id, delivery);
         }
@@ -190,11 +191,11 @@ impl<P: Platform> Channel<P> {
     pub(super) async fn cancel(&mut self, cancel: &basic::Cancel) {
         let found = self.consumers.iter_mut().find(|(_, consumer)| consumer.tag == cancel.consumer_tag.as_str());
         if let Some((id, group)) = found.map(|(id, consumer)| {
-            consumer.ending = true;
+            consumer.cancelling = true;
             (*id, consumer.group)
         }) {
             // Ignore `QueueGone`: deleting the queue has cancelled the consumer too.
-            let _ = self.outcome(group, Operation::Cancel { channel: self.parts.id, consumer: id }).await;
+            let _ = self.execute(group, Operation::Cancel { channel: self.context.id, consumer: id }).await;
             self.consumers.remove(&id);
             self.replies.take_if(|(_, consumer)| *consumer == id);
             self.release_parked(|consumer| consumer == id);
@@ -205,9 +206,9 @@ impl<P: Platform> Channel<P> {
     }
 
     pub(super) async fn get(&mut self, get: &basic::Get) -> Result<(), AmqpError> {
-        self.permit_queue(Right::Read, get.queue.as_str()).await?;
+        self.authorize_queue(Right::Read, get.queue.as_str()).await?;
         let (name, queue) = self.existing_queue(get.queue.as_str()).await?;
-        self.note_timeout(&name, &queue);
+        self.track_timeout(&name, &queue);
         let platform = self.cluster().platform();
         let acks = acks(get.no_ack);
         let held = if platform.sabotaged(Sabotage::GetSettles) { Acks::Automatic } else { acks };
@@ -215,16 +216,16 @@ impl<P: Platform> Channel<P> {
             self.reply_basic(Basic::GetEmpty(basic::GetEmpty {}));
             return Ok(());
         }
-        if self.expects_letters_in(queue.group) {
-            self.letters_arrived().await;
+        if self.expects_dead_letters_in(queue.group) {
+            self.await_dead_letters().await;
         }
         let (delivery, ready) = loop {
-            match self.outcome(queue.group, Operation::Get { channel: self.parts.id, acks: held }).await {
+            match self.execute(queue.group, Operation::Get { channel: self.context.id, acks: held }).await {
                 // Retry after dead-lettering. As on RabbitMQ, a client that rejects a message can get it from the
                 // dead-letter queue at once.
-                Ok(Outcome::Got { delivery: None, .. }) if self.letters_arrived().await => {}
+                Ok(Outcome::Got { delivery: None, .. }) if self.await_dead_letters().await => {}
                 Ok(Outcome::Got { delivery, ready }) => break (delivery, ready),
-                Err(QueueGone) if self.has_successor(&name, queue.group).await? => {
+                Err(QueueGone) if self.was_redeclared(&name, queue.group).await? => {
                     return Box::pin(self.get(get)).await;
                 }
                 Err(QueueGone) => return Err(Refusal::no_queue(&name).into()),
@@ -241,16 +242,19 @@ impl<P: Platform> Channel<P> {
             }
         };
         let Some(delivery) = delivery else {
-            self.parts.server.tally.add(Counted::GotNothing, 1);
+            self.context.server.counters.add(ClientCounter::GetEmpty, 1);
             self.reply_basic(Basic::GetEmpty(basic::GetEmpty {}));
             return Ok(());
         };
-        self.count(&delivery, if get.no_ack { Counted::GotAutoAck } else { Counted::GotManualAck });
+        self.count_delivery(
+            &delivery,
+            if get.no_ack { ClientCounter::GetAutoAck } else { ClientCounter::GetManualAck },
+        );
         let get_ok = basic::GetOk {
-            delivery_tag: self.tag_for(queue.group, &delivery, acks, None),
+            delivery_tag: self.assign_delivery_tag(queue.group, &delivery, acks, None),
             redelivered: self.is_redelivered(&delivery),
-            exchange: short(&delivery.message.exchange),
-            routing_key: short(&delivery.message.routing_key),
+            exchange: short_string(&delivery.message.exchange),
+            routing_key: short_string(&delivery.message.routing_key),
             message_count: u32::try_from(ready).unwrap_or(u32::MAX),
         };
         self.send_content(Basic::GetOk(get_ok), &delivery);
@@ -259,38 +263,41 @@ impl<P: Platform> Channel<P> {
 
     pub(super) fn on_delivery(&mut self, group: GroupId, id: u64, delivery: Delivery) {
         let parked = self.parked.iter().any(|(of, _, waiting)| (*of, waiting.number) == (group, delivery.number));
-        let mistaken =
+        let false_duplicate =
             self.cluster().platform().sabotaged(Sabotage::RepeatByNumber) && self.unacked.holds_any(delivery.number);
-        if parked || mistaken || self.unacked.holds(group, delivery.number) {
+        if parked || false_duplicate || self.unacked.holds(group, delivery.number) {
             // A duplicate: the cluster repeats unacked deliveries after this node loses contact.
             return;
         }
         let Some(consumer) = self.consumers.get_mut(&id) else {
             // The consumer no longer exists, so requeue the message.
             let messages = vec![delivery.number];
-            let operation = Operation::Settle { channel: self.parts.id, messages, settle: Settle::Release };
+            let operation = Operation::Settle { channel: self.context.id, messages, settle: Settle::Release };
             self.cluster().submit(group, operation);
             return;
         };
-        if let Some(early) = &mut consumer.early {
+        if let Some(early) = &mut consumer.early_deliveries {
             if early.iter().all(|known| known.number != delivery.number) {
                 early.push(delivery);
             }
             return;
         }
-        let (acks, consumer_tag) = (consumer.acks, short(&consumer.tag));
+        let (acks, consumer_tag) = (consumer.acks, short_string(&consumer.tag));
         if acks == Acks::Manual && (!self.has_shared_credit() || self.sharing.overtakes(group, delivery.number)) {
             self.decline(group, id, delivery);
             return;
         }
-        self.count(&delivery, if acks == Acks::Manual { Counted::ConsumedManualAck } else { Counted::ConsumedAutoAck });
-        let tag = self.tag_for(group, &delivery, Acks::Manual, Some(id));
+        self.count_delivery(
+            &delivery,
+            if acks == Acks::Manual { ClientCounter::ConsumedManualAck } else { ClientCounter::ConsumedAutoAck },
+        );
+        let tag = self.assign_delivery_tag(group, &delivery, Acks::Manual, Some(id));
         let deliver = basic::Deliver {
             consumer_tag,
             delivery_tag: tag,
             redelivered: self.is_redelivered(&delivery),
-            exchange: short(&delivery.message.exchange),
-            routing_key: short(&delivery.message.routing_key),
+            exchange: short_string(&delivery.message.exchange),
+            routing_key: short_string(&delivery.message.routing_key),
         };
         self.send_content(Basic::Deliver(deliver), &delivery);
         if acks == Acks::Automatic
@@ -298,22 +305,22 @@ impl<P: Platform> Channel<P> {
         {
             self.settle_taken(taken, Settle::Ack);
         }
-        self.widen(id);
+        self.adjust_window(id);
     }
 
     /// Adjusts the window of a consumer without a prefetch limit, to keep it somewhat above the number of unacked
     /// deliveries.
-    fn widen(&mut self, id: u64) {
+    fn adjust_window(&mut self, id: u64) {
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
         let held = self.unacked.consumed_by(id);
-        let more = self.parts.server.config.window;
-        let fits = held + more / 2 <= consumer.window && consumer.window <= held + 4 * more;
-        if fits || least(consumer.prefetch, self.prefetch_shared).is_some() || consumer.ending {
+        let headroom = self.context.server.config.window;
+        let fits = held + headroom / 2 <= consumer.window && consumer.window <= held + 4 * headroom;
+        if fits || effective_prefetch(consumer.prefetch, self.prefetch_shared).is_some() || consumer.cancelling {
             return;
         }
-        consumer.window = held + more;
+        consumer.window = held + headroom;
         let (group, prefetch) = (consumer.group, Some(consumer.window));
-        self.cluster().submit(group, Operation::Limit { channel: self.parts.id, consumer: id, prefetch });
+        self.cluster().submit(group, Operation::Limit { channel: self.context.id, consumer: id, prefetch });
     }
 
     /// Reattaches the channel's consumers after the cluster revoked them and their deliveries from this queue.
@@ -330,20 +337,20 @@ impl<P: Platform> Channel<P> {
         }
         let affected = self.consumers.extract_if(.., |_, consumer| consumer.group == group).collect::<Vec<_>>();
         for (mut id, mut consumer) in affected {
-            if let Some(early) = &mut consumer.early {
+            if let Some(early) = &mut consumer.early_deliveries {
                 early.clear();
-            } else if !consumer.ending {
+            } else if !consumer.cancelling {
                 // Use a new consumer id. Operations submitted for the old id may still be applied, and must not grant
                 // this consumer stale credit.
-                self.cluster().submit(group, Operation::Cancel { channel: self.parts.id, consumer: id });
-                let renewed = self.parts.server.next_consumer();
-                self.unacked.renumber(id, renewed);
-                id = renewed;
+                self.cluster().submit(group, Operation::Cancel { channel: self.context.id, consumer: id });
+                let new_id = self.context.server.next_consumer();
+                self.unacked.renumber(id, new_id);
+                id = new_id;
             }
-            if !consumer.ending {
+            if !consumer.cancelling {
                 consumer.credit = Credit::Withheld;
-                let (cluster, shared) = (&self.parts.server.cluster, self.prefetch_shared);
-                restore_credit(cluster, self.parts.id, (id, &mut consumer), shared, &self.unacked);
+                let (cluster, shared) = (&self.context.server.cluster, self.prefetch_shared);
+                restore_credit(cluster, self.context.id, (id, &mut consumer), shared, &self.unacked);
             }
             self.consumers.insert(id, consumer);
         }
@@ -352,9 +359,9 @@ impl<P: Platform> Channel<P> {
     /// Restores credit to consumers with revoked deliveries. Called after the client settles deliveries.
     pub(super) fn restore_credits(&mut self) {
         for (id, consumer) in &mut self.consumers {
-            if consumer.credit != Credit::Full && !consumer.ending {
-                let (cluster, shared) = (&self.parts.server.cluster, self.prefetch_shared);
-                restore_credit(cluster, self.parts.id, (*id, consumer), shared, &self.unacked);
+            if consumer.credit != Credit::Full && !consumer.cancelling {
+                let (cluster, shared) = (&self.context.server.cluster, self.prefetch_shared);
+                restore_credit(cluster, self.context.id, (*id, consumer), shared, &self.unacked);
             }
         }
     }
@@ -363,19 +370,19 @@ impl<P: Platform> Channel<P> {
         self.unacked.revoke(group, true);
         self.parked.retain(|(of, ..)| *of != group);
         for (_, consumer) in self.consumers.extract_if(.., |_, consumer| consumer.group == group) {
-            if self.parts.cancel_notify && consumer.early.is_none() {
+            if self.context.cancel_notify && consumer.early_deliveries.is_none() {
                 let cancel = basic::Cancel { consumer_tag: consumer.tag.into(), nowait: true };
-                self.parts.outgoing.method(self.parts.number, &AMQPClass::Basic(Basic::Cancel(cancel)));
+                self.context.outgoing.method(self.context.number, &AMQPClass::Basic(Basic::Cancel(cancel)));
             }
         }
-        self.share_room();
+        self.distribute_credit();
     }
 
     /// Creates the channel's private queue for direct reply-to, and returns its name.
     ///
     /// # Errors
     /// 406 with RabbitMQ's text if the consumer uses manual acks, or if the channel already has a reply consumer.
-    fn begin_replies(&self, no_ack: bool) -> Result<String, AmqpError> {
+    fn create_reply_queue(&self, no_ack: bool) -> Result<String, AmqpError> {
         let refused = |text: &str| Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
         if !no_ack {
             return refused("reply consumer cannot acknowledge");
@@ -383,14 +390,14 @@ impl<P: Platform> Channel<P> {
         if self.replies.is_some() {
             return refused("reply consumer already set");
         }
-        let name = self.cluster().private_name(REPLIES);
+        let name = self.cluster().private_name(REPLY_TO_PREFIX);
         let spec = QueueSpec { durable: false, exclusive: true, auto_delete: true, ..QueueSpec::default() };
-        self.cluster().declare_private(&self.full_name(&name), &spec, self.parts.connection);
+        self.cluster().declare_private(&self.full_name(&name), &spec, self.context.connection);
         Ok(name)
     }
 
     /// Returns the prefetch limit for a new consumer; `None` is unlimited.
-    fn wanted_prefetch(&self) -> Option<u32> {
+    fn new_consumer_prefetch(&self) -> Option<u32> {
         let platform = self.cluster().platform();
         let wanted = (self.prefetch > 0).then_some(u32::from(self.prefetch))?;
         let wanted = wanted + u32::from(platform.sabotaged(Sabotage::PrefetchPlusOne));
@@ -410,12 +417,12 @@ impl<P: Platform> Channel<P> {
         Ok(wanted.to_owned())
     }
 
-    fn tag_for(&mut self, group: GroupId, delivery: &Delivery, acks: Acks, consumer: Option<u64>) -> u64 {
+    fn assign_delivery_tag(&mut self, group: GroupId, delivery: &Delivery, acks: Acks, consumer: Option<u64>) -> u64 {
         let tag = match acks {
             Acks::Manual => self.unacked.hold(group, delivery.number, consumer),
             Acks::Automatic => self.unacked.next_tag(),
         };
-        let (message, channel, count) = (delivery.number.0, self.parts.id, delivery.delivery_count);
+        let (message, channel, count) = (delivery.number.0, self.context.id, delivery.delivery_count);
         // Skip transient queues: they have no log, and none of their other events are observed.
         if !group.is_transient() {
             self.cluster().platform().observe(Observation::Delivered { group, message, channel, count, tag });
@@ -423,11 +430,11 @@ impl<P: Platform> Channel<P> {
         tag
     }
 
-    fn count(&self, delivery: &Delivery, how: Counted) {
-        let tally = &self.parts.server.tally;
-        tally.add(Counted::Delivered, 1);
+    fn count_delivery(&self, delivery: &Delivery, how: ClientCounter) {
+        let tally = &self.context.server.counters;
+        tally.add(ClientCounter::Delivered, 1);
         tally.add(how, 1);
-        tally.add(Counted::Redelivered, usize::from(delivery.redelivered));
+        tally.add(ClientCounter::Redelivered, usize::from(delivery.redelivered));
     }
 
     fn is_redelivered(&self, delivery: &Delivery) -> bool {
@@ -435,7 +442,7 @@ impl<P: Platform> Channel<P> {
     }
 
     fn send_content(&self, method: Basic, delivery: &Delivery) {
-        if Sabotage::DeliveryUnwritten.strikes(self.cluster().platform(), delivery.number.0, 100) {
+        if Sabotage::DeliveryUnwritten.triggers(self.cluster().platform(), delivery.number.0, 100) {
             return;
         }
         let mut properties = properties_of(delivery, self.cluster().platform().sabotaged(Sabotage::RedeliveredBare));
@@ -443,13 +450,13 @@ impl<P: Platform> Channel<P> {
             properties = without_hidden_headers(properties);
         }
         let method = AMQPClass::Basic(method);
-        self.parts.outgoing.content(self.parts.number, &method, &properties, &delivery.message.body);
+        self.context.outgoing.content(self.context.number, &method, &properties, &delivery.message.body);
     }
 }
 
 /// Builds the operation that attaches a consumer to its queue. The queue always sees manual acks. For an auto-ack
 /// consumer, the node acks after sending each message, so that messages assigned to a crashed node are not lost.
-pub(super) fn attachment(channel: u64, id: u64, consumer: &Consumer, prefetch: Option<u32>) -> Operation {
+pub(super) fn attach_operation(channel: u64, id: u64, consumer: &Consumer, prefetch: Option<u32>) -> Operation {
     let &Consumer { priority, exclusive, window, .. } = consumer;
     let prefetch = prefetch.or(Some(window));
     let acks = Acks::Manual;
@@ -468,8 +475,8 @@ fn restore_credit<P: Platform>(
     shared: u16,
     unacked: &Unacked,
 ) {
-    let forgotten = cluster.platform().sabotaged(Sabotage::RevokedCredit);
-    let revoked = if forgotten { 0 } else { unacked.revoked_of(id) };
+    let ignores_revoked = cluster.platform().sabotaged(Sabotage::RevokedCredit);
+    let revoked = if ignores_revoked { 0 } else { unacked.revoked_of(id) };
     let left = consumer.prefetch.map(|prefetch| prefetch.saturating_sub(revoked));
     let credit = match left {
         Some(0) => Credit::Withheld,
@@ -485,11 +492,11 @@ fn restore_credit<P: Platform>(
         cluster.submit(consumer.group, Operation::Cancel { channel, consumer: id });
     }
     (consumer.credit, consumer.share) = (credit, Share::Full);
-    cluster.submit(consumer.group, attachment(channel, id, consumer, least(left, shared)));
+    cluster.submit(consumer.group, attach_operation(channel, id, consumer, effective_prefetch(left, shared)));
 }
 
 /// Returns the smaller of a consumer's prefetch limit and the channel's shared limit. A `shared` of 0 is unlimited.
-pub(super) fn least(prefetch: Option<u32>, shared: u16) -> Option<u32> {
+pub(super) fn effective_prefetch(prefetch: Option<u32>, shared: u16) -> Option<u32> {
     prefetch.into_iter().chain((shared > 0).then_some(u32::from(shared))).min()
 }
 
@@ -516,6 +523,6 @@ fn properties_of(delivery: &Delivery, bare: bool) -> Bytes {
 }
 
 /// Converts a name to a short string. Stored names always fit, because they arrived as short strings.
-fn short(name: &str) -> ShortString {
+fn short_string(name: &str) -> ShortString {
     ShortString::try_new(name).unwrap_or_default()
 }

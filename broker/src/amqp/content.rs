@@ -55,7 +55,7 @@ impl Content {
 
 impl Request {
     /// Estimates the request's memory use, in bytes.
-    pub(super) fn weight(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         use basic::AMQPMethod::{Ack, Nack, Reject};
         size_of::<Self>()
             + match self {

@@ -24,68 +24,69 @@ use amq_protocol::protocol::BasicProperties;
 use self::progress::Progress;
 use super::{
     arguments, codec,
-    delay::{asked, due},
+    delay::{release_delayed, requested_delay},
     x_death::{Forwarded, forward},
 };
 use crate::{
-    cluster::{ChannelEvent, Cluster, GENERATED},
+    cluster::{ChannelEvent, Cluster, GENERATED_PREFIX},
     platform::{GroupId, Platform, Sabotage},
     queue::{MessageNumber, Operation, Outcome, Overflow, Reason},
     routing::{Named, Value, full_name, split},
 };
 
 /// How long a forwarding round waits for outcomes before the next round starts. Late outcomes are still processed.
-const ROUND_PATIENCE: Duration = Duration::from_millis(250);
+const ROUND_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Spawns a forwarding task for each queue that has dead letters. Runs until the node stops.
 pub(super) async fn run<P: Platform>(cluster: Cluster<P>) {
     let busy: Rc<RefCell<BTreeSet<GroupId>>> = Rc::default();
     loop {
-        let died = cluster.next_death();
+        let new_dead_letter = cluster.dead_letters_changed();
         for group in cluster.queues_with_dead_letters() {
             if busy.borrow_mut().insert(group) {
                 let (cluster, busy) = (cluster.clone(), Rc::clone(&busy));
                 cluster.platform().clone().spawn("dead-letters", async move {
-                    empty(&cluster, group).await;
+                    forward_all(&cluster, group).await;
                     busy.borrow_mut().remove(&group);
                 });
             }
         }
-        died.await;
+        new_dead_letter.await;
     }
 }
 
 /// Forwards a queue's dead letters until none are left or another node becomes responsible for them.
-async fn empty<P: Platform>(cluster: &Cluster<P>, group: GroupId) {
+async fn forward_all<P: Platform>(cluster: &Cluster<P>, group: GroupId) {
     let (channel, mut events) = cluster.open_channel();
     let mut forwarder = Forwarder {
         cluster,
         group,
         channel,
         progress: Progress::default(),
-        passing_on: BTreeSet::new(),
+        dead_lettered_if_refused: BTreeSet::new(),
         warned: false,
     };
     loop {
-        cluster.backlog().room().await;
-        if cluster.with_dead_letters(group, |_, _, queue| forwarder.progress.learn(queue.dead_numbers())).is_none() {
+        cluster.backlog().wait_until_within_limit().await;
+        if cluster.with_dead_letters(group, |_, _, queue| forwarder.progress.track_new(queue.dead_numbers())).is_none()
+        {
             break;
         }
         let round = forwarder.progress.next_round(cluster.platform().now());
         let mut idle = round.is_empty();
         let written = if idle { 0 } else { forwarder.send(round).await };
-        let mut patience = pin!(cluster.platform().sleep(ROUND_PATIENCE));
-        while idle || forwarder.progress.awaits_answers() {
+        let mut timeout = pin!(cluster.platform().sleep(ROUND_TIMEOUT));
+        while idle || forwarder.progress.awaits_outcomes() {
             tokio::select! {
                 biased;
-                Some(event) = events.recv() => forwarder.hear(&event),
-                () = cluster.next_death(), if idle => {}
-                () = &mut patience => break,
+                Some(event) = events.recv() => forwarder.on_event(&event),
+                () = cluster.dead_letters_changed(), if idle => {}
+                () = &mut timeout => break,
             }
             idle = false;
         }
         while let Ok(event) = events.try_recv() {
-            forwarder.hear(&event);
+            forwarder.on_event(&event);
         }
         let messages = forwarder.progress.take_done();
         if !messages.is_empty() {
@@ -107,7 +108,7 @@ struct Forwarder<'a, P: Platform> {
     progress: Progress,
     /// Pending publishes whose target, at the time of sending, was configured to dead-letter the messages that it
     /// refuses.
-    passing_on: BTreeSet<(GroupId, u64)>,
+    dead_lettered_if_refused: BTreeSet<(GroupId, u64)>,
     /// Whether the warning about unroutable dead letters has been logged.
     warned: bool,
 }
@@ -118,7 +119,7 @@ impl<P: Platform> Forwarder<'_, P> {
     async fn send(&mut self, round: BTreeSet<MessageNumber>) -> u64 {
         let (cluster, channel) = (self.cluster, self.channel);
         let found = cluster.with_dead_letters(self.group, |name, to, queue| {
-            let (mut letters, mut bytes, room) = (Vec::new(), 0, cluster.copying_room().max(1));
+            let (mut letters, mut bytes, room) = (Vec::new(), 0, cluster.copy_batch_bytes().max(1));
             for number in round {
                 if bytes >= room {
                     self.progress.defer(number);
@@ -131,8 +132,8 @@ impl<P: Platform> Forwarder<'_, P> {
         });
         let (name, to, mut letters, bytes) = found.expect("nothing was awaited since the round began");
         // Charge the memory before reading, because many queues may load dead letters at the same time.
-        let _letters = cluster.backlog().charge(bytes as usize);
-        cluster.read_letters(&mut letters).await;
+        let _charge = cluster.backlog().charge(bytes as usize);
+        cluster.load_dead_letters(&mut letters).await;
         // Catch up with the metadata, so that routing uses the current bindings.
         if !cluster.platform().sabotaged(Sabotage::LettersRoutedEarly) {
             cluster.catch_up().await;
@@ -142,12 +143,12 @@ impl<P: Platform> Forwarder<'_, P> {
         cluster.confine_channel(channel, vhost);
         let mut written = 0;
         for letter in &letters {
-            let forwarded = if to.waited { due(letter, &to) } else { forward(letter, queue, &to, seconds) };
+            let forwarded = if to.waited { release_delayed(letter, &to) } else { forward(letter, queue, &to, seconds) };
             let Some(forwarded) = forwarded else { continue };
             // The properties were validated on publish.
             let properties = codec::decode_properties(&forwarded.message.properties).unwrap_or_default();
-            let (delay, priority) = (asked(&properties), properties.priority().unwrap_or(0));
-            let targets = targets(cluster, vhost, &forwarded, &properties).await;
+            let (delay, priority) = (requested_delay(&properties), properties.priority().unwrap_or(0));
+            let targets = route_dead_letter(cluster, vhost, &forwarded, &properties).await;
             if targets.is_none() && self.waits_for_routes(letter.reason) {
                 self.progress.keep_unrouted(letter.number, cluster.platform().now());
                 if !std::mem::replace(&mut self.warned, true) {
@@ -175,7 +176,8 @@ impl<P: Platform> Forwarder<'_, P> {
                     let ttl = delay.filter(|_| cluster.is_waiting_queue(target)).or(forwarded.ttl);
                     let operation = Operation::PublishOn { channel, message, ttl, priority };
                     let sequence = cluster.submit_copy(&fanout, target, operation);
-                    self.passing_on.extend(passes_on(cluster, target).then_some((target, sequence)));
+                    self.dead_lettered_if_refused
+                        .extend(dead_letters_on_overflow(cluster, target).then_some((target, sequence)));
                     (sequence > 0 && !cluster.platform().sabotaged(Sabotage::LettersUnsent)).then_some(sequence)
                 });
             }
@@ -190,34 +192,35 @@ impl<P: Platform> Forwarder<'_, P> {
             let arguments = meta.policies().applied(vhost, name, &queue.spec.arguments);
             arguments.get("x-dead-letter-strategy").and_then(Value::as_text) == Some("at-least-once")
                 || reason == Reason::DeliveryLimit
-                    && meta.policies().limits_by_default(vhost, name, &queue.spec.arguments)
+                    && meta.policies().uses_default_limit(vhost, name, &queue.spec.arguments)
         })
     }
 
-    fn hear(&mut self, event: &ChannelEvent) {
+    fn on_event(&mut self, event: &ChannelEvent) {
         let platform = self.cluster.platform();
         match *event {
             ChannelEvent::Outcome { group, sequence, ref outcome } => {
-                let passed_on = self.passing_on.remove(&(group, sequence)) && passes_on(self.cluster, group);
+                let passed_on = self.dead_lettered_if_refused.remove(&(group, sequence))
+                    && dead_letters_on_overflow(self.cluster, group);
                 if *outcome != Outcome::Full || passed_on || platform.sabotaged(Sabotage::RefusedLetterDropped) {
                     self.progress.arrived(group, sequence);
                 } else if self.progress.refused(group, sequence, platform.now()) {
                     let meta = self.cluster.meta();
                     let [from, to] =
-                        [self.group, group].map(|it| meta.queue_of(it).map_or(GENERATED, |(name, _)| name));
+                        [self.group, group].map(|it| meta.queue_of(it).map_or(GENERATED_PREFIX, |(name, _)| name));
                     tracing::warn!("queue {} is full: messages for it wait in queue {}", Named(to), Named(from));
                 }
             }
             ChannelEvent::QueueDeleted { group }
             | ChannelEvent::QueueLost { group }
-            | ChannelEvent::Unreachable { group } => self.progress.gone(group),
+            | ChannelEvent::Unreachable { group } => self.progress.target_gone(group),
             _ => {}
         }
     }
 }
 
 /// Returns whether the queue dead-letters the messages that it refuses when full.
-fn passes_on<P: Platform>(cluster: &Cluster<P>, group: GroupId) -> bool {
+fn dead_letters_on_overflow<P: Platform>(cluster: &Cluster<P>, group: GroupId) -> bool {
     cluster
         .rules(group)
         .is_some_and(|rules| rules.overflow == Overflow::RejectToDeadLetters && rules.dead_letters.is_some())
@@ -225,7 +228,7 @@ fn passes_on<P: Platform>(cluster: &Cluster<P>, group: GroupId) -> bool {
 
 /// Returns the target queues of a dead letter, excluding those that would form a cycle. Returns `None` if the message
 /// is unroutable.
-async fn targets<P: Platform>(
+async fn route_dead_letter<P: Platform>(
     cluster: &Cluster<P>,
     vhost: &str,
     forwarded: &Forwarded,
@@ -233,25 +236,25 @@ async fn targets<P: Platform>(
 ) -> Option<Vec<GroupId>> {
     let exchange = full_name(vhost, &forwarded.exchange);
     loop {
-        let mut lacking = BTreeSet::new();
+        let mut missing_delay_queues = BTreeSet::new();
         {
             let (meta, headers) = (cluster.meta(), || arguments::headers(properties));
             // On the default exchange, routing keys are queue names.
             let named = |key: &String| if exchange.is_empty() { full_name(vhost, key) } else { key.clone() };
             let keys: Vec<String> = forwarded.routing_keys.iter().map(named).collect();
             let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-            let queues = meta.route_noting(&exchange, &keys, headers, &mut lacking);
-            if lacking.is_empty() {
+            let queues = meta.route_with_keys(&exchange, &keys, headers, &mut missing_delay_queues);
+            if missing_delay_queues.is_empty() {
                 let found = queues.into_iter().flatten().map(|(name, queue)| (name, queue.group));
                 // Server-named exclusive queues are not in the metadata until they are bound.
                 let private = keys.iter().filter(|_| exchange.is_empty());
                 let private = private.filter_map(|key| Some((*key, cluster.private_group(key).flatten()?)));
                 let groups: BTreeMap<&str, GroupId> =
-                    found.chain(private).filter(|(_, group)| !cluster.is_outside(*group, vhost)).collect();
-                let wanted = groups.iter().filter(|(name, _)| !forwarded.is_in_circles(split(name).1));
+                    found.chain(private).filter(|(_, group)| !cluster.is_in_other_vhost(*group, vhost)).collect();
+                let wanted = groups.iter().filter(|(name, _)| !forwarded.would_cycle(split(name).1));
                 return (!groups.is_empty()).then(|| wanted.map(|(_, group)| *group).collect());
             }
         }
-        cluster.define_waiting_queues(lacking).await;
+        cluster.define_waiting_queues(missing_delay_queues).await;
     }
 }

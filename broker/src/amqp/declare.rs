@@ -9,11 +9,11 @@ use super::{
     arguments::arguments,
     channel::{Channel, QueueGone},
     consume::REPLY_TO,
+    counters::ClientCounter,
     error::{AmqpError, ReplyCode},
-    tally::Counted,
 };
 use crate::{
-    cluster::GENERATED,
+    cluster::GENERATED_PREFIX,
     platform::{GroupId, Platform, Sabotage},
     queue::{Operation, Outcome},
     routing::{
@@ -24,7 +24,7 @@ use crate::{
 
 /// How long an unconditional `queue.delete` waits for the queue's Raft group. A queue that has lost its majority must
 /// still be deletable.
-const DELETE_PATIENCE: Duration = Duration::from_secs(5);
+const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A queue's numbers of ready messages and attached consumers.
 struct Counts {
@@ -39,7 +39,8 @@ impl<P: Platform> Channel<P> {
             QueueMethod::Delete(delete) => self.delete_queue(delete).await,
             QueueMethod::Purge(purge) => self.purge(purge).await,
             QueueMethod::Bind(bind) => {
-                self.permit_binding_of(bind.queue.as_str(), bind.exchange.as_str(), bind.routing_key.as_str()).await?;
+                self.authorize_queue_binding(bind.queue.as_str(), bind.exchange.as_str(), bind.routing_key.as_str())
+                    .await?;
                 let (queue, record) = self.existing_queue(bind.queue.as_str()).await?;
                 self.cluster().register(&queue, record);
                 let routing_key = self.routing_key(bind.queue.as_str(), bind.routing_key.as_str())?;
@@ -54,7 +55,7 @@ impl<P: Platform> Channel<P> {
             }
             QueueMethod::Unbind(unbind) => {
                 let (queue, exchange) = (unbind.queue.as_str(), unbind.exchange.as_str());
-                self.permit_binding_of(queue, exchange, unbind.routing_key.as_str()).await?;
+                self.authorize_queue_binding(queue, exchange, unbind.routing_key.as_str()).await?;
                 let queue = self.queue_name(unbind.queue.as_str())?;
                 if let Some(record) = self.find_queue(&queue).await? {
                     self.check_access(&queue, &record)?;
@@ -63,7 +64,7 @@ impl<P: Platform> Channel<P> {
                 let exchange = self.full_name(unbind.exchange.as_str());
                 let arguments = arguments(&unbind.arguments);
                 let binding = Binding { to: Destination::Queue(queue.into()), routing_key, arguments };
-                self.let_letters_pass(&exchange).await;
+                self.flush_dead_letters_through(&exchange).await;
                 self.change_meta(MetaOperation::Unbind { exchange: exchange.into(), binding }).await?;
                 self.reply_queue(QueueMethod::UnbindOk(queue::UnbindOk {}));
                 Ok(())
@@ -73,10 +74,10 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Checks the permissions for a binding: write on the queue, and read on the exchange and topic.
-    async fn permit_binding_of(&mut self, queue: &str, exchange: &str, key: &str) -> Result<(), AmqpError> {
-        self.permit_queue(Right::Write, queue).await?;
-        self.permit(Right::Read, Kind::Exchange, exchange).await?;
-        self.permit_topic(Right::Read, exchange, key).await
+    async fn authorize_queue_binding(&mut self, queue: &str, exchange: &str, key: &str) -> Result<(), AmqpError> {
+        self.authorize_queue(Right::Write, queue).await?;
+        self.authorize(Right::Read, Kind::Exchange, exchange).await?;
+        self.authorize_topic(Right::Read, exchange, key).await
     }
 
     /// Returns the binding's routing key. If both queue name and key are empty, the key is the name of the last
@@ -92,13 +93,13 @@ impl<P: Platform> Channel<P> {
         let wanted = declare.queue.as_str();
         let (name, counts) = if wanted.starts_with(REPLY_TO) {
             let name = self.full_name(wanted);
-            let counts = self.count_replies(&name).await?;
+            let counts = self.reply_queue_counts(&name).await?;
             (name, counts)
         } else if declare.passive {
             let (name, queue) = self.existing_queue(wanted).await?;
             match self.counts(queue.group).await {
                 Ok(counts) => (name, counts),
-                Err(QueueGone) if self.has_successor(&name, queue.group).await? => {
+                Err(QueueGone) if self.was_redeclared(&name, queue.group).await? => {
                     return Box::pin(self.declare_queue(declare)).await;
                 }
                 Err(QueueGone) => return Err(Refusal::no_queue(&name).into()),
@@ -110,20 +111,20 @@ impl<P: Platform> Channel<P> {
                 return Err(AmqpError::new(ReplyCode::AccessRefused, text));
             }
             let name = match wanted {
-                "" if declare.exclusive => self.full_name(&self.cluster().private_name(GENERATED)),
+                "" if declare.exclusive => self.full_name(&self.cluster().private_name(GENERATED_PREFIX)),
                 "" => self.full_name(&self.cluster().shared_name()),
                 wanted => self.full_name(wanted),
             };
             let spec = queue_spec(&name, declare)?;
-            self.permit(Right::Configure, Kind::Queue, name.name()).await?;
-            self.parts.server.tally.add(Counted::QueuesDeclared, 1);
+            self.authorize(Right::Configure, Kind::Queue, name.name()).await?;
+            self.context.server.counters.add(ClientCounter::QueuesDeclared, 1);
             if let Some(exchange) = spec.arguments.get("x-dead-letter-exchange").and_then(Value::as_text) {
                 let exchange = exchange.to_owned();
-                self.permit(Right::Read, Kind::Queue, name.name()).await?;
-                self.permit(Right::Write, Kind::Exchange, &exchange).await?;
+                self.authorize(Right::Read, Kind::Queue, name.name()).await?;
+                self.authorize(Right::Write, Kind::Exchange, &exchange).await?;
             }
             let counts = if spec.exclusive && wanted.is_empty() {
-                self.cluster().declare_private(&name, &spec, self.parts.connection);
+                self.cluster().declare_private(&name, &spec, self.context.connection);
                 Counts { ready: 0, consumers: 0 }
             } else {
                 self.ensure_queue(&name, spec).await?
@@ -134,8 +135,8 @@ impl<P: Platform> Channel<P> {
         if !declare.nowait {
             self.reply_queue(QueueMethod::DeclareOk(queue::DeclareOk {
                 queue: name.name().into(),
-                message_count: saturated(counts.ready),
-                consumer_count: saturated(counts.consumers),
+                message_count: saturating_u32(counts.ready),
+                consumer_count: saturating_u32(counts.consumers),
             }));
         }
         Ok(())
@@ -143,12 +144,12 @@ impl<P: Platform> Channel<P> {
 
     /// Returns the counts of a direct reply-to queue. An RPC server declares the queue to check that the requester is
     /// still connected.
-    async fn count_replies(&mut self, name: &FullName) -> Result<Counts, AmqpError> {
+    async fn reply_queue_counts(&mut self, name: &FullName) -> Result<Counts, AmqpError> {
         if name.name() == REPLY_TO {
             return Ok(Counts { ready: 0, consumers: 0 });
         }
         if let Some(Some(group)) = self.cluster().private_group(name)
-            && !self.cluster().is_outside(group, &self.parts.vhost)
+            && !self.cluster().is_in_other_vhost(group, &self.context.vhost)
             && let Ok(counts) = self.counts(group).await
         {
             return Ok(counts);
@@ -176,13 +177,13 @@ impl<P: Platform> Channel<P> {
                 continue;
             };
             if self.cluster().platform().sabotaged(Sabotage::RedeclarePurges) {
-                self.cluster().submit(group, Operation::Purge { channel: self.parts.id });
+                self.cluster().submit(group, Operation::Purge { channel: self.context.id });
             }
             match self.counts(group).await {
                 Ok(counts) => return Ok(counts),
                 // The queue was deleted, possibly by a node that failed before updating the metadata. Remove the record
                 // and declare the queue again.
-                Err(QueueGone) => self.forget_queue(name, group).await?,
+                Err(QueueGone) => self.remove_queue_record(name, group).await?,
             }
         }
     }
@@ -194,12 +195,12 @@ impl<P: Platform> Channel<P> {
     /// 405 if the queue belongs to another connection or its `exclusive` flag differs; 406 if other properties differ.
     async fn find_equivalent(&mut self, name: &FullName, spec: &QueueSpec) -> Result<Option<GroupId>, AmqpError> {
         let Some(queue) = self.local_queue(name) else { return Ok(None) };
-        if self.compare(name, spec, &queue).is_err() {
+        if self.check_equivalent(name, spec, &queue).is_err() {
             // The local record may be stale: the queue may have been deleted and redeclared through another node.
             self.change_meta(MetaOperation::Barrier).await?;
-            self.ask_its_node(name).await?;
+            self.probe_home_node(name).await?;
             let Some(queue) = self.local_queue(name) else { return Ok(None) };
-            self.compare(name, spec, &queue)?;
+            self.check_equivalent(name, spec, &queue)?;
             return Ok(Some(queue.group));
         }
         Ok(Some(queue.group))
@@ -207,20 +208,20 @@ impl<P: Platform> Channel<P> {
 
     /// Probes a transient queue on another node, and removes its record if the queue or that node is gone. The caller
     /// is probably the queue's owner reconnecting, possibly before the cluster has detected the node's failure.
-    async fn ask_its_node(&mut self, name: &FullName) -> Result<(), AmqpError> {
+    async fn probe_home_node(&mut self, name: &FullName) -> Result<(), AmqpError> {
         let this_node = self.cluster().session().node;
         match self.local_queue(name) {
             Some(QueueRecord { group, home: Home::Node { session, .. }, .. }) if session.node != this_node => {
                 match self.counts(group).await {
                     Ok(_) => Ok(()),
-                    Err(QueueGone) => self.forget_queue(name, group).await,
+                    Err(QueueGone) => self.remove_queue_record(name, group).await,
                 }
             }
             _ => Ok(()),
         }
     }
 
-    fn compare(&self, name: &FullName, spec: &QueueSpec, queue: &QueueRecord) -> Result<(), AmqpError> {
+    fn check_equivalent(&self, name: &FullName, spec: &QueueSpec, queue: &QueueRecord) -> Result<(), AmqpError> {
         self.check_access(name, queue)?;
         if spec.exclusive != queue.spec.exclusive {
             return Err(Refusal::locked(name).into());
@@ -232,14 +233,14 @@ impl<P: Platform> Channel<P> {
     async fn create_queue(&mut self, name: &FullName, spec: &QueueSpec) -> Result<bool, AmqpError> {
         let cluster = self.cluster().clone();
         if !spec.is_replicated() {
-            let connection = spec.exclusive.then_some(self.parts.connection);
+            let connection = spec.exclusive.then_some(self.context.connection);
             let declared = async move { cluster.declare_transient(name, spec, connection).await };
-            let (_, created) = self.meanwhile(declared).await;
+            let (_, created) = self.await_handling_events(declared).await;
             return Ok(created);
         }
         let size = spec.group_size().unwrap_or(DEFAULT_GROUP_SIZE);
-        let placement = self.meanwhile(async move { cluster.placement(size).await }).await;
-        let spec = self.cluster().with_defaults(name, spec, self.parts.server.config.delivery_limit);
+        let placement = self.await_handling_events(async move { cluster.placement(size).await }).await;
+        let spec = self.cluster().with_defaults(name, spec, self.context.server.config.delivery_limit);
         let declare = MetaOperation::DeclareQueue { name: name.to_string(), spec, placement };
         match self.change_meta(declare).await? {
             MetaOutcome::Queue { created, .. } => Ok(created),
@@ -248,7 +249,7 @@ impl<P: Platform> Channel<P> {
     }
 
     async fn delete_queue(&mut self, delete: &queue::Delete) -> Result<(), AmqpError> {
-        self.permit_queue(Right::Configure, delete.queue.as_str()).await?;
+        self.authorize_queue(Right::Configure, delete.queue.as_str()).await?;
         let name = self.queue_name(delete.queue.as_str())?;
         // Catch up first. With stale metadata, the delete would target an earlier queue of this name and leave the
         // current one. Retrying afterwards is unsafe: a delete whose outcome was lost would remove two queues.
@@ -264,7 +265,7 @@ impl<P: Platform> Channel<P> {
             None => 0,
         };
         if !delete.nowait {
-            let message_count = saturated(message_count);
+            let message_count = saturating_u32(message_count);
             self.reply_queue(QueueMethod::DeleteOk(queue::DeleteOk { message_count }));
         }
         Ok(())
@@ -279,24 +280,24 @@ impl<P: Platform> Channel<P> {
         group: GroupId,
         delete: &queue::Delete,
     ) -> Result<u64, AmqpError> {
-        let refused = |why: &str| {
-            let text = format!("queue {} {why}", Named(name));
+        let refused = |reason: &str| {
+            let text = format!("queue {} {reason}", Named(name));
             Err(AmqpError::new(ReplyCode::PreconditionFailed, text))
         };
-        let ready = match self.end_queue(group, delete).await {
+        let ready = match self.submit_delete(group, delete).await {
             Some(Outcome::InUse) => return refused("in use"),
             Some(Outcome::NotEmpty) => return refused("not empty"),
             Some(Outcome::Deleted { ready }) => ready,
             // The queue did not respond, so its message count is unknown.
             _ => 0,
         };
-        self.forget_queue(name, group).await?;
+        self.remove_queue_record(name, group).await?;
         Ok(ready)
     }
 
     /// Submits the delete to the queue's log and returns the outcome. Returns `None` if the queue is already gone or an
     /// unconditional delete times out.
-    async fn end_queue(&mut self, group: GroupId, delete: &queue::Delete) -> Option<Outcome> {
+    async fn submit_delete(&mut self, group: GroupId, delete: &queue::Delete) -> Option<Outcome> {
         let (if_empty, if_unused) = (delete.if_empty, delete.if_unused);
         if self.cluster().platform().sabotaged(Sabotage::DeleteDecidedEarly) {
             let counts = self.counts(group).await.ok()?;
@@ -306,11 +307,11 @@ impl<P: Platform> Channel<P> {
                 Counts { ready, .. } => Some(Outcome::Deleted { ready }),
             };
         }
-        let timeout = self.cluster().platform().sleep(DELETE_PATIENCE);
+        let timeout = self.cluster().platform().sleep(DELETE_TIMEOUT);
         let answer = async {
             loop {
-                let operation = Operation::Delete { channel: self.parts.id, if_empty, if_unused };
-                match self.outcome(group, operation).await {
+                let operation = Operation::Delete { channel: self.context.id, if_empty, if_unused };
+                match self.execute(group, operation).await {
                     // The outcome was lost while this node caught up. Retry.
                     Ok(Outcome::Missed) => {}
                     Ok(outcome) => return Some(outcome),
@@ -330,17 +331,17 @@ impl<P: Platform> Channel<P> {
 
     /// Removes a deleted queue from the metadata, after waiting up to `DELETE_TIMEOUT` for its dead letters to be
     /// forwarded. Also used when the deleting node failed before this step.
-    async fn forget_queue(&mut self, name: &FullName, group: GroupId) -> Result<(), AmqpError> {
-        let (cluster, patience) = (self.cluster().clone(), self.cluster().platform().sleep(DELETE_PATIENCE));
+    async fn remove_queue_record(&mut self, name: &FullName, group: GroupId) -> Result<(), AmqpError> {
+        let (cluster, timeout) = (self.cluster().clone(), self.cluster().platform().sleep(DELETE_TIMEOUT));
         let sent = async move {
             tokio::select! {
                 biased;
-                () = cluster.letters_sent(group) => {}
-                () = patience => tracing::warn!("queue {} is deleted while dead letters still wait in it", Named(name)),
+                () = cluster.wait_for_dead_letters(group) => {}
+                () = timeout => tracing::warn!("queue {} is deleted while dead letters still wait in it", Named(name)),
             }
         };
         if !self.cluster().platform().sabotaged(Sabotage::DeleteTakesLetters) {
-            self.meanwhile(sent).await;
+            self.await_handling_events(sent).await;
         }
         if self.cluster().meta().queue_of(group).is_none() && group.is_transient() {
             return Ok(());
@@ -349,13 +350,13 @@ impl<P: Platform> Channel<P> {
     }
 
     async fn purge(&mut self, purge: &queue::Purge) -> Result<(), AmqpError> {
-        self.permit_queue(Right::Read, purge.queue.as_str()).await?;
+        self.authorize_queue(Right::Read, purge.queue.as_str()).await?;
         let (name, queue) = self.existing_queue(purge.queue.as_str()).await?;
-        let message_count = match self.outcome(queue.group, Operation::Purge { channel: self.parts.id }).await {
-            Ok(Outcome::Purged { count }) => saturated(count),
+        let message_count = match self.execute(queue.group, Operation::Purge { channel: self.context.id }).await {
+            Ok(Outcome::Purged { count }) => saturating_u32(count),
             // The purge was applied, but this node does not know the message count.
             Ok(_) => 0,
-            Err(QueueGone) if self.has_successor(&name, queue.group).await? => {
+            Err(QueueGone) if self.was_redeclared(&name, queue.group).await? => {
                 return Box::pin(self.purge(purge)).await;
             }
             Err(QueueGone) => return Err(Refusal::no_queue(&name).into()),
@@ -368,7 +369,7 @@ impl<P: Platform> Channel<P> {
 
     async fn counts(&mut self, group: GroupId) -> Result<Counts, QueueGone> {
         loop {
-            let outcome = self.outcome(group, Operation::Count { channel: self.parts.id }).await?;
+            let outcome = self.execute(group, Operation::Count { channel: self.context.id }).await?;
             if let Outcome::Counted { ready, consumers } = outcome {
                 return Ok(Counts { ready, consumers });
             }
@@ -388,7 +389,7 @@ fn queue_spec(name: &str, declare: &queue::Declare) -> Result<QueueSpec, AmqpErr
     Ok(spec)
 }
 /// Clamps a count to the 32 bits that AMQP allows.
-fn saturated(count: u64) -> u32 {
+fn saturating_u32(count: u64) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
@@ -426,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_queue_cannot_be_is_refused() {
+    fn unsupported_declarations_are_refused() {
         let quorum = || declare(&[("x-queue-type", AMQPValue::LongString("quorum".into()))]);
         assert_eq!(code(&queue::Declare { durable: false, ..quorum() }), Some(406));
         assert_eq!(code(&queue::Declare { exclusive: true, ..quorum() }), Some(406));
@@ -434,8 +435,8 @@ mod tests {
         assert_eq!(code(&declare(&[("x-queue-type", AMQPValue::LongString("stream".into()))])), Some(406));
         assert_eq!(code(&declare(&[(GROUP_SIZE, AMQPValue::LongInt(0))])), Some(406));
         assert_eq!(code(&declare(&[("x-max-age", AMQPValue::LongString("1D".into()))])), Some(406));
-        let kept_by_an_exchange = declare(&[("x-delayed-exchange", AMQPValue::LongString("x".into()))]);
-        assert_eq!(code(&kept_by_an_exchange), Some(406));
+        let delay_queue = declare(&[("x-delayed-exchange", AMQPValue::LongString("x".into()))]);
+        assert_eq!(code(&delay_queue), Some(406));
         assert_eq!(code(&declare(&[("x-max-retries", AMQPValue::LongInt(3))])), None, "unknown arguments are allowed");
         assert_eq!(code(&declare(&[("owner", AMQPValue::LongString("billing".into()))])), None);
     }

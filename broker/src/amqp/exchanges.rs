@@ -24,15 +24,15 @@ impl<P: Platform> Channel<P> {
         match method {
             ExchangeMethod::Declare(declare) => self.declare_exchange(declare).await,
             ExchangeMethod::Delete(delete) => {
-                self.permit(Right::Configure, Kind::Exchange, delete.exchange.as_str()).await?;
+                self.authorize(Right::Configure, Kind::Exchange, delete.exchange.as_str()).await?;
                 let (name, if_unused) = (self.full_name(delete.exchange.as_str()), delete.if_unused);
-                self.let_letters_pass(&name).await;
+                self.flush_dead_letters_through(&name).await;
                 self.change_meta(MetaOperation::DeleteExchange { name: name.into(), if_unused }).await?;
                 self.reply_unless(delete.nowait, ExchangeMethod::DeleteOk(exchange::DeleteOk {}));
                 Ok(())
             }
             ExchangeMethod::Bind(exchange::Bind { destination, source, routing_key, nowait, arguments: table }) => {
-                self.permit_binding(source.as_str(), destination.as_str(), routing_key.as_str()).await?;
+                self.authorize_exchange_binding(source.as_str(), destination.as_str(), routing_key.as_str()).await?;
                 let (exchange, to) = (self.full_name(source.as_str()), self.full_name(destination.as_str()));
                 let binding = Binding {
                     to: Destination::Exchange(to.into()),
@@ -44,14 +44,14 @@ impl<P: Platform> Channel<P> {
                 Ok(())
             }
             ExchangeMethod::Unbind(exchange::Unbind { destination, source, routing_key, nowait, arguments: table }) => {
-                self.permit_binding(source.as_str(), destination.as_str(), routing_key.as_str()).await?;
+                self.authorize_exchange_binding(source.as_str(), destination.as_str(), routing_key.as_str()).await?;
                 let (exchange, to) = (self.full_name(source.as_str()), self.full_name(destination.as_str()));
                 let binding = Binding {
                     to: Destination::Exchange(to.into()),
                     routing_key: routing_key.to_string(),
                     arguments: arguments(table),
                 };
-                self.let_letters_pass(&exchange).await;
+                self.flush_dead_letters_through(&exchange).await;
                 self.change_meta(MetaOperation::Unbind { exchange: exchange.into(), binding }).await?;
                 self.reply_unless(*nowait, ExchangeMethod::UnbindOk(exchange::UnbindOk {}));
                 Ok(())
@@ -62,10 +62,15 @@ impl<P: Platform> Channel<P> {
 
     /// Checks the permissions for an exchange-to-exchange binding: write on `destination`, and read on `source` and the
     /// topic.
-    async fn permit_binding(&mut self, source: &str, destination: &str, key: &str) -> Result<(), AmqpError> {
-        self.permit(Right::Write, Kind::Exchange, destination).await?;
-        self.permit(Right::Read, Kind::Exchange, source).await?;
-        self.permit_topic(Right::Read, source, key).await
+    async fn authorize_exchange_binding(
+        &mut self,
+        source: &str,
+        destination: &str,
+        key: &str,
+    ) -> Result<(), AmqpError> {
+        self.authorize(Right::Write, Kind::Exchange, destination).await?;
+        self.authorize(Right::Read, Kind::Exchange, source).await?;
+        self.authorize_topic(Right::Read, source, key).await
     }
 
     async fn declare_exchange(&mut self, declare: &exchange::Declare) -> Result<(), AmqpError> {
@@ -83,11 +88,11 @@ impl<P: Platform> Channel<P> {
             }
         } else {
             let mut spec = exchange_spec(name, declare)?;
-            self.permit(Right::Configure, Kind::Exchange, declare.exchange.as_str()).await?;
+            self.authorize(Right::Configure, Kind::Exchange, declare.exchange.as_str()).await?;
             // Strip the virtual host prefix, which earlier builds included when exporting the alternate exchange.
             if let Some(alternate) = spec.alternate().map(|name| split(name).1.to_owned()) {
-                self.permit(Right::Read, Kind::Exchange, declare.exchange.as_str()).await?;
-                self.permit(Right::Write, Kind::Exchange, &alternate).await?;
+                self.authorize(Right::Read, Kind::Exchange, declare.exchange.as_str()).await?;
+                self.authorize(Right::Write, Kind::Exchange, &alternate).await?;
                 let alternate = self.full_name(&alternate);
                 spec.arguments.insert(ALTERNATE_EXCHANGE.to_owned(), Value::text(&alternate));
             }
@@ -132,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_that_mean_nothing_to_an_exchange_are_the_applications_own() {
+    fn unknown_arguments_are_kept_and_known_ones_are_validated() {
         let mut declare = exchange::Declare { exchange: "x".into(), kind: "direct".into(), ..Default::default() };
         declare.arguments.insert("alternate-exchange".into(), AMQPValue::LongString("other".into()));
         declare.arguments.insert("x-owner".into(), AMQPValue::LongString("billing".into()));

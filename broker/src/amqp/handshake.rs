@@ -20,7 +20,7 @@ use crate::{RABBITMQ_VERSION, platform::Platform};
 
 /// The client's identity and the connection parameters negotiated in the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Agreed {
+pub(super) struct Negotiated {
     pub(super) user: String,
     /// The client-provided `connection_name`.
     pub(super) client_name: Option<String>,
@@ -46,7 +46,7 @@ pub(super) enum HandshakeError {
     Lost(String),
     /// The broker drops the connection without sending `connection.close`.
     #[error("{0}")]
-    Gone(String),
+    Aborted(String),
     /// The broker sends the error to the client in `connection.close`.
     #[error("{0}")]
     Refused(#[from] AmqpError),
@@ -56,7 +56,7 @@ impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             // TLS reports a missing or invalid certificate as `InvalidData`. This should be visible in the log.
-            io::ErrorKind::InvalidData => Self::Gone(error.to_string()),
+            io::ErrorKind::InvalidData => Self::Aborted(error.to_string()),
             _ => Self::Lost(error.to_string()),
         }
     }
@@ -72,12 +72,12 @@ impl From<IncomingError> for HandshakeError {
 }
 
 /// Checks credentials and virtual host access during the handshake.
-pub(super) trait Gate {
+pub(super) trait Authenticator {
     /// Returns whether the user exists and the password is correct.
-    async fn is_login(&self, name: &str, password: &[u8]) -> bool;
+    async fn is_valid_login(&self, name: &str, password: &[u8]) -> bool;
 
     /// Returns the user name from the client's TLS certificate. Available after the first read from the stream.
-    fn certified(&self) -> Option<String>;
+    fn certificate_user(&self) -> Option<String>;
 
     /// Returns whether the user exists.
     async fn is_user(&self, name: &str) -> bool;
@@ -86,7 +86,7 @@ pub(super) trait Gate {
     ///
     /// # Errors
     /// Returns the reason if access is refused.
-    async fn enter(&self, user: &str, vhost: &str) -> Result<(), String>;
+    async fn check_vhost_access(&self, user: &str, vhost: &str) -> Result<(), String>;
 }
 
 /// Performs the server side of the handshake.
@@ -94,25 +94,25 @@ pub(super) async fn accept<P: Platform>(
     incoming: &mut Incoming<P, impl AsyncRead + Unpin>,
     output: &mut (impl AsyncWrite + Unpin),
     config: &AmqpConfig,
-    gate: &impl Gate,
-) -> Result<Agreed, HandshakeError> {
+    authenticator: &impl Authenticator,
+) -> Result<Negotiated, HandshakeError> {
     let header = incoming.protocol_header().await?;
     if header != Some(codec::PROTOCOL_HEADER) && header != Some(codec::EARLIER_HEADER) {
         // AMQP 0-9-1, 4.2.2: reply with the supported protocol version, then close.
         output.write_all(&codec::PROTOCOL_HEADER).await?;
         output.flush().await?;
-        return Err(HandshakeError::Gone("the client does not speak AMQP 0-9-1".into()));
+        return Err(HandshakeError::Aborted("the client does not speak AMQP 0-9-1".into()));
     }
-    send(output, connection::AMQPMethod::Start(start(gate.certified().is_some()))).await?;
+    send(output, connection::AMQPMethod::Start(start(authenticator.certificate_user().is_some()))).await?;
     let start_ok = match receive(incoming).await? {
         connection::AMQPMethod::StartOk(start_ok) => start_ok,
-        other => return Err(out_of_turn("connection.start-ok", other).into()),
+        other => return Err(unexpected_method("connection.start-ok", other).into()),
     };
-    let capable = |name| is_capable(&start_ok.client_properties, name);
-    let user = match authenticate(&start_ok, gate).await {
+    let capable = |name| has_capability(&start_ok.client_properties, name);
+    let user = match authenticate(&start_ok, authenticator).await {
         Ok(user) => user,
         Err(error) if capable("authentication_failure_close") => return Err(error.into()),
-        Err(error) => return Err(HandshakeError::Gone(error.to_string())),
+        Err(error) => return Err(HandshakeError::Aborted(error.to_string())),
     };
     let text = |name: &str| match start_ok.client_properties.inner().get(name) {
         Some(AMQPValue::LongString(text)) => Some(String::from_utf8_lossy(text.as_bytes()).into_owned()),
@@ -127,22 +127,22 @@ pub(super) async fn accept<P: Platform>(
     send(output, connection::AMQPMethod::Tune(offer)).await?;
     let tune_ok = match receive(incoming).await? {
         connection::AMQPMethod::TuneOk(tune_ok) => tune_ok,
-        other => return Err(out_of_turn("connection.tune-ok", other).into()),
+        other => return Err(unexpected_method("connection.tune-ok", other).into()),
     };
     check_limit("channel_max", u32::from(tune_ok.channel_max), 1, u32::from(config.channel_max))?;
     check_limit("frame_max", tune_ok.frame_max, FRAME_MAX_LEAST, config.frame_max)?;
     incoming.frame_max = tune_ok.frame_max;
     let open = match receive(incoming).await? {
         connection::AMQPMethod::Open(open) => open,
-        other => return Err(out_of_turn("connection.open", other).into()),
+        other => return Err(unexpected_method("connection.open", other).into()),
     };
     let vhost: Rc<str> = open.virtual_host.as_str().into();
-    if let Err(text) = gate.enter(&user, &vhost).await {
+    if let Err(text) = authenticator.check_vhost_access(&user, &vhost).await {
         let open = AMQPClass::Connection(connection::AMQPMethod::Open(open));
         return Err(AmqpError::new(ReplyCode::NotAllowed, text).caused_by(&open).into());
     }
     send(output, connection::AMQPMethod::OpenOk(connection::OpenOk {})).await?;
-    Ok(Agreed {
+    Ok(Negotiated {
         user,
         client_name,
         library,
@@ -183,11 +183,11 @@ async fn receive<P: Platform>(
     }
 }
 
-fn out_of_turn(expected: &str, got: connection::AMQPMethod) -> AmqpError {
+fn unexpected_method(expected: &str, got: connection::AMQPMethod) -> AmqpError {
     AmqpError::new(ReplyCode::CommandInvalid, format!("expected {expected}")).caused_by(&AMQPClass::Connection(got))
 }
 
-fn start(is_certified: bool) -> connection::Start {
+fn start(has_certificate: bool) -> connection::Start {
     let flags = [
         ("publisher_confirms", true),
         ("basic.nack", true),
@@ -221,35 +221,35 @@ fn start(is_certified: bool) -> connection::Start {
         version_major: 0,
         version_minor: 9,
         server_properties,
-        mechanisms: if is_certified { "PLAIN AMQPLAIN EXTERNAL" } else { "PLAIN AMQPLAIN" }.into(),
+        mechanisms: if has_certificate { "PLAIN AMQPLAIN EXTERNAL" } else { "PLAIN AMQPLAIN" }.into(),
         locales: "en_US".into(),
     }
 }
 
-fn is_capable(client_properties: &FieldTable, name: &str) -> bool {
+fn has_capability(client_properties: &FieldTable, name: &str) -> bool {
     let Some(AMQPValue::FieldTable(capabilities)) = client_properties.inner().get("capabilities") else { return false };
     matches!(capabilities.inner().get(name), Some(AMQPValue::Boolean(true)))
 }
 
 /// Authenticates the client with its chosen SASL mechanism, and returns the user name.
-async fn authenticate(start_ok: &connection::StartOk, gate: &impl Gate) -> Result<String, AmqpError> {
+async fn authenticate(start_ok: &connection::StartOk, authenticator: &impl Authenticator) -> Result<String, AmqpError> {
     let refused = |text: String| {
         let method = AMQPClass::Connection(connection::AMQPMethod::StartOk(start_ok.clone()));
         AmqpError::new(ReplyCode::AccessRefused, text).caused_by(&method)
     };
     let (mechanism, response) = (start_ok.mechanism.as_str(), start_ok.response.as_bytes());
     let login = match mechanism {
-        "EXTERNAL" => match gate.certified() {
-            Some(name) if gate.is_user(&name).await => return Ok(name),
+        "EXTERNAL" => match authenticator.certificate_user() {
+            Some(name) if authenticator.is_user(&name).await => return Ok(name),
             _ => None,
         },
-        "PLAIN" => plain(response),
-        "AMQPLAIN" => amqplain(response),
+        "PLAIN" => parse_plain(response),
+        "AMQPLAIN" => parse_amqplain(response),
         _ => return Err(refused(format!("mechanism '{mechanism}' is not offered: use PLAIN"))),
     };
     if let Some((name, password)) = login
         && let Ok(name) = String::from_utf8(name)
-        && gate.is_login(&name, &password).await
+        && authenticator.is_valid_login(&name, &password).await
     {
         return Ok(name);
     }
@@ -259,7 +259,7 @@ async fn authenticate(start_ok: &connection::StartOk, gate: &impl Gate) -> Resul
 }
 
 /// Parses the user name and password from a SASL PLAIN response (RFC 4616).
-fn plain(response: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+fn parse_plain(response: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     match response.split(|byte| *byte == 0).collect::<Vec<_>>()[..] {
         [_authorize_as, name, password] => Some((name.to_vec(), password.to_vec())),
         _ => None,
@@ -268,7 +268,7 @@ fn plain(response: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 
 /// Parses the user name and password from an AMQPLAIN response: a field table without its length prefix, sent by older
 /// clients.
-fn amqplain(response: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
+fn parse_amqplain(response: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let sized = [&u32::try_from(response.len()).ok()?.to_be_bytes(), response].concat();
     let (_, table) = is_shallow(&sized).then(|| parse_field_table(&sized[..]))?.ok()?;
     let text = |name: &str| match table.inner().get(name)? {
@@ -280,15 +280,15 @@ fn amqplain(response: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
 
 /// Checks a limit from `connection.tune-ok`. A client may lower the offered limit but not raise it. Zero means
 /// unlimited and is refused.
-fn check_limit(name: &str, chosen: u32, least: u32, offered: u32) -> Result<(), AmqpError> {
-    let wrong = if chosen != 0 && chosen < least {
-        format!("lower than the minimum allowed value ({least})")
+fn check_limit(name: &str, chosen: u32, min: u32, offered: u32) -> Result<(), AmqpError> {
+    let problem = if chosen != 0 && chosen < min {
+        format!("lower than the minimum allowed value ({min})")
     } else if chosen == 0 || chosen > offered {
         format!("higher than the maximum allowed value ({offered})")
     } else {
         return Ok(());
     };
-    Err(AmqpError::new(ReplyCode::NotAllowed, format!("negotiated {name} = {chosen} is {wrong}")))
+    Err(AmqpError::new(ReplyCode::NotAllowed, format!("negotiated {name} = {chosen} is {problem}")))
 }
 
 #[cfg(test)]

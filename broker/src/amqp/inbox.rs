@@ -30,21 +30,21 @@ impl Inbox {
         if self.closed.get() {
             return;
         }
-        self.bytes.set(self.bytes.get() + request.weight());
+        self.bytes.set(self.bytes.get() + request.memory_bytes());
         self.requests.borrow_mut().push_back((barrier, request));
         self.arrived.notify_one();
     }
 
     pub(super) fn pop(&self) -> Option<(u64, Request)> {
         let (barrier, request) = self.requests.borrow_mut().pop_front()?;
-        self.bytes.set(self.bytes.get() - request.weight());
+        self.bytes.set(self.bytes.get() - request.memory_bytes());
         self.taken.notify_one();
         Some((barrier, request))
     }
 
     /// Undoes a [`Self::pop`].
     pub(super) fn put_back(&self, barrier: u64, request: Request) {
-        self.bytes.set(self.bytes.get() + request.weight());
+        self.bytes.set(self.bytes.get() + request.memory_bytes());
         self.requests.borrow_mut().push_front((barrier, request));
     }
 
@@ -57,20 +57,20 @@ impl Inbox {
     }
 
     /// Waits until there is a request. One task at a time may wait.
-    pub(super) async fn arrival(&self) {
+    pub(super) async fn wait_for_request(&self) {
         while self.requests.borrow().is_empty() {
             self.arrived.notified().await;
         }
     }
 
     /// Waits until less than the limit is queued. One task at a time may wait.
-    pub(super) async fn room(&self) {
+    pub(super) async fn wait_for_space(&self) {
         while self.bytes.get() >= LIMIT {
             self.taken.notified().await;
         }
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_space(&self) -> bool {
         self.bytes.get() < LIMIT
     }
 }

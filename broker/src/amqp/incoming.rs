@@ -22,7 +22,7 @@ pub(super) struct Incoming<P, R> {
     /// The maximum frame size in bytes; 0 is unlimited.
     pub(super) frame_max: u32,
     /// When bytes last arrived, on the platform's monotonic clock.
-    heard: Rc<Cell<Duration>>,
+    last_received: Rc<Cell<Duration>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -35,12 +35,12 @@ pub(super) enum IncomingError {
 
 impl<P: Platform, R: AsyncRead + Unpin> Incoming<P, R> {
     pub(super) fn new(platform: P, stream: R, frame_max: u32) -> Self {
-        let heard = Rc::new(Cell::new(platform.now()));
-        Self { platform, stream, buffer: BytesMut::new(), frame_max, heard }
+        let last_received = Rc::new(Cell::new(platform.now()));
+        Self { platform, stream, buffer: BytesMut::new(), frame_max, last_received }
     }
 
-    pub(super) fn heard(&self) -> Rc<Cell<Duration>> {
-        Rc::clone(&self.heard)
+    pub(super) fn last_received(&self) -> Rc<Cell<Duration>> {
+        Rc::clone(&self.last_received)
     }
 
     /// Reads the eight-byte protocol header, which the caller must validate. Returns `None` if the stream ends first.
@@ -85,10 +85,10 @@ impl<P: Platform, R: AsyncRead + Unpin> Incoming<P, R> {
     async fn fill(&mut self) -> io::Result<usize> {
         self.buffer.reserve(READ_SIZE);
         let short = self.platform.chance(Chaos::ReadShort);
-        let most = if short { 1 + self.platform.random() % SHORT_READ_MAX } else { READ_SIZE as u64 };
-        let read = (&mut self.stream).take(most).read_buf(&mut self.buffer).await?;
+        let limit = if short { 1 + self.platform.random() % SHORT_READ_MAX } else { READ_SIZE as u64 };
+        let read = (&mut self.stream).take(limit).read_buf(&mut self.buffer).await?;
         if read > codec::FRAME_OVERHEAD || !self.platform.sabotaged(Sabotage::HeartbeatUnheard) {
-            self.heard.set(self.platform.now());
+            self.last_received.set(self.platform.now());
         }
         Ok(read)
     }

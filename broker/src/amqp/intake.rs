@@ -11,7 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{
     AmqpConfig,
-    blockade::Blockade,
+    blocked_notifier::BlockedNotifier,
     content::Request,
     error::{AmqpError, ReplyCode},
     publish::LOW_ON_MEMORY,
@@ -120,7 +120,7 @@ impl Intake {
         if self.bodies.used() == 0 {
             (self.turn, self.had_turn) = (None, false);
         }
-        let weight = request.weight();
+        let weight = request.memory_bytes();
         match request {
             Request::Publish(_, content) => {
                 content.charge = Some(self.limits.waiting.charge(weight));
@@ -135,7 +135,7 @@ impl Intake {
     }
 
     /// Waits until the connection may read again.
-    pub(super) async fn wait<P: Platform>(&mut self, pause: Pause, platform: &P, blockade: &Blockade) {
+    pub(super) async fn wait<P: Platform>(&mut self, pause: Pause, platform: &P, blocked_notifier: &BlockedNotifier) {
         match pause {
             Pause::Methods => {
                 self.end_turn();
@@ -148,14 +148,14 @@ impl Intake {
             }
             Pause::Messages => {}
         }
-        let (mut room, since) = (pin!(self.limits.waiting.room()), platform.now());
+        let (mut room, since) = (pin!(self.limits.waiting.wait_until_within_limit()), platform.now());
         tokio::select! {
             biased;
             () = &mut room => {}
             () = platform.sleep(BLOCKED_AFTER) => {
-                blockade.stop(LOW_ON_MEMORY);
+                blocked_notifier.block(LOW_ON_MEMORY);
                 room.await;
-                blockade.go_on();
+                blocked_notifier.unblock();
             }
         }
         // Other connections could not have used the turn meanwhile.

@@ -18,15 +18,15 @@ impl<P: Platform> Channel<P> {
     /// 405 if the queue is private to a client of another node.
     pub(super) async fn find_queue(&mut self, name: &FullName) -> Result<Option<QueueRecord>, AmqpError> {
         let found = self.local_queue(name);
-        if found.as_ref().is_some_and(|queue| !self.cluster().is_foreign(queue.group)) {
+        if found.as_ref().is_some_and(|queue| !self.cluster().is_remote(queue.group)) {
             return Ok(found);
         }
         if found.is_none()
             && let Some(Some(group)) = self.cluster().private_group(name)
-            && !self.cluster().is_outside(group, &self.parts.vhost)
+            && !self.cluster().is_in_other_vhost(group, &self.context.vhost)
         {
-            let is_there = self.outcome(group, Operation::Count { channel: self.parts.id }).await.is_ok();
-            return if is_there { Err(Refusal::locked(name).into()) } else { Ok(None) };
+            let exists = self.execute(group, Operation::Count { channel: self.context.id }).await.is_ok();
+            return if exists { Err(Refusal::locked(name).into()) } else { Ok(None) };
         }
         self.change_meta(MetaOperation::Barrier).await?;
         Ok(self.local_queue(name))
@@ -34,7 +34,7 @@ impl<P: Platform> Channel<P> {
 
     /// Returns whether `name` now refers to a different queue than the deleted queue `gone`. With stale metadata, this
     /// node may have used a queue that was since deleted and redeclared.
-    pub(super) async fn has_successor(&mut self, name: &FullName, gone: GroupId) -> Result<bool, AmqpError> {
+    pub(super) async fn was_redeclared(&mut self, name: &FullName, gone: GroupId) -> Result<bool, AmqpError> {
         if gone.is_transient() {
             return Ok(false);
         }
@@ -71,22 +71,22 @@ impl<P: Platform> Channel<P> {
         if self.cluster().platform().sabotaged(Sabotage::ExclusiveShared) {
             return Ok(());
         }
-        Ok(queue.check_access(name, self.cluster().session(), self.parts.connection)?)
+        Ok(queue.check_access(name, self.cluster().session(), self.context.connection)?)
     }
 
     /// Resolves a name in the client's virtual host.
     pub(super) fn full_name(&self, name: &str) -> FullName {
-        self.cluster().meta().resolve(&self.parts.vhost, name)
+        self.cluster().meta().resolve(&self.context.vhost, name)
     }
 
     /// Returns whether the client's virtual host was deleted, in which case the connection is about to be closed.
     pub(super) fn is_vhost_deleted(&self) -> bool {
-        !self.cluster().meta().has_vhost(&self.parts.vhost)
+        !self.cluster().meta().has_vhost(&self.context.vhost)
     }
 
     /// The error for a declaration in a deleted virtual host.
     pub(super) fn vhost_deleted(&self) -> AmqpError {
-        AmqpError::new(ReplyCode::NotFound, format!("vhost '{}' is deleted", self.parts.vhost))
+        AmqpError::new(ReplyCode::NotFound, format!("vhost '{}' is deleted", self.context.vhost))
     }
 
     /// Returns a queue's full name. An empty name means the queue last declared on this channel.

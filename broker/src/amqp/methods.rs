@@ -12,44 +12,44 @@ use super::{
 use crate::platform::Platform;
 
 /// How long a method may wait for the cluster before the client's connection is closed.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(30);
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl<P: Platform> Channel<P> {
     /// Handles a client method. Methods that depend on other nodes are limited by `CLUSTER_TIMEOUT`.
-    pub(super) async fn answer(&mut self, method: &AMQPClass) -> Result<Flow, AmqpError> {
+    pub(super) async fn handle_method(&mut self, method: &AMQPClass) -> Result<Flow, AmqpError> {
         use basic::AMQPMethod::{Consume, Get};
         if !matches!(method, AMQPClass::Exchange(_) | AMQPClass::Queue(_) | AMQPClass::Basic(Consume(_) | Get(_))) {
-            return self.method(method).await;
+            return self.dispatch(method).await;
         }
         // Futures of rare, slow methods are boxed here and below. Otherwise their kilobytes of state would be copied
         // for every publish and ack.
-        Box::pin(self.answer_in_time(method)).await
+        Box::pin(self.dispatch_with_timeout(method)).await
     }
 
-    async fn answer_in_time(&mut self, method: &AMQPClass) -> Result<Flow, AmqpError> {
+    async fn dispatch_with_timeout(&mut self, method: &AMQPClass) -> Result<Flow, AmqpError> {
         // Time with a full output buffer does not count: that delay is caused by a client that is not reading.
-        let (platform, outgoing) = (self.cluster().platform().clone(), self.parts.outgoing.clone());
-        let patience = async {
+        let (platform, outgoing) = (self.cluster().platform().clone(), self.context.outgoing.clone());
+        let timeout = async {
             let mut waited = Duration::ZERO;
-            while waited < ANSWER_PATIENCE {
-                platform.sleep(ANSWER_PATIENCE / 3).await;
-                waited += if outgoing.has_room() { ANSWER_PATIENCE / 3 } else { Duration::ZERO };
+            while waited < CLUSTER_TIMEOUT {
+                platform.sleep(CLUSTER_TIMEOUT / 3).await;
+                waited += if outgoing.has_space() { CLUSTER_TIMEOUT / 3 } else { Duration::ZERO };
             }
         };
         tokio::select! {
             biased;
-            result = self.method(method) => result,
-            () = patience => {
+            result = self.dispatch(method) => result,
+            () = timeout => {
                 let text = format!(
                     "the cluster has not answered for {} s: too few of its nodes run or can be reached",
-                    ANSWER_PATIENCE.as_secs()
+                    CLUSTER_TIMEOUT.as_secs()
                 );
                 Err(AmqpError::new(ReplyCode::InternalError, text))
             }
         }
     }
 
-    async fn method(&mut self, method: &AMQPClass) -> Result<Flow, AmqpError> {
+    async fn dispatch(&mut self, method: &AMQPClass) -> Result<Flow, AmqpError> {
         match method {
             AMQPClass::Channel(channel::AMQPMethod::Close(_)) => return Ok(Flow::End(End::ByClient)),
             AMQPClass::Channel(channel::AMQPMethod::Flow(flow)) => self.flow(flow.active)?,
@@ -66,14 +66,14 @@ impl<P: Platform> Channel<P> {
                     return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
                 }
                 // The map is empty except under the planted bug `TagsGoOn`.
-                let before = self.parts.tags.borrow().get(&self.parts.number).copied();
-                self.confirms.get_or_insert_with(|| Confirms::after(before.unwrap_or(0)));
+                let before = self.context.tags.borrow().get(&self.context.number).copied();
+                self.confirms.get_or_insert_with(|| Confirms::starting_after(before.unwrap_or(0)));
                 if !select.nowait {
                     self.reply(AMQPClass::Confirm(confirm::AMQPMethod::SelectOk(confirm::SelectOk {})));
                 }
             }
             AMQPClass::Tx(method) => Box::pin(self.tx_method(method)).await?,
-            _ => return Err(not_for_a_broker()),
+            _ => return Err(invalid_client_method()),
         }
         Ok(Flow::Continue)
     }
@@ -95,7 +95,7 @@ impl<P: Platform> Channel<P> {
             Basic::RecoverAsync(recover) => return self.recover(recover.requeue),
             // Ignore a reply to the broker's own `basic.cancel`, which was sent with `nowait`.
             Basic::CancelOk(_) => {}
-            _ => return Err(not_for_a_broker()),
+            _ => return Err(invalid_client_method()),
         }
         Ok(())
     }
@@ -109,6 +109,6 @@ impl<P: Platform> Channel<P> {
     }
 }
 
-fn not_for_a_broker() -> AmqpError {
+fn invalid_client_method() -> AmqpError {
     AmqpError::new(ReplyCode::CommandInvalid, "not a method that a client sends on a channel")
 }

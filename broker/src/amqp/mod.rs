@@ -13,7 +13,7 @@
 mod access;
 mod addressing;
 mod arguments;
-mod blockade;
+mod blocked_notifier;
 mod certificate;
 mod channel;
 pub mod codec;
@@ -21,13 +21,14 @@ mod config;
 mod confirm;
 mod connection;
 mod consume;
+mod consumer_timeout;
 mod content;
+mod counters;
 mod dead_letters;
 mod declare;
 mod delay;
 mod error;
 mod exchanges;
-mod farewell;
 mod handshake;
 mod inbox;
 mod incoming;
@@ -38,11 +39,10 @@ mod names;
 mod nesting;
 mod outgoing;
 mod passwords;
-mod patience;
 mod publish;
 mod settle;
 mod shared_prefetch;
-mod tally;
+mod shutdown;
 mod tamper;
 mod transaction;
 mod unacked;
@@ -55,14 +55,14 @@ pub use certificate::CertificateName;
 pub use config::{AmqpConfig, BACKLOG_MAX, CONSUMER_TIMEOUT, CONTENTS_MAX_LEAST, FRAME_MAX_LEAST};
 use tokio::io::DuplexStream;
 
-pub(crate) use self::{access::GUEST_IS_LOCAL, tally::Counted};
-use self::{intake::IntakeLimits, passwords::Passwords, tally::Tally};
+pub(crate) use self::{access::GUEST_IS_LOCAL, counters::ClientCounter};
+use self::{counters::ClientCounters, intake::IntakeLimits, passwords::PasswordVerifier};
 use crate::{
     budget::Budget,
     cluster::Cluster,
+    connection_limits::ConnectionLimiter,
     platform::{Listener, Platform},
     routing::MetaOperation,
-    seats::Seats,
 };
 
 /// The buffer size of an in-process connection, in bytes.
@@ -72,19 +72,19 @@ const LOCAL_BUFFER: usize = 256 << 10;
 pub(crate) struct Server<P: Platform> {
     pub(crate) cluster: Cluster<P>,
     pub(crate) config: AmqpConfig,
-    passwords: Passwords,
+    passwords: PasswordVerifier,
     /// Whether the server accepts new clients.
     open: Cell<bool>,
     /// Counts and limits client connections, including those still in the handshake.
-    seats: Seats,
-    pub(crate) tally: Tally,
+    connection_slots: ConnectionLimiter,
+    pub(crate) counters: ClientCounters,
     /// Set while publishers are blocked because messages take too much memory.
     short_of_memory: Cell<bool>,
     intake: IntakeLimits,
     /// The memory budget for all output buffers, and for messages being read from disk for delivery.
     output: Rc<Budget>,
     /// The number of connections still in the handshake.
-    greeting: Cell<usize>,
+    handshaking: Cell<usize>,
     /// The last assigned consumer id. Ids are unique within the node's session.
     last_consumer: Cell<u64>,
     /// The last assigned connection id. Ids are unique within the node's session.
@@ -93,18 +93,18 @@ pub(crate) struct Server<P: Platform> {
 
 impl<P: Platform> Server<P> {
     pub(crate) fn new(cluster: Cluster<P>, config: AmqpConfig) -> Rc<Self> {
-        let seats = Seats::new(config.connections_max);
+        let connection_slots = ConnectionLimiter::new(config.connections_max);
         Rc::new(Self {
             intake: IntakeLimits::new(&config),
             output: Budget::new(config.contents_max),
             cluster,
             config,
-            seats,
-            tally: Tally::default(),
+            connection_slots,
+            counters: ClientCounters::default(),
             short_of_memory: Cell::default(),
-            passwords: Passwords::default(),
+            passwords: PasswordVerifier::default(),
             open: Cell::default(),
-            greeting: Cell::default(),
+            handshaking: Cell::default(),
             last_consumer: Cell::default(),
             last_connection: Cell::default(),
         })
@@ -112,12 +112,12 @@ impl<P: Platform> Server<P> {
 
     /// Opens an in-process AMQP connection for an already authenticated user. The handshake does not check the
     /// password. Returns `None` if the server is not accepting clients.
-    pub(crate) fn connect_here(self: &Rc<Self>) -> Option<DuplexStream> {
+    pub(crate) fn connect_in_process(self: &Rc<Self>) -> Option<DuplexStream> {
         if !self.open.get() {
             return None;
         }
         let (broker, client) = tokio::io::duplex(LOCAL_BUFFER);
-        let connection = connection::serve(Rc::clone(self), broker, connection::Peer::Here, Default::default());
+        let connection = connection::serve(Rc::clone(self), broker, connection::Peer::InProcess, Default::default());
         drop(self.cluster.platform().spawn("amqp-connection", connection));
         Some(client)
     }
@@ -141,8 +141,8 @@ impl<P: Platform> Server<P> {
     }
 
     /// Returns the current number of connections and the limit.
-    pub(crate) fn seats(&self) -> (usize, usize) {
-        (self.seats.taken(), self.seats.most)
+    pub(crate) fn connection_slots(&self) -> (usize, usize) {
+        (self.connection_slots.taken(), self.connection_slots.max)
     }
 
     fn next_consumer(&self) -> u64 {
@@ -212,7 +212,7 @@ async fn accept<P: Platform>(server: Rc<Server<P>>, address: String, listener: P
             // Close the listener, so that TCP health checks direct clients to other nodes.
             () = server.cluster.until_leaving(true) => open = None,
             accepted = listener.accept() => match accepted {
-                Ok((stream, peer)) => server.take(&address, stream, peer, &mut is_full),
+                Ok((stream, peer)) => server.spawn_connection(&address, stream, peer, &mut is_full),
                 Err(error) => {
                     // Most likely out of file descriptors: accepting again at once would only spin.
                     tracing::warn!(%error, "cannot accept a client");
@@ -225,14 +225,14 @@ async fn accept<P: Platform>(server: Rc<Server<P>>, address: String, listener: P
 
 impl<P: Platform> Server<P> {
     /// Spawns the task for an accepted connection, or drops the connection if the limit is reached.
-    fn take(self: &Rc<Self>, address: &str, stream: P::Stream, peer: String, is_full: &mut bool) {
-        let seat = self.seats.take();
-        let was_full = std::mem::replace(is_full, seat.is_none());
-        let Some(seat) = seat else {
+    fn spawn_connection(self: &Rc<Self>, address: &str, stream: P::Stream, peer: String, is_full: &mut bool) {
+        let permit = self.connection_slots.try_acquire();
+        let was_full = std::mem::replace(is_full, permit.is_none());
+        let Some(permit) = permit else {
             if !was_full {
-                let most = self.seats.most;
+                let limit = self.connection_slots.max;
                 tracing::warn!(
-                    "{peer} and further clients are turned away: the limit of {most} connections is reached"
+                    "{peer} and further clients are turned away: the limit of {limit} connections is reached"
                 );
             }
             return;
@@ -240,7 +240,7 @@ impl<P: Platform> Server<P> {
         let peer = connection::Peer::Remote { from: peer, to: address.to_owned() };
         let server = Rc::clone(self);
         drop(self.cluster.platform().spawn("amqp-connection", async move {
-            let _seat = seat;
+            let _permit = permit;
             let certificate = P::certificate(&stream);
             connection::serve(server, stream, peer, certificate).await;
         }));

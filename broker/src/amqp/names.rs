@@ -7,22 +7,22 @@ use amq_protocol::{
 };
 
 /// Returns the method with line breaks removed from its queue and exchange names.
-pub(super) fn in_one_line(mut method: AMQPClass) -> AMQPClass {
+pub(super) fn strip_line_breaks(mut method: AMQPClass) -> AMQPClass {
     match &mut method {
-        AMQPClass::Queue(Queue::Declare(it)) => join(&mut it.queue),
-        AMQPClass::Queue(Queue::Delete(it)) => join(&mut it.queue),
-        AMQPClass::Queue(Queue::Bind(it)) => [&mut it.queue, &mut it.exchange].into_iter().for_each(join),
-        AMQPClass::Queue(Queue::Unbind(it)) => [&mut it.queue, &mut it.exchange].into_iter().for_each(join),
-        AMQPClass::Exchange(Exchange::Declare(it)) => join(&mut it.exchange),
-        AMQPClass::Exchange(Exchange::Delete(it)) => join(&mut it.exchange),
-        AMQPClass::Exchange(Exchange::Bind(it)) => [&mut it.source, &mut it.destination].into_iter().for_each(join),
-        AMQPClass::Exchange(Exchange::Unbind(it)) => [&mut it.source, &mut it.destination].into_iter().for_each(join),
+        AMQPClass::Queue(Queue::Declare(it)) => strip(&mut it.queue),
+        AMQPClass::Queue(Queue::Delete(it)) => strip(&mut it.queue),
+        AMQPClass::Queue(Queue::Bind(it)) => [&mut it.queue, &mut it.exchange].into_iter().for_each(strip),
+        AMQPClass::Queue(Queue::Unbind(it)) => [&mut it.queue, &mut it.exchange].into_iter().for_each(strip),
+        AMQPClass::Exchange(Exchange::Declare(it)) => strip(&mut it.exchange),
+        AMQPClass::Exchange(Exchange::Delete(it)) => strip(&mut it.exchange),
+        AMQPClass::Exchange(Exchange::Bind(it)) => [&mut it.source, &mut it.destination].into_iter().for_each(strip),
+        AMQPClass::Exchange(Exchange::Unbind(it)) => [&mut it.source, &mut it.destination].into_iter().for_each(strip),
         _ => {}
     }
     method
 }
 
-fn join(name: &mut ShortString) {
+fn strip(name: &mut ShortString) {
     if name.as_str().contains(['\r', '\n']) {
         *name = name.as_str().replace(['\r', '\n'], "").into();
     }
@@ -35,11 +35,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_was_read_with_its_line_break_is_that_of_the_queue() {
+    fn line_breaks_are_stripped_from_queue_names() {
         let declare = |name: &str| {
             AMQPClass::Queue(Queue::Declare(queue::Declare { queue: name.into(), ..queue::Declare::default() }))
         };
-        assert_eq!(in_one_line(declare("orders\r\n")), declare("orders"));
-        assert_eq!(in_one_line(declare("my orders")), declare("my orders"));
+        assert_eq!(strip_line_breaks(declare("orders\r\n")), declare("orders"));
+        assert_eq!(strip_line_breaks(declare("my orders")), declare("my orders"));
     }
 }

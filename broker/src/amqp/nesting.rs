@@ -55,7 +55,7 @@ fn walk(bytes: &[u8]) -> Option<bool> {
         rest: &'a [u8],
         keys: bool,
     }
-    let (table, _) = sized(bytes)?;
+    let (table, _) = split_length_prefixed(bytes)?;
     let mut levels = vec![Level { rest: table, keys: true }];
     while let Some(level) = levels.last_mut() {
         if level.rest.is_empty() {
@@ -75,11 +75,11 @@ fn walk(bytes: &[u8]) -> Option<bool> {
             b'L' | b'l' | b'd' | b'T' => 8,
             b'V' => 0,
             b'S' | b'x' => {
-                level.rest = sized(value)?.1;
+                level.rest = split_length_prefixed(value)?.1;
                 continue;
             }
             b'A' | b'F' => {
-                let (inner, rest) = sized(value)?;
+                let (inner, rest) = split_length_prefixed(value)?;
                 level.rest = rest;
                 if levels.len() == LIMIT {
                     return Some(false);
@@ -95,7 +95,7 @@ fn walk(bytes: &[u8]) -> Option<bool> {
 }
 
 /// Splits off a value with a 32-bit length prefix. Returns the value and the remaining bytes.
-fn sized(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_length_prefixed(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let len = bytes.get(..4)?.get_u32() as usize;
     bytes[4..].split_at_checked(len)
 }

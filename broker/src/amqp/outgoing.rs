@@ -29,10 +29,10 @@ use crate::{
 pub(super) const LIMIT: usize = 1 << 20;
 
 /// The largest write buffer that is reused, in bytes. It is limited because an idle connection keeps the allocation.
-const KEPT_BYTES_MAX: usize = 16 << 10;
+const REUSED_BYTES_MAX: usize = 16 << 10;
 
 /// How long a closing connection may take to write its remaining output.
-const FAREWELL: Duration = Duration::from_secs(5);
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a socket may accept nothing while other connections wait for the memory of its buffer.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -100,21 +100,21 @@ impl Outgoing {
         Rc::clone(&self.shared.budget)
     }
 
-    pub(super) fn has_room(&self) -> bool {
-        self.waiting() < LIMIT
+    pub(super) fn has_space(&self) -> bool {
+        self.pending_bytes() < LIMIT
     }
 
     /// Returns the number of bytes that the socket has not accepted yet.
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn pending_bytes(&self) -> usize {
         self.shared.buffer.borrow().len() + self.shared.in_flight.get()
     }
 
     /// Waits until fewer than [`LIMIT`] bytes are pending.
-    pub(super) async fn room(&self) {
+    pub(super) async fn wait_for_space(&self) {
         loop {
             // Create the future before the check, so that no wake-up is lost in between.
             let drained = self.shared.drained.notified();
-            if self.has_room() {
+            if self.has_space() {
                 return;
             }
             drained.await;
@@ -137,7 +137,7 @@ impl Outgoing {
     }
 
     fn update_charge(&self) {
-        self.shared.charge.borrow_mut().resize(self.waiting());
+        self.shared.charge.borrow_mut().resize(self.pending_bytes());
     }
 
     /// Runs the writer task, which writes and flushes the buffer in batches. Sends a heartbeat after half of
@@ -173,9 +173,9 @@ impl Outgoing {
                 biased;
                 written = self.write_batch(&mut stream, &batch) => written,
                 () = self.stalls_others(&platform) => false,
-                () = self.overdue(&platform) => false,
+                () = self.final_flush_timeout(&platform) => false,
             };
-            if shared.buffer.borrow().is_empty() && batch.capacity() <= KEPT_BYTES_MAX {
+            if shared.buffer.borrow().is_empty() && batch.capacity() <= REUSED_BYTES_MAX {
                 batch.clear();
                 shared.buffer.replace(batch);
             }
@@ -193,7 +193,7 @@ impl Outgoing {
         tokio::select! {
             biased;
             _ = stream.shutdown() => {}
-            () = platform.sleep(FAREWELL) => {}
+            () = platform.sleep(FINAL_FLUSH_TIMEOUT) => {}
         }
     }
 
@@ -213,7 +213,7 @@ impl Outgoing {
         loop {
             let writes = shared.writes.get();
             platform.sleep(STALL_TIMEOUT).await;
-            let bytes = self.waiting();
+            let bytes = self.pending_bytes();
             if shared.writes.get() == writes && bytes as u64 > GUARANTEED_BYTES && shared.budget.starves_others() {
                 tracing::warn!(
                     "closing a connection that has not read {bytes} bytes for {} s while other consumers wait for \
@@ -227,10 +227,10 @@ impl Outgoing {
 
     /// Completes `FINAL_FLUSH_TIMEOUT` after the connection ends, so that a client that does not read cannot keep the
     /// writer alive.
-    async fn overdue<P: Platform>(&self, platform: &P) {
+    async fn final_flush_timeout<P: Platform>(&self, platform: &P) {
         while !self.shared.finished.get() {
             self.shared.filled.notified().await;
         }
-        platform.sleep(FAREWELL).await;
+        platform.sleep(FINAL_FLUSH_TIMEOUT).await;
     }
 }

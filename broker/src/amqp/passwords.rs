@@ -20,46 +20,46 @@ use crate::{
 /// The maximum number of cached wrong passwords.
 const WRONG_MAX: usize = 1000;
 
-pub(super) struct Passwords {
-    turn: Semaphore,
+pub(super) struct PasswordVerifier {
+    hashing_permit: Semaphore,
     /// For each user, a digest of the stored hash and the password that matched it.
-    right: RefCell<BTreeMap<String, Digest>>,
+    correct: RefCell<BTreeMap<String, Digest>>,
     /// Digests of a stored hash and a password that did not match it.
     wrong: RefCell<BTreeSet<[u8; SHA256_OUTPUT_LEN]>>,
 }
 
-impl Default for Passwords {
+impl Default for PasswordVerifier {
     fn default() -> Self {
-        Self { turn: Semaphore::new(1), right: RefCell::default(), wrong: RefCell::default() }
+        Self { hashing_permit: Semaphore::new(1), correct: RefCell::default(), wrong: RefCell::default() }
     }
 }
 
-impl Passwords {
+impl PasswordVerifier {
     /// Returns whether `password` is correct for `user`. `name` is the user name, used as the cache key.
-    pub(super) async fn fits<P: Platform>(&self, platform: &P, name: &str, user: User, password: &[u8]) -> bool {
+    pub(super) async fn verify<P: Platform>(&self, platform: &P, name: &str, user: User, password: &[u8]) -> bool {
         if !user.hashing.is_slow() {
-            return user.knows(password);
+            return user.verify_password(password);
         }
         let digest = digest::digest(&digest::SHA256, &[&user.password, password].concat());
-        let remembered = || {
+        let cached = || {
             if self.wrong.borrow().contains(digest.as_ref()) {
                 return Some(false);
             }
-            let right = self.right.borrow();
+            let right = self.correct.borrow();
             right.get(name).filter(|known| equal_in_constant_time(known.as_ref(), digest.as_ref())).map(|_| true)
         };
-        if let Some(fits) = remembered() {
-            return fits;
+        if let Some(is_valid) = cached() {
+            return is_valid;
         }
-        let _turn = self.turn.acquire().await.expect("the semaphore is never closed");
+        let _permit = self.hashing_permit.acquire().await.expect("the semaphore is never closed");
         // Check the cache again: the previous permit holder may have verified the same password.
-        if let Some(fits) = remembered() {
-            return fits;
+        if let Some(is_valid) = cached() {
+            return is_valid;
         }
         let password = password.to_vec();
-        let fits = platform.compute(move || user.knows(&password)).await;
-        if fits {
-            self.right.borrow_mut().insert(name.to_owned(), digest);
+        let is_valid = platform.compute(move || user.verify_password(&password)).await;
+        if is_valid {
+            self.correct.borrow_mut().insert(name.to_owned(), digest);
         } else if let Ok(digest) = digest.as_ref().try_into() {
             let mut wrong = self.wrong.borrow_mut();
             if wrong.len() == WRONG_MAX {
@@ -67,7 +67,7 @@ impl Passwords {
             }
             wrong.insert(digest);
         }
-        fits
+        is_valid
     }
 }
 
@@ -80,7 +80,7 @@ mod tests {
     };
 
     #[test]
-    fn what_came_of_a_password_is_remembered_until_the_user_has_another() {
+    fn results_are_cached_until_the_password_changes() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let platform = RealPlatform::new(NodeId(1), folder.path()).expect("a platform");
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
@@ -90,19 +90,19 @@ mod tests {
         };
         let guesses: Vec<String> = (0..=WRONG_MAX).map(|number| number.to_string()).collect();
         runtime.block_on(async {
-            let passwords = Passwords::default();
-            let fits = async |user, password| passwords.fits(&platform, "ann", user, password).await;
-            assert!(!fits(user(b"new"), b"old").await && passwords.right.borrow().is_empty());
-            assert!(fits(user(b"old"), b"old").await && fits(user(b"old"), b"old").await);
-            assert!(!fits(user(b"old"), b"new").await && !fits(user(b"new"), b"old").await);
-            assert!(fits(user(b"new"), b"new").await && !fits(user(b"new"), b"old").await);
-            let (right, wrong) = (passwords.right.borrow().len(), passwords.wrong.borrow().len());
-            assert!(!fits(user(b"new"), b"old").await && fits(user(b"new"), b"new").await);
-            assert_eq!((passwords.right.borrow().len(), passwords.wrong.borrow().len()), (right, wrong));
+            let passwords = PasswordVerifier::default();
+            let is_valid = async |user, password| passwords.verify(&platform, "ann", user, password).await;
+            assert!(!is_valid(user(b"new"), b"old").await && passwords.correct.borrow().is_empty());
+            assert!(is_valid(user(b"old"), b"old").await && is_valid(user(b"old"), b"old").await);
+            assert!(!is_valid(user(b"old"), b"new").await && !is_valid(user(b"new"), b"old").await);
+            assert!(is_valid(user(b"new"), b"new").await && !is_valid(user(b"new"), b"old").await);
+            let (right, wrong) = (passwords.correct.borrow().len(), passwords.wrong.borrow().len());
+            assert!(!is_valid(user(b"new"), b"old").await && is_valid(user(b"new"), b"new").await);
+            assert_eq!((passwords.correct.borrow().len(), passwords.wrong.borrow().len()), (right, wrong));
             for guess in &guesses {
-                assert!(!fits(user(b"new"), guess.as_bytes()).await);
+                assert!(!is_valid(user(b"new"), guess.as_bytes()).await);
             }
-            assert!(passwords.wrong.borrow().len() <= WRONG_MAX && fits(user(b"new"), b"new").await);
+            assert!(passwords.wrong.borrow().len() <= WRONG_MAX && is_valid(user(b"new"), b"new").await);
         });
     }
 }

@@ -15,13 +15,13 @@ use super::{
     addressing::Addressing,
     channel::Channel,
     content::{Content, Request},
+    counters::ClientCounter,
     error::{AmqpError, ReplyCode},
-    tally::Counted,
     tamper,
     x_death::mark_republished,
 };
 use crate::{
-    cluster::{Shortage, is_private},
+    cluster::{ResourceAlarm, is_private},
     level,
     platform::{GroupId, Platform, Sabotage},
     queue::{Message, Operation, Settle},
@@ -29,14 +29,14 @@ use crate::{
 };
 
 /// The `connection.blocked` reason when a queue's backlog is too large.
-const BEHIND: &str = "a queue has not caught up with what was published to it";
+const QUEUE_BACKLOGGED: &str = "a queue has not caught up with what was published to it";
 /// The `connection.blocked` reason for a memory alarm, the same as RabbitMQ's.
 pub(super) const LOW_ON_MEMORY: &str = "low on memory";
 const LOW_ON_DISK: &str = "low on disk";
 
 /// Estimated memory of a message in a transaction besides its content, and of each name kept with it.
-const GATHERED_BYTES: usize = 1024;
-const GATHERED_COPY_BYTES: usize = 128;
+const TX_MESSAGE_BYTES: usize = 1024;
+const TX_NAME_BYTES: usize = 128;
 
 /// A validated message and its target queues.
 #[derive(Debug)]
@@ -58,27 +58,27 @@ impl<P: Platform> Channel<P> {
         if publish.immediate {
             return Err(AmqpError::new(ReplyCode::NotImplemented, "immediate=true"));
         }
-        if let Some(claimed) = content.user_id.as_ref().filter(|claimed| !self.may_pass_for(claimed)) {
-            let user = &self.parts.user;
+        if let Some(claimed) = content.user_id.as_ref().filter(|claimed| !self.may_publish_as(claimed)) {
+            let user = &self.context.user;
             let text = format!("user_id property set to '{claimed}' but authenticated user was '{user}'");
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
         }
         let (exchange, routing_key) = (publish.exchange.as_str(), publish.routing_key.as_str());
-        self.permit(Right::Write, Kind::Exchange, exchange).await?;
-        self.permit_topic(Right::Write, exchange, routing_key).await?;
-        let mut addressing = Addressing::take(&mut content)?;
+        self.authorize(Right::Write, Kind::Exchange, exchange).await?;
+        self.authorize_topic(Right::Write, exchange, routing_key).await?;
+        let mut addressing = Addressing::extract(&mut content)?;
         if self.cluster().platform().sabotaged(Sabotage::BccIgnored) {
             addressing.copies.clear();
         }
         if self.cluster().platform().sabotaged(Sabotage::BccShown) {
-            content.properties = addressing.with_blind_copies(&content.properties);
+            content.properties = addressing.restore_bcc(&content.properties);
         }
-        addressing.direct_replies(&mut content, self.replies.as_ref().map(|(queue, _)| queue.as_str()))?;
-        self.wait_for_room().await;
+        addressing.rewrite_reply_to(&mut content, self.replies.as_ref().map(|(queue, _)| queue.as_str()))?;
+        self.wait_for_resources().await;
         let Some(mut groups) = self.route(publish, &addressing, barrier).await? else {
             return Err(Refusal::no_exchange(&self.full_name(exchange)).into());
         };
-        groups.retain(|group| !self.cluster().is_outside(*group, &self.parts.vhost));
+        groups.retain(|group| !self.cluster().is_in_other_vhost(*group, &self.context.vhost));
         let mut routed = Routed { content, addressing, groups };
         if self.transaction.is_some() {
             self.charge_transaction(&mut routed)?;
@@ -86,7 +86,7 @@ impl<P: Platform> Channel<P> {
             self.reserve(publish, &routed).await;
         }
         match &mut self.transaction {
-            Some(transaction) => transaction.publish(publish, routed, &self.parts.server.cluster.meta()),
+            Some(transaction) => transaction.publish(publish, routed, &self.context.server.cluster.meta()),
             None => self.submit_routed(publish, routed),
         }
         Ok(())
@@ -97,12 +97,12 @@ impl<P: Platform> Channel<P> {
     /// # Errors
     /// 406 beyond that limit.
     fn charge_transaction(&self, Routed { content, addressing, groups }: &mut Routed) -> Result<(), AmqpError> {
-        let (budget, meta) = (&self.parts.server.intake.transactions, self.cluster().meta());
+        let (budget, meta) = (&self.context.server.intake.transactions, self.cluster().meta());
         let queues = groups.iter().map(|group| meta.queue_of(*group).map_or(0, |(name, _)| name.len()));
         // A CC or BCC key counts twice, because it is also kept in the header.
         let keys = addressing.copies.iter().map(|key| 2 * key.len());
-        let names: usize = queues.chain(keys).map(|length| GATHERED_COPY_BYTES + length).sum();
-        content.charge = Some(budget.charge(content.bytes() + GATHERED_BYTES + names));
+        let names: usize = queues.chain(keys).map(|length| TX_NAME_BYTES + length).sum();
+        content.charge = Some(budget.charge(content.bytes() + TX_MESSAGE_BYTES + names));
         if !budget.is_exceeded() {
             return Ok(());
         }
@@ -117,22 +117,22 @@ impl<P: Platform> Channel<P> {
     /// stored copy, and blocks the publisher until there is enough.
     pub(super) async fn reserve(&mut self, publish: &Publish, Routed { content, groups, .. }: &Routed) {
         if groups.is_empty() && publish.mandatory {
-            let (budget, bytes) = (self.parts.outgoing.budget(), content.bytes());
-            return self.meanwhile(async move { budget.admission(bytes).await }).await;
+            let (budget, bytes) = (self.context.outgoing.budget(), content.bytes());
+            return self.await_handling_events(async move { budget.admission(bytes).await }).await;
         }
         if groups.iter().any(|group| self.cluster().is_out_of_memory(*group)) {
             let (cluster, groups) = (self.cluster().clone(), groups.clone());
-            self.parts.blockade.stop(LOW_ON_MEMORY);
-            self.meanwhile(async move { cluster.await_memory(&groups).await }).await;
-            self.parts.blockade.go_on();
+            self.context.blocked_notifier.block(LOW_ON_MEMORY);
+            self.await_handling_events(async move { cluster.await_memory(&groups).await }).await;
+            self.context.blocked_notifier.unblock();
         }
         let copies = groups.iter().filter(|group| !group.is_transient()).count() as u64;
         let bytes = copies * content.bytes() as u64;
         if !self.cluster().try_reserve_disk(bytes) {
             let cluster = self.cluster().clone();
-            self.parts.blockade.stop(LOW_ON_DISK);
-            self.meanwhile(async move { cluster.reserve_disk(bytes).await }).await;
-            self.parts.blockade.go_on();
+            self.context.blocked_notifier.block(LOW_ON_DISK);
+            self.await_handling_events(async move { cluster.reserve_disk(bytes).await }).await;
+            self.context.blocked_notifier.unblock();
         }
     }
 
@@ -140,11 +140,11 @@ impl<P: Platform> Channel<P> {
     pub(super) fn submit_routed(&mut self, publish: &Publish, Routed { mut content, addressing, mut groups }: Routed) {
         let (exchange, routing_key) = (publish.exchange.as_str(), publish.routing_key.as_str());
         self.count_publish(&groups, publish.mandatory);
-        tamper::routed(self.cluster(), || self.full_name(exchange), routing_key, &addressing, &mut groups);
-        tamper::published(self.cluster(), self.parts.server.config.frame_max, &mut groups, &mut content);
+        tamper::alter_routing(self.cluster(), || self.full_name(exchange), routing_key, &addressing, &mut groups);
+        tamper::alter_publish(self.cluster(), self.context.server.config.frame_max, &mut groups, &mut content);
         if groups.is_empty() && publish.mandatory {
             // Clients expect `basic.return` before the confirm.
-            self.give_back(publish, &content);
+            self.return_unroutable(publish, &content);
         }
         if addressing.is_republished && self.cluster().supports(level::REPUBLISHED) {
             content.properties = mark_republished(content.properties);
@@ -156,21 +156,21 @@ impl<P: Platform> Channel<P> {
             properties: content.properties,
             body: content.body,
         };
-        self.copies += groups.len().saturating_sub(1);
+        self.extra_copies += groups.len().saturating_sub(1);
         // Nack instead of blocking if the backlog is for an unreachable node, which may never come back.
-        let (cluster, most) = (self.cluster(), self.parts.server.config.backlog_max);
-        let overfull = |group: &mut GroupId| cluster.is_unreachable(*group) && cluster.backlog_bytes(*group) > most;
+        let (cluster, limit) = (self.cluster(), self.context.server.config.backlog_max);
+        let overfull = |group: &mut GroupId| cluster.is_unreachable(*group) && cluster.backlog_bytes(*group) > limit;
         let refused = groups.extract_if(.., overfull).count() > 0;
         let mut operations = Vec::with_capacity(groups.len());
-        let (fanout, mut with_blind_copies) = (cluster.fanout(&groups, bytes), None);
+        let (fanout, mut with_bcc) = (cluster.fanout(&groups, bytes), None);
         let copies = std::iter::repeat_n(message, groups.len());
         for (group, mut message) in groups.into_iter().zip(copies) {
-            let channel = self.parts.id;
+            let channel = self.context.id;
             let delay = addressing.delay.filter(|_| self.cluster().is_waiting_queue(group));
-            let delay = delay.map(|delay| tamper::delayed(self.cluster().platform(), delay));
-            if delay.is_some() || !addressing.copies.is_empty() && self.routes_again(group) {
-                let properties = || addressing.with_blind_copies(&message.properties);
-                message.properties = with_blind_copies.get_or_insert_with(properties).clone();
+            let delay = delay.map(|delay| tamper::alter_delay(self.cluster().platform(), delay));
+            if delay.is_some() || !addressing.copies.is_empty() && self.dead_letters_by_original_keys(group) {
+                let properties = || addressing.restore_bcc(&message.properties);
+                message.properties = with_bcc.get_or_insert_with(properties).clone();
             }
             let operation = match (delay.or(addressing.ttl), addressing.priority) {
                 (None, 0) => Operation::Publish { channel, message },
@@ -182,8 +182,8 @@ impl<P: Platform> Channel<P> {
                 continue;
             }
             operations.push((group, sequence));
-            if self.cluster().backlog_bytes(group) > self.parts.server.config.backlog_max {
-                self.stop_for(group);
+            if self.cluster().backlog_bytes(group) > self.context.server.config.backlog_max {
+                self.pause_for_backlog(group);
             }
         }
         if self.cluster().platform().sabotaged(Sabotage::FirstQueueConfirms) {
@@ -198,21 +198,21 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Returns whether the queue routes dead letters by all their original routing keys, including BCC.
-    fn routes_again(&self, group: GroupId) -> bool {
+    fn dead_letters_by_original_keys(&self, group: GroupId) -> bool {
         let to = self.cluster().rules(group).and_then(|rules| rules.dead_letters);
         to.is_some_and(|to| to.routing_key.is_none()) && self.cluster().all_have(level::BLIND_COPIES)
     }
 
     fn count_publish(&mut self, groups: &[GroupId], mandatory: bool) {
-        let tally = &self.parts.server.tally;
-        if self.publishes.is_none() {
-            self.publishes = tally.publishers.take();
+        let counters = &self.context.server.counters;
+        if self.publisher_permit.is_none() {
+            self.publisher_permit = counters.publishers.try_acquire();
         }
-        tally.add(Counted::Received, 1);
-        tally.add(Counted::ReceivedConfirm, usize::from(self.confirms.is_some()));
-        tally.add(Counted::Routed, groups.len());
+        counters.add(ClientCounter::Received, 1);
+        counters.add(ClientCounter::ReceivedConfirm, usize::from(self.confirms.is_some()));
+        counters.add(ClientCounter::Routed, groups.len());
         if groups.is_empty() {
-            tally.add(if mandatory { Counted::Returned } else { Counted::Dropped }, 1);
+            counters.add(if mandatory { ClientCounter::Returned } else { ClientCounter::Dropped }, 1);
         }
     }
 
@@ -234,19 +234,19 @@ impl<P: Platform> Channel<P> {
         let exchange = exchange.as_str();
         let copies = addressing.copies.iter().map(String::as_str);
         let keys = || std::iter::once(publish.routing_key.as_str()).chain(copies.clone());
-        let known = exchange.is_empty() && keys().all(|key| self.is_certain(key));
+        let known = exchange.is_empty() && keys().all(|key| self.can_skip_barrier(key));
         if !known && !self.cluster().platform().sabotaged(Sabotage::StaleRoutes) {
             let cluster = self.cluster().clone();
-            self.meanwhile(async move { cluster.pass(barrier).await }).await;
+            self.await_handling_events(async move { cluster.wait_for_barrier(barrier).await }).await;
         }
         if exchange.is_empty() && addressing.copies.is_empty() {
             let group = self.named_queue(publish.routing_key.as_str()).flatten();
-            return Ok(Some(self.living(publish, group.into_iter().collect()).await));
+            return Ok(Some(self.filter_deleted_queues(publish, group.into_iter().collect()).await));
         }
         if exchange.is_empty() {
             let named: BTreeMap<&str, GroupId> =
                 keys().filter_map(|key| Some((key, self.named_queue(key).flatten()?))).collect();
-            return Ok(Some(self.living(publish, named.into_values().collect()).await));
+            return Ok(Some(self.filter_deleted_queues(publish, named.into_values().collect()).await));
         }
         let internal = |exchange: &Exchange| exchange.spec.internal;
         if self.cluster().meta().exchange(exchange).is_some_and(internal) {
@@ -254,27 +254,29 @@ impl<P: Platform> Channel<P> {
             return Err(AmqpError::new(ReplyCode::AccessRefused, text));
         }
         let groups = loop {
-            let mut lacking = BTreeSet::new();
+            let mut missing_delay_queues = BTreeSet::new();
             {
                 let (meta, keys) = (self.cluster().meta(), keys().collect::<Vec<_>>());
                 let headers = || addressing.headers();
-                let Some(queues) = meta.route_noting(exchange, &keys, headers, &mut lacking) else { return Ok(None) };
-                if lacking.is_empty() {
+                let Some(queues) = meta.route_with_keys(exchange, &keys, headers, &mut missing_delay_queues) else {
+                    return Ok(None);
+                };
+                if missing_delay_queues.is_empty() {
                     break queues.into_values().map(|queue| queue.group).collect();
                 }
             }
             let cluster = self.cluster().clone();
-            self.meanwhile(async move { cluster.define_waiting_queues(lacking).await }).await;
+            self.await_handling_events(async move { cluster.define_waiting_queues(missing_delay_queues).await }).await;
         };
-        Ok(Some(self.living(publish, groups).await))
+        Ok(Some(self.filter_deleted_queues(publish, groups).await))
     }
 
     /// Returns whether a queue name can be resolved without a metadata barrier. A replicated queue either still exists
     /// or refuses the message through its own log. A transient queue on another node may have been redeclared, unless
     /// its name is private: private names are never reused.
-    fn is_certain(&self, name: &str) -> bool {
+    fn can_skip_barrier(&self, name: &str) -> bool {
         let found = self.named_queue(name);
-        found.is_some_and(|group| !group.is_some_and(|group| self.cluster().is_foreign(group)) || is_private(name))
+        found.is_some_and(|group| !group.is_some_and(|group| self.cluster().is_remote(group)) || is_private(name))
     }
 
     /// Looks up a queue locally. Returns `Some(None)` if it certainly does not exist, and `None` if a metadata barrier
@@ -290,16 +292,16 @@ impl<P: Platform> Channel<P> {
 
     /// For a mandatory publish, probes transient queues on other nodes and filters out those that are deleted but still
     /// in the metadata.
-    pub(super) async fn living(&mut self, publish: &Publish, mut groups: Vec<GroupId>) -> Vec<GroupId> {
+    pub(super) async fn filter_deleted_queues(&mut self, publish: &Publish, mut groups: Vec<GroupId>) -> Vec<GroupId> {
         if !publish.mandatory {
             return groups;
         }
         for group in groups.clone() {
             // Probe with an empty settle. `Operation::Count` would count as a use and keep the queue from expiring.
-            let probe = Operation::Settle { channel: self.parts.id, messages: Vec::new(), settle: Settle::Ack };
-            if self.cluster().is_foreign(group)
+            let probe = Operation::Settle { channel: self.context.id, messages: Vec::new(), settle: Settle::Ack };
+            if self.cluster().is_remote(group)
                 && !self.cluster().is_unreachable(group)
-                && self.outcome(group, probe).await.is_err()
+                && self.execute(group, probe).await.is_err()
                 && self.deleted.contains(&group)
             {
                 groups.retain(|other| *other != group);
@@ -309,29 +311,29 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Blocks the channel while the node is short of memory or disk space.
-    pub(super) async fn wait_for_room(&mut self) {
+    pub(super) async fn wait_for_resources(&mut self) {
         if self.cluster().backlog().is_exceeded() {
             let backlog = Rc::clone(self.cluster().backlog());
-            self.parts.blockade.stop(BEHIND);
-            self.meanwhile(async move { backlog.room().await }).await;
-            self.parts.blockade.go_on();
+            self.context.blocked_notifier.block(QUEUE_BACKLOGGED);
+            self.await_handling_events(async move { backlog.wait_until_within_limit().await }).await;
+            self.context.blocked_notifier.unblock();
         }
-        let (cluster, config) = (self.cluster().clone(), &self.parts.server.config);
-        let enough = config.contents_alarm();
-        if let Some(shortage) = cluster.shortage(config.contents_max) {
-            let server = Rc::clone(&self.parts.server);
-            if shortage == Shortage::Memory && !server.short_of_memory.replace(true) {
-                let (taken, most) = (cluster.contents() >> 20, config.contents_max >> 20);
-                tracing::warn!("messages use {taken} MiB of memory (limit {most} MiB): publishers are blocked");
+        let (cluster, config) = (self.cluster().clone(), &self.context.server.config);
+        let resume_threshold = config.contents_alarm();
+        if let Some(shortage) = cluster.resource_alarm(config.contents_max) {
+            let server = Rc::clone(&self.context.server);
+            if shortage == ResourceAlarm::Memory && !server.short_of_memory.replace(true) {
+                let (used, limit) = (cluster.memory_bytes() >> 20, config.contents_max >> 20);
+                tracing::warn!("messages use {used} MiB of memory (limit {limit} MiB): publishers are blocked");
             }
-            self.parts.blockade.stop(match shortage {
-                Shortage::Memory => LOW_ON_MEMORY,
-                Shortage::Disk => LOW_ON_DISK,
-                Shortage::Veto => "an older cluster of the same founders is there",
+            self.context.blocked_notifier.block(match shortage {
+                ResourceAlarm::Memory => LOW_ON_MEMORY,
+                ResourceAlarm::Disk => LOW_ON_DISK,
+                ResourceAlarm::SplitBrain => "an older cluster of the same founders is there",
             });
             // Resume only well below the limit. Otherwise publishers would be blocked and unblocked for each message.
-            self.meanwhile(async move { cluster.has_room(enough).await }).await;
-            self.parts.blockade.go_on();
+            self.await_handling_events(async move { cluster.wait_for_alarms_to_clear(resume_threshold).await }).await;
+            self.context.blocked_notifier.unblock();
             if server.short_of_memory.replace(false) {
                 tracing::info!("message memory is below the limit again: publishers are unblocked");
             }
@@ -339,27 +341,27 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Stops handling requests until the queue has caught up with its backlog.
-    fn stop_for(&mut self, group: GroupId) {
+    fn pause_for_backlog(&mut self, group: GroupId) {
         if self.backlogged.replace(group).is_none() {
-            self.parts.blockade.stop(BEHIND);
+            self.context.blocked_notifier.block(QUEUE_BACKLOGGED);
         }
     }
 
     /// Resumes handling requests if the channel was paused by a backlog.
-    pub(super) fn go_on(&mut self) {
+    pub(super) fn resume(&mut self) {
         let stopped = self.backlogged.take().is_some();
         if stopped && !self.cluster().platform().sabotaged(Sabotage::UnblockedSwallowed) {
-            self.parts.blockade.go_on();
+            self.context.blocked_notifier.unblock();
         }
     }
 
     /// Takes the next request from the inbox.
     pub(super) fn next_request(&self) -> Option<(u64, Request)> {
-        let inbox = &self.parts.inbox;
-        inbox.pop().map(|first| tamper::taken(self.cluster().platform(), inbox, first))
+        let inbox = &self.context.inbox;
+        inbox.pop().map(|first| tamper::reorder_requests(self.cluster().platform(), inbox, first))
     }
 
-    fn give_back(&self, publish: &Publish, content: &Content) {
+    fn return_unroutable(&self, publish: &Publish, content: &Content) {
         let returned = basic::Return {
             reply_code: 312,
             reply_text: "NO_ROUTE".into(),
@@ -367,6 +369,6 @@ impl<P: Platform> Channel<P> {
             routing_key: publish.routing_key.clone(),
         };
         let returned = AMQPClass::Basic(basic::AMQPMethod::Return(returned));
-        self.parts.outgoing.content(self.parts.number, &returned, &content.properties, &content.body);
+        self.context.outgoing.content(self.context.number, &returned, &content.properties, &content.body);
     }
 }

@@ -5,9 +5,9 @@ use std::{mem, time::Duration};
 use amq_protocol::protocol::basic;
 
 use super::{
-    channel::{Channel, SETTLE_PATIENCE},
+    channel::{Channel, SETTLE_TIMEOUT},
+    counters::ClientCounter,
     error::{AmqpError, ReplyCode},
-    tally::Counted,
     unacked::Taken,
 };
 use crate::{
@@ -16,15 +16,15 @@ use crate::{
 };
 
 /// How long a `basic.get` waits for messages rejected on the same channel to reach their dead-letter queues.
-const LETTERS_PATIENCE: Duration = Duration::from_millis(100);
+const GET_DEAD_LETTER_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How long an unbind or exchange deletion waits for pending dead letters to be routed through the exchange.
-const PASSAGE_PATIENCE: Duration = Duration::from_secs(5);
+const DEAD_LETTER_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<P: Platform> Channel<P> {
     pub(super) fn ack(&mut self, ack: &basic::Ack) -> Result<(), AmqpError> {
-        let one = self.cluster().platform().sabotaged(Sabotage::AckNamesOne);
-        self.settle(ack.delivery_tag, ack.multiple && !one, Settle::Ack)
+        let ignores_multiple = self.cluster().platform().sabotaged(Sabotage::AckNamesOne);
+        self.settle(ack.delivery_tag, ack.multiple && !ignores_multiple, Settle::Ack)
     }
 
     pub(super) fn nack(&mut self, nack: &basic::Nack) -> Result<(), AmqpError> {
@@ -65,12 +65,12 @@ impl<P: Platform> Channel<P> {
         let Ok(tags) = tags else {
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, format!("unknown delivery tag {tag}")));
         };
-        if settle == Settle::Ack && Sabotage::DropAck.strikes(self.cluster().platform(), tag, 20) {
+        if settle == Settle::Ack && Sabotage::DropAck.triggers(self.cluster().platform(), tag, 20) {
             self.unacked.take_tags(&tags);
             return Ok(());
         }
         if settle == Settle::Ack {
-            self.parts.server.tally.add(Counted::Acked, tags.len());
+            self.context.server.counters.add(ClientCounter::Acked, tags.len());
         }
         match &mut self.transaction {
             Some(transaction) => transaction.settle(tags, settle),
@@ -87,25 +87,25 @@ impl<P: Platform> Channel<P> {
     /// Submits settle operations for deliveries that were removed from the unacked set.
     pub(super) fn settle_taken(&mut self, taken: Taken, settle: Settle) {
         self.end_turns(taken.consumers());
-        let next = Sabotage::SettleNextChannel.strikes(self.cluster().platform(), taken.last(), 20);
+        let next = Sabotage::SettleNextChannel.triggers(self.cluster().platform(), taken.last(), 20);
         for (group, messages) in taken.by_queue() {
-            let channel = self.parts.id + u64::from(next);
+            let channel = self.context.id + u64::from(next);
             let sequence = self.cluster().submit(group, Operation::Settle { channel, messages, settle });
             self.settling.insert(group, sequence);
             // A requeue can also dead-letter a message, through the length limit or the delivery limit.
             if settle != Settle::Ack {
-                self.given_up.insert(group, sequence);
+                self.dead_lettering.insert(group, sequence);
             }
         }
         if !self.cluster().platform().sabotaged(Sabotage::CreditStaysWithheld) {
             self.restore_credits();
         }
-        self.share_room();
+        self.distribute_credit();
     }
 
     /// Waits until the channel's settles are applied, so that they are final when the client receives `close-ok`. Fails
     /// after `SETTLE_TIMEOUT`.
-    pub(super) async fn settled(&self) -> Result<(), AmqpError> {
+    pub(super) async fn await_settles(&self) -> Result<(), AmqpError> {
         let cluster = self.cluster();
         let all = async {
             for (&group, &sequence) in &self.settling {
@@ -115,7 +115,7 @@ impl<P: Platform> Channel<P> {
         tokio::select! {
             biased;
             () = all => Ok(()),
-            () = cluster.platform().sleep(SETTLE_PATIENCE) => {
+            () = cluster.platform().sleep(SETTLE_TIMEOUT) => {
                 if cluster.platform().sabotaged(Sabotage::PatienceSettles) {
                     return Ok(());
                 }
@@ -128,48 +128,48 @@ impl<P: Platform> Channel<P> {
     /// Waits for pending dead letters to pass through `exchange` before it is unbound or deleted. They then use the old
     /// bindings, as in RabbitMQ, where dead-lettering is a single step. A blocked target delays the change by at most
     /// `DEAD_LETTER_FLUSH_TIMEOUT`.
-    pub(super) async fn let_letters_pass(&mut self, exchange: &str) {
-        let (cluster, given_up) = (self.cluster().clone(), self.given_up.clone());
+    pub(super) async fn flush_dead_letters_through(&mut self, exchange: &str) {
+        let (cluster, dead_lettering) = (self.cluster().clone(), self.dead_lettering.clone());
         let passed = async {
-            for (group, sequence) in given_up {
+            for (group, sequence) in dead_lettering {
                 cluster.applied(group, sequence).await;
             }
-            cluster.letters_through(exchange).await;
+            cluster.wait_for_dead_letters_through(exchange).await;
         };
-        self.meanwhile(async {
+        self.await_handling_events(async {
             tokio::select! {
                 biased;
                 () = passed => {}
-                () = async { cluster.platform().sleep(PASSAGE_PATIENCE).await } => {}
+                () = async { cluster.platform().sleep(DEAD_LETTER_FLUSH_TIMEOUT).await } => {}
             }
         })
         .await;
     }
 
     /// Returns whether this channel recently rejected messages from other queues that may be dead-lettered to `group`.
-    pub(super) fn expects_letters_in(&self, group: GroupId) -> bool {
+    pub(super) fn expects_dead_letters_in(&self, group: GroupId) -> bool {
         let forwards = |from: &GroupId| self.cluster().rules(*from).is_some_and(|rules| rules.dead_letters.is_some());
-        self.given_up.keys().any(|from| *from != group && forwards(from))
+        self.dead_lettering.keys().any(|from| *from != group && forwards(from))
     }
 
     /// Waits briefly for messages rejected on this channel to reach their dead-letter queues. Returns false if there
     /// were none.
-    pub(super) async fn letters_arrived(&mut self) -> bool {
-        let given_up = mem::take(&mut self.given_up);
-        if given_up.is_empty() {
+    pub(super) async fn await_dead_letters(&mut self) -> bool {
+        let dead_lettering = mem::take(&mut self.dead_lettering);
+        if dead_lettering.is_empty() {
             return false;
         }
         let cluster = self.cluster();
         let all = async {
-            for (group, sequence) in given_up {
+            for (group, sequence) in dead_lettering {
                 cluster.applied(group, sequence).await;
-                cluster.letters_sent(group).await;
+                cluster.wait_for_dead_letters(group).await;
             }
         };
         tokio::select! {
             biased;
             () = all => {}
-            () = cluster.platform().sleep(LETTERS_PATIENCE) => {}
+            () = cluster.platform().sleep(GET_DEAD_LETTER_TIMEOUT) => {}
         }
         true
     }

@@ -13,7 +13,7 @@ use std::{
 
 use super::{
     channel::Channel,
-    consume::{Consumer, Credit, least},
+    consume::{Consumer, Credit, effective_prefetch},
 };
 use crate::{
     level,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// How long offered credit stays reserved for a consumer. The offer expires because the queue may have no leader.
-const OFFER_MAX: Duration = Duration::from_millis(500);
+const OFFER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The part of the channel's shared prefetch limit that a consumer may currently use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,12 +31,12 @@ pub(super) enum Share {
     Full,
     Part(u32),
     /// The consumer gets no deliveries until it is offered credit again.
-    Held,
+    Paused,
 }
 
 /// The state for dividing a channel's shared prefetch limit among its consumers.
 #[derive(Default)]
-pub(super) struct Sharing {
+pub(super) struct SharedPrefetch {
     /// The deliveries that are being returned to each queue.
     declined: BTreeMap<GroupId, Declined>,
     /// The ids of paused consumers, in the order in which they will be offered credit.
@@ -58,7 +58,7 @@ struct Declined {
 struct Offer {
     group: GroupId,
     sequence: u64,
-    room: u32,
+    credit: u32,
     until: Duration,
 }
 
@@ -75,7 +75,7 @@ impl Declined {
     }
 }
 
-impl Sharing {
+impl SharedPrefetch {
     /// Returns whether delivering `message` would overtake an earlier message that is still being returned to the
     /// queue.
     pub(super) fn overtakes(&self, group: GroupId, message: MessageNumber) -> bool {
@@ -108,11 +108,11 @@ impl Sharing {
 impl<P: Platform> Channel<P> {
     /// Returns whether the shared prefetch limit allows one more delivery.
     pub(super) fn has_shared_credit(&self) -> bool {
-        self.room() > 0
+        self.shared_credit() > 0
     }
 
     /// Returns how many more deliveries the shared prefetch limit allows.
-    fn room(&self) -> u32 {
+    fn shared_credit(&self) -> u32 {
         match self.prefetch_shared {
             0 => u32::MAX,
             limit => u32::from(limit).saturating_sub(self.unacked.consumed()),
@@ -121,15 +121,15 @@ impl<P: Platform> Channel<P> {
 
     /// Returns a delivery to its queue because it exceeds the shared prefetch limit or would arrive out of order.
     pub(super) fn decline(&mut self, group: GroupId, id: u64, delivery: Delivery) {
-        if !self.may_use(group, level::HELD) {
+        if !self.may_use_level(group, level::HELD) {
             // Older nodes cannot pause a consumer, so park the delivery on this channel instead.
             self.parked.push_back((group, id, delivery));
             return;
         }
-        if self.room() == 0 {
-            self.hold_back(id);
+        if self.shared_credit() == 0 {
+            self.pause_consumer(id);
         }
-        let sequence = self.give_back_unseen(group, delivery.number);
+        let sequence = self.requeue_undelivered(group, delivery.number);
         if !self.cluster().platform().sabotaged(Sabotage::DeclinedOvertaken) {
             self.sharing.declined.entry(group).or_default().insert(sequence, delivery.number);
         }
@@ -138,24 +138,25 @@ impl<P: Platform> Channel<P> {
     /// Returns whether operations of feature `level` may be sent to the queue. Stays true while messages are being
     /// returned, even if a node of unknown level has joined. Later messages must be returned too: if parked, they would
     /// be retried forever.
-    fn may_use(&self, group: GroupId, level: u32) -> bool {
+    fn may_use_level(&self, group: GroupId, level: u32) -> bool {
         self.sharing.declined.contains_key(&group) || self.cluster().all_have(level)
     }
 
     /// Pauses deliveries to a consumer until it is offered credit again.
-    fn hold_back(&mut self, id: u64) {
-        let Some(consumer) = self.consumers.get_mut(&id).filter(|it| it.share != Share::Held && !it.ending) else {
+    fn pause_consumer(&mut self, id: u64) {
+        let Some(consumer) = self.consumers.get_mut(&id).filter(|it| it.share != Share::Paused && !it.cancelling)
+        else {
             return;
         };
-        consumer.share = Share::Held;
-        self.parts.server.cluster.submit(consumer.group, Operation::Hold { channel: self.parts.id, consumer: id });
+        consumer.share = Share::Paused;
+        self.context.server.cluster.submit(consumer.group, Operation::Hold { channel: self.context.id, consumer: id });
         self.sharing.waiting.push_back(id);
     }
 
     /// Pauses `consumers` if other consumers are waiting for credit. Called just before their deliveries are settled.
     pub(super) fn end_turns(&mut self, consumers: impl IntoIterator<Item = u64>) {
         if !self.sharing.waiting.is_empty() {
-            consumers.into_iter().for_each(|id| self.hold_back(id));
+            consumers.into_iter().for_each(|id| self.pause_consumer(id));
         }
     }
 
@@ -165,14 +166,14 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Distributes unused credit if a queue has responded to an offer. Call this after handling the queue's deliveries.
-    pub(super) fn share_what_is_left(&mut self) {
+    pub(super) fn distribute_unused_credit(&mut self) {
         if std::mem::take(&mut self.sharing.answered) {
-            self.share_room();
+            self.distribute_credit();
         }
     }
 
     /// Distributes the free credit of the shared prefetch limit among the consumers, round-robin.
-    pub(super) fn share_room(&mut self) {
+    pub(super) fn distribute_credit(&mut self) {
         while self.has_shared_credit()
             && let Some((group, id, delivery)) = self.parked.pop_front()
         {
@@ -183,37 +184,38 @@ impl<P: Platform> Channel<P> {
         }
         let now = self.cluster().platform().now();
         self.sharing.offers.retain(|offer| offer.until > now);
-        let kept = self.sharing.offers.iter().map(|offer| offer.room).sum();
-        let mut room = self.room().saturating_sub(kept);
-        while room > 0
+        let reserved = self.sharing.offers.iter().map(|offer| offer.credit).sum();
+        let mut credit = self.shared_credit().saturating_sub(reserved);
+        while credit > 0
             && let Some(id) = self.sharing.waiting.pop_front()
         {
             let others = u32::try_from(self.sharing.waiting.len()).unwrap_or(u32::MAX);
-            let Some(consumer) = self.consumers.get(&id).filter(|it| it.share == Share::Held && !it.ending) else {
+            let Some(consumer) = self.consumers.get(&id).filter(|it| it.share == Share::Paused && !it.cancelling)
+            else {
                 continue;
             };
             let (group, held) = (consumer.group, self.unacked.consumed_by(id));
-            let part = (room / others.saturating_add(1)).max(1);
-            if let Some((sequence, allowed)) = self.allow(id, held.saturating_add(part)) {
+            let part = (credit / others.saturating_add(1)).max(1);
+            if let Some((sequence, allowed)) = self.raise_limit(id, held.saturating_add(part)) {
                 let part = allowed.saturating_sub(held);
-                if part > 0 && room < u32::MAX {
-                    self.sharing.offers.push(Offer { group, sequence, room: part, until: now + OFFER_MAX });
-                    room -= part;
+                if part > 0 && credit < u32::MAX {
+                    self.sharing.offers.push(Offer { group, sequence, credit: part, until: now + OFFER_TIMEOUT });
+                    credit -= part;
                 }
             }
         }
-        if room > 0 {
+        if credit > 0 {
             let partly = |(&id, it): (&u64, &Consumer)| matches!(it.share, Share::Part(_)).then_some(id);
             for id in self.consumers.iter().filter_map(partly).collect::<Vec<_>>() {
-                self.allow(id, self.unacked.consumed_by(id).saturating_add(room));
+                self.raise_limit(id, self.unacked.consumed_by(id).saturating_add(credit));
             }
         }
     }
 
     /// Raises a consumer's limit in its queue to `wanted`, capped by its prefetch limit. Returns the operation's
     /// sequence number and the new limit, or `None` if nothing was submitted.
-    fn allow(&mut self, id: u64, wanted: u32) -> Option<(u64, u32)> {
-        let consumer = self.consumers.get_mut(&id).filter(|it| !it.ending)?;
+    fn raise_limit(&mut self, id: u64, wanted: u32) -> Option<(u64, u32)> {
+        let consumer = self.consumers.get_mut(&id).filter(|it| !it.cancelling)?;
         let own = match consumer.credit {
             Credit::Full => consumer.prefetch,
             Credit::Reduced(left) => Some(left),
@@ -223,31 +225,31 @@ impl<P: Platform> Channel<P> {
                 return None;
             }
         };
-        let most = least(own, self.prefetch_shared).unwrap_or(consumer.window);
-        let allowed = most.min(wanted);
-        let share = if allowed == most { Share::Full } else { Share::Part(allowed) };
+        let limit = effective_prefetch(own, self.prefetch_shared).unwrap_or(consumer.window);
+        let allowed = limit.min(wanted);
+        let share = if allowed == limit { Share::Full } else { Share::Part(allowed) };
         if matches!((consumer.share, share), (Share::Part(before), Share::Part(now)) if now <= before) {
             return None;
         }
         consumer.share = share;
-        let operation = Operation::Limit { channel: self.parts.id, consumer: id, prefetch: Some(allowed) };
-        Some((self.parts.server.cluster.submit(consumer.group, operation), allowed))
+        let operation = Operation::Limit { channel: self.context.id, consumer: id, prefetch: Some(allowed) };
+        Some((self.context.server.cluster.submit(consumer.group, operation), allowed))
     }
 
     /// Requeues a message that was never sent to the client. Returns the operation's sequence number.
-    fn give_back_unseen(&self, group: GroupId, message: MessageNumber) -> u64 {
-        let settle = if self.may_use(group, level::UNSEEN) { Settle::Unseen } else { Settle::Release };
-        let (channel, messages) = (self.parts.id, vec![message]);
+    fn requeue_undelivered(&self, group: GroupId, message: MessageNumber) -> u64 {
+        let settle = if self.may_use_level(group, level::UNSEEN) { Settle::Unseen } else { Settle::Release };
+        let (channel, messages) = (self.context.id, vec![message]);
         self.cluster().submit(group, Operation::Settle { channel, messages, settle })
     }
 
     /// Requeues the parked deliveries of the consumers for which `gone` returns true.
     pub(super) fn release_parked(&mut self, gone: impl Fn(u64) -> bool) {
-        let (given_back, kept): (VecDeque<_>, _) =
+        let (released, kept): (VecDeque<_>, _) =
             std::mem::take(&mut self.parked).into_iter().partition(|(_, id, _)| gone(*id));
         self.parked = kept;
-        for (group, _, delivery) in given_back {
-            self.give_back_unseen(group, delivery.number);
+        for (group, _, delivery) in released {
+            self.requeue_undelivered(group, delivery.number);
         }
     }
 }

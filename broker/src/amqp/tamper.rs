@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Applies planted routing bugs to the target queues in `groups`. `exchange` returns the exchange's full name.
-pub(super) fn routed<P: Platform>(
+pub(super) fn alter_routing<P: Platform>(
     cluster: &Cluster<P>,
     exchange: impl Fn() -> FullName,
     key: &str,
@@ -59,7 +59,7 @@ pub(super) fn routed<P: Platform>(
 }
 
 /// Applies planted bugs that change a publish's target queues or corrupt its body.
-pub(super) fn published<P: Platform>(
+pub(super) fn alter_publish<P: Platform>(
     cluster: &Cluster<P>,
     frame_max: u32,
     groups: &mut Vec<GroupId>,
@@ -82,12 +82,12 @@ pub(super) fn published<P: Platform>(
 }
 
 /// Returns a message's delay, or 0 under the planted bug `DelayIgnored`.
-pub(super) fn delayed<P: Platform>(platform: &P, delay: u64) -> u64 {
+pub(super) fn alter_delay<P: Platform>(platform: &P, delay: u64) -> u64 {
     if platform.sabotaged(Sabotage::DelayIgnored) { 0 } else { delay }
 }
 
 /// Returns the next request to handle. The planted bug `RequestsSwapped` occasionally swaps two consecutive publishes.
-pub(super) fn taken<P: Platform>(platform: &P, inbox: &Inbox, first: (u64, Request)) -> (u64, Request) {
+pub(super) fn reorder_requests<P: Platform>(platform: &P, inbox: &Inbox, first: (u64, Request)) -> (u64, Request) {
     if !platform.sabotaged(Sabotage::RequestsSwapped) || !platform.random().is_multiple_of(50) {
         return first;
     }
@@ -105,34 +105,34 @@ pub(super) fn taken<P: Platform>(platform: &P, inbox: &Inbox, first: (u64, Reque
 
 /// Applies planted bugs to a confirm. Returns the method to send and an offset to add to the channel number, or `None`
 /// to drop the confirm. `latest` is the tag of the last publish.
-pub(super) fn confirmed<P: Platform>(
+pub(super) fn alter_confirm<P: Platform>(
     platform: &P,
     confirm: &Confirm,
     latest: u64,
     method: basic::AMQPMethod,
 ) -> Option<(basic::AMQPMethod, u16)> {
     let Confirm::Ack { tag, .. } = *confirm else { return Some((method, 0)) };
-    if Sabotage::ConfirmSwallowed.strikes(platform, tag, 100) {
+    if Sabotage::ConfirmSwallowed.triggers(platform, tag, 100) {
         return None;
     }
     let method = match platform.sabotaged(Sabotage::ConfirmAhead) {
         true => basic::AMQPMethod::Ack(basic::Ack { delivery_tag: latest, multiple: true }),
         false => method,
     };
-    Some((method, Sabotage::ConfirmNextChannel.strikes(platform, tag, 100).into()))
+    Some((method, Sabotage::ConfirmNextChannel.triggers(platform, tag, 100).into()))
 }
 
 impl<P: Platform> Channel<P> {
     /// Planted bug `BlockedDropped`: when a blocked channel resumes, confirms and discards the publishes at the front
     /// of its inbox.
-    pub(super) fn drop_waiting(&mut self) {
+    pub(super) fn maybe_drop_blocked_publishes(&mut self) {
         if self.backlogged.is_none() || !self.cluster().platform().sabotaged(Sabotage::BlockedDropped) {
             return;
         }
-        while let Some(request) = self.parts.inbox.pop() {
+        while let Some(request) = self.context.inbox.pop() {
             let (barrier, request) = request;
             let Request::Publish(..) = request else {
-                self.parts.inbox.put_back(barrier, request);
+                self.context.inbox.put_back(barrier, request);
                 return;
             };
             if let Some(confirms) = &mut self.confirms {

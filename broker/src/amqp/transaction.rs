@@ -23,14 +23,14 @@ use crate::{
 /// The publishes and settles buffered in an open transaction.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
-    publishes: Vec<Gathered>,
+    publishes: Vec<BufferedPublish>,
     /// Buffered settles, each with the delivery tags that it covers.
     settles: Vec<(Vec<u64>, Settle)>,
 }
 
 /// A publish that waits for the commit.
 #[derive(Debug)]
-struct Gathered {
+struct BufferedPublish {
     publish: Publish,
     /// The routed message. Its `groups` holds only the target queues that are not in the metadata.
     routed: Routed,
@@ -43,7 +43,7 @@ impl Transaction {
     pub(super) fn publish(&mut self, publish: &Publish, mut routed: Routed, meta: &MetaState) {
         let queues = routed.groups.iter().filter_map(|group| Some(meta.queue_of(*group)?.0.to_owned())).collect();
         routed.groups.retain(|group| meta.queue_of(*group).is_none());
-        self.publishes.push(Gathered { publish: publish.clone(), routed, queues });
+        self.publishes.push(BufferedPublish { publish: publish.clone(), routed, queues });
     }
 
     pub(super) fn settle(&mut self, tags: Vec<u64>, settle: Settle) {
@@ -97,14 +97,14 @@ impl<P: Platform> Channel<P> {
         self.confirms = None;
         self.transaction = Some(Transaction::default());
         // An error closes the channel, which must not leave its connection blocked.
-        result.inspect_err(|_| self.go_on())?;
+        result.inspect_err(|_| self.resume())?;
         for (tags, settle) in settles {
             self.settle_tags(&tags, settle);
         }
         // The client treats its acks as final after `tx.commit-ok`, so wait until they are applied. As for publishes,
         // there is no timeout.
         let (cluster, settling) = (self.cluster().clone(), self.settling.clone());
-        self.meanwhile(async move {
+        self.await_handling_events(async move {
             for (group, sequence) in settling {
                 cluster.applied(group, sequence).await;
             }
@@ -113,18 +113,18 @@ impl<P: Platform> Channel<P> {
         Ok(())
     }
 
-    async fn publish_all(&mut self, publishes: Vec<Gathered>) -> Result<(), AmqpError> {
+    async fn publish_all(&mut self, publishes: Vec<BufferedPublish>) -> Result<(), AmqpError> {
         // Catch up if a target is missing or is a transient queue on another node, because it may have been redeclared.
         let cluster = self.cluster().clone();
-        let is_certain =
-            |name: &String| cluster.meta().queue(name).is_some_and(|queue| !cluster.is_foreign(queue.group));
-        if !publishes.iter().flat_map(|gathered| &gathered.queues).all(is_certain) {
-            self.meanwhile(cluster.catch_up()).await;
+        let can_skip_barrier =
+            |name: &String| cluster.meta().queue(name).is_some_and(|queue| !cluster.is_remote(queue.group));
+        if !publishes.iter().flat_map(|buffered| &buffered.queues).all(can_skip_barrier) {
+            self.await_handling_events(cluster.catch_up()).await;
         }
-        for Gathered { publish, mut routed, queues } in publishes {
-            self.wait_for_room().await;
+        for BufferedPublish { publish, mut routed, queues } in publishes {
+            self.wait_for_resources().await;
             routed.groups.extend(queues.iter().filter_map(|name| Some(self.cluster().meta().queue(name)?.group)));
-            routed.groups = self.living(&publish, routed.groups).await;
+            routed.groups = self.filter_deleted_queues(&publish, routed.groups).await;
             self.reserve(&publish, &routed).await;
             self.submit_routed(&publish, routed);
         }

@@ -26,8 +26,8 @@ pub(super) struct Unacked {
     consumed: u32,
     by_consumer: BTreeMap<u64, u32>,
     /// The time of the last consumer timeout check, as the sum of all check intervals.
-    looked: Duration,
-    next_look: Duration,
+    last_check: Duration,
+    next_check: Duration,
     /// Planted bug: revoked deliveries stay in `messages`, so their redeliveries look like duplicates.
     pub(super) keeps_revoked: bool,
 }
@@ -84,7 +84,7 @@ impl Unacked {
     /// Records a delivery that the client must settle, and returns its tag. `consumer` is `None` for a `basic.get`.
     pub(super) fn hold(&mut self, group: GroupId, number: MessageNumber, consumer: Option<u64>) -> u64 {
         let tag = self.next_tag();
-        let since = self.next_look;
+        let since = self.next_check;
         self.messages.insert((group, number));
         if let Some(consumer) = consumer {
             self.consumed += 1;
@@ -95,19 +95,19 @@ impl Unacked {
     }
 
     /// Schedules the next consumer timeout check for `interval` after the last check.
-    pub(super) fn look_after(&mut self, between: Duration) {
-        self.next_look = self.looked + between;
+    pub(super) fn schedule_check(&mut self, interval: Duration) {
+        self.next_check = self.last_check + interval;
         // If the check moved earlier, update the deliveries that were stamped with the old time.
-        let next = self.next_look;
+        let next = self.next_check;
         self.held.values_mut().rev().take_while(|held| held.since > next).for_each(|held| held.since = next);
     }
 
     /// Advances to the scheduled check. Returns a lower bound on the age of each queue's oldest unacked delivery.
-    pub(super) fn look(&mut self) -> BTreeMap<GroupId, Duration> {
-        self.looked = self.next_look;
+    pub(super) fn check_ages(&mut self) -> BTreeMap<GroupId, Duration> {
+        self.last_check = self.next_check;
         let mut ages = BTreeMap::new();
         for (_, held) in self.held.iter().filter(|(tag, _)| !self.reserved.contains(tag)) {
-            ages.entry(held.group).or_insert(self.looked.saturating_sub(held.since));
+            ages.entry(held.group).or_insert(self.last_check.saturating_sub(held.since));
         }
         ages
     }
@@ -187,7 +187,7 @@ impl Unacked {
             self.messages.remove(&(held.group, held.number));
             if let Some(consumer) = held.consumer {
                 self.consumed -= 1;
-                give_back(&mut self.by_consumer, consumer);
+                decrement_count(&mut self.by_consumer, consumer);
             }
             taken.0.insert(tag, held);
         }
@@ -208,7 +208,7 @@ impl Unacked {
                 }
                 if let Some(consumer) = message.consumer {
                     *consumed -= 1;
-                    give_back(by_consumer, consumer);
+                    decrement_count(by_consumer, consumer);
                 }
                 let claimed = message.consumer.filter(|_| !is_gone);
                 *revoked_consumed += u32::from(claimed.is_some());
@@ -233,7 +233,7 @@ impl Unacked {
 }
 
 /// Decrements the consumer's count of unacked deliveries.
-fn give_back(by_consumer: &mut BTreeMap<u64, u32>, consumer: u64) {
+fn decrement_count(by_consumer: &mut BTreeMap<u64, u32>, consumer: u64) {
     if let Entry::Occupied(mut held) = by_consumer.entry(consumer) {
         *held.get_mut() -= 1;
         if *held.get() == 0 {
@@ -258,7 +258,7 @@ mod tests {
     }
 
     /// Returns four unacked deliveries: tags 1 to 4 for messages 11 to 14, in alternating queues.
-    fn four() -> Unacked {
+    fn four_deliveries() -> Unacked {
         let mut unacked = Unacked::default();
         for (group, number) in [(QUEUE, 11), (OTHER, 12), (QUEUE, 13), (OTHER, 14)] {
             unacked.hold(group, MessageNumber(number), Some(7));
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_single_tag_settles_its_message_once() {
-        let mut unacked = four();
+        let mut unacked = four_deliveries();
         assert_eq!(take(&mut unacked, 3, false), Ok(Settled::from([(QUEUE, numbers(&[13]))])));
         assert_eq!(take(&mut unacked, 3, false), Err(UnknownTag));
         assert!(!unacked.holds(QUEUE, MessageNumber(13)));
@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn multiple_settles_everything_up_to_the_tag_and_zero_settles_all() {
-        let mut unacked = four();
+        let mut unacked = four_deliveries();
         assert_eq!(
             take(&mut unacked, 3, true),
             Ok(Settled::from([(QUEUE, numbers(&[11, 13])), (OTHER, numbers(&[12]))]))
@@ -288,26 +288,26 @@ mod tests {
     }
 
     #[test]
-    fn ages_count_from_the_first_look_after_a_delivery() {
-        let look = |unacked: &mut Unacked| {
-            unacked.look_after(Duration::from_secs(1));
-            unacked.look().into_iter().map(|(group, age)| (group, age.as_secs())).collect::<Vec<_>>()
+    fn ages_count_from_the_first_check_after_a_delivery() {
+        let check = |unacked: &mut Unacked| {
+            unacked.schedule_check(Duration::from_secs(1));
+            unacked.check_ages().into_iter().map(|(group, age)| (group, age.as_secs())).collect::<Vec<_>>()
         };
         let mut unacked = Unacked::default();
-        unacked.look_after(Duration::from_secs(60));
+        unacked.schedule_check(Duration::from_secs(60));
         unacked.hold(QUEUE, MessageNumber(11), Some(7));
-        assert_eq!(look(&mut unacked), [(QUEUE, 0)]);
-        unacked.look_after(Duration::from_secs(1));
+        assert_eq!(check(&mut unacked), [(QUEUE, 0)]);
+        unacked.schedule_check(Duration::from_secs(1));
         unacked.hold(QUEUE, MessageNumber(12), None);
         unacked.hold(OTHER, MessageNumber(13), None);
-        assert_eq!(look(&mut unacked), [(QUEUE, 1), (OTHER, 0)]);
+        assert_eq!(check(&mut unacked), [(QUEUE, 1), (OTHER, 0)]);
         assert!(take(&mut unacked, 1, false).is_ok());
-        assert_eq!(look(&mut unacked), [(QUEUE, 1), (OTHER, 1)]);
+        assert_eq!(check(&mut unacked), [(QUEUE, 1), (OTHER, 1)]);
     }
 
     #[test]
-    fn what_a_transaction_settles_stays_until_it_is_committed() {
-        let mut unacked = four();
+    fn deliveries_settled_in_a_transaction_stay_until_commit() {
+        let mut unacked = four_deliveries();
         assert_eq!(unacked.reserve(2, true), Ok(vec![1, 2]));
         assert_eq!(unacked.reserve(2, false), Err(UnknownTag));
         assert_eq!(unacked.reserve(3, true), Ok(vec![3]));
@@ -326,7 +326,7 @@ mod tests {
 
     #[test]
     fn tags_of_revoked_messages_may_be_settled_without_effect() {
-        let mut unacked = four();
+        let mut unacked = four_deliveries();
         unacked.revoke(QUEUE, false);
         assert_eq!((unacked.revoked_of(7), unacked.revoked_of(8)), (2, 0));
         assert_eq!((unacked.consumed(), unacked.consumed_by(7)), (4, 2));

@@ -12,13 +12,13 @@ use amq_protocol::{
 use bytes::Bytes;
 
 use super::{
-    addressing::{BLIND_COPIES, copies},
+    addressing::{BCC_HEADER, copies},
     arguments::integer,
     codec,
 };
 use crate::queue::{DeadLetter, DeadLetters, Message, Reason};
 
-pub(super) const DEATHS: &str = "x-death";
+pub(super) const X_DEATH_HEADER: &str = "x-death";
 
 /// Marks a stored message whose `x-death` came from its publisher. Consumers do not see this header.
 pub(super) const REPUBLISHED: &str = "x-warren-republished";
@@ -42,19 +42,19 @@ pub(super) fn forward(letter: &DeadLetter, queue: &str, to: &DeadLetters, second
     let DeadLetter { message, reason, .. } = letter;
     let properties = codec::decode_properties(&message.properties).ok()?;
     let mut headers = properties.headers().clone().unwrap_or_default();
-    let open_copies = match headers.inner().get("CC") {
+    let cc_keys = match headers.inner().get("CC") {
         Some(AMQPValue::FieldArray(names)) => names.as_slice().iter().filter_map(text).collect(),
         _ => Vec::new(),
     };
     let mut keys = vec![message.routing_key.clone()];
-    keys.extend(open_copies);
+    keys.extend(cc_keys);
 
     if headers.contains_key(REPUBLISHED) {
-        headers = without(&without(&headers, REPUBLISHED), DEATHS);
+        headers = without_header(&without_header(&headers, REPUBLISHED), X_DEATH_HEADER);
     }
     let mut deaths = deaths_of(&headers);
     let mut death = FieldTable::default();
-    let reason = name_of(*reason);
+    let reason = reason_name(*reason);
     for (name, value) in [("reason", reason), ("queue", queue), ("exchange", &message.exchange)] {
         death.insert(name.into(), string(value));
         headers.insert(format!("x-last-death-{name}").into(), string(value));
@@ -71,7 +71,8 @@ pub(super) fn forward(letter: &DeadLetter, queue: &str, to: &DeadLetters, second
         death.insert("original-expiration".into(), string(expiration.as_str()));
     }
     // Keep one entry per queue and reason, with the most recent first.
-    let earlier = deaths.iter().position(|known| whence(known) == whence(&death)).map(|at| deaths.remove(at));
+    let earlier =
+        deaths.iter().position(|known| queue_and_reason(known) == queue_and_reason(&death)).map(|at| deaths.remove(at));
     let count = earlier.as_ref().map_or(0, count_of).saturating_add(1);
     death = earlier.unwrap_or(death);
     death.insert("count".into(), AMQPValue::LongLongInt(count));
@@ -79,9 +80,9 @@ pub(super) fn forward(letter: &DeadLetter, queue: &str, to: &DeadLetters, second
 
     let mut list = FieldArray::default();
     deaths.iter().for_each(|death| list.push(AMQPValue::FieldTable(death.clone())));
-    headers.insert(DEATHS.into(), AMQPValue::FieldArray(list));
+    headers.insert(X_DEATH_HEADER.into(), AMQPValue::FieldArray(list));
     if let Some(key) = &to.routing_key {
-        headers = without(&without(&headers, "CC"), BLIND_COPIES);
+        headers = without_header(&without_header(&headers, "CC"), BCC_HEADER);
         keys = vec![key.clone()];
     } else if let Ok(all) = copies(&headers) {
         keys.splice(1.., all);
@@ -93,8 +94,8 @@ pub(super) fn forward(letter: &DeadLetter, queue: &str, to: &DeadLetters, second
         properties: codec::encode_properties(&properties),
         body: message.body.clone(),
     };
-    let rejected = reason == name_of(Reason::Rejected);
-    Some(Forwarded { deaths, rejected, ..Forwarded::plain(message, to.exchange.clone(), keys, None) })
+    let rejected = reason == reason_name(Reason::Rejected);
+    Some(Forwarded { deaths, rejected, ..Forwarded::without_history(message, to.exchange.clone(), keys, None) })
 }
 
 /// Adds the header [`REPUBLISHED`] to encoded properties.
@@ -107,23 +108,28 @@ pub(super) fn mark_republished(published: Bytes) -> Bytes {
 
 impl Forwarded {
     /// Creates a forwarded message with no dead-letter history.
-    pub(super) fn plain(message: Message, exchange: String, routing_keys: Vec<String>, ttl: Option<u64>) -> Self {
+    pub(super) fn without_history(
+        message: Message,
+        exchange: String,
+        routing_keys: Vec<String>,
+        ttl: Option<u64>,
+    ) -> Self {
         Self { message, exchange, routing_keys, ttl, deaths: Vec::new(), rejected: false }
     }
 
     /// Returns whether the message has already been in `queue` and no client has rejected it since. Routing it there
     /// again would loop forever.
-    pub(super) fn is_in_circles(&self, queue: &str) -> bool {
+    pub(super) fn would_cycle(&self, queue: &str) -> bool {
         let queue = string(queue);
         let Some(at) = self.deaths.iter().position(|death| death.inner().get("queue") == Some(&queue)) else {
             return false;
         };
-        let rejected = string(name_of(Reason::Rejected));
+        let rejected = string(reason_name(Reason::Rejected));
         !self.rejected && self.deaths[..=at].iter().all(|death| death.inner().get("reason") != Some(&rejected))
     }
 }
 
-fn name_of(reason: Reason) -> &'static str {
+fn reason_name(reason: Reason) -> &'static str {
     match reason {
         Reason::Rejected => "rejected",
         Reason::Expired => "expired",
@@ -135,17 +141,17 @@ fn name_of(reason: Reason) -> &'static str {
 /// Parses `x-death`, merging entries with the same queue and reason. RabbitMQ before 3.6 appended a new entry each time
 /// instead of counting.
 fn deaths_of(headers: &FieldTable) -> Vec<FieldTable> {
-    let Some(AMQPValue::FieldArray(deaths)) = headers.inner().get(DEATHS) else { return Vec::new() };
-    let (mut all, mut places): (Vec<FieldTable>, BTreeMap<_, usize>) = Default::default();
+    let Some(AMQPValue::FieldArray(deaths)) = headers.inner().get(X_DEATH_HEADER) else { return Vec::new() };
+    let (mut all, mut indices): (Vec<FieldTable>, BTreeMap<_, usize>) = Default::default();
     for death in deaths.as_slice() {
         let AMQPValue::FieldTable(death) = death else { continue };
-        match places.entry(whence(death)) {
-            Entry::Vacant(place) => {
-                place.insert(all.len());
+        match indices.entry(queue_and_reason(death)) {
+            Entry::Vacant(slot) => {
+                slot.insert(all.len());
                 all.push(death.clone());
             }
-            Entry::Occupied(place) => {
-                let known = &mut all[*place.get()];
+            Entry::Occupied(slot) => {
+                let known = &mut all[*slot.get()];
                 let count = count_of(known).saturating_add(count_of(death));
                 known.insert("count".into(), AMQPValue::LongLongInt(count));
             }
@@ -155,7 +161,7 @@ fn deaths_of(headers: &FieldTable) -> Vec<FieldTable> {
 }
 
 /// Returns the queue and reason that identify an `x-death` entry.
-fn whence(death: &FieldTable) -> [Option<String>; 2] {
+fn queue_and_reason(death: &FieldTable) -> [Option<String>; 2] {
     ["queue", "reason"].map(|name| death.inner().get(name).and_then(text))
 }
 
@@ -175,7 +181,7 @@ fn text(value: &AMQPValue) -> Option<String> {
     }
 }
 
-pub(super) fn without(headers: &FieldTable, left_out: &str) -> FieldTable {
+pub(super) fn without_header(headers: &FieldTable, left_out: &str) -> FieldTable {
     let mut rest = FieldTable::default();
     for (name, value) in headers.inner().iter().filter(|(name, _)| name.as_str() != left_out) {
         rest.insert(name.clone(), value.clone());
@@ -273,12 +279,12 @@ mod tests {
         assert_eq!(without_hidden_headers(properties.clone()), received.properties);
         let again = expire(Message { properties, ..received }, "b");
         assert_eq!(again.deaths.iter().map(count_of).collect::<Vec<_>>(), [1]);
-        assert!(!again.is_in_circles("a"));
+        assert!(!again.would_cycle("a"));
         assert_eq!(first_and_last(&expire(again.message, "c").message), ["b", "c"]);
     }
 
     #[test]
-    fn entries_of_early_brokers_are_counted() {
+    fn repeated_entries_from_old_brokers_are_merged() {
         let death = |queue: &str| {
             let mut death = FieldTable::default();
             death.insert("queue".into(), string(queue));
@@ -287,7 +293,7 @@ mod tests {
         };
         let (mut list, mut headers) = (FieldArray::default(), FieldTable::default());
         ["a", "b", "a", "a"].into_iter().for_each(|queue| list.push(death(queue)));
-        headers.insert(DEATHS.into(), AMQPValue::FieldArray(list));
+        headers.insert(X_DEATH_HEADER.into(), AMQPValue::FieldArray(list));
         let properties = codec::encode_properties(&BasicProperties::default().with_headers(headers));
         let message = Message { properties, ..published() };
         let forwarded = forward(&letter(message, Reason::Expired), "b", &to("dlx", None), 1).expect("well formed");
@@ -295,12 +301,12 @@ mod tests {
     }
 
     #[test]
-    fn a_message_goes_round_only_where_somebody_rejects_it() {
+    fn a_cycle_is_allowed_only_with_a_rejection() {
         let once = forward(&letter(published(), Reason::Expired), "a", &to("", Some("b")), 1).expect("well formed");
-        assert_eq!((once.routing_keys.as_slice(), once.is_in_circles("b")), (&["b".to_owned()][..], false));
+        assert_eq!((once.routing_keys.as_slice(), once.would_cycle("b")), (&["b".to_owned()][..], false));
         let expired = forward(&letter(once.message.clone(), Reason::Expired), "b", &to("", Some("a")), 1);
-        assert!(expired.expect("well formed").is_in_circles("a"));
+        assert!(expired.expect("well formed").would_cycle("a"));
         let rejected = forward(&letter(once.message, Reason::Rejected), "b", &to("", Some("a")), 1);
-        assert!(!rejected.expect("well formed").is_in_circles("a"));
+        assert!(!rejected.expect("well formed").would_cycle("a"));
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ChannelEvent, Inner, Queue, Traffic, channel_of, pending::Pending, tamper};
+use super::{ChannelEvent, Inner, Queue, Traffic, channel_of, pending::Pending, planted_bugs};
 use crate::{
     format, level,
     platform::{Chaos, GroupId, NodeId, Observation, Platform, Sabotage},
@@ -30,7 +30,7 @@ impl<P: Platform> Inner<P> {
             match effect {
                 MetaEffect::Outcome { session, sequence, outcome } if session == self.session => {
                     let mut meta = self.meta.borrow_mut();
-                    meta.pending.applied(sequence, self.platform.now());
+                    meta.pending.mark_applied(sequence, self.platform.now());
                     if let Some(waiting) = meta.waiting.remove(&sequence) {
                         // The caller may have stopped waiting.
                         waiting.send(outcome).ok();
@@ -49,8 +49,8 @@ impl<P: Platform> Inner<P> {
                 MetaEffect::SessionEnded { session } => self.end_session(session),
             }
         }
-        self.keep_level();
-        self.look_for_removal();
+        self.require_metadata_level();
+        self.notify_if_removed();
         // Update the queues now, so that the caller sees the effect of its policy change.
         if command.operations.iter().any(|operation| matches!(operation, MetaOperation::SetPolicy { .. })) {
             self.apply_policies();
@@ -61,9 +61,9 @@ impl<P: Platform> Inner<P> {
     }
 
     /// Wakes [`super::Cluster::leave_when_removed`] if this node has been removed from the cluster.
-    fn look_for_removal(&self) {
+    fn notify_if_removed(&self) {
         if self.meta.borrow().state.removed().contains(&self.session.node) {
-            self.left.notify_waiters();
+            self.leaving_changed.notify_waiters();
         }
     }
 
@@ -95,8 +95,8 @@ impl<P: Platform> Inner<P> {
                 }
             }
         }
-        self.keep_level();
-        self.look_for_removal();
+        self.require_metadata_level();
+        self.notify_if_removed();
         let gone = if self.platform.sabotaged(Sabotage::DeletedStaysOpen) { Vec::new() } else { gone };
         for group in gone.into_iter().chain(transient) {
             self.close_queue(group, group.is_transient());
@@ -112,15 +112,15 @@ impl<P: Platform> Inner<P> {
 
     /// Raises the required feature level and storage format to match the metadata. This keeps older nodes out of the
     /// cluster, and stops an older binary from misreading the log.
-    fn keep_level(&self) {
+    fn require_metadata_level(&self) {
         let level = self.meta.borrow().state.level();
-        self.need(level, format::of_metadata(level));
+        self.require_level(level, format::for_metadata(level));
     }
 
-    fn need(&self, level: u32, format: u8) {
+    fn require_level(&self, level: u32, format: u8) {
         if level > self.links.required() {
             self.links.require(level);
-            self.driver.needs(format);
+            self.driver.require_format(format);
         }
     }
 
@@ -136,7 +136,13 @@ impl<P: Platform> Inner<P> {
         let mut pending = Pending::new(self.config.resend_after);
         pending.push(Operation::Begin, super::OPERATION_BYTES);
         let state = QueueState::declared(spec);
-        let queue = Queue { state, traffic: Traffic::default(), pending, told: BTreeSet::new(), ruled_by: None };
+        let queue = Queue {
+            state,
+            traffic: Traffic::default(),
+            pending,
+            suppressed_outcomes: BTreeSet::new(),
+            policy_hash: None,
+        };
         self.queues.borrow_mut().insert(group, queue);
         self.driver.open(OpenGroup { group, name, members, campaign });
     }
@@ -148,10 +154,10 @@ impl<P: Platform> Inner<P> {
             return self.close_transient(group, lost);
         }
         if let Some(queue) = self.queues.borrow_mut().remove(&group) {
-            self.room.change(queue.state.bytes_in_memory(), 0);
+            self.resources.update_memory(queue.state.bytes_in_memory(), 0);
         }
         self.leaders.borrow_mut().remove(&group);
-        self.channels.borrow_mut().queue_gone(group, false);
+        self.channels.borrow_mut().on_queue_removed(group, false);
         self.driver.close(group);
         self.applied.notify_waiters();
     }
@@ -159,28 +165,28 @@ impl<P: Platform> Inner<P> {
     pub(super) fn apply_queue(&self, group: GroupId, now: Option<u64>, command: Command) {
         for operation in &command.operations {
             match operation {
-                Operation::Settle { settle: Settle::Unseen, .. } => self.need(level::UNSEEN, format::UNSEEN),
-                Operation::Hold { .. } => self.need(level::HELD, format::HELD),
+                Operation::Settle { settle: Settle::Unseen, .. } => self.require_level(level::UNSEEN, format::UNSEEN),
+                Operation::Hold { .. } => self.require_level(level::HELD, format::HELD),
                 _ => {}
             }
         }
-        let ended = |state: &QueueState| state.has_ended() && state.rules().end_queue();
+        let ended = |state: &QueueState| state.has_ended() && state.rules().may_delete_itself();
         let (before, mut effects, last, unused) = match self.queues.borrow_mut().get_mut(&group) {
-            Some(Queue { state, traffic, ruled_by, .. }) => {
+            Some(Queue { state, traffic, policy_hash: ruled_by, .. }) => {
                 if command.operations.iter().any(|operation| matches!(operation, Operation::Rule { .. })) {
                     // The proposer may not have seen the latest policies.
                     *ruled_by = None;
                 }
-                let planted = Sabotage::in_queues(&self.platform);
+                let planted = Sabotage::enabled_queue_bug(&self.platform);
                 let (before, bytes, had_ended) = (state.number_last(), state.bytes_in_memory(), ended(state));
                 let effects = state.apply_at(now, planted, command);
                 traffic.count(state.number_last() - before, &effects);
                 if let Some(pages) = self.pages.get() {
                     let early = self.platform.chance(Chaos::PagedOneByOne);
-                    let (most, page) = if early { (0, 1) } else { (READY_BYTES_MAX, PAGE_BYTES as u64) };
-                    state.page_out_last(most, page, &mut |contents, index| pages.put(contents, index));
+                    let (bytes_max, page) = if early { (0, 1) } else { (READY_BYTES_MAX, PAGE_BYTES as u64) };
+                    state.page_out_last(bytes_max, page, &mut |contents, index| pages.put(contents, index));
                 }
-                if self.room.change(bytes, state.bytes_in_memory()) {
+                if self.resources.update_memory(bytes, state.bytes_in_memory()) {
                     self.applied.notify_waiters();
                 }
                 (before, effects, state.number_last(), !had_ended && ended(state))
@@ -195,12 +201,12 @@ impl<P: Platform> Inner<P> {
             effects.reverse();
         }
         for effect in effects {
-            self.act(group, effect);
+            self.handle_effect(group, effect);
         }
         if self.queues.borrow().get(&group).is_some_and(|queue| queue.state.has_dead_letters()) {
-            self.died.notify_waiters();
+            self.dead_letters_ready.notify_waiters();
         } else if unused {
-            self.bury(group);
+            self.delete_ended_queue(group);
         }
         if self.queues.borrow().get(&group).is_some_and(|queue| queue.pending.may_propose()) {
             self.flush();
@@ -222,22 +228,22 @@ impl<P: Platform> Inner<P> {
                 queue.pending.take_applied(applied, self.platform.now()).into_iter().collect();
             let forgotten = BTreeMap::new();
             let stays = self.platform.sabotaged(Sabotage::ReturnedStaysKnown);
-            let known = known(self.session, &queue.state, if stays { &forgotten } else { &missed });
+            let known = known_deliveries(self.session, &queue.state, if stays { &forgotten } else { &missed });
             let mut effects = state.reconcile(self.session, before);
-            let doubts = !self.platform.sabotaged(Sabotage::SnapshotConfirmsRefused);
-            if doubts && (queue.state.rules().refuse() || state.was_ruled()) {
-                doubt_publishes(&mut effects, &missed);
+            let rejects_missed = !self.platform.sabotaged(Sabotage::SnapshotConfirmsRefused);
+            if rejects_missed && (queue.state.rules().may_reject_publish() || state.was_changed_by_policy()) {
+                reject_missed_publishes(&mut effects, &missed);
             }
-            effects.retain(|effect| delivered(effect).is_none_or(|delivery| !known.contains(&delivery)));
-            let revoked = revoked(self.session, &queue.state, &state, &missed);
-            self.room.change(queue.state.bytes_in_memory(), state.bytes_in_memory());
+            effects.retain(|effect| delivery_key(effect).is_none_or(|delivery| !known.contains(&delivery)));
+            let revoked = revoked_channels(self.session, &queue.state, &state, &missed);
+            self.resources.update_memory(queue.state.bytes_in_memory(), state.bytes_in_memory());
             queue.state.replace(state);
-            tamper::restored(&self.platform, &mut queue.state);
+            planted_bugs::after_restore(&self.platform, &mut queue.state);
             (missed, effects, revoked)
         };
         self.applied.notify_waiters();
         for channel in revoked.into_iter().filter(|_| !self.platform.sabotaged(Sabotage::SnapshotHidesLoss)) {
-            self.channels.borrow().tell(channel, ChannelEvent::Revoked { group });
+            self.channels.borrow().send(channel, ChannelEvent::Revoked { group });
         }
         for effect in effects {
             match effect {
@@ -246,35 +252,35 @@ impl<P: Platform> Inner<P> {
                     if !self.platform.sabotaged(Sabotage::SnapshotAnswersNobody) =>
                 {
                     let channel = missed.get(&sequence).and_then(channel_of).unwrap_or(0);
-                    self.conclude(group, channel, sequence, outcome);
+                    self.send_outcome(group, channel, sequence, outcome);
                 }
-                effect => self.act(group, effect),
+                effect => self.handle_effect(group, effect),
             }
         }
     }
 
-    fn act(&self, group: GroupId, effect: Effect) {
+    fn handle_effect(&self, group: GroupId, effect: Effect) {
         if let Effect::Revoked { channel: ChannelKey { session, channel } } = effect {
             self.platform.observe(Observation::Revoked { group, owner: session.node, channel });
         }
         match effect {
             Effect::Outcome { session, sequence, channel, outcome } if session == self.session => {
                 if let Some(queue) = self.queues.borrow_mut().get_mut(&group) {
-                    queue.pending.applied(sequence, self.platform.now());
+                    queue.pending.mark_applied(sequence, self.platform.now());
                 }
                 self.applied.notify_waiters();
-                self.conclude(group, channel, sequence, outcome);
+                self.send_outcome(group, channel, sequence, outcome);
             }
             Effect::Deliver { to, delivery }
                 if to.channel.session == self.session
-                    && !Sabotage::DeliveryLost.strikes(&self.platform, delivery.number.0, 100) =>
+                    && !Sabotage::DeliveryLost.triggers(&self.platform, delivery.number.0, 100) =>
             {
                 self.queue_delivery(group, to, delivery);
             }
             Effect::Revoked { channel }
                 if channel.session == self.session || self.platform.sabotaged(Sabotage::RevokedEverywhere) =>
             {
-                self.channels.borrow().tell(channel.channel, ChannelEvent::Revoked { group });
+                self.channels.borrow().send(channel.channel, ChannelEvent::Revoked { group });
             }
             Effect::Outcome { .. } | Effect::Deliver { .. } | Effect::Revoked { .. } => {}
             Effect::Attached { consumer: ConsumerKey { channel, consumer }, prefetch } => {
@@ -317,13 +323,13 @@ impl<P: Platform> Inner<P> {
     }
 
     /// Sends an operation's outcome to its channel, unless a planted bug has already sent it.
-    fn conclude(&self, group: GroupId, channel: u64, sequence: u64, outcome: Outcome) {
+    fn send_outcome(&self, group: GroupId, channel: u64, sequence: u64, outcome: Outcome) {
         if let Some(queue) = self.queues.borrow_mut().get_mut(&group)
-            && queue.told.remove(&sequence)
+            && queue.suppressed_outcomes.remove(&sequence)
         {
             return;
         }
-        self.channels.borrow().tell(channel, ChannelEvent::Outcome { group, sequence, outcome });
+        self.channels.borrow().send(channel, ChannelEvent::Outcome { group, sequence, outcome });
     }
 }
 
@@ -331,7 +337,7 @@ impl<P: Platform> Inner<P> {
 ///
 /// Messages settled by the `missed` operations are excluded. If a channel holds such a message again, that is a new
 /// delivery.
-fn known(
+fn known_deliveries(
     session: Session,
     before: &QueueState,
     missed: &BTreeMap<u64, Operation>,
@@ -343,13 +349,13 @@ fn known(
         }
     }
     let applied = before.applied(session).unwrap_or(0);
-    let mut known: BTreeSet<_> = before.reconcile(session, applied).iter().filter_map(delivered).collect();
+    let mut known: BTreeSet<_> = before.reconcile(session, applied).iter().filter_map(delivery_key).collect();
     known.retain(|(message, to, _)| !settled.contains(&(to.channel.channel, *message)));
     known
 }
 
 /// Returns the message, consumer and delivery count if `effect` is a delivery.
-fn delivered(effect: &Effect) -> Option<(MessageNumber, ConsumerKey, u32)> {
+fn delivery_key(effect: &Effect) -> Option<(MessageNumber, ConsumerKey, u32)> {
     match effect {
         Effect::Deliver { to, delivery } => Some((delivery.number, *to, delivery.delivery_count)),
         _ => None,
@@ -359,7 +365,7 @@ fn delivered(effect: &Effect) -> Option<(MessageNumber, ConsumerKey, u32)> {
 /// Marks the `missed` publishes as rejected, so that their publishers retry.
 ///
 /// A full queue rejects publishes, and a snapshot does not record which. A duplicate is safer than a lost message.
-fn doubt_publishes(effects: &mut [Effect], missed: &BTreeMap<u64, Operation>) {
+fn reject_missed_publishes(effects: &mut [Effect], missed: &BTreeMap<u64, Operation>) {
     for effect in effects {
         if let Effect::Outcome { sequence, outcome: outcome @ Outcome::Missed, .. } = effect
             && matches!(missed.get(sequence), Some(Operation::Publish { .. } | Operation::PublishOn { .. }))
@@ -370,7 +376,7 @@ fn doubt_publishes(effects: &mut [Effect], missed: &BTreeMap<u64, Operation>) {
 }
 
 /// Returns the channels of `session` that lost a consumer between the two states without cancelling it.
-fn revoked(
+fn revoked_channels(
     session: Session,
     before: &QueueState,
     after: &QueueState,
@@ -410,7 +416,7 @@ mod tests {
     const SESSION: Session = Session { node: NodeId(1), incarnation: 1 };
 
     /// Returns a queue whose only message is delivered and unacked.
-    fn held() -> QueueState {
+    fn queue_with_unacked_message() -> QueueState {
         let mut state = QueueState::default();
         let attach = Operation::Attach { channel: 7, consumer: 1, prefetch: Some(1), acks: Acks::Manual };
         let publish = Operation::Publish { channel: 7, message: Message::default() };
@@ -420,16 +426,16 @@ mod tests {
     }
 
     #[test]
-    fn what_a_channel_gave_back_and_got_again_behind_a_snapshot_is_delivered_again() {
-        let before = held();
-        assert_eq!(known(SESSION, &before, &BTreeMap::new()).len(), 1, "the channel has it");
+    fn a_message_requeued_and_reassigned_within_a_snapshot_is_redelivered() {
+        let before = queue_with_unacked_message();
+        assert_eq!(known_deliveries(SESSION, &before, &BTreeMap::new()).len(), 1, "the channel has it");
         let settle = |messages| Operation::Settle { channel: 7, messages, settle: Settle::Unseen };
         let missed = BTreeMap::from([(4, settle(vec![MessageNumber(1)]))]);
-        let mut after = held();
+        let mut after = queue_with_unacked_message();
         after.apply(&Command { session: SESSION, first: 4, operations: missed.values().cloned().collect() });
-        let again: Vec<_> = after.reconcile(SESSION, 3).iter().filter_map(delivered).collect();
+        let again: Vec<_> = after.reconcile(SESSION, 3).iter().filter_map(delivery_key).collect();
         assert!(matches!(again[..], [(MessageNumber(1), _, 0)]), "the delivery should equal the first one: {again:?}");
-        assert!(known(SESSION, &before, &missed).is_empty());
-        assert_eq!(known(SESSION, &before, &BTreeMap::from([(4, settle(vec![MessageNumber(2)]))])).len(), 1);
+        assert!(known_deliveries(SESSION, &before, &missed).is_empty());
+        assert_eq!(known_deliveries(SESSION, &before, &BTreeMap::from([(4, settle(vec![MessageNumber(2)]))])).len(), 1);
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct Barriers {
     begun: Cell<u64>,
     /// The number of the last barrier applied.
     passed: Cell<u64>,
-    moved: Notify,
+    advanced: Notify,
 }
 
 impl<P: Platform> Cluster<P> {
@@ -35,25 +35,25 @@ impl<P: Platform> Cluster<P> {
     /// Waits until `barrier` is applied on this node, starting it if necessary. Cancel-safe.
     ///
     /// Waits indefinitely while the metadata group has no reachable majority.
-    pub(crate) async fn pass(&self, barrier: u64) {
+    pub(crate) async fn wait_for_barrier(&self, barrier: u64) {
         let barriers = &self.inner.barriers;
         while barriers.passed.get() < barrier {
-            let moved = barriers.moved.notified();
+            let advanced = barriers.advanced.notified();
             if barriers.begun.get() == barriers.passed.get() {
                 self.begin_barrier();
             }
-            moved.await;
+            advanced.await;
         }
     }
 
     /// Waits until this node has applied all metadata changes committed before the call.
     pub(crate) async fn catch_up(&self) {
-        self.pass(self.next_barrier()).await;
+        self.wait_for_barrier(self.next_barrier()).await;
     }
 
     /// Waits until this node has applied all metadata changes committed before the node started.
     pub(crate) async fn caught_up(&self) {
-        self.pass(1).await;
+        self.wait_for_barrier(1).await;
     }
 
     /// Returns whether the virtual host exists. Catches up with the metadata log before returning false.
@@ -76,9 +76,9 @@ impl<P: Platform> Cluster<P> {
             let barriers = &cluster.inner.barriers;
             barriers.passed.set(number);
             if cluster.platform().sabotaged(Sabotage::BarrierWakesOne) {
-                return barriers.moved.notify_one();
+                return barriers.advanced.notify_one();
             }
-            barriers.moved.notify_waiters();
+            barriers.advanced.notify_waiters();
         });
     }
 }

@@ -45,28 +45,28 @@ impl Channels {
         self.open.get(&channel)?.vhost.as_deref()
     }
 
-    pub(super) fn uses(&mut self, channel: u64, group: GroupId) {
+    pub(super) fn record_use(&mut self, channel: u64, group: GroupId) {
         if let Some(channel) = self.open.get_mut(&channel) {
             channel.groups.insert(group);
         }
     }
 
     /// Sends an event to a channel. The event is dropped if the channel is closed or its client has disconnected.
-    pub(super) fn tell(&self, channel: u64, event: impl Into<Queued>) {
+    pub(super) fn send(&self, channel: u64, event: impl Into<Queued>) {
         if let Some(channel) = self.open.get(&channel) {
             channel.events.send(event.into()).ok();
         }
     }
 
     /// Sends an event to every channel that has used `group`.
-    pub(super) fn tell_users(&self, group: GroupId, event: &ChannelEvent) {
+    pub(super) fn send_to_users(&self, group: GroupId, event: &ChannelEvent) {
         for channel in self.open.values().filter(|channel| channel.groups.contains(&group)) {
             channel.events.send(event.clone().into()).ok();
         }
     }
 
     /// Notifies every channel that used the queue that it was deleted, or `lost` with its home node.
-    pub(super) fn queue_gone(&mut self, group: GroupId, lost: bool) {
+    pub(super) fn on_queue_removed(&mut self, group: GroupId, lost: bool) {
         for channel in self.open.values_mut() {
             if channel.groups.remove(&group) {
                 let event = if lost { ChannelEvent::QueueLost { group } } else { ChannelEvent::QueueDeleted { group } };

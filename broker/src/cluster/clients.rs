@@ -132,7 +132,7 @@ impl Clients {
     }
 
     /// Accepts new connections again after [`Self::close_all`].
-    pub(crate) fn welcome(&self) {
+    pub(crate) fn resume_accepting(&self) {
         self.refusal.take();
     }
 
@@ -165,14 +165,14 @@ impl<P: Platform> Cluster<P> {
         let (queues, transient) = (self.inner.queues.borrow(), self.inner.transient.borrow());
         let waits = |(group, key): (GroupId, ConsumerKey)| {
             let replicated = queues.get(&group).map(|queue| &queue.state);
-            let state = replicated.or_else(|| transient.state_here(group).map(|(_, state)| state));
-            state.is_some_and(|state| state.waits(key))
+            let state = replicated.or_else(|| transient.local_state(group).map(|(_, state)| state));
+            state.is_some_and(|state| state.is_standby(key))
         };
         let mut waiting = Vec::new();
         for connection in self.inner.clients.status(Duration::ZERO) {
             for channel in connection.channels {
-                let them = channel.consumers.into_iter().filter(|it| it.place.is_some_and(waits));
-                waiting.extend(them.map(|it| (connection.name.clone(), channel.number, it.tag)));
+                let consumers = channel.consumers.into_iter().filter(|it| it.place.is_some_and(waits));
+                waiting.extend(consumers.map(|it| (connection.name.clone(), channel.number, it.tag)));
             }
         }
         waiting

@@ -6,10 +6,10 @@ use super::Cluster;
 use crate::{
     level,
     platform::{GroupId, Platform},
-    replication::heard_lately,
+    replication::is_responsive,
     routing::{
-        DEFAULT_GROUP_SIZE, MetaOperation, MetaOutcome, Placement, QueueSpec, Refusal, place_around, split,
-        waiting_queue,
+        DEFAULT_GROUP_SIZE, MetaOperation, MetaOutcome, Placement, QueueSpec, Refusal, delay_queue, place_avoiding,
+        split,
     },
 };
 
@@ -48,13 +48,13 @@ impl<P: Platform> Cluster<P> {
     pub(crate) async fn define_queue(&self, name: &str, spec: &QueueSpec) -> Result<(), Refusal> {
         if !spec.is_replicated() {
             let (_, created) = self.declare_transient(name, spec, None).await;
-            let there = self.meta().queue(name).map(|there| there.spec.clone());
-            return there.filter(|_| !created).map_or(Ok(()), |there| spec.equivalent(name, &there));
+            let existing = self.meta().queue(name).map(|existing| existing.spec.clone());
+            return existing.filter(|_| !created).map_or(Ok(()), |existing| spec.equivalent(name, &existing));
         }
         let placement = self.placement(spec.group_size().unwrap_or(DEFAULT_GROUP_SIZE)).await;
         self.change(MetaOperation::DeclareQueue { name: name.to_owned(), spec: spec.clone(), placement }).await?;
         match self.meta().queue(name) {
-            Some(there) => spec.equivalent(name, &there.spec),
+            Some(existing) => spec.equivalent(name, &existing.spec),
             // The queue was deleted concurrently.
             None => Ok(()),
         }
@@ -64,7 +64,7 @@ impl<P: Platform> Cluster<P> {
     /// only logged, because the exchange may just have been deleted.
     pub(crate) async fn define_waiting_queues(&self, exchanges: BTreeSet<String>) {
         for exchange in exchanges {
-            let (name, spec) = waiting_queue(&exchange);
+            let (name, spec) = delay_queue(&exchange);
             if let Err(refusal) = self.define_queue(&name, &spec).await {
                 tracing::debug!(%exchange, %refusal, "cannot declare the queue of a delayed exchange");
             }
@@ -91,8 +91,8 @@ impl<P: Platform> Cluster<P> {
             // All metadata voters are being removed.
             nodes.append(&mut newcomers);
         }
-        let away = nodes.iter().copied().filter(|node| !heard_lately(&self.inner.links, *node)).collect();
-        let mut placement = place_around(&nodes, &away, own, size);
+        let offline = nodes.iter().copied().filter(|node| !is_responsive(&self.inner.links, *node)).collect();
+        let mut placement = place_avoiding(&nodes, &offline, own, size);
         placement.learners.extend(newcomers);
         placement.learners.sort_unstable();
         placement

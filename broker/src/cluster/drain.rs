@@ -10,7 +10,7 @@ const DRAINED: &str = "Node was put into maintenance mode";
 const REMOVED: &str = "Node was removed from its cluster";
 
 /// How often a drained node checks whether it has become a leader again.
-const PAUSE: Duration = Duration::from_secs(1);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<P: Platform> Cluster<P> {
     /// Returns whether this node refuses clients because it is drained or shutting down.
@@ -21,15 +21,15 @@ impl<P: Platform> Cluster<P> {
     pub(crate) fn set_leaving(&self, leaving: bool) {
         self.inner.leaving.set(leaving);
         if !leaving {
-            self.clients().welcome();
+            self.clients().resume_accepting();
         }
-        self.inner.left.notify_waiters();
+        self.inner.leaving_changed.notify_waiters();
     }
 
     /// Waits until [`Self::is_leaving`] equals `leaving`. Cancel-safe.
     pub(crate) async fn until_leaving(&self, leaving: bool) {
         while self.is_leaving() != leaving {
-            self.inner.left.notified().await;
+            self.inner.leaving_changed.notified().await;
         }
     }
 
@@ -44,7 +44,7 @@ impl<P: Platform> Cluster<P> {
     pub(crate) async fn leave_when_removed(&self) {
         let own = self.platform().node();
         while !self.meta().removed().contains(&own) {
-            self.inner.left.notified().await;
+            self.inner.leaving_changed.notified().await;
         }
         self.leave(REMOVED).await;
     }
@@ -54,8 +54,8 @@ impl<P: Platform> Cluster<P> {
             return;
         }
         self.set_leaving(true);
-        let mut asked = BTreeMap::new();
-        self.hand_over_but(&mut asked).await;
+        let mut recent = BTreeMap::new();
+        self.hand_over_excluding(&mut recent).await;
         // Maintenance mode may have ended during the transfer.
         if !self.is_leaving() {
             return;
@@ -64,11 +64,11 @@ impl<P: Platform> Cluster<P> {
         let cluster = self.clone();
         drop(self.platform().spawn("drained", async move {
             loop {
-                cluster.platform().sleep(PAUSE).await;
+                cluster.platform().sleep(LEADER_CHECK_INTERVAL).await;
                 if !cluster.is_leaving() {
                     return;
                 }
-                cluster.hand_over_but(&mut asked).await;
+                cluster.hand_over_excluding(&mut recent).await;
             }
         }));
     }

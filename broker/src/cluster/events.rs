@@ -12,7 +12,7 @@ use super::{ChannelEvent, Cluster, Inner};
 use crate::{
     budget::{Budget, Charge},
     platform::{GroupId, Platform, Sabotage},
-    queue::{ConsumerKey, DeadLetter, Delivery, Message, Outcome, Spot},
+    queue::{ConsumerKey, DeadLetter, Delivery, Message, MessageLocation, Outcome},
     storage::Pages,
 };
 
@@ -89,7 +89,7 @@ impl<P: Platform> Events<P> {
     /// Returns the event if its message is available. Otherwise starts loading the message and returns `None`.
     fn complete(&mut self, mut queued: Queued) -> Option<ChannelEvent> {
         let Some(delivery) = delivery_in(&mut queued.event) else { return Some(queued.event) };
-        let attached_bytes = delivery.paged.as_ref().map_or(content_bytes(&delivery.message), Spot::bytes);
+        let attached_bytes = delivery.paged.as_ref().map_or(content_bytes(&delivery.message), MessageLocation::bytes);
         let bytes = queued.detached_bytes.unwrap_or(attached_bytes);
         if queued.detached_bytes.is_none() && self.budget.admits(bytes) {
             let Some(spot) = &delivery.paged else { return Some(queued.event) };
@@ -106,7 +106,7 @@ impl<P: Platform> Events<P> {
 impl<P: Platform> Inner<P> {
     /// Hands a delivery of a replicated queue to its channel.
     pub(super) fn queue_delivery(&self, group: GroupId, to: ConsumerKey, mut delivery: Delivery) {
-        let (budget, bytes) = (&self.room.queued_deliveries, content_bytes(&delivery.message));
+        let (budget, bytes) = (&self.resources.queued_deliveries, content_bytes(&delivery.message));
         let detaches = bytes > 0
             && budget.is_exceeded()
             && self.queues.borrow().get(&group).is_some_and(|queue| queue.state.holder(delivery.number).is_some());
@@ -116,7 +116,7 @@ impl<P: Platform> Inner<P> {
         let event = ChannelEvent::Deliver { group, consumer: to.consumer, delivery };
         let charge = (!detaches).then(|| budget.charge(bytes));
         let queued = Queued { event, detached_bytes: detaches.then_some(bytes), _charge: charge };
-        self.channels.borrow().tell(to.channel.channel, queued);
+        self.channels.borrow().send(to.channel.channel, queued);
     }
 }
 
@@ -159,7 +159,7 @@ impl<P: Platform> Cluster<P> {
     }
 
     /// Reads a message from disk. A read error stops the node.
-    async fn read(&self, spot: &Spot) -> Message {
+    async fn read(&self, spot: &MessageLocation) -> Message {
         match self.pages().read(spot.page()).await {
             Ok(contents) => spot.message(&contents),
             Err(error) => {
@@ -170,7 +170,7 @@ impl<P: Platform> Cluster<P> {
     }
 
     /// Loads the messages of any dead letters that are paged out.
-    pub(crate) async fn read_letters(&self, letters: &mut [DeadLetter]) {
+    pub(crate) async fn load_dead_letters(&self, letters: &mut [DeadLetter]) {
         for letter in letters {
             if let Some(spot) = letter.paged.take() {
                 letter.message = self.read(&spot).await;

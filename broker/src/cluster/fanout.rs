@@ -79,12 +79,12 @@ impl<P: Platform> Cluster<P> {
     /// Returns the memory budget for messages submitted to replicated queues. Callers wait for capacity before
     /// submitting more.
     pub(crate) fn backlog(&self) -> &Rc<Budget> {
-        &self.inner.room.fanouts.backlog
+        &self.inner.resources.fanouts.backlog
     }
 
     /// Starts the submission of a message of `bytes` to `groups`.
     pub(crate) fn fanout(&self, groups: &[GroupId], bytes: usize) -> Fanout {
-        let Fanouts { backlog, window_bytes, .. } = &self.inner.room.fanouts;
+        let Fanouts { backlog, window_bytes, .. } = &self.inner.resources.fanouts;
         let copies = groups.iter().filter(|group| !group.is_transient()).count();
         let total = copies * bytes;
         let paced = copies > 1 && total > UNPACED_BYTES && backlog.used() + total as u64 > window_bytes.get();
@@ -95,7 +95,7 @@ impl<P: Platform> Cluster<P> {
     /// Submits one copy of a message, as [`Self::submit`] does.
     pub(crate) fn submit_copy(&self, fanout: &Fanout, group: GroupId, operation: Operation) -> u64 {
         let sequence = self.submit(group, operation);
-        let (fanouts, mut queues) = (&self.inner.room.fanouts, self.inner.queues.borrow_mut());
+        let (fanouts, mut queues) = (&self.inner.resources.fanouts, self.inner.queues.borrow_mut());
         let Some(queue) = queues.get_mut(&group) else { return sequence };
         queue.pending.attach(sequence, Rc::clone(&fanout.charge));
         if fanout.paced {
@@ -113,14 +113,14 @@ impl<P: Platform> Cluster<P> {
     /// Releases copies in rounds until none is left.
     async fn pace(self) {
         let (inner, platform) = (&self.inner, self.platform());
-        let fanouts = &inner.room.fanouts;
+        let fanouts = &inner.resources.fanouts;
         while !fanouts.waiting.borrow().is_empty() {
             let (released, bytes) = inner.release_round();
             inner.await_round(released).await;
             if let Some(rate) = self.copying_rate() {
                 platform.sleep(Duration::from_millis(bytes * 1000 / rate)).await;
             }
-            if bytes == 0 || inner.room.is_short_of_memory() {
+            if bytes == 0 || inner.resources.is_short_of_memory() {
                 platform.sleep(ROUND_PAUSE).await;
             }
         }
@@ -134,7 +134,7 @@ impl<P: Platform> Inner<P> {
     /// While a disk is nearly full, it releases a single copy, and only one that blocks other operations: consumers
     /// must be able to free space.
     fn release_round(&self) -> (Vec<(GroupId, u64)>, u64) {
-        let (fanouts, disk_is_low) = (&self.room.fanouts, self.room.is_short_of_disk());
+        let (fanouts, disk_is_low) = (&self.resources.fanouts, self.resources.is_short_of_disk());
         let (mut queues, leaders) = (self.queues.borrow_mut(), self.leaders.borrow());
         let (mut urgent, mut usual, mut skipped) = (VecDeque::new(), VecDeque::new(), VecDeque::new());
         let is_awaited = |operation: &Operation| !matches!(operation, Operation::CloseChannel { .. });
@@ -179,7 +179,7 @@ impl<P: Platform> Inner<P> {
         loop {
             while released.pop_if(|copy| !is_in_flight(copy)).is_some() {}
             let unwritten = self.pages.get().map_or(0, Pages::unwritten_bytes);
-            if released.is_empty() && unwritten <= self.room.fanouts.window_bytes() {
+            if released.is_empty() && unwritten <= self.resources.fanouts.window_bytes() {
                 return;
             }
             tokio::select! {

@@ -6,47 +6,47 @@ use super::Cluster;
 use crate::platform::{GroupId, NodeId, Platform};
 
 /// How long to keep trying to transfer leadership. A lagging follower must catch up before it can lead.
-const PATIENCE: Duration = Duration::from_secs(5);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The time of the last leadership transfer for each group and target node.
-pub(super) type Asked = BTreeMap<(GroupId, NodeId), Duration>;
+pub(super) type RecentTransfers = BTreeMap<(GroupId, NodeId), Duration>;
 
 /// The minimum time between two transfers of a group to the same node.
-const ASKED_LATELY: Duration = Duration::from_secs(3);
+const TRANSFER_COOLDOWN: Duration = Duration::from_secs(3);
 
 impl<P: Platform> Cluster<P> {
     /// Transfers leadership of every group that another node can lead. Gives up after [`HANDOVER_TIMEOUT`].
     pub(crate) async fn hand_over(&self) {
-        self.hand_over_but(&mut BTreeMap::new()).await;
+        self.hand_over_excluding(&mut BTreeMap::new()).await;
     }
 
     /// Transfers leadership of all groups, skipping the targets in `recent`. A node that hands leadership straight back
     /// is itself drained or shutting down.
-    pub(super) async fn hand_over_but(&self, asked: &mut Asked) {
-        let until = self.platform().now() + PATIENCE;
-        while self.platform().now() < until {
+    pub(super) async fn hand_over_excluding(&self, recent: &mut RecentTransfers) {
+        let deadline = self.platform().now() + HANDOVER_TIMEOUT;
+        while self.platform().now() < deadline {
             let led: Vec<GroupId> = {
                 let queues = self.inner.queues.borrow();
                 let all = queues.keys().copied().chain([GroupId::META]);
                 all.filter(|group| self.inner.leads(*group)).collect()
             };
             let now = self.platform().now();
-            asked.retain(|_, at| now < *at + ASKED_LATELY);
-            let mut left = false;
+            recent.retain(|_, at| now < *at + TRANSFER_COOLDOWN);
+            let mut unfinished = false;
             for group in led {
-                left |= self.hand_over_group(group, asked).await;
+                unfinished |= self.hand_over_group(group, recent).await;
             }
-            if !left {
+            if !unfinished {
                 return;
             }
-            self.platform().sleep(POLL).await;
+            self.platform().sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Tries to transfer leadership of `group`. Returns true while a transfer is in progress or still possible.
-    async fn hand_over_group(&self, group: GroupId, asked: &mut Asked) -> bool {
+    async fn hand_over_group(&self, group: GroupId, recent: &mut RecentTransfers) -> bool {
         let own = self.platform().node();
         let Some(status) = self.driver().status(group).await.filter(|status| status.leader == Some(own)) else {
             return false;
@@ -56,11 +56,12 @@ impl<P: Platform> Cluster<P> {
             return true;
         }
         let now = self.platform().now();
-        others.retain(|node| self.inner.links.silence(*node) < PATIENCE && !asked.contains_key(&(group, *node)));
+        others
+            .retain(|node| self.inner.links.silence(*node) < HANDOVER_TIMEOUT && !recent.contains_key(&(group, *node)));
         others.sort_by_key(|node| self.inner.links.silence(*node));
         for &to in &others {
             if self.driver().transfer_leader(group, to).await.is_ok() {
-                asked.insert((group, to), now);
+                recent.insert((group, to), now);
                 break;
             }
         }

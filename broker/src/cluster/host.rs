@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, rc::Rc};
 
 use bytes::Bytes;
 
-use super::{ChannelEvent, Inner, pending::Gathered, tamper};
+use super::{ChannelEvent, Inner, pending::OperationBatch, planted_bugs};
 use crate::{
     platform::{Chaos, GroupId, NodeId, Platform, Sabotage, Term},
     queue::{Command, QueueState},
@@ -41,15 +41,15 @@ impl<P: Platform> Inner<P> {
     fn page_out(&self, group: GroupId) {
         let mut queues = self.queues.borrow_mut();
         let (Some(queue), Some(pages)) = (queues.get_mut(&group), self.pages.get()) else { return };
-        let least = match self.room.is_short_of_memory() {
+        let threshold = match self.resources.is_short_of_memory() {
             _ if self.platform.chance(Chaos::PagedEarly) => 0,
             true => 0,
-            false if self.room.is_short_of_disk() => PAGED_BYTES_MIN_ON_LOW_DISKS,
+            false if self.resources.is_short_of_disk() => PAGED_BYTES_MIN_ON_LOW_DISKS,
             false => PAGED_BYTES_MIN,
         };
         let before = queue.state.bytes_in_memory();
-        queue.state.page_out(least, &mut |contents, index| pages.put(contents, index));
-        if self.room.change(before, queue.state.bytes_in_memory()) {
+        queue.state.page_out(threshold, &mut |contents, index| pages.put(contents, index));
+        if self.resources.update_memory(before, queue.state.bytes_in_memory()) {
             self.applied.notify_waiters();
         }
     }
@@ -57,7 +57,7 @@ impl<P: Platform> Inner<P> {
 
 impl<P: Platform> Host for ClusterHost<P> {
     fn apply(&self, group: GroupId, command: &Bytes) -> Result<(), String> {
-        self.inner.room.comes(command.len());
+        self.inner.resources.count_log_bytes(command.len());
         let unknown =
             |error: postcard::Error| format!("{error}; run the same Warren version on this node as on the other nodes");
         if group == GroupId::META {
@@ -67,7 +67,7 @@ impl<P: Platform> Host for ClusterHost<P> {
             let now = time.try_into().ok().map(u64::from_le_bytes);
             let own = self.inner.platform.sabotaged(Sabotage::OwnClock);
             let now = if own { Some(self.inner.wall_millis()) } else { now };
-            tamper::applied(&self.inner.platform, &mut command.operations);
+            planted_bugs::before_apply(&self.inner.platform, &mut command.operations);
             self.inner.apply_queue(group, now, command);
         }
         Ok(())
@@ -84,8 +84,8 @@ impl<P: Platform> Host for ClusterHost<P> {
         if group == GroupId::META {
             return self.inner.meta.borrow().state.snapshot();
         }
-        if let Some(spoilt) = self.inner.spoilt_snapshot(group) {
-            return spoilt;
+        if let Some(corrupted) = self.inner.sabotaged_snapshot(group) {
+            return corrupted;
         }
         self.inner.page_out(group);
         self.inner.queues.borrow().get(&group).map(|queue| queue.state.snapshot()).unwrap_or_default()
@@ -95,7 +95,7 @@ impl<P: Platform> Host for ClusterHost<P> {
         if group == GroupId::META {
             let mut state = MetaState::restore(snapshot).map_err(|error| error.to_string())?;
             if self.inner.platform.sabotaged(Sabotage::GroupsCountedAnew) {
-                state.count_groups_anew();
+                state.recompute_next_group();
             }
             self.inner.restore_meta(state);
         } else {
@@ -134,10 +134,10 @@ impl<P: Platform> Host for ClusterHost<P> {
             return;
         }
         if group == GroupId::META && leader == Some(inner.session.node) {
-            inner.name_cluster();
+            inner.propose_cluster_id();
         }
         if !inner.platform.sabotaged(Sabotage::HeirUnwoken) {
-            inner.died.notify_waiters();
+            inner.dead_letters_ready.notify_waiters();
         }
         // A new leader checks the queue's policies and expiries at its next tick.
         inner.queues.borrow_mut().activate(group);
@@ -152,7 +152,7 @@ impl<P: Platform> Host for ClusterHost<P> {
         for group in led {
             inner.propose_again(group);
         }
-        inner.send_mail_again(|to, outgoing| {
+        inner.resend_peer_messages(|to, outgoing| {
             let lost = to.node == peer;
             if lost {
                 outgoing.rewind();
@@ -164,13 +164,13 @@ impl<P: Platform> Host for ClusterHost<P> {
     fn take_commands(&self) -> Vec<(GroupId, Bytes)> {
         let inner = &self.inner;
         inner.flushing.set(false);
-        inner.send_mail();
+        inner.send_peer_messages();
         let (now, session) = (inner.platform.now(), inner.session);
         let leaders = inner.leaders.borrow();
         let mut commands = Vec::new();
         if leaders.contains_key(&GroupId::META) {
-            for gathered in inner.meta.borrow_mut().pending.gather(now) {
-                commands.push((GroupId::META, encode(session, &gathered)));
+            for batch in inner.meta.borrow_mut().pending.next_batches(now) {
+                commands.push((GroupId::META, encode(session, &batch)));
             }
         }
         for (&group, queue) in inner.queues.borrow_mut().active_mut() {
@@ -179,24 +179,24 @@ impl<P: Platform> Host for ClusterHost<P> {
                 continue;
             }
             let short = inner.platform.chance(Chaos::CommandShort);
-            let gathered = match short {
-                true => queue.pending.gather_by(1 + (inner.platform.random() % SHORT_COMMAND_MAX) as usize, now),
-                false => queue.pending.gather(now),
+            let batch = match short {
+                true => queue.pending.next_batches_of(1 + (inner.platform.random() % SHORT_COMMAND_MAX) as usize, now),
+                false => queue.pending.next_batches(now),
             };
-            for mut gathered in gathered {
-                tamper::gathered(&inner.platform, &mut gathered.operations);
-                commands.push((group, encode(session, &gathered)));
+            for mut batch in batch {
+                planted_bugs::before_propose(&inner.platform, &mut batch.operations);
+                commands.push((group, encode(session, &batch)));
             }
         }
         commands
     }
 
     fn take_mail(&self, from: NodeId, payload: &Bytes) {
-        self.inner.take_mail(from, payload);
+        self.inner.receive_peer_batch(from, payload);
     }
 
     fn stays_behind(&self, group: GroupId) {
-        self.inner.channels.borrow().tell_users(group, &ChannelEvent::Behind { group });
+        self.inner.channels.borrow().send_to_users(group, &ChannelEvent::Behind { group });
     }
 
     fn pages_written(&self) {
@@ -204,7 +204,7 @@ impl<P: Platform> Host for ClusterHost<P> {
     }
 
     fn memory_for_logs(&self) -> u64 {
-        self.inner.room.messages_max()
+        self.inner.resources.messages_max()
     }
 
     fn has_memory_alarm(&self) -> bool {
@@ -222,13 +222,13 @@ impl<P: Platform> Host for ClusterHost<P> {
     fn tick(&self) {
         let inner = &self.inner;
         let now = inner.platform.now();
-        inner.send_mail_again(|_, outgoing| outgoing.rewind_if_stuck(now));
+        inner.resend_peer_messages(|_, outgoing| outgoing.rewind_if_stuck(now));
         if inner.platform.sabotaged(Sabotage::NoResend) {
             return;
         }
         let mut stuck = inner.meta.borrow_mut().pending.rewind_if_stuck(now);
         for (_, queue) in inner.queues.borrow_mut().active_mut() {
-            if tamper::first_batch_lost(&inner.platform, queue) {
+            if planted_bugs::first_batch_lost(&inner.platform, queue) {
                 continue;
             }
             stuck |= queue.pending.rewind_if_stuck(now);
@@ -240,19 +240,19 @@ impl<P: Platform> Host for ClusterHost<P> {
         if stuck {
             inner.flush();
         }
-        inner.wake_due();
-        inner.give_up_lost_nodes();
-        inner.bury_ended();
-        inner.keep_memory();
-        inner.heed_veto();
+        inner.tick_due_queues();
+        inner.expire_lost_nodes();
+        inner.delete_ended_queues();
+        inner.enforce_memory_limit();
+        inner.check_split_brain();
         inner.queues.borrow_mut().retire(|group| inner.leads(group));
     }
 }
 
 /// Encodes a [`Command`] or [`MetaCommand`] from borrowed operations, which stay pending.
-fn encode(session: Session, gathered: &Gathered<'_, impl serde::Serialize>) -> Bytes {
-    let command = (session, gathered.first, &gathered.operations);
-    postcard::to_io(&command, Vec::with_capacity(gathered.bytes)).expect("plain structs in memory always encode").into()
+fn encode(session: Session, batch: &OperationBatch<'_, impl serde::Serialize>) -> Bytes {
+    let command = (session, batch.first, &batch.operations);
+    postcard::to_io(&command, Vec::with_capacity(batch.bytes)).expect("plain structs in memory always encode").into()
 }
 
 #[cfg(test)]
@@ -263,12 +263,12 @@ mod tests {
     const SESSION: Session = Session { node: NodeId(2), incarnation: 300 };
 
     fn decoded<T: serde::Serialize, C: serde::de::DeserializeOwned>(operations: &[T]) -> C {
-        let gathered = Gathered { first: 7, operations: operations.iter().collect(), bytes: 0 };
-        postcard::from_bytes(&encode(SESSION, &gathered)).expect("it is a command")
+        let batch = OperationBatch { first: 7, operations: operations.iter().collect(), bytes: 0 };
+        postcard::from_bytes(&encode(SESSION, &batch)).expect("it is a command")
     }
 
     #[test]
-    fn what_is_gathered_reads_as_a_command_of_either_kind() {
+    fn an_encoded_batch_decodes_as_a_queue_or_metadata_command() {
         let operations = vec![Operation::Begin, Operation::Purge { channel: 9 }];
         assert_eq!(decoded::<_, Command>(&operations), Command { session: SESSION, first: 7, operations });
         let operations = vec![MetaOperation::Start];

@@ -6,12 +6,12 @@ use super::Cluster;
 use crate::{
     level,
     platform::{NodeId, Platform, Sabotage},
-    replication::heard_lately,
+    replication::is_responsive,
     routing::{Hashing, MetaOperation, Refusal, User},
 };
 
-const LEVEL_PATIENCE: Duration = Duration::from_secs(30);
-const LEVEL_POLL: Duration = Duration::from_millis(100);
+const LEVEL_TIMEOUT: Duration = Duration::from_secs(30);
+const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl<P: Platform> Cluster<P> {
     /// Returns the members not known to support `level`. This includes members that have not connected since this node
@@ -34,13 +34,13 @@ impl<P: Platform> Cluster<P> {
     /// The number of members that have connected to this node and sent a message recently, including this node.
     pub(crate) fn online_count(&self) -> usize {
         let (own, links) = (self.platform().node(), &self.inner.links);
-        let is_online = |node: &NodeId| *node == own || links.level(*node).is_some() && heard_lately(links, *node);
+        let is_online = |node: &NodeId| *node == own || links.level(*node).is_some() && is_responsive(links, *node);
         self.nodes().into_iter().filter(is_online).count()
     }
 
     /// Returns the peers that belong to a different cluster with the same initial members.
-    pub(crate) fn foreign_nodes(&self) -> Vec<NodeId> {
-        self.inner.links.foreign()
+    pub(crate) fn other_cluster_nodes(&self) -> Vec<NodeId> {
+        self.inner.links.other_cluster_nodes()
     }
 
     /// Whether all members are known to have `level`.
@@ -74,9 +74,9 @@ impl<P: Platform> Cluster<P> {
     /// Waits up to [`LEVEL_TIMEOUT`] until all members are known to support `operation`. Just after startup, their
     /// levels may be unknown.
     pub(crate) async fn await_level(&self, operation: &MetaOperation) {
-        let deadline = self.platform().now() + LEVEL_PATIENCE;
+        let deadline = self.platform().now() + LEVEL_TIMEOUT;
         while self.check_level(operation).is_err() && self.platform().now() < deadline {
-            self.platform().sleep(LEVEL_POLL).await;
+            self.platform().sleep(LEVEL_POLL_INTERVAL).await;
         }
     }
 

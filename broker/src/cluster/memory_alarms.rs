@@ -15,12 +15,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 impl<P: Platform> Inner<P> {
     /// Whether the queues exceed `--memory`, and transient queues take more than half of it.
     pub(super) fn has_memory_alarm(&self) -> bool {
-        let half = self.room.messages_max();
-        self.contents() > half.saturating_mul(2) && self.transient.borrow().bytes_here() > half
+        let half = self.resources.messages_max();
+        self.memory_bytes() > half.saturating_mul(2) && self.transient.borrow().local_bytes() > half
     }
 
     pub(super) fn set_memory_alarm(&self, node: NodeId, is_raised: bool) {
-        let mut alarms = self.room.memory_alarms.borrow_mut();
+        let mut alarms = self.resources.memory_alarms.borrow_mut();
         if !is_raised {
             alarms.remove(&node);
         } else if alarms.insert(node) {
@@ -33,7 +33,7 @@ impl<P: Platform> Cluster<P> {
     /// Whether `group` is a transient queue of another node that has a memory alarm.
     pub(crate) fn is_out_of_memory(&self, group: GroupId) -> bool {
         let inner = &self.inner;
-        let alarms = inner.room.memory_alarms.borrow();
+        let alarms = inner.resources.memory_alarms.borrow();
         if alarms.is_empty() || !group.is_transient() {
             return false;
         }

@@ -12,29 +12,29 @@ mod barrier;
 mod channels;
 mod clients;
 mod define;
+mod deletion;
 mod drain;
-mod due;
-mod ended;
 mod events;
 mod fanout;
 mod handover;
 mod host;
 mod level;
-mod lost;
-mod mail;
+mod lost_nodes;
 mod memory_alarms;
-mod numbers;
+mod peer_messages;
 mod pending;
+mod planted_bugs;
 mod policies;
 mod private;
 mod progress;
+mod queue_numbers;
 mod replicas;
 mod reservations;
-mod room;
+mod resource_alarms;
+mod split_brain;
 mod status;
-mod tamper;
+mod timers;
 mod transient;
-mod veto;
 
 use std::{
     cell::{Cell, OnceCell, Ref, RefCell},
@@ -49,16 +49,16 @@ pub use clients::{ChannelStatus, ConnectionStatus, ConsumerName, ConsumerStatus}
 pub(crate) use clients::{Client, Clients};
 pub use events::Events;
 pub use host::ClusterHost;
-use mail::Mail;
+use peer_messages::Mailbox;
 use pending::Pending;
-pub(crate) use private::{GENERATED, REPLIES, is_private};
+pub(crate) use private::{GENERATED_PREFIX, REPLY_TO_PREFIX, is_private};
 use replicas::Replicas;
-use room::Room;
-pub(crate) use room::Shortage;
+pub(crate) use resource_alarms::ResourceAlarm;
+use resource_alarms::Resources;
 use serde::{Deserialize, Serialize};
 pub use status::{LocalQueue, QueueStatus, Traffic};
 use tokio::sync::{Notify, oneshot};
-use transient::Transient;
+use transient::TransientQueues;
 
 use crate::{
     platform::{GroupId, NodeId, Platform, Sabotage},
@@ -138,8 +138,8 @@ struct Inner<P: Platform> {
     links: Links,
     meta: RefCell<Meta>,
     queues: RefCell<Replicas>,
-    transient: RefCell<Transient>,
-    mail: RefCell<Mail>,
+    transient: RefCell<TransientQueues>,
+    mailbox: RefCell<Mailbox>,
     channels: RefCell<Channels>,
     leaders: RefCell<BTreeMap<GroupId, NodeId>>,
     /// Whether a flush request is already queued for the driver.
@@ -147,18 +147,18 @@ struct Inner<P: Platform> {
     /// Wakes tasks that wait for operations to be applied or resources to be freed.
     applied: Notify,
     /// Wakes the task that forwards dead letters.
-    died: Notify,
+    dead_letters_ready: Notify,
     ticks: Cell<u64>,
     barriers: Barriers,
     clients: Clients,
-    room: Room,
+    resources: Resources,
     /// Remaining ticks for which publishers are blocked because an older cluster with the same founders was detected.
-    veto_ticks: Cell<u64>,
+    split_brain_ticks: Cell<u64>,
     pages: OnceCell<Pages<P::Disk>>,
     /// See [`Cluster::is_leaving`].
     leaving: Cell<bool>,
     /// Notified when `leaving` changes or this node is removed from the cluster.
-    left: Notify,
+    leaving_changed: Notify,
 }
 
 struct Meta {
@@ -172,9 +172,9 @@ struct Queue {
     traffic: Traffic,
     pending: Pending<Operation>,
     /// Sequences of operations whose outcome a planted bug has sent early or suppresses.
-    told: BTreeSet<u64>,
+    suppressed_outcomes: BTreeSet<u64>,
     /// The hash of the policy set that the queue's rules were last found to match.
-    ruled_by: Option<u64>,
+    policy_hash: Option<u64>,
 }
 
 impl<P: Platform> Cluster<P> {
@@ -200,20 +200,20 @@ impl<P: Platform> Cluster<P> {
             meta: RefCell::new(meta),
             queues: RefCell::default(),
             transient: RefCell::default(),
-            mail: RefCell::default(),
+            mailbox: RefCell::default(),
             channels: RefCell::default(),
             leaders: RefCell::default(),
             flushing: Cell::default(),
             applied: Notify::new(),
-            died: Notify::new(),
+            dead_letters_ready: Notify::new(),
             ticks: Cell::default(),
             barriers: Barriers::default(),
             clients: Clients::default(),
-            room: Room::default(),
-            veto_ticks: Cell::new(0),
+            resources: Resources::default(),
+            split_brain_ticks: Cell::new(0),
             pages: OnceCell::new(),
             leaving: Cell::default(),
-            left: Notify::new(),
+            leaving_changed: Notify::new(),
         };
         Self { inner: Rc::new(inner) }
     }
@@ -289,23 +289,23 @@ impl<P: Platform> Cluster<P> {
     pub fn submit(&self, group: GroupId, operation: Operation) -> u64 {
         let inner = &self.inner;
         if group.is_transient() {
-            return inner.submit_or_tell(group, operation);
+            return inner.submit_transient_or_notify(group, operation);
         }
         let channel = channel_of(&operation);
         let mut queues = inner.queues.borrow_mut();
         let Some(queue) = queues.get_mut(&group) else {
             drop(queues);
             if let Some(channel) = channel {
-                inner.channels.borrow().tell(channel, ChannelEvent::QueueDeleted { group });
+                inner.channels.borrow().send(channel, ChannelEvent::QueueDeleted { group });
             }
             return 0;
         };
         if let Some(channel) = channel {
-            inner.channels.borrow_mut().uses(channel, group);
+            inner.channels.borrow_mut().record_use(channel, group);
         }
-        let (bytes, copy) = (bytes_of(&operation), inner.copied(&operation));
+        let (bytes, copy) = (bytes_of(&operation), inner.copy_for_sabotage(&operation));
         let sequence = queue.pending.push(operation, bytes);
-        inner.submitted(group, queue, (sequence, copy), channel.unwrap_or_default());
+        inner.sabotage_submit(group, queue, (sequence, copy), channel.unwrap_or_default());
         drop(queues);
         if !self.has_leader(group) {
             inner.driver.wake(group);
@@ -323,7 +323,7 @@ impl<P: Platform> Cluster<P> {
         connection: Option<u64>,
     ) -> (GroupId, bool) {
         let group = GroupId::transient(self.session(), self.next_number());
-        self.inner.make_here(group, name, spec, connection);
+        self.inner.create_local(group, name, spec, connection);
         self.inner.transient.borrow_mut().register(group);
         loop {
             let (name, spec) = (name.to_owned(), spec.clone());
@@ -378,7 +378,7 @@ impl<P: Platform> Cluster<P> {
     /// Bytes submitted to the queue by this node and not yet applied here.
     pub fn backlog_bytes(&self, group: GroupId) -> usize {
         if let Some(session) = self.inner.transient.borrow().session_of(group) {
-            return self.inner.mail.borrow().bytes_to(session);
+            return self.inner.mailbox.borrow().bytes_to(session);
         }
         self.inner.queues.borrow().get(&group).map_or(0, |queue| queue.pending.bytes())
     }
@@ -425,7 +425,7 @@ impl<P: Platform> Inner<P> {
         if group == GroupId::META {
             self.meta.borrow_mut().pending.rewind();
         } else if let Some(queue) = self.queues.borrow_mut().get_mut(&group) {
-            if !tamper::proposed_again(&self.platform, queue) {
+            if !planted_bugs::before_resend(&self.platform, queue) {
                 return;
             }
             queue.pending.rewind();
@@ -435,7 +435,7 @@ impl<P: Platform> Inner<P> {
 
     /// Proposes this node's disk id as the cluster id, if none is set. Called by the metadata leader. The first
     /// committed proposal wins.
-    fn name_cluster(&self) {
+    fn propose_cluster_id(&self) {
         let mut meta = self.meta.borrow_mut();
         let named = meta.pending.contains(|operation| matches!(operation, MetaOperation::Name { .. }));
         if meta.state.cluster().is_none() && !named {

@@ -8,7 +8,7 @@
 
 use std::{collections::VecDeque, rc::Rc, time::Duration};
 
-use crate::{budget::Charge, replication::to_commit};
+use crate::{budget::Charge, replication::extra_commit_time};
 
 /// Limits on the operations and bytes in one command. A single operation may exceed the byte limit.
 const COMMAND_OPERATIONS_MAX: usize = 256;
@@ -43,11 +43,11 @@ struct Resend {
     /// The current resend timeout. It doubles after each resend without progress.
     wait: Duration,
     /// When an operation was last applied, or was proposed while none was in flight.
-    moved: Duration,
+    last_progress: Duration,
 }
 
 /// Consecutive operations that form one command.
-pub(super) struct Gathered<'a, T> {
+pub(super) struct OperationBatch<'a, T> {
     pub(super) first: u64,
     pub(super) operations: Vec<&'a T>,
     /// The estimated total size of the operations.
@@ -57,7 +57,7 @@ pub(super) struct Gathered<'a, T> {
 impl<T: Clone> Pending<T> {
     /// `resend_after` is the wait before unapplied operations are proposed again.
     pub(super) fn new(resend_after: Duration) -> Self {
-        let resend = Resend { after: resend_after, wait: resend_after, moved: Duration::ZERO };
+        let resend = Resend { after: resend_after, wait: resend_after, last_progress: Duration::ZERO };
         let (operations, charges, withheld) = Default::default();
         Self { first: 1, operations, bytes: 0, proposed: 0, proposed_bytes: 0, resend, charges, withheld, released: 0 }
     }
@@ -121,12 +121,12 @@ impl<T: Clone> Pending<T> {
         self.first > sequence
     }
 
-    pub(super) fn contains(&self, found: impl Fn(&T) -> bool) -> bool {
-        self.operations.iter().any(|(operation, _)| found(operation))
+    pub(super) fn contains(&self, predicate: impl Fn(&T) -> bool) -> bool {
+        self.operations.iter().any(|(operation, _)| predicate(operation))
     }
 
     /// Removes the operations up to and including `sequence`, which have been applied.
-    pub(super) fn applied(&mut self, sequence: u64, now: Duration) {
+    pub(super) fn mark_applied(&mut self, sequence: u64, now: Duration) {
         while self.pop_applied(sequence, now).is_some() {}
     }
 
@@ -148,20 +148,20 @@ impl<T: Clone> Pending<T> {
             self.proposed -= 1;
             self.proposed_bytes -= bytes;
         }
-        self.resend.moved = now;
+        self.resend.last_progress = now;
         self.resend.wait = self.resend.after;
         self.first += 1;
         Some((self.first - 1, operation))
     }
 
     /// Returns the batches that fit in the window, and marks them as proposed.
-    pub(super) fn gather(&mut self, now: Duration) -> Vec<Gathered<'_, T>> {
-        self.gather_by(COMMAND_OPERATIONS_MAX, now)
+    pub(super) fn next_batches(&mut self, now: Duration) -> Vec<OperationBatch<'_, T>> {
+        self.next_batches_of(COMMAND_OPERATIONS_MAX, now)
     }
 
     /// Like [`Self::next_batches`], with at most `operations_max` operations per batch.
-    pub(super) fn gather_by(&mut self, operations_max: usize, now: Duration) -> Vec<Gathered<'_, T>> {
-        let mut gathered = Vec::new();
+    pub(super) fn next_batches_of(&mut self, operations_max: usize, now: Duration) -> Vec<OperationBatch<'_, T>> {
+        let mut batches = Vec::new();
         while self.may_propose() {
             let first = self.first + self.proposed as u64;
             let (mut operations, mut bytes) = (Vec::new(), 0);
@@ -175,13 +175,13 @@ impl<T: Clone> Pending<T> {
             }
             // A new proposal must not restart the timer for earlier proposals, which may be lost.
             if self.proposed == 0 {
-                self.resend.moved = now;
+                self.resend.last_progress = now;
             }
             self.proposed += operations.len();
             self.proposed_bytes += bytes;
-            gathered.push(Gathered { first, operations, bytes });
+            batches.push(OperationBatch { first, operations, bytes });
         }
-        gathered
+        batches
     }
 
     /// Whether there is something to propose and the window has room.
@@ -202,7 +202,7 @@ impl<T: Clone> Pending<T> {
     }
 
     /// Returns whether operations are in flight and none has ever been applied. Used by planted bugs.
-    pub(super) fn is_untried(&self) -> bool {
+    pub(super) fn is_first_batch_in_flight(&self) -> bool {
         self.first == 1 && self.proposed > 0
     }
 
@@ -216,8 +216,8 @@ impl<T: Clone> Pending<T> {
 
     /// Marks all operations for resending if the resend timeout has expired. Returns whether it had.
     pub(super) fn rewind_if_stuck(&mut self, now: Duration) -> bool {
-        let wait = self.resend.wait + to_commit(self.proposed_bytes);
-        let stuck = self.proposed > 0 && now.saturating_sub(self.resend.moved) >= wait;
+        let wait = self.resend.wait + extra_commit_time(self.proposed_bytes);
+        let stuck = self.proposed > 0 && now.saturating_sub(self.resend.last_progress) >= wait;
         if stuck {
             self.resend.wait = (self.resend.wait * 2).min(RESEND_MAX);
             self.rewind();
@@ -232,20 +232,20 @@ mod tests {
 
     const RESEND: Duration = Duration::from_millis(500);
 
-    fn sequences(gathered: Vec<Gathered<'_, u32>>) -> Vec<(u64, Vec<u32>)> {
+    fn sequences(gathered: Vec<OperationBatch<'_, u32>>) -> Vec<(u64, Vec<u32>)> {
         let copied = |operations: Vec<&u32>| operations.into_iter().copied().collect();
         gathered.into_iter().map(|gathered| (gathered.first, copied(gathered.operations))).collect()
     }
 
     #[test]
-    fn operations_of_one_turn_become_one_command() {
+    fn pending_operations_are_batched_into_one_command() {
         let mut pending = Pending::new(RESEND);
         assert_eq!([pending.push(7, 10), pending.push(8, 10)], [1, 2]);
-        assert_eq!(sequences(pending.gather(Duration::ZERO)), [(1, vec![7, 8])]);
-        assert_eq!(sequences(pending.gather(Duration::ZERO)), []);
+        assert_eq!(sequences(pending.next_batches(Duration::ZERO)), [(1, vec![7, 8])]);
+        assert_eq!(sequences(pending.next_batches(Duration::ZERO)), []);
         assert_eq!(pending.take_applied(1, Duration::ZERO), [(1, 7)]);
         pending.rewind();
-        assert_eq!(sequences(pending.gather(Duration::ZERO)), [(2, vec![8])]);
+        assert_eq!(sequences(pending.next_batches(Duration::ZERO)), [(2, vec![8])]);
         assert_eq!(pending.bytes(), 10);
     }
 
@@ -258,55 +258,55 @@ mod tests {
         assert!(!pending.unreleased_blocks(|_| true));
         pending.push(9, 10);
         assert!(pending.unreleased_blocks(|_| true));
-        assert_eq!(sequences(pending.gather(Duration::ZERO)), [(1, vec![7])]);
+        assert_eq!(sequences(pending.next_batches(Duration::ZERO)), [(1, vec![7])]);
         assert_eq!(pending.release(), Some((2, 20)));
-        assert_eq!(sequences(pending.gather(Duration::ZERO)), [(2, vec![8, 9])]);
+        assert_eq!(sequences(pending.next_batches(Duration::ZERO)), [(2, vec![8, 9])]);
     }
 
     #[test]
     fn unapplied_operations_are_proposed_again_at_growing_intervals() {
         let mut pending = Pending::new(RESEND);
         pending.push(7, 10);
-        pending.gather(Duration::ZERO);
+        pending.next_batches(Duration::ZERO);
         assert!(!pending.rewind_if_stuck(RESEND - Duration::from_millis(1)));
         assert!(pending.rewind_if_stuck(RESEND));
-        assert_eq!(sequences(pending.gather(RESEND)), [(1, vec![7])]);
+        assert_eq!(sequences(pending.next_batches(RESEND)), [(1, vec![7])]);
         assert!(!pending.rewind_if_stuck(RESEND * 2));
         assert!(pending.rewind_if_stuck(RESEND * 3));
     }
 
     #[test]
-    fn what_is_large_is_given_time_to_arrive() {
+    fn large_operations_get_a_longer_resend_timeout() {
         let mut pending = Pending::new(RESEND);
         pending.push(7, 64 << 20);
-        pending.gather(Duration::ZERO);
+        pending.next_batches(Duration::ZERO);
         assert!(!pending.rewind_if_stuck(RESEND * 20));
         assert!(pending.rewind_if_stuck(RESEND * 40));
     }
 
     #[test]
-    fn what_is_lost_is_proposed_again_although_more_keeps_coming() {
+    fn new_operations_do_not_postpone_a_resend() {
         let mut pending = Pending::new(RESEND);
         let step = RESEND / 5;
         for turn in 0..5 {
             assert!(!pending.rewind_if_stuck(step * turn));
             pending.push(turn, 10);
-            pending.gather(step * turn);
+            pending.next_batches(step * turn);
         }
         assert!(pending.rewind_if_stuck(RESEND), "the resend timeout has expired");
-        assert_eq!(sequences(pending.gather(RESEND)), [(1, vec![0, 1, 2, 3, 4])]);
+        assert_eq!(sequences(pending.next_batches(RESEND)), [(1, vec![0, 1, 2, 3, 4])]);
     }
 
     #[test]
-    fn the_window_bounds_what_is_proposed_and_large_operations_travel_alone() {
+    fn the_window_limits_proposals_and_large_operations_are_not_batched() {
         let mut pending = Pending::new(RESEND);
         for operation in 0..40 {
             pending.push(operation, COMMAND_BYTES_MAX);
         }
-        let gathered = sequences(pending.gather(Duration::ZERO));
+        let gathered = sequences(pending.next_batches(Duration::ZERO));
         assert_eq!(gathered.len(), WINDOW_BYTES / COMMAND_BYTES_MAX);
         assert!(gathered.iter().all(|(_, operations)| operations.len() == 1));
-        pending.applied(1, Duration::ZERO);
+        pending.mark_applied(1, Duration::ZERO);
         assert!(pending.may_propose());
     }
 }

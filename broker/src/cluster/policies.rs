@@ -20,10 +20,10 @@ impl<P: Platform> Inner<P> {
         {
             let meta = &self.meta.borrow().state;
             let policies = meta.policies();
-            let all = policies.hash();
-            self.queues.borrow_mut().activate_for_policies(all);
+            let policy_hash = policies.hash();
+            self.queues.borrow_mut().activate_for_policies(policy_hash);
             for (&group, queue) in self.queues.borrow_mut().active_mut() {
-                if queue.ruled_by == Some(all) || !self.leads(group) {
+                if queue.policy_hash == Some(policy_hash) || !self.leads(group) {
                     continue;
                 }
                 if budget.is_spent() {
@@ -36,8 +36,8 @@ impl<P: Platform> Inner<P> {
                     false => &record.spec.arguments,
                 };
                 let arguments = policies.in_force(vhost, name, declared);
-                if goes_by(&queue.state, &arguments) {
-                    queue.ruled_by = Some(all);
+                if rules_match(&queue.state, &arguments) {
+                    queue.policy_hash = Some(policy_hash);
                 } else if !queue.pending.contains(|it| matches!(it, Operation::Rule { .. })) {
                     queue.pending.push(Operation::Rule { arguments }, OPERATION_BYTES);
                     found = true;
@@ -49,15 +49,15 @@ impl<P: Platform> Inner<P> {
         }
         let changed: Vec<(GroupId, Arguments)> = {
             let meta = &self.meta.borrow().state;
-            self.transient.borrow_mut().ruled_otherwise(meta.policies(), &MatchBudget::for_one_tick())
+            self.transient.borrow_mut().take_policy_changes(meta.policies(), &MatchBudget::for_one_tick())
         };
         for (group, arguments) in changed {
-            self.apply_here(group, self.session, Operation::Rule { arguments });
+            self.apply_local(group, self.session, Operation::Rule { arguments });
         }
     }
 }
 
 /// Returns whether the queue's rules already match `arguments`.
-pub(super) fn goes_by(state: &QueueState, arguments: &Arguments) -> bool {
-    state.rules().with(arguments) == *state.rules()
+pub(super) fn rules_match(state: &QueueState, arguments: &Arguments) -> bool {
+    state.rules().with_arguments(arguments) == *state.rules()
 }

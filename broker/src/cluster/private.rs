@@ -7,7 +7,7 @@
 //! Only the home node knows the virtual host of such a queue. Other nodes send the client's virtual host with each
 //! operation, and the home node compares the two.
 
-use super::{ChannelEvent, Cluster, Inner, OPERATION_BYTES, channel_of, mail::Letter};
+use super::{ChannelEvent, Cluster, Inner, OPERATION_BYTES, channel_of, peer_messages::PeerMessage};
 use crate::{
     level,
     platform::{GroupId, NodeId, Platform},
@@ -17,18 +17,18 @@ use crate::{
 };
 
 /// The prefix of server-generated queue names.
-pub(crate) const GENERATED: &str = "amq.gen-";
+pub(crate) const GENERATED_PREFIX: &str = "amq.gen-";
 /// The prefix of direct reply-to queue names.
-pub(crate) const REPLIES: &str = "amq.rabbitmq.reply-to.";
+pub(crate) const REPLY_TO_PREFIX: &str = "amq.rabbitmq.reply-to.";
 
 /// Builds a private queue's name from its session and number. The name is unique because incarnations are never reused.
-fn name(prefix: &str, Session { node, incarnation }: Session, number: u32, between: char) -> String {
-    format!("{prefix}{:x}{between}{incarnation:x}{between}{number:x}", node.0)
+fn name(prefix: &str, Session { node, incarnation }: Session, number: u32, separator: char) -> String {
+    format!("{prefix}{:x}{separator}{incarnation:x}{separator}{number:x}", node.0)
 }
 
 /// Extracts the session and group from a private queue's name.
 fn parse(name: &str) -> Option<(Session, GroupId)> {
-    let place = name.strip_prefix(GENERATED).or_else(|| name.strip_prefix(REPLIES))?;
+    let place = name.strip_prefix(GENERATED_PREFIX).or_else(|| name.strip_prefix(REPLY_TO_PREFIX))?;
     let mut numbers = place.split(['-', '.']).map(|digits| u64::from_str_radix(digits, 16));
     let (Some(Ok(node)), Some(Ok(incarnation)), Some(Ok(number)), None) =
         (numbers.next(), numbers.next(), numbers.next(), numbers.next())
@@ -48,20 +48,20 @@ impl<P: Platform> Cluster<P> {
     /// Generates a random name for a queue recorded in the metadata. The name must not encode a home node, or peers
     /// would treat the queue as private.
     pub(crate) fn shared_name(&self) -> String {
-        format!("{GENERATED}{:016x}{:016x}", self.platform().random(), self.platform().random())
+        format!("{GENERATED_PREFIX}{:016x}{:016x}", self.platform().random(), self.platform().random())
     }
 
     /// Generates a unique name for use with [`Self::declare_private`].
     pub(crate) fn private_name(&self, prefix: &str) -> String {
         // Prefer hyphens: topic patterns and permissions treat a dot as a word separator.
-        let between = if self.all_have(level::HYPHENS) { '-' } else { '.' };
-        name(prefix, self.session(), self.next_number(), between)
+        let separator = if self.all_have(level::HYPHENS) { '-' } else { '.' };
+        name(prefix, self.session(), self.next_number(), separator)
     }
 
     /// Makes an exclusive queue with a name from [`Self::private_name`].
     pub(crate) fn declare_private(&self, name: &FullName, spec: &QueueSpec, connection: u64) -> GroupId {
         let (_, group) = parse(name.name()).expect("it was generated");
-        self.inner.make_here(group, name, spec, Some(connection));
+        self.inner.create_local(group, name, spec, Some(connection));
         group
     }
 
@@ -69,7 +69,7 @@ impl<P: Platform> Cluster<P> {
     pub(crate) fn private_queue(&self, name: &FullName) -> Option<QueueRecord> {
         let (session, group) = parse(name.name())?;
         let transient = self.inner.transient.borrow();
-        let (_, spec, connection) = transient.made_here(group).filter(|(key, ..)| *key == name.as_str())?;
+        let (_, spec, connection) = transient.local_declaration(group).filter(|(key, ..)| *key == name.as_str())?;
         Some(QueueRecord { group, spec: spec.clone(), home: Home::Node { session, connection } })
     }
 
@@ -85,20 +85,20 @@ impl<P: Platform> Cluster<P> {
         let (session, group) = parse(name)?;
         if session == self.session() {
             let transient = self.inner.transient.borrow();
-            return Some(transient.made_here(group).filter(|(key, ..)| split(key).1 == name).map(|_| group));
+            return Some(transient.local_declaration(group).filter(|(key, ..)| split(key).1 == name).map(|_| group));
         }
         // A group id holds only the low bits of a session. A made-up name must not redirect the id of a real queue.
         let collides = |real: Session| real != session && GroupId::transient(real, 0) == GroupId::transient(session, 0);
         if self.meta().is_over(session) || self.meta().session_of(session.node).is_some_and(collides) {
             return Some(None);
         }
-        self.inner.transient.borrow_mut().introduce(group, session);
+        self.inner.transient.borrow_mut().track_remote(group, session);
         Some(Some(group))
     }
 
     /// Returns whether the queue is hosted on this node and belongs to a virtual host other than `vhost`.
-    pub(crate) fn is_outside(&self, group: GroupId, vhost: &str) -> bool {
-        group.is_transient() && self.inner.is_outside(group, vhost)
+    pub(crate) fn is_in_other_vhost(&self, group: GroupId, vhost: &str) -> bool {
+        group.is_transient() && self.inner.is_in_other_vhost(group, vhost)
     }
 
     /// Sends `vhost` with the channel's operations on transient queues of other nodes. The home node treats a queue of
@@ -109,8 +109,8 @@ impl<P: Platform> Cluster<P> {
 
     /// Returns whether `group` is a transient queue not hosted on this node. Only its home node knows whether it still
     /// exists.
-    pub(crate) fn is_foreign(&self, group: GroupId) -> bool {
-        group.is_transient() && self.inner.transient.borrow().state_here(group).is_none()
+    pub(crate) fn is_remote(&self, group: GroupId) -> bool {
+        group.is_transient() && self.inner.transient.borrow().local_state(group).is_none()
     }
 
     /// Returns whether `group` is a private queue whose home node has been unreachable for `node_lost_after`.
@@ -133,29 +133,29 @@ impl<P: Platform> Cluster<P> {
 
 impl<P: Platform> Inner<P> {
     /// See [`Cluster::is_in_other_vhost`].
-    pub(super) fn is_outside(&self, group: GroupId, vhost: &str) -> bool {
+    pub(super) fn is_in_other_vhost(&self, group: GroupId, vhost: &str) -> bool {
         let transient = self.transient.borrow();
-        transient.made_here(group).is_some_and(|(key, ..)| !self.meta.borrow().state.belongs_to(key, vhost))
+        transient.local_declaration(group).is_some_and(|(key, ..)| !self.meta.borrow().state.belongs_to(key, vhost))
     }
 
     /// Answers an operation from another virtual host as if the queue were deleted. Only the operation's channel gets
     /// that answer, because other channels of the same session may be using the queue.
-    pub(super) fn refuse_outsider(&self, group: GroupId, from: Session, operation: &Operation) {
+    pub(super) fn refuse_other_vhost(&self, group: GroupId, from: Session, operation: &Operation) {
         // Both nodes count the session's operations on the queue, so an operation without effect takes this number.
-        self.apply_here(group, from, Operation::Settle { channel: 0, messages: Vec::new(), settle: Settle::Ack });
+        self.apply_local(group, from, Operation::Settle { channel: 0, messages: Vec::new(), settle: Settle::Ack });
         if let Some(channel) = channel_of(operation) {
-            self.write_letter(from, Letter::Tell { channel, event: ChannelEvent::QueueDeleted { group } });
+            self.queue_peer_message(from, PeerMessage::Tell { channel, event: ChannelEvent::QueueDeleted { group } });
         }
     }
 
     /// Stops waiting for outcomes from the private queues of unreachable sessions. The queues are not deleted: their
     /// owners can keep using them if the node returns.
-    pub(super) fn give_up_foreign(&self, silent: impl Fn(Session) -> bool) {
-        let lost = self.transient.borrow().introduced(silent);
+    pub(super) fn abandon_remote_operations(&self, silent: impl Fn(Session) -> bool) {
+        let lost = self.transient.borrow().remote_matching(silent);
         let known = |group: &GroupId| self.meta.borrow().state.queue_of(*group).is_some();
         for group in lost.into_iter().filter(|group| !known(group)) {
             if self.transient.borrow_mut().stop_awaiting(group) {
-                self.channels.borrow().tell_users(group, &ChannelEvent::Unreachable { group });
+                self.channels.borrow().send_to_users(group, &ChannelEvent::Unreachable { group });
                 self.applied.notify_waiters();
             }
         }
@@ -167,10 +167,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_says_where_its_queue_lives_and_others_say_nothing() {
+    fn only_private_names_parse_to_a_session_and_group() {
         let session = Session { node: NodeId(3), incarnation: 1 << 40 };
-        for (prefix, between) in [(GENERATED, '-'), (GENERATED, '.'), (REPLIES, '-')] {
-            assert_eq!(parse(&name(prefix, session, 77, between)), Some((session, GroupId::transient(session, 77))));
+        for (prefix, separator) in [(GENERATED_PREFIX, '-'), (GENERATED_PREFIX, '.'), (REPLY_TO_PREFIX, '-')] {
+            assert_eq!(parse(&name(prefix, session, 77, separator)), Some((session, GroupId::transient(session, 77))));
         }
         for other in [
             "amq.gen-1.2",

@@ -86,7 +86,7 @@ impl Replicas {
         let policies = self.policies;
         let is_idle = |group: &GroupId, queue: &mut Box<Queue>| {
             let has_work = queue.pending.bytes() > 0 || queue.state.has_dead_letters() || queue.state.has_ended();
-            !has_work && (queue.ruled_by == Some(policies) || !leads(*group))
+            !has_work && (queue.policy_hash == Some(policies) || !leads(*group))
         };
         for (group, queue) in self.active.extract_if(.., is_idle) {
             self.timers.extend(queue.state.due_at().map(|due| (due, group)));

@@ -99,7 +99,7 @@ impl Reservations {
 
     /// Records that this node's disk can take `free_bytes` of messages (`u64::MAX`: any), not counting
     /// `submitted_bytes`. Returns the report for the peers, unless no known disk has a limit.
-    pub(super) fn measured(
+    pub(super) fn record_measurement(
         &mut self,
         free_bytes: u64,
         submitted_bytes: u64,
@@ -138,13 +138,13 @@ mod tests {
     /// Exchanges disk reports between two nodes. The first disk is unlimited, and the second has 100 bytes free.
     fn exchange(nodes: &mut [Reservations; 2], submitted: [u64; 2], now: Duration) {
         for (from, to, free) in [(1, 0, 100), (0, 1, u64::MAX)] {
-            let report = nodes[from].measured(free, submitted[from], 0, now).expect("a disk has a limit");
+            let report = nodes[from].record_measurement(free, submitted[from], 0, now).expect("a disk has a limit");
             nodes[to].update_peers([(NODES[from], report)].into(), submitted[to]);
         }
     }
 
     #[test]
-    fn of_two_nodes_that_want_most_of_a_disk_only_one_gets_it() {
+    fn only_one_of_two_conflicting_claims_is_granted() {
         let mut nodes = <[Reservations; 2]>::default();
         for (now, expected) in [(Duration::ZERO, [false, false]), (CLAIM_DELAY, [true, false])] {
             exchange(&mut nodes, [0, 0], now);

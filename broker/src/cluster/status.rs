@@ -108,6 +108,6 @@ impl<P: Platform> Cluster<P> {
 
     /// Returns the transient queues hosted on this node.
     pub(crate) fn local_queues(&self) -> Vec<LocalQueue> {
-        self.inner.transient.borrow().all_here()
+        self.inner.transient.borrow().local_queues()
     }
 }

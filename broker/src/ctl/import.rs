@@ -5,19 +5,24 @@ use std::path::Path;
 use serde_json::{Value as Json, json};
 use warren::node::{Definitions, Inventory};
 
-use super::{api::Api, table::printable};
+use super::{api::ApiClient, table::printable};
 
 /// The size limit of a batch. A request must be small, because the node reads it before authenticating the sender.
-const PIECE_BYTES: usize = 32 << 10;
+const BATCH_BYTES: usize = 32 << 10;
 
 /// The maximum number of entries per batch, so that a node can apply them within one request timeout.
-const PIECE_ITEMS: usize = 128;
+const BATCH_ITEMS: usize = 128;
 
 /// The maximum number of users per batch. It is low because password hashing is deliberately slow.
-const PIECE_USERS: usize = 16;
+const BATCH_USERS: usize = 16;
 
 /// Imports a definitions file. Entries that name no virtual host are imported into `vhost`.
-pub(super) async fn import(api: &Api<'_>, file: &Path, vhost: &str, skip_unsupported: bool) -> Result<(), String> {
+pub(super) async fn import(
+    api: &ApiClient<'_>,
+    file: &Path,
+    vhost: &str,
+    skip_unsupported: bool,
+) -> Result<(), String> {
     let in_file = |error: String| format!("{}: {error}", file.display());
     let text = crate::read_text("definitions", file)?;
     let mut definitions = Definitions::read_supported(text.as_bytes(), vhost).map_err(in_file)?;
@@ -33,9 +38,9 @@ pub(super) async fn import(api: &Api<'_>, file: &Path, vhost: &str, skip_unsuppo
     definitions.skipped().iter().for_each(|line| eprintln!("warren: skipped {line}"));
     definitions.warnings().iter().for_each(|line| eprintln!("warren: {line}"));
     let path = format!("/api/definitions?skip-unsupported={skip_unsupported}");
-    let pieces = pieces(definitions.entries());
-    for (sent, piece) in pieces.iter().enumerate() {
-        let answer = api.call("POST", &path, Some(piece)).await.map_err(|why| {
+    let pieces = batches(definitions.entries());
+    for (sent, batch) in pieces.iter().enumerate() {
+        let response = api.call("POST", &path, Some(batch)).await.map_err(|why| {
             format!(
                 "the import is incomplete: part {} of {} failed. Importing again is safe.\n{why}",
                 sent + 1,
@@ -43,14 +48,14 @@ pub(super) async fn import(api: &Api<'_>, file: &Path, vhost: &str, skip_unsuppo
             )
         })?;
         // Only the node knows which entries an older member would misunderstand.
-        for line in answer["skipped"].as_array().into_iter().flatten().filter_map(Json::as_str) {
+        for line in response["skipped"].as_array().into_iter().flatten().filter_map(Json::as_str) {
             eprintln!("warren: skipped {}", printable(line));
         }
     }
     Ok(())
 }
 
-async fn inventory(api: &Api<'_>) -> Result<Inventory, String> {
+async fn inventory(api: &ApiClient<'_>) -> Result<Inventory, String> {
     // An empty import makes the node catch up with the cluster.
     api.call("POST", "/api/definitions", Some(&json!({}))).await?;
     let mut export = api.get("/api/definitions").await?;
@@ -62,24 +67,24 @@ async fn inventory(api: &Api<'_>) -> Result<Inventory, String> {
 }
 
 /// Groups consecutive entries of one list into request bodies.
-fn pieces<'a>(entries: impl Iterator<Item = (&'static str, &'a Json)>) -> Vec<Json> {
-    let mut pieces: Vec<(&str, Vec<&Json>)> = Vec::new();
+fn batches<'a>(entries: impl Iterator<Item = (&'static str, &'a Json)>) -> Vec<Json> {
+    let mut batches: Vec<(&str, Vec<&Json>)> = Vec::new();
     let mut bytes = 0;
     for (list, entry) in entries {
         let length = entry.to_string().len();
-        let items_max = if list == "users" { PIECE_USERS } else { PIECE_ITEMS };
-        match pieces.last_mut() {
-            Some((last, items)) if *last == list && items.len() < items_max && bytes + length <= PIECE_BYTES => {
+        let items_max = if list == "users" { BATCH_USERS } else { BATCH_ITEMS };
+        match batches.last_mut() {
+            Some((last, items)) if *last == list && items.len() < items_max && bytes + length <= BATCH_BYTES => {
                 items.push(entry);
                 bytes += length;
             }
             _ => {
-                pieces.push((list, vec![entry]));
+                batches.push((list, vec![entry]));
                 bytes = length;
             }
         }
     }
-    pieces.into_iter().map(|(list, items)| json!({ list: items })).collect()
+    batches.into_iter().map(|(list, items)| json!({ list: items })).collect()
 }
 
 #[cfg(test)]
@@ -87,22 +92,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_small_and_depend_only_on_earlier_ones() {
+    fn batches_are_small_and_depend_only_on_earlier_ones() {
         let binding =
             |n| json!({"vhost": "shop", "source": "amq.topic", "destination": "q", "routing_key": format!("{n:>250}")});
         let bindings: Vec<Json> = (0..2_000).map(binding).collect();
         let file =
             json!({"bindings": bindings, "queues": [{"name": "q"}], "metadata": {"default_queue_type": "quorum"}});
         let definitions = Definitions::read_supported(file.to_string().as_bytes(), "shop").expect("a JSON object");
-        let pieces = pieces(definitions.entries());
+        let pieces = batches(definitions.entries());
         assert_eq!(pieces[0], json!({"vhosts": [{"name": "shop", "default_queue_type": "quorum"}]}));
         assert_eq!(
             pieces[1],
             json!({"queues": [{"name": "q", "vhost": "shop", "arguments": {"x-queue-type": "quorum"}}]})
         );
-        assert!(pieces.iter().all(|piece| piece.to_string().len() < PIECE_BYTES + 2 * PIECE_ITEMS));
+        assert!(pieces.iter().all(|batch| batch.to_string().len() < BATCH_BYTES + 2 * BATCH_ITEMS));
         let sent: Vec<Json> =
-            pieces[2..].iter().flat_map(|piece| piece["bindings"].as_array().cloned().unwrap_or_default()).collect();
+            pieces[2..].iter().flat_map(|batch| batch["bindings"].as_array().cloned().unwrap_or_default()).collect();
         assert_eq!(sent, bindings);
     }
 }

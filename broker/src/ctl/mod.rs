@@ -1,7 +1,7 @@
 //! `warren ctl`: administration commands for a running cluster.
 
 mod api;
-mod daily;
+mod commands;
 mod import;
 mod queues;
 mod status;
@@ -16,18 +16,18 @@ use std::{
 
 use clap::{Args, Subcommand};
 use warren::{
-    operator::{self, Change, GroupMembers, Reply, Request, listed},
+    operator::{self, Change, GroupMembers, Reply, Request, format_nodes},
     platform::{
         NodeId,
-        real::{RealAsker, Secret},
+        real::{RealAdminTransport, Secret},
     },
     routing::{ROOT, full_name, split},
 };
 
 use self::{
-    api::Api,
-    daily::Daily,
-    table::{Form, aligned, printable},
+    api::ApiClient,
+    commands::ApiCommand,
+    table::{ListFormat, aligned, printable},
 };
 use crate::{duration, node_id};
 
@@ -82,7 +82,7 @@ pub(crate) struct Ctl {
 #[derive(Subcommand)]
 enum CtlVerb {
     #[command(flatten)]
-    Daily(Daily),
+    Daily(ApiCommand),
     /// Take a node out of service for maintenance: transfer its queue leaderships and disconnect its clients. The node
     /// keeps replicating as a follower. `revive` or a restart returns it to service.
     Drain {
@@ -151,26 +151,26 @@ pub(crate) fn run(ctl: Ctl) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(&format!("cannot start: {error}")),
     };
-    let mut asker = RealAsker::new();
+    let mut transport = RealAdminTransport::new();
     if let Some(file) = &ctl.secret {
-        asker = match Secret::read(file) {
-            Ok(secret) => asker.with_secret(secret),
+        transport = match Secret::read(file) {
+            Ok(secret) => transport.with_secret(secret),
             Err(error) => return fail(&error.to_string()),
         };
     }
     let of_vhost = |queue: &str| full_name(&ctl.vhost, queue);
     let request = match ctl.verb {
-        CtlVerb::Daily(daily) => {
-            let api = Api { asker: &asker, cluster: &ctl.cluster, within: ctl.within };
+        CtlVerb::Daily(command) => {
+            let api = ApiClient { transport: &transport, cluster: &ctl.cluster, timeout: ctl.within };
             let form = match (stdout().is_terminal(), ctl.silent) {
-                (true, false) => Form::Aligned,
-                (_, silent) => Form::Tabs { heads: !silent },
+                (true, false) => ListFormat::Aligned,
+                (_, silent) => ListFormat::Tabs { headers: !silent },
             };
-            return match runtime.block_on(daily.run(&api, &ctl.vhost, form)) {
-                Ok((text, well)) => {
+            return match runtime.block_on(command.run(&api, &ctl.vhost, form)) {
+                Ok((text, succeeded)) => {
                     // Ignore write errors, such as a pipe closed by `head`.
                     stdout().write_all(text.as_bytes()).ok();
-                    if well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+                    if succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE }
                 }
                 Err(refusal) => fail(&refusal),
             };
@@ -181,7 +181,7 @@ pub(crate) fn run(ctl: Ctl) -> ExitCode {
         CtlVerb::TransferLeader { queue, to } => Request::TransferLeader { queue: of_vhost(&queue), to },
         CtlVerb::GrowQueue { queue: Some(queue), node, .. } => Request::GrowQueue { queue: of_vhost(&queue), node },
         CtlVerb::GrowQueue { queue: None, node, .. } => {
-            return match runtime.block_on(queues::grow_all(&asker, &ctl.cluster, ctl.within, node)) {
+            return match runtime.block_on(queues::grow_all(&transport, &ctl.cluster, ctl.within, node)) {
                 Ok(grown) => {
                     println!("{grown}");
                     ExitCode::SUCCESS
@@ -196,7 +196,7 @@ pub(crate) fn run(ctl: Ctl) -> ExitCode {
             None => return fail("no node given: use --node NODE"),
         },
     };
-    match runtime.block_on(operator::ask(&asker, &ctl.cluster, &request, ctl.within)) {
+    match runtime.block_on(operator::send_request(&transport, &ctl.cluster, &request, ctl.within)) {
         Ok(Reply::Members(groups)) => {
             print!("{}", members(&groups));
             ExitCode::SUCCESS
@@ -204,8 +204,8 @@ pub(crate) fn run(ctl: Ctl) -> ExitCode {
         Ok(Reply::Done(change)) => {
             println!("{change}");
             if let Change::Drained { node, drained: true } = change {
-                let alone = queues::alone(&asker, &ctl.cluster, ctl.within, node);
-                runtime.block_on(alone).into_iter().for_each(|queue| {
+                let sole_voter_queues = queues::with_sole_voter(&transport, &ctl.cluster, ctl.within, node);
+                runtime.block_on(sole_voter_queues).into_iter().for_each(|queue| {
                     println!("warning: {queue} has no other voter and stops if {node} does: run warren ctl grow-queue");
                 });
             }
@@ -234,7 +234,7 @@ fn members(groups: &[GroupMembers]) -> String {
     let head = ["queue", "leader", "voters", "learners"].map(str::to_owned).to_vec();
     let line = |group: &GroupMembers| {
         let leader = group.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());
-        vec![name(group), leader, listed(&group.members.voters), listed(&group.members.learners)]
+        vec![name(group), leader, format_nodes(&group.members.voters), format_nodes(&group.members.learners)]
     };
     aligned(&std::iter::once(head).chain(groups.iter().map(line)).collect::<Vec<_>>())
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use warren::{
     operator::{self, GroupMembers, Reply, Request},
-    platform::{NodeId, real::RealAsker},
+    platform::{NodeId, real::RealAdminTransport},
 };
 
 use super::queue_name;
@@ -14,30 +14,39 @@ use super::queue_name;
 /// # Errors
 /// Stops at the first failure. Earlier promotions are not undone.
 pub(super) async fn grow_all(
-    asker: &RealAsker,
+    transport: &RealAdminTransport,
     cluster: &[String],
-    within: Duration,
+    timeout: Duration,
     node: NodeId,
 ) -> Result<String, String> {
     let mut grown = 0;
-    for group in groups(asker, cluster, within).await? {
+    for group in groups(transport, cluster, timeout).await? {
         let Some(queue) = group.queue.filter(|_| !group.members.voters.contains(&node)) else { continue };
         let request = Request::GrowQueue { queue, node };
-        operator::ask(asker, cluster, &request, within).await.map_err(|error| error.to_string())?;
+        operator::send_request(transport, cluster, &request, timeout).await.map_err(|error| error.to_string())?;
         grown += 1;
     }
     Ok(format!("{node} votes in {grown} more queue{}", if grown == 1 { "" } else { "s" }))
 }
 
 /// Returns the names of the queues whose only voter is `node`.
-pub(super) async fn alone(asker: &RealAsker, cluster: &[String], within: Duration, node: NodeId) -> Vec<String> {
-    let groups = groups(asker, cluster, within).await.unwrap_or_default();
+pub(super) async fn with_sole_voter(
+    transport: &RealAdminTransport,
+    cluster: &[String],
+    timeout: Duration,
+    node: NodeId,
+) -> Vec<String> {
+    let groups = groups(transport, cluster, timeout).await.unwrap_or_default();
     let alone = groups.into_iter().filter(|group| group.members.voters == [node]);
     alone.filter_map(|group| group.queue.as_deref().map(queue_name)).collect()
 }
 
-async fn groups(asker: &RealAsker, cluster: &[String], within: Duration) -> Result<Vec<GroupMembers>, String> {
-    match operator::ask(asker, cluster, &Request::Members, within).await {
+async fn groups(
+    transport: &RealAdminTransport,
+    cluster: &[String],
+    timeout: Duration,
+) -> Result<Vec<GroupMembers>, String> {
+    match operator::send_request(transport, cluster, &Request::Members, timeout).await {
         Ok(Reply::Members(groups)) => Ok(groups),
         Ok(other) => Err(format!("unexpected reply from the cluster: {other:?}")),
         Err(error) => Err(error.to_string()),

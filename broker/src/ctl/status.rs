@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde_json::{Value as Json, json};
-use warren::operator::Asker;
+use warren::operator::OperatorTransport;
 
 use super::{
-    api::{Api, reason},
+    api::{ApiClient, reason},
     table::{printable, table},
 };
 
@@ -17,43 +17,43 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns a report of the cluster's problems, and whether the cluster is healthy. `notes` also includes informational
 /// findings.
-pub(super) async fn attention(api: &Api<'_>, notes: bool) -> Result<(String, bool), String> {
+pub(super) async fn problem_report(api: &ApiClient<'_>, notes: bool) -> Result<(String, bool), String> {
     let mut overview = api.get("/api/overview").await?;
     for _ in 1..SAMPLES {
         if !overview["attention"].as_array().into_iter().flatten().any(|it| it["severity"] == "bad") {
             break;
         }
-        api.asker.sleep(SAMPLE_INTERVAL).await;
+        api.transport.sleep(SAMPLE_INTERVAL).await;
         overview = api.get("/api/overview").await?;
     }
     let mut text = String::new();
-    let mut well = true;
+    let mut is_healthy = true;
     for it in overview["attention"].as_array().into_iter().flatten() {
         let is_note = it["severity"] == "note";
-        well &= is_note;
+        is_healthy &= is_note;
         if notes || !is_note {
             text += &describe(it);
         }
     }
     // A known problem usually explains a failed commit, and the commit check would only add its timeout.
-    if well {
+    if is_healthy {
         let problems = commit_problems(api).await;
-        well = problems.is_empty();
+        is_healthy = problems.is_empty();
         text.insert_str(0, &problems.iter().map(describe).collect::<String>());
     }
     if text.is_empty() {
         text.push_str("nothing needs you\n");
     }
-    Ok((text, well))
+    Ok((text, is_healthy))
 }
 
 /// Runs the commit health check on every node, and returns the problems found.
-async fn commit_problems(api: &Api<'_>) -> Vec<Json> {
+async fn commit_problems(api: &ApiClient<'_>) -> Vec<Json> {
     let why = match api.request("GET", "/api/health/checks/commits", None).await {
         // An older node does not have this check.
         Ok((200 | 404, _)) => return Vec::new(),
-        Ok((_, ref answer)) if let Some(problems) = answer["problems"].as_array() => return problems.clone(),
-        Ok((status, answer)) => reason(status, &answer),
+        Ok((_, ref response)) if let Some(problems) = response["problems"].as_array() => return problems.clone(),
+        Ok((status, response)) => reason(status, &response),
         Err(error) => error,
     };
     vec![
@@ -68,7 +68,7 @@ fn describe(problem: &Json) -> String {
     format!("{}{queues}\n  {}\n", field("text"), field("remedy"))
 }
 
-pub(super) async fn nodes(api: &Api<'_>) -> Result<String, String> {
+pub(super) async fn nodes(api: &ApiClient<'_>) -> Result<String, String> {
     let nodes = api.get("/api/nodes").await?;
     let row = |node: &Json| {
         let state = match (node["running"] == true, node["being_drained"] == true) {

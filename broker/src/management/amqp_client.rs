@@ -18,13 +18,13 @@ const CHANNEL: u16 = 1;
 
 /// An error reply from the broker, or a failure of the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refused {
+pub(super) struct BrokerError {
     /// The AMQP reply code; 0 for other failures, such as a broken connection.
     pub(super) code: u16,
     pub(super) text: String,
 }
 
-impl Refused {
+impl BrokerError {
     fn new(code: u16, text: &str) -> Self {
         // Strip the code's name from a text such as "NOT_FOUND - no queue 'a' in vhost '/'".
         let text = text.split_once(" - ").map_or(text, |(_, text)| text);
@@ -33,7 +33,7 @@ impl Refused {
 }
 
 /// The result of a `basic.get`, without the message body.
-pub(super) struct Got {
+pub(super) struct FetchedMessage {
     pub(super) ok: basic::GetOk,
     pub(super) properties: basic::AMQPProperties,
     pub(super) body_bytes: usize,
@@ -47,7 +47,7 @@ pub(super) struct AmqpClient {
 
 impl AmqpClient {
     /// Logs in as `user` and opens a channel. In-process connections need no password.
-    pub(super) async fn connect(stream: DuplexStream, user: &str, vhost: &str) -> Result<Self, Refused> {
+    pub(super) async fn connect(stream: DuplexStream, user: &str, vhost: &str) -> Result<Self, BrokerError> {
         let mut client = Self { stream, buffer: BytesMut::new() };
         client.write(&codec::PROTOCOL_HEADER).await?;
         client.reply().await?;
@@ -59,7 +59,7 @@ impl AmqpClient {
         };
         client.send(0, &AMQPClass::Connection(Connection::StartOk(start_ok))).await?;
         let AMQPClass::Connection(Connection::Tune(tune)) = client.reply().await? else {
-            return Err(Refused::new(0, "unexpected reply from the broker"));
+            return Err(BrokerError::new(0, "unexpected reply from the broker"));
         };
         let tune_ok = connection::TuneOk { channel_max: tune.channel_max, frame_max: tune.frame_max, heartbeat: 0 };
         client.send(0, &AMQPClass::Connection(Connection::TuneOk(tune_ok))).await?;
@@ -71,7 +71,7 @@ impl AmqpClient {
     }
 
     /// Sends a synchronous method and returns its reply.
-    pub(super) async fn call(&mut self, method: AMQPClass) -> Result<AMQPClass, Refused> {
+    pub(super) async fn call(&mut self, method: AMQPClass) -> Result<AMQPClass, BrokerError> {
         self.send(CHANNEL, &method).await?;
         self.reply().await
     }
@@ -83,7 +83,7 @@ impl AmqpClient {
         routing_key: &str,
         properties: &basic::AMQPProperties,
         body: &[u8],
-    ) -> Result<bool, Refused> {
+    ) -> Result<bool, BrokerError> {
         self.call(AMQPClass::Confirm(confirm::AMQPMethod::Select(confirm::Select { nowait: false }))).await?;
         let publish = basic::Publish {
             exchange: exchange.into(),
@@ -100,7 +100,7 @@ impl AmqpClient {
             match self.reply().await? {
                 AMQPClass::Basic(basic::AMQPMethod::Return(_)) => routed = false,
                 AMQPClass::Basic(basic::AMQPMethod::Nack(_)) => {
-                    return Err(Refused::new(0, "the queue rejected the message"));
+                    return Err(BrokerError::new(0, "the queue rejected the message"));
                 }
                 _ => return Ok(routed),
             }
@@ -109,22 +109,22 @@ impl AmqpClient {
 
     /// Fetches a message with `basic.get`, or `None` if the queue is empty. The body is discarded unless [`Self::body`]
     /// is called next.
-    pub(super) async fn get(&mut self, queue: &str) -> Result<Option<Got>, Refused> {
+    pub(super) async fn get(&mut self, queue: &str) -> Result<Option<FetchedMessage>, BrokerError> {
         let get = basic::Get { queue: queue.into(), no_ack: false };
         let answer = self.call(AMQPClass::Basic(basic::AMQPMethod::Get(get))).await?;
         let AMQPClass::Basic(basic::AMQPMethod::GetOk(ok)) = answer else { return Ok(None) };
         let Frame::Header(_, header) = self.frame().await? else {
-            return Err(Refused::new(0, "unexpected reply from the broker"));
+            return Err(BrokerError::new(0, "unexpected reply from the broker"));
         };
         let properties = codec::decode_properties(&header.properties)
-            .map_err(|error| Refused::new(0, &format!("the message's properties are damaged: {error}")))?;
-        Ok(Some(Got { ok, properties, body_bytes: header.body_size as usize }))
+            .map_err(|error| BrokerError::new(0, &format!("the message's properties are damaged: {error}")))?;
+        Ok(Some(FetchedMessage { ok, properties, body_bytes: header.body_size as usize }))
     }
 
     /// Reads the body of the message that [`Self::get`] has just returned.
-    pub(super) async fn body(&mut self, got: &Got) -> Result<Vec<u8>, Refused> {
-        let mut body = Vec::with_capacity(got.body_bytes);
-        while body.len() < got.body_bytes {
+    pub(super) async fn body(&mut self, fetched: &FetchedMessage) -> Result<Vec<u8>, BrokerError> {
+        let mut body = Vec::with_capacity(fetched.body_bytes);
+        while body.len() < fetched.body_bytes {
             if let Frame::Body(_, part) = self.frame().await? {
                 body.extend_from_slice(&part);
             }
@@ -132,32 +132,32 @@ impl AmqpClient {
         Ok(body)
     }
 
-    pub(super) async fn send(&mut self, channel: u16, method: &AMQPClass) -> Result<(), Refused> {
+    pub(super) async fn send(&mut self, channel: u16, method: &AMQPClass) -> Result<(), BrokerError> {
         let mut bytes = Vec::new();
         codec::put_method(&mut bytes, channel, method);
         self.write(&bytes).await
     }
 
     /// Sends an ack or nack for fetched messages. The broker handles it before any later request.
-    pub(super) async fn settle(&mut self, method: basic::AMQPMethod) -> Result<(), Refused> {
+    pub(super) async fn settle(&mut self, method: basic::AMQPMethod) -> Result<(), BrokerError> {
         self.send(CHANNEL, &AMQPClass::Basic(method)).await
     }
 
     /// Closes the channel, which waits until all settles are applied.
-    pub(super) async fn close(mut self) -> Result<(), Refused> {
+    pub(super) async fn close(mut self) -> Result<(), BrokerError> {
         let close = channel::Close { reply_code: 200, reply_text: "done".into(), class_id: 0, method_id: 0 };
         self.call(AMQPClass::Channel(channel::AMQPMethod::Close(close))).await.map(drop)
     }
 
     /// Reads the next method, skipping content frames. A close from the broker becomes an error.
-    async fn reply(&mut self) -> Result<AMQPClass, Refused> {
+    async fn reply(&mut self) -> Result<AMQPClass, BrokerError> {
         loop {
             return match self.frame().await? {
                 Frame::Method(_, AMQPClass::Channel(channel::AMQPMethod::Close(close))) => {
-                    Err(Refused::new(close.reply_code, close.reply_text.as_str()))
+                    Err(BrokerError::new(close.reply_code, close.reply_text.as_str()))
                 }
                 Frame::Method(_, AMQPClass::Connection(Connection::Close(close))) => {
-                    Err(Refused::new(close.reply_code, close.reply_text.as_str()))
+                    Err(BrokerError::new(close.reply_code, close.reply_text.as_str()))
                 }
                 Frame::Method(_, method) => Ok(method),
                 _ => continue,
@@ -165,21 +165,21 @@ impl AmqpClient {
         }
     }
 
-    async fn frame(&mut self) -> Result<Frame, Refused> {
+    async fn frame(&mut self) -> Result<Frame, BrokerError> {
         loop {
             match codec::decode(&mut self.buffer, 0) {
                 Ok(Some(frame)) => return Ok(frame),
                 Ok(None) => {}
-                Err(error) => return Err(Refused::new(0, &error.to_string())),
+                Err(error) => return Err(BrokerError::new(0, &error.to_string())),
             }
             match self.stream.read_buf(&mut self.buffer).await {
                 Ok(1..) => {}
-                _ => return Err(Refused::new(0, "the broker closed the connection")),
+                _ => return Err(BrokerError::new(0, "the broker closed the connection")),
             }
         }
     }
 
-    async fn write(&mut self, bytes: &[u8]) -> Result<(), Refused> {
-        self.stream.write_all(bytes).await.map_err(|_| Refused::new(0, "the broker closed the connection"))
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), BrokerError> {
+        self.stream.write_all(bytes).await.map_err(|_| BrokerError::new(0, "the broker closed the connection"))
     }
 }

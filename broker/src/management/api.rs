@@ -3,7 +3,7 @@
 use hyper::{Method, StatusCode};
 use serde_json::json;
 
-use super::{Management, answer::Answer, listing::listed, request::Asked};
+use super::{Management, listing::list_response, request::ApiRequest, response::ApiResponse};
 use crate::{platform::Platform, routing::PolicyKey};
 
 impl<P: Platform> Management<P> {
@@ -11,99 +11,104 @@ impl<P: Platform> Management<P> {
     ///
     /// # Errors
     /// The error is also an HTTP response, so that handlers can return early with `?`.
-    pub(super) async fn api(&self, asked: &Asked, path: &[&str]) -> Result<Answer, Answer> {
-        if asked.method == Method::GET || asked.method == Method::HEAD {
-            return self.read(asked, path).await;
+    pub(super) async fn api(&self, request: &ApiRequest, path: &[&str]) -> Result<ApiResponse, ApiResponse> {
+        if request.method == Method::GET || request.method == Method::HEAD {
+            return self.read(request, path).await;
         }
-        match (asked.method.as_str(), path) {
-            ("PUT", ["queues", vhost, name]) => self.declare_queue(asked, vhost, name).await,
-            ("DELETE", ["queues", vhost, name]) => self.delete_queue(asked, vhost, name).await,
-            ("DELETE", ["queues", vhost, name, "contents"]) => self.purge(asked, vhost, name).await,
-            ("POST", ["queues", vhost, name, "get"]) => self.get(asked, vhost, name).await,
-            ("POST", ["queues", vhost, name, "leader"]) => self.move_leader(asked, vhost, name).await,
-            ("PUT", ["exchanges", vhost, name]) => self.declare_exchange(asked, vhost, name).await,
-            ("DELETE", ["exchanges", vhost, name]) => self.delete_exchange(asked, vhost, name).await,
-            ("POST", ["exchanges", vhost, name, "publish"]) => self.publish(asked, vhost, name).await,
+        match (request.method.as_str(), path) {
+            ("PUT", ["queues", vhost, name]) => self.declare_queue(request, vhost, name).await,
+            ("DELETE", ["queues", vhost, name]) => self.delete_queue(request, vhost, name).await,
+            ("DELETE", ["queues", vhost, name, "contents"]) => self.purge(request, vhost, name).await,
+            ("POST", ["queues", vhost, name, "get"]) => self.get(request, vhost, name).await,
+            ("POST", ["queues", vhost, name, "leader"]) => self.transfer_leader(request, vhost, name).await,
+            ("PUT", ["exchanges", vhost, name]) => self.declare_exchange(request, vhost, name).await,
+            ("DELETE", ["exchanges", vhost, name]) => self.delete_exchange(request, vhost, name).await,
+            ("POST", ["exchanges", vhost, name, "publish"]) => self.publish(request, vhost, name).await,
             ("POST", ["bindings", vhost, "e", source, kind @ ("q" | "e"), destination]) => {
-                self.bind(asked, vhost, source, kind, destination).await
+                self.bind(request, vhost, source, kind, destination).await
             }
             ("DELETE", ["bindings", vhost, "e", source, kind @ ("q" | "e"), destination, key]) => {
-                self.unbind(asked, vhost, source, kind, destination, key).await
+                self.unbind(request, vhost, source, kind, destination, key).await
             }
-            ("PUT", ["vhosts", _]) if asked.json()?["tracing"] == true => Err(Answer::not_there_yet("tracing")),
-            ("PUT", ["vhosts", name]) => self.add_vhost(asked, name).await,
+            ("PUT", ["vhosts", _]) if request.json()?["tracing"] == true => Err(ApiResponse::unsupported("tracing")),
+            ("PUT", ["vhosts", name]) => self.add_vhost(request, name).await,
             ("POST", ["rebalance", "queues"]) => Ok(self.rebalance().await),
             ("DELETE", ["vhosts", name]) => self.delete_vhost(name).await,
             ("DELETE", ["connections", name]) => {
-                if self.connection(name).await?["user"] != asked.by.user && !asked.by.is_administrator() {
-                    return Err(Answer::not_authorised("Not administrator user"));
+                if self.connection(name).await?["user"] != request.principal.user
+                    && !request.principal.is_administrator()
+                {
+                    return Err(ApiResponse::not_authorised("Not administrator user"));
                 }
-                self.close_connection(name, close_reason(asked)).await
+                self.close_connection(name, close_reason(request)).await
             }
             ("DELETE", ["connections", "username", user]) => {
-                if *user != asked.by.user && !asked.by.is_administrator() {
-                    return Err(Answer::not_authorised("Not administrator user"));
+                if *user != request.principal.user && !request.principal.is_administrator() {
+                    return Err(ApiResponse::not_authorised("Not administrator user"));
                 }
                 for name in self.connections_of(user).await.iter().filter_map(|it| it["name"].as_str()) {
                     // The client may have closed the connection meanwhile.
-                    self.close_connection(name, close_reason(asked)).await.ok();
+                    self.close_connection(name, close_reason(request)).await.ok();
                 }
-                Ok(Answer::status(StatusCode::NO_CONTENT))
+                Ok(ApiResponse::status(StatusCode::NO_CONTENT))
             }
             ("POST", ["nodes", name, service @ ("drain" | "revive")]) => self.drain(name, *service == "drain").await,
             // Used by `warren ctl authenticate-user`. HTTP clients can use `/api/whoami` instead.
             ("POST", ["users", name, "authenticate"]) => {
-                let password = asked.json()?["password"].as_str().unwrap_or_default().to_owned();
-                match self.server.is_login(name, password.as_bytes()).await {
-                    true => Ok(Answer::status(StatusCode::NO_CONTENT)),
-                    false => Err(Answer::bad_request(format!("that is not the password of '{name}'"))),
+                let password = request.json()?["password"].as_str().unwrap_or_default().to_owned();
+                match self.server.is_valid_login(name, password.as_bytes()).await {
+                    true => Ok(ApiResponse::status(StatusCode::NO_CONTENT)),
+                    false => Err(ApiResponse::bad_request(format!("that is not the password of '{name}'"))),
                 }
             }
-            ("PUT", ["cluster-name"]) => Err(Answer::not_there_yet("way to rename the cluster")),
-            ("PUT", ["users", name]) => self.put_user(asked, name).await,
+            ("PUT", ["cluster-name"]) => Err(ApiResponse::unsupported("way to rename the cluster")),
+            ("PUT", ["users", name]) => self.put_user(request, name).await,
             ("DELETE", ["users", name]) => self.delete_user(name).await,
-            ("POST", ["users", "bulk-delete"]) => self.delete_users(asked).await,
-            ("PUT", ["permissions", vhost, user]) => self.permit(asked, vhost, user).await,
-            ("DELETE", ["permissions", vhost, user]) => self.forbid(vhost, user).await,
-            ("PUT", ["topic-permissions", vhost, user]) => self.permit_topics(asked, vhost, user).await,
+            ("POST", ["users", "bulk-delete"]) => self.delete_users(request).await,
+            ("PUT", ["permissions", vhost, user]) => self.set_permissions(request, vhost, user).await,
+            ("DELETE", ["permissions", vhost, user]) => self.clear_permissions(vhost, user).await,
+            ("PUT", ["topic-permissions", vhost, user]) => self.set_topic_permissions(request, vhost, user).await,
             ("DELETE", ["topic-permissions", vhost, user, exchange @ ..]) if exchange.len() < 2 => {
-                self.forbid_topics(vhost, user, exchange.first().copied()).await
+                self.clear_topic_permissions(vhost, user, exchange.first().copied()).await
             }
             ("PUT", [kind @ ("policies" | "operator-policies"), vhost, name]) => {
-                self.put_policy(asked, policy_key(kind, vhost, name)).await
+                self.put_policy(request, policy_key(kind, vhost, name)).await
             }
             ("DELETE", [kind @ ("policies" | "operator-policies"), vhost, name]) => {
                 self.delete_policy(policy_key(kind, vhost, name)).await
             }
             ("POST", ["definitions", vhost @ ..]) if vhost.len() < 2 => {
-                self.import(asked, vhost.first().copied()).await
+                self.import(request, vhost.first().copied()).await
             }
             (_, ["global-parameters" | "parameters" | "vhost-limits" | "user-limits", ..]) => {
-                Err(Answer::not_there_yet("parameters and limits"))
+                Err(ApiResponse::unsupported("parameters and limits"))
             }
-            _ => Err(Answer::not_found()),
+            _ => Err(ApiResponse::not_found()),
         }
     }
 
-    async fn read(&self, asked: &Asked, path: &[&str]) -> Result<Answer, Answer> {
+    async fn read(&self, request: &ApiRequest, path: &[&str]) -> Result<ApiResponse, ApiResponse> {
         let list = |mut items: Vec<serde_json::Value>| {
-            items.retain(|item| asked.by.sees(item, self.cluster.meta().access()));
-            listed(items, &asked.query)
+            items.retain(|item| request.principal.can_see(item, self.cluster.meta().access()));
+            list_response(items, &request.query)
         };
-        let found =
-            |item: Option<serde_json::Value>| item.map(|item| Answer::json(&item)).ok_or_else(Answer::not_found);
+        let found = |item: Option<serde_json::Value>| {
+            item.map(|item| ApiResponse::json(&item)).ok_or_else(ApiResponse::not_found)
+        };
         let visible = |item: Option<serde_json::Value>| match item {
-            Some(item) if !asked.by.sees(&item, self.cluster.meta().access()) => {
-                Err(Answer::not_authorised("Not monitor user"))
+            Some(item) if !request.principal.can_see(&item, self.cluster.meta().access()) => {
+                Err(ApiResponse::not_authorised("Not monitor user"))
             }
             item => found(item),
         };
         match *path {
-            ["overview"] => Ok(Answer::json(&self.overview(&asked.by).await)),
-            ["whoami"] => Ok(Answer::json(&json!({"name": asked.by.user, "tags": asked.by.tags}))),
-            ["cluster-name"] => Ok(Answer::json(&json!({"name": self.cluster_name()}))),
+            ["overview"] => Ok(ApiResponse::json(&self.overview(&request.principal).await)),
+            ["whoami"] => {
+                Ok(ApiResponse::json(&json!({"name": request.principal.user, "tags": request.principal.tags})))
+            }
+            ["cluster-name"] => Ok(ApiResponse::json(&json!({"name": self.cluster_name()}))),
             ["nodes"] => list(self.nodes().await),
-            ["nodes", "here"] => Ok(Answer::json(&self.facts().await)),
+            ["nodes", "here"] => Ok(ApiResponse::json(&self.node_details().await)),
             ["nodes", name] => found(self.nodes().await.into_iter().find(|node| node["name"] == name)),
             ["queues"] => list(self.queues(None, None).await),
             ["queues", name @ "detailed"] if self.check_vhost(name).is_err() => list(self.queues(None, None).await),
@@ -111,7 +116,7 @@ impl<P: Platform> Management<P> {
                 self.check_vhost(vhost)?;
                 list(self.queues(Some(vhost), None).await)
             }
-            ["queues", vhost, name] => found(self.queue_in_full(vhost, name).await),
+            ["queues", vhost, name] => found(self.queue_details(vhost, name).await),
             ["queues", vhost, name, "bindings"] => list(self.bindings(Some(vhost), |binding| {
                 binding["destination_type"] == "queue" && binding["destination"] == name
             })),
@@ -152,8 +157,8 @@ impl<P: Platform> Management<P> {
             }
             ["connections"] => list(self.connections().await),
             ["connections", name] => visible(Some(self.connection(name).await?)),
-            ["connections", "username", user] if user != asked.by.user && !asked.by.monitors() => {
-                Err(Answer::not_authorised("Not monitor user"))
+            ["connections", "username", user] if user != request.principal.user && !request.principal.can_monitor() => {
+                Err(ApiResponse::not_authorised("Not monitor user"))
             }
             ["connections", "username", user] => list(self.connections_of(user).await),
             ["connections", name, "channels"] => {
@@ -175,7 +180,8 @@ impl<P: Platform> Management<P> {
             ["vhosts"] => {
                 let access = |name: &serde_json::Value| {
                     let meta = self.cluster.meta();
-                    asked.by.monitors() || meta.access().may_enter(&asked.by.user, name.as_str().unwrap_or_default())
+                    request.principal.can_monitor()
+                        || meta.access().may_enter(&request.principal.user, name.as_str().unwrap_or_default())
                 };
                 list(self.vhosts().await.into_iter().filter(|vhost| access(&vhost["name"])).collect())
             }
@@ -183,8 +189,9 @@ impl<P: Platform> Management<P> {
             ["users"] => list(self.users()),
             ["users", "without-permissions"] => {
                 let permissions = self.permissions();
-                let bare = |user: &serde_json::Value| !permissions.iter().any(|it| it["user"] == user["name"]);
-                list(self.users().into_iter().filter(bare).collect())
+                let has_no_permissions =
+                    |user: &serde_json::Value| !permissions.iter().any(|it| it["user"] == user["name"]);
+                list(self.users().into_iter().filter(has_no_permissions).collect())
             }
             ["users", name] => found(self.users().into_iter().find(|user| user["name"] == name)),
             ["permissions"] => list(self.permissions()),
@@ -202,7 +209,7 @@ impl<P: Platform> Management<P> {
             ["topic-permissions", vhost, user] => {
                 let mut all = self.topic_permissions();
                 all.retain(|it| it["vhost"] == vhost && it["user"] == user);
-                if all.is_empty() { Err(Answer::not_found()) } else { list(all) }
+                if all.is_empty() { Err(ApiResponse::not_found()) } else { list(all) }
             }
             ["users", name, "topic-permissions"] => {
                 list(self.topic_permissions().into_iter().filter(|it| it["user"] == name).collect())
@@ -221,34 +228,34 @@ impl<P: Platform> Management<P> {
             ] => list(Vec::new()),
             // Warren deprecates no feature.
             ["deprecated-features", ..] => list(Vec::new()),
-            ["definitions"] => Ok(Answer::json(&self.definitions(None))),
+            ["definitions"] => Ok(ApiResponse::json(&self.definitions(None))),
             ["definitions", vhost] => {
                 self.check_vhost(vhost)?;
-                Ok(Answer::json(&self.definitions(Some(vhost))))
+                Ok(ApiResponse::json(&self.definitions(Some(vhost))))
             }
-            ["aliveness-test", vhost] => self.aliveness(asked, vhost).await,
-            ["health", "checks", ref check @ ..] => self.check(&asked.by, check).await,
+            ["aliveness-test", vhost] => self.aliveness(request, vhost).await,
+            ["health", "checks", ref check @ ..] => self.check(&request.principal, check).await,
             // The legacy health check path that older tools use.
-            ["healthchecks", "node"] => self.check(&asked.by, &["alarms"]).await,
-            _ => Err(Answer::not_found()),
+            ["healthchecks", "node"] => self.check(&request.principal, &["alarms"]).await,
+            _ => Err(ApiResponse::not_found()),
         }
     }
 
-    async fn connection(&self, name: &str) -> Result<serde_json::Value, Answer> {
-        self.connections().await.into_iter().find(|it| it["name"] == name).ok_or_else(Answer::not_found)
+    async fn connection(&self, name: &str) -> Result<serde_json::Value, ApiResponse> {
+        self.connections().await.into_iter().find(|it| it["name"] == name).ok_or_else(ApiResponse::not_found)
     }
 
     async fn connections_of(&self, user: &str) -> Vec<serde_json::Value> {
         self.connections().await.into_iter().filter(|it| it["user"] == user).collect()
     }
 
-    pub(super) fn check_vhost(&self, name: &str) -> Result<(), Answer> {
-        if self.cluster.meta().has_vhost(name) { Ok(()) } else { Err(Answer::not_found()) }
+    pub(super) fn check_vhost(&self, name: &str) -> Result<(), ApiResponse> {
+        if self.cluster.meta().has_vhost(name) { Ok(()) } else { Err(ApiResponse::not_found()) }
     }
 }
 
-fn close_reason(asked: &Asked) -> &str {
-    asked.query.get("reason").map_or("closed by an operator", String::as_str)
+fn close_reason(request: &ApiRequest) -> &str {
+    request.query.get("reason").map_or("closed by an operator", String::as_str)
 }
 
 fn policy_key(kind: &str, vhost: &str, name: &str) -> PolicyKey {

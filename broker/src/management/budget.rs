@@ -5,7 +5,7 @@ use std::sync::Arc;
 use hyper::body::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::answer::Answer;
+use super::response::ApiResponse;
 
 /// The budget is `--memory`, kept within these bounds.
 const BYTES_MIN: u64 = 8 << 20;
@@ -45,14 +45,14 @@ impl Reservation {
     ///
     /// # Errors
     /// 413 if the request exceeds the whole budget; 503 if other requests are using the memory.
-    pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Answer> {
+    pub(super) fn grow(&mut self, bytes: usize) -> Result<(), ApiResponse> {
         if self.held.num_permits() + bytes > self.budget.total {
             let limit = self.budget.total >> 20;
             let text = format!("the request needs more than {limit} MiB of memory: split it, or raise --memory");
-            return Err(Answer::too_large(&text));
+            return Err(ApiResponse::too_large(&text));
         }
         let more = Arc::clone(&self.budget.free).try_acquire_many_owned(bytes as u32);
-        self.held.merge(more.map_err(|_| Answer::unavailable("other HTTP requests use the memory: try again"))?);
+        self.held.merge(more.map_err(|_| ApiResponse::unavailable("other HTTP requests use the memory: try again"))?);
         Ok(())
     }
 

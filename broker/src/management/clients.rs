@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value as Json, json};
 
-use super::{Management, answer::Answer};
+use super::{Management, response::ApiResponse};
 use crate::{
     cluster::{ChannelStatus, ConnectionStatus, ConsumerName},
     operator::{Reply, Request},
@@ -14,7 +14,7 @@ use crate::{
 
 impl<P: Platform> Management<P> {
     /// Calls `items` for every connection of every reachable node, and concatenates the results.
-    async fn of_clients(&self, items: impl Fn(NodeId, &ConnectionStatus) -> Vec<Json>) -> Vec<Json> {
+    async fn flat_map_connections(&self, items: impl Fn(NodeId, &ConnectionStatus) -> Vec<Json>) -> Vec<Json> {
         let view = self.view().await;
         let all = view.reports.iter().flat_map(|(node, report)| report.connections.iter().map(|it| (*node, it)));
         all.flat_map(|(node, connection)| items(node, connection)).collect()
@@ -22,7 +22,7 @@ impl<P: Platform> Management<P> {
 
     pub(super) async fn connections(&self) -> Vec<Json> {
         let wall = self.cluster.platform().wall();
-        self.of_clients(|node, it| {
+        self.flat_map_connections(|node, it| {
             let (peer, host) = it.name.split_once(" -> ").unwrap_or((&it.name, ""));
             let ((peer_host, peer_port), (host, port)) = (address(peer), address(host));
             let mut properties = json!({"product": it.library});
@@ -43,13 +43,15 @@ impl<P: Platform> Management<P> {
     }
 
     pub(super) async fn channels(&self) -> Vec<Json> {
-        self.of_clients(|node, connection| connection.channels.iter().map(|it| channel(node, connection, it)).collect())
-            .await
+        self.flat_map_connections(|node, connection| {
+            connection.channels.iter().map(|it| channel(node, connection, it)).collect()
+        })
+        .await
     }
 
     pub(super) async fn consumers(&self) -> Vec<Json> {
         let waiting = self.waiting_consumers().await;
-        self.of_clients(|node, connection| {
+        self.flat_map_connections(|node, connection| {
             let all =
                 connection.channels.iter().flat_map(|channel| channel.consumers.iter().map(move |it| (channel, it)));
             let item = |(of, it): (&ChannelStatus, &crate::cluster::ConsumerStatus)| {
@@ -79,23 +81,24 @@ impl<P: Platform> Management<P> {
 
     /// Returns the standby consumers of single-active-consumer queues, from all nodes that report them.
     async fn waiting_consumers(&self) -> BTreeSet<ConsumerName> {
-        let single = |(_, queue): (&str, &QueueRecord)| self.cluster.serves_single(queue.group);
+        let single = |(_, queue): (&str, &QueueRecord)| self.cluster.has_single_active_consumer(queue.group);
         if !self.cluster.meta().queues().any(single) {
             return BTreeSet::new();
         }
-        let others = self.ask_others(&Request::WaitingConsumers).await.into_iter().flat_map(|(_, reply)| match reply {
-            Reply::WaitingConsumers(waiting) => waiting,
-            _ => Vec::new(),
-        });
+        let others =
+            self.query_peers(&Request::WaitingConsumers).await.into_iter().flat_map(|(_, reply)| match reply {
+                Reply::WaitingConsumers(waiting) => waiting,
+                _ => Vec::new(),
+            });
         self.cluster.waiting_consumers().into_iter().chain(others).collect()
     }
 
     /// Closes the named connection on the node that has it.
-    pub(super) async fn close_connection(&self, name: &str, reason: &str) -> Result<Answer, Answer> {
+    pub(super) async fn close_connection(&self, name: &str, reason: &str) -> Result<ApiResponse, ApiResponse> {
         let request = Request::CloseConnection { name: name.to_owned(), reason: reason.to_owned() };
         let here = self.cluster.clients().close(name, reason);
-        let closed = here || self.ask_others(&request).await.iter().any(|(_, reply)| *reply == Reply::Closed(true));
-        if closed { Ok(Answer::status(hyper::StatusCode::NO_CONTENT)) } else { Err(Answer::not_found()) }
+        let closed = here || self.query_peers(&request).await.iter().any(|(_, reply)| *reply == Reply::Closed(true));
+        if closed { Ok(ApiResponse::status(hyper::StatusCode::NO_CONTENT)) } else { Err(ApiResponse::not_found()) }
     }
 }
 

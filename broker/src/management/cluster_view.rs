@@ -8,27 +8,27 @@ use std::{
 use serde_json::Value as Json;
 use tokio::sync::mpsc;
 
-use super::{Management, facts::FACTS};
+use super::{Management, node_details::NODE_DETAILS_PATH};
 use crate::{
-    operator::{self, NodeReport, Reply, Request, exchange},
+    operator::{self, NodeReport, Reply, Request, request_once},
     platform::{GroupId, NodeId, Platform},
 };
 
 /// A node that does not reply within this time counts as unreachable.
-const ANSWER_LIMIT: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reports of the nodes that answered.
 #[derive(Default)]
 pub(super) struct ClusterView {
     pub(super) members: Vec<NodeId>,
     pub(super) reports: BTreeMap<NodeId, NodeReport>,
-    pub(super) facts: BTreeMap<NodeId, Json>,
+    pub(super) details: BTreeMap<NodeId, Json>,
     /// The drained nodes. Filled only by `view_with_node_states`.
     pub(super) drained: BTreeSet<NodeId>,
     /// Whether this node knows no leader of the metadata.
     pub(super) leaderless: bool,
     /// Nodes that belong to a different cluster with the same founders.
-    pub(super) foreign: Vec<NodeId>,
+    pub(super) other_cluster_nodes: Vec<NodeId>,
 }
 
 impl ClusterView {
@@ -37,12 +37,12 @@ impl ClusterView {
     }
 
     /// Returns a node's additional details as JSON. Null for older nodes, which do not report them.
-    pub(super) fn facts(&self, node: NodeId) -> &Json {
-        self.facts.get(&node).unwrap_or(&Json::Null)
+    pub(super) fn details(&self, node: NodeId) -> &Json {
+        self.details.get(&node).unwrap_or(&Json::Null)
     }
 
     /// Returns the members that did not reply.
-    pub(super) fn away(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn unreachable(&self) -> impl Iterator<Item = NodeId> {
         self.members.iter().copied().filter(|node| !self.is_up(*node))
     }
 }
@@ -51,52 +51,53 @@ impl<P: Platform> Management<P> {
     pub(super) async fn view(&self) -> ClusterView {
         let own = self.cluster.session().node;
         let members = self.cluster.nodes();
-        let mut reports = BTreeMap::from([(own, NodeReport::of(&self.cluster))]);
-        let mut facts = BTreeMap::from([(own, self.facts().await)]);
-        let facts_wanted = Request::Api { method: "GET".to_owned(), path: FACTS.to_owned(), body: Vec::new() };
-        let (others, known) = tokio::join!(self.ask_others(&Request::Report), self.ask_others(&facts_wanted));
+        let mut reports = BTreeMap::from([(own, NodeReport::collect(&self.cluster))]);
+        let mut details = BTreeMap::from([(own, self.node_details().await)]);
+        let details_request =
+            Request::Api { method: "GET".to_owned(), path: NODE_DETAILS_PATH.to_owned(), body: Vec::new() };
+        let (others, known) = tokio::join!(self.query_peers(&Request::Report), self.query_peers(&details_request));
         for (node, reply) in others.into_iter().chain(known) {
             match reply {
                 Reply::Report(report) => {
                     reports.insert(node, *report);
                 }
                 Reply::Api(200, body) => {
-                    facts.insert(node, serde_json::from_slice(&body).unwrap_or_default());
+                    details.insert(node, serde_json::from_slice(&body).unwrap_or_default());
                 }
                 _ => {}
             }
         }
-        ClusterView { members, reports, facts, ..ClusterView::default() }
+        ClusterView { members, reports, details, ..ClusterView::default() }
     }
 
     /// Returns the cluster view, including drained nodes, nodes of another cluster and whether the metadata has a
     /// leader.
-    pub(super) async fn view_of_nodes(&self) -> ClusterView {
+    pub(super) async fn view_with_node_states(&self) -> ClusterView {
         let (view, drained, meta) = tokio::join!(self.view(), self.drained(), self.driver.status(GroupId::META));
         let leaderless = meta.is_none_or(|meta| meta.leader.is_none());
-        ClusterView { drained, leaderless, foreign: self.cluster.foreign_nodes(), ..view }
+        ClusterView { drained, leaderless, other_cluster_nodes: self.cluster.other_cluster_nodes(), ..view }
     }
 
     /// Sends `request` to all other nodes concurrently. Returns the replies that arrive within `REPLY_TIMEOUT`.
-    pub(super) async fn ask_others(&self, request: &Request) -> Vec<(NodeId, Reply)> {
-        self.ask_others_within(request, ANSWER_LIMIT).await
+    pub(super) async fn query_peers(&self, request: &Request) -> Vec<(NodeId, Reply)> {
+        self.query_peers_within(request, REPLY_TIMEOUT).await
     }
 
     /// Sends `request` to all other nodes concurrently. Returns the replies that arrive within `timeout`.
-    pub(super) async fn ask_others_within(&self, request: &Request, timeout: Duration) -> Vec<(NodeId, Reply)> {
+    pub(super) async fn query_peers_within(&self, request: &Request, timeout: Duration) -> Vec<(NodeId, Reply)> {
         let platform = self.cluster.platform();
         let own = self.cluster.session().node;
         let (replies, mut replied) = mpsc::unbounded_channel();
         for (node, address) in self.addresses().into_iter().filter(|(node, _)| *node != own) {
-            let (asker, request, replies) = (platform.clone(), request.clone(), replies.clone());
+            let (transport, request, replies) = (platform.clone(), request.clone(), replies.clone());
             drop(platform.spawn("http-ask", async move {
                 tokio::select! {
                     biased;
-                    reply = exchange(&asker, &address, &request) => if let Ok(reply) = reply {
+                    reply = request_once(&transport, &address, &request) => if let Ok(reply) = reply {
                         // The send fails only if the caller was cancelled.
                         replies.send((node, reply)).ok();
                     },
-                    () = Platform::sleep(&asker, timeout) => {}
+                    () = Platform::sleep(&transport, timeout) => {}
                 }
             }));
         }
@@ -117,16 +118,17 @@ impl<P: Platform> Management<P> {
     }
 
     /// Returns how many log entries each replica of a queue lags behind. Empty if the leader does not reply.
-    pub(super) async fn behind(&self, queue: &str) -> BTreeMap<NodeId, u64> {
+    pub(super) async fn replication_lag(&self, queue: &str) -> BTreeMap<NodeId, u64> {
         let request = Request::Behind { queue: queue.to_owned() };
-        match operator::ask(self.cluster.platform(), &self.own_address_first(), &request, ANSWER_LIMIT).await {
+        match operator::send_request(self.cluster.platform(), &self.own_address_first(), &request, REPLY_TIMEOUT).await
+        {
             Ok(Reply::Behind(behind)) => behind,
             _ => BTreeMap::new(),
         }
     }
 
     async fn drained(&self) -> BTreeSet<NodeId> {
-        let replies = self.ask_others(&Request::IsDrained).await;
+        let replies = self.query_peers(&Request::IsDrained).await;
         let others = replies.into_iter().filter(|(_, reply)| *reply == Reply::Drained(true)).map(|(node, _)| node);
         let own = Some(self.cluster.session().node).filter(|_| self.cluster.is_leaving());
         others.chain(own).collect()

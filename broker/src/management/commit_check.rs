@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 
-use super::{Management, answer::Answer, authority::Authority, health::failed};
+use super::{Management, health::failed, principal::Principal, response::ApiResponse};
 use crate::{
     operator::{Reply, Request},
     platform::{NodeId, Platform},
@@ -18,21 +18,21 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait for another node's result: longer than [`COMMIT_TIMEOUT`], and shorter than the timeout of an
 /// operator request.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The maximum number of queues named in one problem.
 const NAMED_MAX: usize = 5;
 
 impl<P: Platform> Management<P> {
-    pub(super) async fn check_local_commits(&self, by: &Authority) -> Answer {
-        answer(self.commit_problems().await, by)
+    pub(super) async fn check_local_commits(&self, principal: &Principal) -> ApiResponse {
+        check_response(self.commit_problems().await, principal)
     }
 
-    pub(super) async fn check_commits(&self, by: &Authority) -> Answer {
+    pub(super) async fn check_commits(&self, principal: &Principal) -> ApiResponse {
         let path = "/api/health/checks/local-commits".to_owned();
         let request = Request::Api { method: "GET".to_owned(), path, body: Vec::new() };
         let (mut problems, replies) =
-            tokio::join!(self.commit_problems(), self.ask_others_within(&request, ANSWER_TIMEOUT));
+            tokio::join!(self.commit_problems(), self.query_peers_within(&request, REPLY_TIMEOUT));
         for node in self.cluster.nodes().into_iter().filter(|node| *node != self.cluster.session().node) {
             match replies.iter().find(|(from, _)| *from == node).map(|(_, reply)| reply) {
                 // An older node does not have this check.
@@ -46,7 +46,7 @@ impl<P: Platform> Management<P> {
                 _ => problems.push(problem(format!("{node} does not answer the commit check"), "Read its log.")),
             }
         }
-        answer(problems, by)
+        check_response(problems, principal)
     }
 
     async fn commit_problems(&self) -> Vec<Json> {
@@ -86,11 +86,11 @@ fn problem(text: String, remedy: &str) -> Json {
 }
 
 /// Builds the check's response. Only administrators see queue names, because the queues can be in any virtual host.
-fn answer(mut problems: Vec<Json>, by: &Authority) -> Answer {
+fn check_response(mut problems: Vec<Json>, principal: &Principal) -> ApiResponse {
     if problems.is_empty() {
-        return Answer::json(&json!({"status": "ok"}));
+        return ApiResponse::json(&json!({"status": "ok"}));
     }
-    for problem in problems.iter_mut().filter_map(Json::as_object_mut).filter(|_| !by.is_administrator()) {
+    for problem in problems.iter_mut().filter_map(Json::as_object_mut).filter(|_| !principal.is_administrator()) {
         problem.remove("queues");
     }
     let texts: Vec<&str> = problems.iter().filter_map(|problem| problem["text"].as_str()).collect();

@@ -165,6 +165,8 @@ fn take_vhost_fields(file: &mut Map<String, Json>, scope: Scope<'_>) -> Option<J
 
 /// Escapes control characters, so that a name from the file cannot break a line of a report or of the log.
 fn one_line(text: &str) -> String {
-    let escaped = |sign: char| if sign.is_control() { sign.escape_debug().to_string() } else { sign.to_string() };
+    let escaped = |character: char| {
+        if character.is_control() { character.escape_debug().to_string() } else { character.to_string() }
+    };
     text.replace("\n\n", ": ").chars().map(escaped).collect()
 }

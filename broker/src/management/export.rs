@@ -19,11 +19,11 @@ impl<P: Platform> Management<P> {
             }
             object
         };
-        let of = |name: &str| vhost.is_none_or(|vhost| vhost == name);
+        let in_scope = |name: &str| vhost.is_none_or(|vhost| vhost == name);
         let meta = self.cluster.meta();
         // Skip the internal queues of delayed exchanges, which are created automatically.
-        let lasts = |queue: &QueueSpec| !queue.exclusive && queue.waits_for().is_none();
-        let queues = meta.queues().filter(|(name, queue)| lasts(&queue.spec) && of(split(name).0));
+        let is_exported = |queue: &QueueSpec| !queue.exclusive && queue.waits_for().is_none();
+        let queues = meta.queues().filter(|(name, queue)| is_exported(&queue.spec) && in_scope(split(name).0));
         let queues: Vec<Json> = queues
             .map(|(full_name, queue)| {
                 let (vhost, name) = split(full_name);
@@ -32,9 +32,9 @@ impl<P: Platform> Management<P> {
                 keep(queue, &["name", "durable", "auto_delete", "arguments"])
             })
             .collect();
-        let there = |name: &str, vhost: &Json| {
+        let has_exported_queue = |name: &str, vhost: &Json| {
             meta.queue(&crate::routing::full_name(vhost.as_str().unwrap_or(ROOT), name))
-                .is_some_and(|queue| lasts(&queue.spec))
+                .is_some_and(|queue| is_exported(&queue.spec))
         };
         let exchanges: Vec<Json> = self
             .exchanges(vhost)
@@ -44,13 +44,13 @@ impl<P: Platform> Management<P> {
             })
             .map(|exchange| keep(exchange, &["name", "type", "durable", "auto_delete", "internal", "arguments"]))
             .collect();
-        let lasting = |binding: &Json| {
+        let is_exported_binding = |binding: &Json| {
             let destination = binding["destination"].as_str().unwrap_or_default();
             binding["source"] != ""
-                && (binding["destination_type"] == "exchange" || there(destination, &binding["vhost"]))
+                && (binding["destination_type"] == "exchange" || has_exported_queue(destination, &binding["vhost"]))
         };
         let bindings: Vec<Json> = self
-            .bindings(vhost, lasting)
+            .bindings(vhost, is_exported_binding)
             .into_iter()
             .map(|binding| keep(binding, &["source", "destination", "destination_type", "routing_key", "arguments"]))
             .collect();
@@ -78,17 +78,18 @@ impl<P: Platform> Management<P> {
         });
         let with_settings = |json: Json, vhost: &str| match meta.default_queue_type(vhost) {
             QueueType::Classic => json,
-            kind => super::values::extended(json, &json!({"metadata": {"default_queue_type": kind.name()}})),
+            kind => super::values::merge(json, &json!({"metadata": {"default_queue_type": kind.name()}})),
         };
         if let Some(vhost) = vhost {
             definitions = with_settings(definitions, vhost);
         } else {
             definitions["vhosts"] = meta.vhosts().map(|name| with_settings(json!({"name": name}), name)).collect();
             // Users from a node's configuration are not exported.
-            let made =
+            let is_stored_user =
                 |item: &Json, field: &str| item[field].as_str().is_some_and(|name| meta.access().user(name).is_some());
-            definitions["users"] = self.users().into_iter().filter(|it| made(it, "name")).collect();
-            definitions["permissions"] = self.permissions().into_iter().filter(|it| made(it, "user")).collect();
+            definitions["users"] = self.users().into_iter().filter(|it| is_stored_user(it, "name")).collect();
+            definitions["permissions"] =
+                self.permissions().into_iter().filter(|it| is_stored_user(it, "user")).collect();
             definitions["topic_permissions"] = self.topic_permissions().into();
         }
         definitions

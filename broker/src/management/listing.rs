@@ -4,7 +4,7 @@ use std::{cmp::Ordering, collections::BTreeMap};
 
 use serde_json::{Map, Value as Json, json};
 
-use super::answer::Answer;
+use super::response::ApiResponse;
 use crate::routing::{MatchBudget, compile_pattern, is_found};
 
 const PAGE_SIZE: usize = 100;
@@ -14,60 +14,68 @@ const PAGE_SIZE_MAX: usize = 500;
 ///
 /// # Errors
 /// 400 for an invalid parameter.
-pub(super) fn listed(mut items: Vec<Json>, query: &BTreeMap<String, String>) -> Result<Answer, Answer> {
-    let asked = |name: &str| query.get(name).map(String::as_str).filter(|value| !value.is_empty());
+pub(super) fn list_response(
+    mut items: Vec<Json>,
+    query: &BTreeMap<String, String>,
+) -> Result<ApiResponse, ApiResponse> {
+    let parameter = |name: &str| query.get(name).map(String::as_str).filter(|value| !value.is_empty());
     let total = items.len();
     // The `name` filter applies only to paginated requests.
-    if let Some(name) = asked("name").filter(|_| asked("page").is_some()) {
+    if let Some(name) = parameter("name").filter(|_| parameter("page").is_some()) {
         let pattern =
-            if asked("use_regex") == Some("true") { name.to_owned() } else { fancy_regex::escape(name).into() };
+            if parameter("use_regex") == Some("true") { name.to_owned() } else { fancy_regex::escape(name).into() };
         let pattern = compile_pattern(&format!("(?i){pattern}"))
-            .map_err(|error| Answer::bad_request(format!("name is not a valid regular expression: {error}")))?;
+            .map_err(|error| ApiResponse::bad_request(format!("name is not a valid regular expression: {error}")))?;
         let budget = MatchBudget::for_one_request();
         items.retain(|item| !budget.is_spent() && item["name"].as_str().is_some_and(|text| is_found(&pattern, text)));
         if budget.is_spent() {
-            return Err(Answer::bad_request(format!("name is too costly to match: {name}; use a simpler pattern")));
+            return Err(ApiResponse::bad_request(format!(
+                "name is too costly to match: {name}; use a simpler pattern"
+            )));
         }
     }
-    if let Some(column) = asked("sort") {
-        items.sort_by(|a, b| compare(at(a, column), at(b, column)));
-        if asked("sort_reverse") == Some("true") {
+    if let Some(column) = parameter("sort") {
+        items.sort_by(|a, b| compare(value_at(a, column), value_at(b, column)));
+        if parameter("sort_reverse") == Some("true") {
             items.reverse();
         }
     }
-    let columns: Option<Vec<&str>> = asked("columns").map(|columns| columns.split(',').collect());
-    let cut = |items: &[Json]| -> Vec<Json> {
-        items.iter().map(|item| columns.as_ref().map_or_else(|| item.clone(), |columns| only(item, columns))).collect()
+    let columns: Option<Vec<&str>> = parameter("columns").map(|columns| columns.split(',').collect());
+    let project = |items: &[Json]| -> Vec<Json> {
+        items
+            .iter()
+            .map(|item| columns.as_ref().map_or_else(|| item.clone(), |columns| select_columns(item, columns)))
+            .collect()
     };
-    let number = |name: &str, usual: usize| match asked(name) {
-        None => Ok(usual),
+    let number = |name: &str, default: usize| match parameter(name) {
+        None => Ok(default),
         Some(text) => {
             let number = text.parse().ok().filter(|number| *number > 0);
-            number.ok_or_else(|| Answer::bad_request(format!("{name} must be a positive integer: {text}")))
+            number.ok_or_else(|| ApiResponse::bad_request(format!("{name} must be a positive integer: {text}")))
         }
     };
-    if asked("page").is_none() {
-        return Ok(Answer::json(&cut(&items).into()));
+    if parameter("page").is_none() {
+        return Ok(ApiResponse::json(&project(&items).into()));
     }
     let (page, size) = (number("page", 1)?, number("page_size", PAGE_SIZE)?.min(PAGE_SIZE_MAX));
     let pages = items.len().div_ceil(size);
     if page > pages.max(1) {
-        return Err(Answer::bad_request(format!("page_out_of_range: {page} of {pages}")));
+        return Err(ApiResponse::bad_request(format!("page_out_of_range: {page} of {pages}")));
     }
     let shown = items.chunks(size).nth(page - 1).unwrap_or_default();
-    Ok(Answer::json(&json!({
+    Ok(ApiResponse::json(&json!({
         "total_count": total,
         "filtered_count": items.len(),
         "item_count": shown.len(),
         "page": page,
         "page_size": size,
         "page_count": pages,
-        "items": cut(shown),
+        "items": project(shown),
     })))
 }
 
 /// Returns the value at a dotted path such as `message_stats.publish`.
-fn at<'a>(item: &'a Json, column: &str) -> &'a Json {
+fn value_at<'a>(item: &'a Json, column: &str) -> &'a Json {
     column.split('.').fold(item, |value, part| &value[part])
 }
 
@@ -80,10 +88,10 @@ fn compare(a: &Json, b: &Json) -> Ordering {
     }
 }
 
-fn only(item: &Json, columns: &[&str]) -> Json {
+fn select_columns(item: &Json, columns: &[&str]) -> Json {
     let mut kept = Json::Object(Map::new());
     for column in columns {
-        let value = at(item, column);
+        let value = value_at(item, column);
         if value.is_null() {
             continue;
         }
@@ -106,7 +114,7 @@ mod tests {
     fn list(query: &[(&str, &str)]) -> Json {
         let items = (0..250).map(|n| json!({"name": format!("q{n:03}"), "messages": n % 7, "stats": {"publish": n}}));
         let query = query.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let answer = listed(items.collect(), &query).unwrap_or_else(|problem| problem);
+        let answer = list_response(items.collect(), &query).unwrap_or_else(|problem| problem);
         serde_json::from_slice(&answer.body).expect("JSON")
     }
 

@@ -5,10 +5,7 @@
 //! broker as AMQP requests.
 
 mod amqp_client;
-mod answer;
 mod api;
-mod attention;
-mod authority;
 mod budget;
 mod changes;
 mod clients;
@@ -17,19 +14,22 @@ mod commit_check;
 mod console;
 mod definitions;
 mod export;
-mod facts;
 mod health;
 mod import;
 mod join;
 mod listing;
 mod metrics;
+mod node_details;
 mod objects;
 mod overview;
 mod policies;
+mod principal;
 mod probes;
+mod problems;
 mod rates;
 mod rebalance;
 mod request;
+mod response;
 mod rights;
 mod users;
 mod values;
@@ -41,32 +41,35 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use self::definitions::{Definitions, Inventory};
-use self::{answer::Answer, budget::Budget, definitions::ImportStatus, objects::quoted, rates::Rates, request::Asked};
+use self::{
+    budget::Budget, definitions::ImportStatus, objects::encode_segment, rates::Rates, request::ApiRequest,
+    response::ApiResponse,
+};
 use crate::{
     amqp::Server,
     cluster::Cluster,
+    connection_limits::{ConnectionLimiter, Limits},
     platform::{Listener, NodeId, Platform},
     replication::DriverHandle,
-    seats::{Limits, Seats},
 };
 
 /// An HTTP connection is closed after this time, even if it is active. Polling clients reconnect.
-const CONNECTION_LIFE: Duration = Duration::from_secs(600);
+const CONNECTION_LIFETIME: Duration = Duration::from_secs(600);
 
 /// The header that marks requests from the web console.
-const CONSOLE: &str = "x-warren-console";
+const CONSOLE_HEADER: &str = "x-warren-console";
 
 /// A connection that sends no request within this time is closed, because the number of connections is limited.
-const FIRST_REQUEST: Duration = Duration::from_secs(10);
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for an idle connection between requests, and for receiving a request.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The time limit for handling a request, including any wait for a queue to elect a leader.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time limit for an API request from `warren ctl`, which retries after 8 s without a reply.
-const OPERATORS_PATIENCE: Duration = Duration::from_secs(7);
+const OPERATOR_REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The state shared by all HTTP handlers of a node.
 pub(crate) struct Management<P: Platform> {
@@ -76,18 +79,18 @@ pub(crate) struct Management<P: Platform> {
     /// The cluster addresses of the nodes configured at startup.
     peers: BTreeMap<NodeId, String>,
     /// The addresses of this node's AMQP listeners.
-    listens: Vec<String>,
+    amqp_addresses: Vec<String>,
     rates: Rates,
-    seats: Seats,
+    connection_slots: ConnectionLimiter,
     budget: Budget,
     import: ImportStatus,
 }
 
 impl<P: Platform> Management<P> {
-    pub(crate) fn new(server: Rc<Server<P>>, peers: BTreeMap<NodeId, String>, listens: Vec<String>) -> Rc<Self> {
+    pub(crate) fn new(server: Rc<Server<P>>, peers: BTreeMap<NodeId, String>, amqp_addresses: Vec<String>) -> Rc<Self> {
         let cluster = server.cluster.clone();
         let driver = cluster.driver().clone();
-        let seats = Seats::new(Limits::of(cluster.platform()).http);
+        let connection_slots = ConnectionLimiter::new(Limits::of(cluster.platform()).http);
         let budget = Budget::new(server.config.contents_max);
         Rc::new(Self {
             budget,
@@ -95,9 +98,9 @@ impl<P: Platform> Management<P> {
             server,
             driver,
             peers,
-            listens,
+            amqp_addresses,
             rates: Rates::default(),
-            seats,
+            connection_slots,
             import: ImportStatus::default(),
         })
     }
@@ -113,17 +116,17 @@ impl<P: Platform> Management<P> {
         drop(platform.spawn("http-rates", Rc::clone(&self).sample()));
         loop {
             match listener.accept().await {
-                Ok((stream, peer)) => match self.seats.take() {
-                    Some(seat) => {
+                Ok((stream, peer)) => match self.connection_slots.try_acquire() {
+                    Some(permit) => {
                         let management = Rc::clone(&self);
                         drop(platform.spawn("http-connection", async move {
-                            let _seat = seat;
-                            management.converse(stream, peer).await;
+                            let _permit = permit;
+                            management.serve_connection(stream, peer).await;
                         }));
                     }
                     None => tracing::warn!(
                         "{peer}: HTTP client turned away: the limit of {} connections is reached",
-                        self.seats.most
+                        self.connection_slots.max
                     ),
                 },
                 Err(error) => {
@@ -134,13 +137,13 @@ impl<P: Platform> Management<P> {
         }
     }
 
-    async fn converse(self: Rc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + 'static, peer: String) {
+    async fn serve_connection(self: Rc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + 'static, peer: String) {
         let platform = self.cluster.platform().clone();
         let management = Rc::clone(&self);
         // Count started and completed requests, to detect an idle connection.
         let (begun, answered) = (Rc::new(Cell::new(0_u64)), Rc::new(Cell::new(0)));
         let counts = (Rc::clone(&begun), Rc::clone(&answered));
-        let answers = service_fn(move |request: Request<Incoming>| {
+        let service = service_fn(move |request: Request<Incoming>| {
             let (management, peer, (begun, answered)) = (Rc::clone(&management), peer.clone(), counts.clone());
             async move {
                 begun.set(begun.get() + 1);
@@ -149,82 +152,89 @@ impl<P: Platform> Management<P> {
                 Ok::<_, Infallible>(response)
             }
         });
-        let silent = async {
+        let idle = async {
             let mut seen = 0;
-            let mut limit = FIRST_REQUEST;
+            let mut limit = FIRST_REQUEST_TIMEOUT;
             loop {
                 platform.sleep(limit).await;
                 if begun.get() == seen && answered.get() == seen {
                     return;
                 }
-                (seen, limit) = (begun.get(), SILENCE_MAX);
+                (seen, limit) = (begun.get(), IDLE_TIMEOUT);
             }
         };
         tokio::select! {
             biased;
             // Ignore connection errors, which affect only this client.
-            _ = http1::Builder::new().serve_connection(TokioIo::new(stream), answers) => {}
-            () = silent => {}
-            () = platform.sleep(CONNECTION_LIFE) => {}
+            _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service) => {}
+            () = idle => {}
+            () = platform.sleep(CONNECTION_LIFETIME) => {}
         }
     }
 
-    async fn respond(&self, request: Request<Incoming>, peer: &str) -> answer::Response {
+    async fn respond(&self, request: Request<Incoming>, peer: &str) -> response::Response {
         let head = request.method() == hyper::Method::HEAD;
-        let by_console = request.headers().contains_key(CONSOLE);
-        let asked = tokio::select! {
+        let by_console = request.headers().contains_key(CONSOLE_HEADER);
+        let api_request = tokio::select! {
             biased;
-            asked = Asked::read(request, &self.server, &self.budget, peer) => asked,
-            () = self.cluster.platform().sleep(SILENCE_MAX) => Err(Answer::bad_request("timed out reading the request")),
+            api_request = ApiRequest::read(request, &self.server, &self.budget, peer) => api_request,
+            () = self.cluster.platform().sleep(IDLE_TIMEOUT) => Err(ApiResponse::bad_request("timed out reading the request")),
         };
-        let answer = match asked {
+        let response = match api_request {
             // An import has its own timeout, which restarts whenever it makes progress.
-            Ok(asked) if asked.is_import() => self.answer(&asked).await,
-            Ok(asked) => self.answer_within(PATIENCE, &asked).await,
-            Err(answer) => answer,
+            Ok(api_request) if api_request.is_import() => self.dispatch(&api_request).await,
+            Ok(api_request) => self.dispatch_with_timeout(REQUEST_TIMEOUT, &api_request).await,
+            Err(response) => response,
         };
-        let answer = match answer.status {
+        let response = match response.status {
             // Use 403, because browsers treat a 401 as a wrong password and discard their credentials.
-            StatusCode::UNAUTHORIZED if by_console && !answer.asks_login => {
-                Answer { status: StatusCode::FORBIDDEN, ..answer }
+            StatusCode::UNAUTHORIZED if by_console && !response.prompts_login => {
+                ApiResponse { status: StatusCode::FORBIDDEN, ..response }
             }
-            _ => answer,
+            _ => response,
         };
-        answer.respond(head)
+        response.into_http(head)
     }
 
     /// Handles an API request received on the cluster port, with administrator rights. Returns the status and body.
     pub(crate) async fn respond_to_operator(&self, method: &str, path: &str, body: Vec<u8>) -> (u16, Vec<u8>) {
-        let answer = match Asked::by_operator(method, path, body) {
-            Ok(asked) => self.answer_within(OPERATORS_PATIENCE, &asked).await,
-            Err(answer) => answer,
+        let response = match ApiRequest::from_operator(method, path, body) {
+            Ok(api_request) => self.dispatch_with_timeout(OPERATOR_REQUEST_TIMEOUT, &api_request).await,
+            Err(response) => response,
         };
-        (answer.status.as_u16(), answer.body.into())
+        (response.status.as_u16(), response.body.into())
     }
 
-    async fn answer_within(&self, patience: Duration, asked: &Asked) -> Answer {
+    async fn dispatch_with_timeout(&self, timeout: Duration, api_request: &ApiRequest) -> ApiResponse {
         tokio::select! {
             biased;
-            answer = self.answer(asked) => answer,
-            () = self.cluster.platform().sleep(patience) => {
-                Answer::unavailable("the request timed out: it may still take effect")
+            response = self.dispatch(api_request) => response,
+            () = self.cluster.platform().sleep(timeout) => {
+                ApiResponse::unavailable("the request timed out: it may still take effect")
             }
         }
     }
 
-    async fn answer(&self, asked: &Asked) -> Answer {
+    async fn dispatch(&self, api_request: &ApiRequest) -> ApiResponse {
         // Check again, because permissions may have changed while the body was being received.
-        if let Err(refusal) = rights::check(&asked.by, &asked.method, &asked.path, self.cluster.meta().access()) {
+        if let Err(refusal) =
+            rights::check(&api_request.principal, &api_request.method, &api_request.path, self.cluster.meta().access())
+        {
             return refusal;
         }
-        let path: Vec<&str> = asked.path.iter().map(String::as_str).collect();
+        let path: Vec<&str> = api_request.path.iter().map(String::as_str).collect();
         match path.as_slice() {
             ["api", rest @ ..] => {
-                let done = self.api(asked, rest).await;
-                let changes = asked.method != hyper::Method::GET && asked.method != hyper::Method::HEAD;
+                let done = self.api(api_request, rest).await;
+                let changes = api_request.method != hyper::Method::GET && api_request.method != hyper::Method::HEAD;
                 if done.is_ok() && changes && !matches!(rest, [.., "get" | "publish"]) {
-                    let path: Vec<String> = rest.iter().map(|part| quoted(part)).collect();
-                    tracing::info!("'{}' by HTTP: {} {}", asked.by.user, asked.method, path.join("/"));
+                    let path: Vec<String> = rest.iter().map(|part| encode_segment(part)).collect();
+                    tracing::info!(
+                        "'{}' by HTTP: {} {}",
+                        api_request.principal.user,
+                        api_request.method,
+                        path.join("/")
+                    );
                 }
                 done.unwrap_or_else(|problem| problem)
             }

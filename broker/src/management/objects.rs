@@ -17,7 +17,7 @@ use crate::{
 const STATUS_BATCH: usize = 256;
 
 /// The nodes that host a queue, and the queue's availability.
-struct Place {
+struct QueueLocation {
     state: &'static str,
     /// The queue's leader, or the home node of a transient queue.
     node: Option<NodeId>,
@@ -30,14 +30,14 @@ impl<P: Platform> Management<P> {
     /// Lists queues, optionally filtered by virtual host and name.
     pub(super) async fn queues(&self, vhost: Option<&str>, name: Option<&str>) -> Vec<Json> {
         let view = self.view().await;
-        self.queues_seen(&view, vhost, name).await
+        self.queues_in_view(&view, vhost, name).await
     }
 
     /// Describes one queue, including its consumers and the replication lag reported by its leader.
-    pub(super) async fn queue_in_full(&self, vhost: &str, name: &str) -> Option<Json> {
+    pub(super) async fn queue_details(&self, vhost: &str, name: &str) -> Option<Json> {
         let mut queue = self.queues(Some(vhost), Some(name)).await.pop()?;
         if queue["type"] == "quorum" && !queue["node"].is_null() {
-            let behind = self.behind(&full_name(vhost, name)).await;
+            let behind = self.replication_lag(&full_name(vhost, name)).await;
             let behind: Map<String, Json> =
                 behind.into_iter().map(|(node, entries)| (node.to_string(), entries.into())).collect();
             queue["behind"] = behind.into();
@@ -48,10 +48,15 @@ impl<P: Platform> Management<P> {
         Some(queue)
     }
 
-    pub(super) async fn queues_seen(&self, view: &ClusterView, vhost: Option<&str>, name: Option<&str>) -> Vec<Json> {
+    pub(super) async fn queues_in_view(
+        &self,
+        view: &ClusterView,
+        vhost: Option<&str>,
+        name: Option<&str>,
+    ) -> Vec<Json> {
         let wanted = |full: &str| {
-            let (of, called) = split(full);
-            vhost.is_none_or(|vhost| vhost == of) && name.is_none_or(|name| name == called)
+            let (own_vhost, own_name) = split(full);
+            vhost.is_none_or(|vhost| vhost == own_vhost) && name.is_none_or(|name| name == own_name)
         };
         let replicated: Vec<(String, QueueRecord)> = {
             let meta = self.cluster.meta();
@@ -71,46 +76,50 @@ impl<P: Platform> Management<P> {
                     None if 2 * online.len() <= voters.len() => "minority",
                     None => "down",
                 };
-                queues.push(self.queue(name, &queue.spec, status, &Place { state, node, voters, online }));
+                queues.push(self.queue(name, &queue.spec, status, &QueueLocation { state, node, voters, online }));
             }
         }
         for (node, report) in &view.reports {
             for queue in report.queues.iter().filter(|queue| wanted(&queue.name)) {
-                let place = Place { state: "running", node: Some(*node), voters: vec![*node], online: vec![*node] };
-                let seen = self.queue(&queue.name, &queue.spec, queue.status, &place);
+                let location =
+                    QueueLocation { state: "running", node: Some(*node), voters: vec![*node], online: vec![*node] };
+                let seen = self.queue(&queue.name, &queue.spec, queue.status, &location);
                 // Only the home node knows the message rates of a transient queue.
-                queues.push(values::extended(seen, &view.facts(*node)["queues"][&queue.name]));
+                queues.push(values::merge(seen, &view.details(*node)["queues"][&queue.name]));
                 // Yield, because matching a queue against the policies can be slow.
                 tokio::task::yield_now().await;
             }
         }
-        by_name(queues)
+        sorted_by_name(queues)
     }
 
-    fn queue(&self, full_name: &str, spec: &QueueSpec, status: QueueStatus, place: &Place) -> Json {
+    fn queue(&self, full_name: &str, spec: &QueueSpec, status: QueueStatus, location: &QueueLocation) -> Json {
         let (vhost, name) = split(full_name);
         let names = |nodes: &[NodeId]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>();
-        let node = place.node.map(|node| node.to_string());
+        let node = location.node.map(|node| node.to_string());
         let kind = if spec.is_replicated() { "quorum" } else { "classic" };
         let meta = self.cluster.meta();
         let [policy, operator_policy] = meta.policies().of_queue(vhost, name, &spec.arguments);
-        let ruled = meta.policies().meant_for(vhost, name, &spec.arguments);
-        let ruled = ruled.into_iter().map(|(name, value)| (name.trim_start_matches("x-").to_owned(), value)).collect();
+        let effective_policy = meta.policies().meant_for(vhost, name, &spec.arguments);
+        let effective_policy = effective_policy
+            .into_iter()
+            .map(|(name, value)| (name.trim_start_matches("x-").to_owned(), value))
+            .collect();
         let queue = json!({
-            "name": name, "vhost": vhost, "type": kind, "state": place.state,
+            "name": name, "vhost": vhost, "type": kind, "state": location.state,
             "durable": spec.durable, "exclusive": spec.exclusive, "auto_delete": spec.auto_delete,
             "arguments": values::arguments(&spec.declared_arguments()),
             "delivery_limit": meta.policies().delivery_limit(vhost, name, &spec.arguments),
             "policy": policy, "operator_policy": operator_policy,
-            "effective_policy_definition": values::arguments(&ruled),
-            "node": node, "leader": node, "members": names(&place.voters), "online": names(&place.online),
+            "effective_policy_definition": values::arguments(&effective_policy),
+            "node": node, "leader": node, "members": names(&location.voters), "online": names(&location.online),
         });
-        values::extended(queue, &self.rates.of(full_name, status))
+        values::merge(queue, &self.rates.queue_stats(full_name, status))
     }
 
     pub(super) fn exchanges(&self, vhost: Option<&str>) -> Vec<Json> {
         let meta = self.cluster.meta();
-        let unnamed = meta.vhosts().filter(|of| vhost.is_none_or(|vhost| vhost == *of)).map(|vhost| {
+        let default_exchanges = meta.vhosts().filter(|own_vhost| vhost.is_none_or(|vhost| vhost == *own_vhost)).map(|vhost| {
             json!({
                 "name": "", "vhost": vhost, "type": "direct", "durable": true, "auto_delete": false, "internal": false,
                 "arguments": {}, "policy": null, "user_who_performed_action": "warren",
@@ -118,23 +127,24 @@ impl<P: Platform> Management<P> {
         });
         let policies = meta.policies();
         let declared = meta.exchanges().map(|(name, exchange)| (split(name), &exchange.spec));
-        let declared =
-            declared.filter(|((of, _), _)| vhost.is_none_or(|vhost| vhost == *of)).map(|((vhost, name), spec)| {
+        let declared = declared.filter(|((own_vhost, _), _)| vhost.is_none_or(|vhost| vhost == *own_vhost)).map(
+            |((vhost, name), spec)| {
                 json!({
                     "name": name, "vhost": vhost, "type": spec.type_name(), "durable": spec.durable,
                     "auto_delete": spec.auto_delete, "internal": spec.internal,
                     "arguments": values::arguments(&spec.declared_arguments()),
                     "policy": policies.of_exchange(vhost, name),
                 })
-            });
-        by_name(unnamed.chain(declared))
+            },
+        );
+        sorted_by_name(default_exchanges.chain(declared))
     }
 
     /// Lists the bindings that match `wanted`, including each queue's implicit binding to the default exchange.
     pub(super) fn bindings(&self, vhost: Option<&str>, wanted: impl Fn(&Json) -> bool) -> Vec<Json> {
         let meta = self.cluster.meta();
         let in_vhost = |full: &str| vhost.is_none_or(|vhost| vhost == split(full).0);
-        let usual = meta.queues().filter(|(name, _)| in_vhost(name)).map(|(full, _)| {
+        let implicit = meta.queues().filter(|(name, _)| in_vhost(name)).map(|(full, _)| {
             let (vhost, name) = split(full);
             let to = Destination::Queue(full.to_owned());
             binding(vhost, "", &Binding { to, routing_key: name.to_owned(), arguments: Default::default() })
@@ -143,7 +153,7 @@ impl<P: Platform> Management<P> {
             let (vhost, name) = split(full);
             exchange.bindings().iter().map(move |it| binding(vhost, name, it))
         });
-        usual.chain(declared).filter(wanted).collect()
+        implicit.chain(declared).filter(wanted).collect()
     }
 
     pub(super) async fn vhosts(&self) -> Vec<Json> {
@@ -157,8 +167,8 @@ impl<P: Platform> Management<P> {
             let kind = meta.default_queue_type(name).name();
             let metadata = json!({"description": "", "tags": [], "default_queue_type": kind});
             let about = json!({"name": name, "tracing": false, "cluster_state": {}, "metadata": metadata});
-            let about = values::extended(about, &metadata);
-            values::extended(about, &rates::sum(all.remove(name).into_iter().flatten()))
+            let about = values::merge(about, &metadata);
+            values::merge(about, &rates::sum(all.remove(name).into_iter().flatten()))
         };
         meta.vhosts().map(vhost).collect()
     }
@@ -171,14 +181,14 @@ impl<P: Platform> Management<P> {
 
 /// Returns whether a replicated queue would lose its majority if one more voter failed. `nodes` is the cluster size.
 /// False in a single-node cluster, where redundancy is impossible.
-pub(super) fn has_nobody_to_spare(queue: &Json, nodes: usize) -> bool {
+pub(super) fn is_quorum_critical(queue: &Json, nodes: usize) -> bool {
     let count = |field: &str| queue[field].as_array().map_or(0, Vec::len);
     let (members, online) = (count("members"), count("online"));
     (members > 1 || nodes > 1) && 2 * online.saturating_sub(1) <= members
 }
 
 /// Sorts items by virtual host, then by name.
-pub(super) fn by_name(items: impl IntoIterator<Item = Json>) -> Vec<Json> {
+pub(super) fn sorted_by_name(items: impl IntoIterator<Item = Json>) -> Vec<Json> {
     let mut items: Vec<Json> = items.into_iter().collect();
     let text = |item: &Json, field: &str| item[field].as_str().unwrap_or_default().to_owned();
     items.sort_by_cached_key(|item| (text(item, "vhost"), text(item, "name")));
@@ -186,7 +196,7 @@ pub(super) fn by_name(items: impl IntoIterator<Item = Json>) -> Vec<Json> {
 }
 
 /// Percent-encodes a name as a path segment, as RabbitMQ does.
-pub(super) fn quoted(name: &str) -> String {
+pub(super) fn encode_segment(name: &str) -> String {
     form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>().replace('*', "%2A")
 }
 
@@ -204,7 +214,7 @@ fn binding(vhost: &str, source: &str, binding: &Binding) -> Json {
 
 /// Returns a path-safe key that distinguishes bindings with the same source and destination.
 pub(super) fn properties_key(routing_key: &str, arguments: &crate::routing::Arguments) -> String {
-    let key = quoted(routing_key);
+    let key = encode_segment(routing_key);
     match (key.as_str(), arguments.is_empty()) {
         ("", true) => "~".to_owned(),
         (_, true) => key,

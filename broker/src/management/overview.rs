@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use super::{Management, attention, authority::Authority, rates, values};
+use super::{Management, principal::Principal, problems, rates, values};
 use crate::{
     RABBITMQ_VERSION,
     amqp::AmqpConfig,
@@ -15,22 +15,22 @@ impl<P: Platform> Management<P> {
         self.cluster.meta().cluster().map_or_else(|| "warren".to_owned(), |name| format!("warren-{name:016x}"))
     }
 
-    pub(super) async fn overview(&self, by: &Authority) -> Json {
-        let view = self.view_of_nodes().await;
-        let mut queues = self.queues_seen(&view, None, None).await;
-        let sees = |item: &Json| by.sees(item, self.cluster.meta().access());
-        let counts = |item: &Json| by.monitors() || sees(item);
+    pub(super) async fn overview(&self, principal: &Principal) -> Json {
+        let view = self.view_with_node_states().await;
+        let mut queues = self.queues_in_view(&view, None, None).await;
+        let sees = |item: &Json| principal.can_see(item, self.cluster.meta().access());
+        let counts = |item: &Json| principal.can_monitor() || sees(item);
         queues.retain(counts);
         let (sum, queue_count) = (rates::sum(queues.iter()), queues.len());
         // A monitor gets the totals of all virtual hosts, but not the names of their queues.
         queues.iter_mut().filter(|queue| !sees(queue)).for_each(|queue| queue["name"] = "(hidden)".into());
         let connections = || {
             let all = view.reports.values().flat_map(|report| &report.connections);
-            all.filter(|connection| by.monitors() || connection.user == by.user)
+            all.filter(|connection| principal.can_monitor() || connection.user == principal.user)
         };
         let channels: usize = connections().map(|connection| connection.channels.len()).sum();
         let node = self.cluster.session().node.to_string();
-        let listeners = self.listens.iter().filter_map(|address| address.rsplit_once(':')).map(|(host, port)| {
+        let listeners = self.amqp_addresses.iter().filter_map(|address| address.rsplit_once(':')).map(|(host, port)| {
             json!({"node": node, "protocol": "amqp", "ip_address": host, "port": port.parse::<u16>().unwrap_or(0)})
         });
         let types = ["direct", "fanout", "headers", "topic"].map(|name| json!({"name": name, "enabled": true}));
@@ -46,17 +46,17 @@ impl<P: Platform> Management<P> {
             },
             "message_stats": sum["message_stats"],
             "listeners": listeners.collect::<Vec<_>>(),
-            "attention": attention::needed(&view, &queues, &self.server.config),
+            "attention": problems::find(&view, &queues, &self.server.config),
         })
     }
 
     pub(super) async fn nodes(&self) -> Vec<Json> {
-        let view = self.view_of_nodes().await;
+        let view = self.view_with_node_states().await;
         let node = |node: &NodeId| {
             let mut json = self::node(*node, view.reports.get(node), &self.server.config);
             // `being_drained` is RabbitMQ's field for a node in maintenance mode.
             json["being_drained"] = view.drained.contains(node).into();
-            values::extended(json, &view.facts(*node)["node"])
+            values::merge(json, &view.details(*node)["node"])
         };
         view.members.iter().map(node).collect()
     }

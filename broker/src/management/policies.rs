@@ -4,9 +4,9 @@ use serde_json::{Value as Json, json};
 
 use super::{
     Management,
-    answer::Answer,
-    changes::{created, done, short},
-    request::Asked,
+    changes::{created, no_content, short_string},
+    request::ApiRequest,
+    response::ApiResponse,
     values,
 };
 use crate::{
@@ -39,46 +39,46 @@ impl<P: Platform> Management<P> {
             .collect()
     }
 
-    pub(super) async fn put_policy(&self, asked: &Asked, key: PolicyKey) -> Result<Answer, Answer> {
-        short(&key.name)?;
+    pub(super) async fn put_policy(&self, request: &ApiRequest, key: PolicyKey) -> Result<ApiResponse, ApiResponse> {
+        short_string(&key.name)?;
         self.check_vhost(&key.vhost)?;
-        let policy = policy(&asked.json()?, key.operator)?;
+        let policy = policy(&request.json()?, key.operator)?;
         let known = self.cluster.meta().policies().iter().any(|(other, _)| *other == key);
         self.change_policy(key, Some(policy)).await?;
         Ok(created(!known))
     }
 
-    pub(super) async fn delete_policy(&self, key: PolicyKey) -> Result<Answer, Answer> {
+    pub(super) async fn delete_policy(&self, key: PolicyKey) -> Result<ApiResponse, ApiResponse> {
         if !self.cluster.meta().policies().iter().any(|(other, _)| *other == key) {
-            return Err(Answer::not_found());
+            return Err(ApiResponse::not_found());
         }
         self.change_policy(key, None).await?;
-        Ok(done())
+        Ok(no_content())
     }
 
-    pub(super) async fn change_policy(&self, key: PolicyKey, policy: Option<Policy>) -> Result<(), Answer> {
+    pub(super) async fn change_policy(&self, key: PolicyKey, policy: Option<Policy>) -> Result<(), ApiResponse> {
         let changed = self.cluster.change(MetaOperation::SetPolicy { key, policy }).await;
-        changed.map_err(|refusal| Answer::bad_request(refusal.text))
+        changed.map_err(|refusal| ApiResponse::bad_request(refusal.text))
     }
 }
 
 /// Parses and validates a policy from a request body or a definitions file.
-pub(super) fn policy(body: &Json, operator: bool) -> Result<Policy, Answer> {
-    let pattern = body["pattern"].as_str().ok_or_else(|| Answer::bad_request("pattern is missing"))?.to_owned();
+pub(super) fn policy(body: &Json, operator: bool) -> Result<Policy, ApiResponse> {
+    let pattern = body["pattern"].as_str().ok_or_else(|| ApiResponse::bad_request("pattern is missing"))?.to_owned();
     let applies_to = match body["apply-to"].as_str() {
         None | Some("") => AppliesTo::default(),
         Some(name) => {
             let known = APPLIES_TO.iter().find(|(_, known)| *known == name).map(|(kind, _)| *kind);
             known.ok_or_else(|| {
                 let known = APPLIES_TO.map(|(_, name)| name).join(", ");
-                Answer::bad_request(format!("apply-to must be one of {known}, not '{name}'"))
+                ApiResponse::bad_request(format!("apply-to must be one of {known}, not '{name}'"))
             })?
         }
     };
     let priority = match &body["priority"] {
         Json::Null => 0,
-        Json::String(text) => text.parse().map_err(|_| Answer::bad_request("priority must be an integer"))?,
-        number => number.as_i64().ok_or_else(|| Answer::bad_request("priority must be an integer"))?,
+        Json::String(text) => text.parse().map_err(|_| ApiResponse::bad_request("priority must be an integer"))?,
+        number => number.as_i64().ok_or_else(|| ApiResponse::bad_request("priority must be an integer"))?,
     };
     let definition = match &body["definition"] {
         // `rabbitmqctl export_definitions` writes the definition of an operator policy as a list of pairs.
@@ -91,6 +91,6 @@ pub(super) fn policy(body: &Json, operator: bool) -> Result<Policy, Answer> {
     let policy = Policy { pattern, applies_to, priority, definition };
     match policy.check(operator) {
         Ok(()) => Ok(policy),
-        Err(refusal) => Err(Answer::bad_request(format!("Validation failed\n\n{}", refusal.text))),
+        Err(refusal) => Err(ApiResponse::bad_request(format!("Validation failed\n\n{}", refusal.text))),
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use super::{Management, answer::Answer, authority::Authority, health::failed};
+use super::{Management, health::failed, principal::Principal, response::ApiResponse};
 use crate::{
     platform::Platform,
     routing::{MatchBudget, Named, compile_pattern, full_name, is_found},
@@ -11,8 +11,8 @@ use crate::{
 impl<P: Platform> Management<P> {
     /// Runs a health check, or returns `None` if it is unknown. Most of these checks need no login, so they read only
     /// local state.
-    pub(super) fn probe(&self, check: &[&str]) -> Option<Answer> {
-        let (connections, connections_max) = self.server.seats();
+    pub(super) fn probe(&self, check: &[&str]) -> Option<ApiResponse> {
+        let (connections, connections_max) = self.server.connection_slots();
         Some(match check {
             ["below-node-connection-limit" | "ready-to-serve-clients"] if connections >= connections_max => {
                 failed("node connection limit is reached", &json!({"connections": connections}))
@@ -35,22 +35,26 @@ impl<P: Platform> Management<P> {
     }
 
     /// Fails if a replicated queue that the user can see has no leader. `scope` is the rest of the path.
-    pub(super) async fn check_leaders(&self, by: &Authority, scope: &[&str]) -> Result<Answer, Answer> {
+    pub(super) async fn check_leaders(
+        &self,
+        principal: &Principal,
+        scope: &[&str],
+    ) -> Result<ApiResponse, ApiResponse> {
         let (vhost, pattern) = match *scope {
             ["all-vhosts"] => (None, ""),
             ["all-vhosts", "pattern", pattern] => (None, pattern),
             ["vhost", vhost] => (Some(vhost), ""),
             ["vhost", vhost, "pattern", pattern] => (Some(vhost), pattern),
-            _ => return Err(Answer::not_found()),
+            _ => return Err(ApiResponse::not_found()),
         };
         let pattern = compile_pattern(pattern)
-            .map_err(|error| Answer::bad_request(format!("the pattern is not a regular expression: {error}")))?;
+            .map_err(|error| ApiResponse::bad_request(format!("the pattern is not a regular expression: {error}")))?;
         let mut queues = self.queues(vhost, None).await;
-        queues.retain(|queue| queue["leader"].is_null() && by.sees(queue, self.cluster.meta().access()));
+        queues.retain(|queue| queue["leader"].is_null() && principal.can_see(queue, self.cluster.meta().access()));
         let budget = MatchBudget::for_one_request();
         queues.retain(|it| !budget.is_spent() && it["name"].as_str().is_some_and(|name| is_found(&pattern, name)));
         if budget.is_spent() {
-            return Err(Answer::bad_request("the pattern is too costly to match: use a simpler one"));
+            return Err(ApiResponse::bad_request("the pattern is too costly to match: use a simpler one"));
         }
         if queues.is_empty() {
             return Ok(passed());
@@ -67,6 +71,6 @@ pub(super) fn affected_queue(queue: &Json) -> Json {
     json!({"name": name, "readable_name": readable_name, "virtual_host": vhost, "type": "quorum"})
 }
 
-fn passed() -> Answer {
-    Answer::json(&json!({"status": "ok"}))
+fn passed() -> ApiResponse {
+    ApiResponse::json(&json!({"status": "ok"}))
 }

@@ -29,17 +29,17 @@ impl<P: Platform> Management<P> {
     /// Samples the queue counters every `INTERVAL`. Never returns.
     pub(super) async fn sample(self: Rc<Self>) {
         let platform = self.cluster.platform().clone();
-        let mut looked = platform.now();
+        let mut sampled_at = platform.now();
         loop {
             let now = platform.now();
-            self.rates.look(self.statuses_here(), now.saturating_sub(looked));
-            looked = now;
+            self.rates.record(self.local_statuses(), now.saturating_sub(sampled_at));
+            sampled_at = now;
             platform.sleep(INTERVAL).await;
         }
     }
 
     /// Returns the status of every queue that this node hosts or replicates.
-    fn statuses_here(&self) -> BTreeMap<String, QueueStatus> {
+    fn local_statuses(&self) -> BTreeMap<String, QueueStatus> {
         let meta = self.cluster.meta();
         let replicated =
             meta.queues().filter_map(|(name, queue)| Some((name.to_owned(), self.cluster.queue_status(queue.group)?)));
@@ -49,18 +49,18 @@ impl<P: Platform> Management<P> {
 }
 
 impl Rates {
-    fn look(&self, status: BTreeMap<String, QueueStatus>, since: Duration) {
+    fn record(&self, status: BTreeMap<String, QueueStatus>, since: Duration) {
         let mut samples = self.0.borrow_mut();
         samples.seconds = since.as_secs_f64();
         samples.before = std::mem::replace(&mut samples.last, status);
     }
 
     /// Returns a queue's message counts, traffic totals and rates as JSON.
-    pub(super) fn of(&self, name: &str, status: QueueStatus) -> Json {
+    pub(super) fn queue_stats(&self, name: &str, status: QueueStatus) -> Json {
         let samples = self.0.borrow();
-        let looks = (samples.before.get(name), samples.last.get(name));
-        let (before, last) = if let (Some(before), Some(last)) = looks { (*before, *last) } else { Default::default() };
-        let rate = |of: fn(QueueStatus) -> u64| json!({"rate": per_second(of(last) as f64 - of(before) as f64, samples.seconds)});
+        let pair = (samples.before.get(name), samples.last.get(name));
+        let (before, last) = if let (Some(before), Some(last)) = pair { (*before, *last) } else { Default::default() };
+        let rate = |field: fn(QueueStatus) -> u64| json!({"rate": per_second(field(last) as f64 - field(before) as f64, samples.seconds)});
         let [ready, unacked] = status.bodies;
         json!({
             "messages": status.ready + status.unacked, "messages_details": rate(|it| it.ready + it.unacked),
@@ -75,7 +75,7 @@ impl Rates {
 
 /// Sums the counts and rates of `queues`.
 pub(super) fn sum<'a>(queues: impl Iterator<Item = &'a Json>) -> Json {
-    let mut sum = Rates::default().of("", QueueStatus::default());
+    let mut sum = Rates::default().queue_stats("", QueueStatus::default());
     queues.for_each(|queue| add(&mut sum, queue));
     sum
 }
@@ -86,25 +86,24 @@ fn add(sum: &mut Json, more: &Json) {
         Json::Object(fields) => fields.iter_mut().for_each(|(name, field)| add(field, &more[name.as_str()])),
         Json::Number(number) => {
             let whole = number.as_u64().zip(more.as_u64()).map(|(a, b)| json!(a + b));
-            let broken = || json!(tenths(number.as_f64().unwrap_or(0.0) + more.as_f64().unwrap_or(0.0)));
-            *sum = whole.unwrap_or_else(broken);
+            let fractional = || json!(round_to_tenths(number.as_f64().unwrap_or(0.0) + more.as_f64().unwrap_or(0.0)));
+            *sum = whole.unwrap_or_else(fractional);
         }
         _ => {}
     }
 }
 
 fn per_second(difference: f64, seconds: f64) -> f64 {
-    if seconds > 0.0 { tenths(difference / seconds) } else { 0.0 }
+    if seconds > 0.0 { round_to_tenths(difference / seconds) } else { 0.0 }
 }
 
-fn tenths(number: f64) -> f64 {
+fn round_to_tenths(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
 }
 
 fn stats(total: Traffic, before: Traffic, last: Traffic, seconds: f64) -> Json {
     // Saturate, because the counters restart if a queue is deleted and redeclared between samples.
-    let rate =
-        |of: fn(&Traffic) -> u64| json!({"rate": per_second(of(&last).saturating_sub(of(&before)) as f64, seconds)});
+    let rate = |field: fn(&Traffic) -> u64| json!({"rate": per_second(field(&last).saturating_sub(field(&before)) as f64, seconds)});
     json!({
         "publish": total.published, "publish_details": rate(|traffic| traffic.published),
         "deliver_get": total.delivered, "deliver_get_details": rate(|traffic| traffic.delivered),
@@ -120,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queues_are_summed_with_what_moves_in_them() {
+    fn counts_and_rates_are_summed_over_queues() {
         let rates = Rates::default();
         let queue = |ready, published, got| QueueStatus {
             ready,
@@ -128,9 +127,9 @@ mod tests {
             ..QueueStatus::default()
         };
         let statuses = |queue| [("a".to_owned(), queue), ("b".to_owned(), queue)].into();
-        rates.look(statuses(queue(1, 10, 0)), Duration::from_secs(5));
-        rates.look(statuses(queue(6, 20, 4)), Duration::from_secs(5));
-        let all = ["a", "b", "new"].map(|name| rates.of(name, queue(7, 21, 4)));
+        rates.record(statuses(queue(1, 10, 0)), Duration::from_secs(5));
+        rates.record(statuses(queue(6, 20, 4)), Duration::from_secs(5));
+        let all = ["a", "b", "new"].map(|name| rates.queue_stats(name, queue(7, 21, 4)));
         let sum = sum(all.iter());
         assert_eq!((&sum["messages_ready"], &sum["messages_ready_details"]), (&json!(21), &json!({"rate": 2.0})));
         let stats = &sum["message_stats"];

@@ -14,9 +14,9 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
 
 use super::{
-    answer::Answer,
-    authority::{ADMINISTRATOR, Authority},
     budget::{Budget, JsonCost, Reservation},
+    principal::{ADMINISTRATOR, Principal},
+    response::ApiResponse,
     rights,
 };
 use crate::{
@@ -28,12 +28,12 @@ use crate::{
 const BODY_MAX: usize = 64 << 20;
 
 /// The user name for requests from `warren ctl`. No such user is stored, so no permissions restrict it.
-const OPERATOR: &str = "warren ctl";
+const OPERATOR_USER: &str = "warren ctl";
 
 /// How long to wait for current metadata before a request is refused.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) struct Asked {
+pub(super) struct ApiRequest {
     pub(super) method: Method,
     /// The percent-decoded path segments.
     pub(super) path: Vec<String>,
@@ -41,10 +41,10 @@ pub(super) struct Asked {
     body: Bytes,
     /// The memory reservation for the body and its parsed form.
     _memory: Option<Reservation>,
-    pub(super) by: Authority,
+    pub(super) principal: Principal,
 }
 
-impl Asked {
+impl ApiRequest {
     /// Authenticates and authorizes a request, then reads its body.
     ///
     /// # Errors
@@ -54,35 +54,35 @@ impl Asked {
         server: &Server<impl Platform>,
         budget: &Budget,
         peer: &str,
-    ) -> Result<Self, Answer> {
+    ) -> Result<Self, ApiResponse> {
         let (path, mut query) = read_uri(request.uri())?;
         // RabbitMQ's tools pass the reason for closing a connection in this header.
         if let Some(reason) = request.headers().get("x-reason").and_then(|reason| reason.to_str().ok()) {
             query.entry("reason".to_owned()).or_insert_with(|| reason.to_owned());
         }
         let open = rights::is_public(&path);
-        let by = match credentials(request.headers()) {
-            Some((name, _)) if !server.lets_in(&name, peer) => {
+        let principal = match credentials(request.headers()) {
+            Some((name, _)) if !server.allows_login_from(&name, peer) => {
                 tracing::warn!("{peer}: login as '{name}' by HTTP refused: {GUEST_IS_LOCAL}");
-                return Err(Answer::unauthorized());
+                return Err(ApiResponse::unauthorized());
             }
-            Some((name, password)) if server.is_login(&name, password.as_bytes()).await => {
-                Authority::of(name, server.cluster.meta().access())
+            Some((name, password)) if server.is_valid_login(&name, password.as_bytes()).await => {
+                Principal::for_user(name, server.cluster.meta().access())
             }
-            _ if open => Authority::nobody(),
+            _ if open => Principal::anonymous(),
             Some((name, _)) => {
                 tracing::warn!("{peer}: login as '{name}' by HTTP refused");
-                return Err(Answer::unauthorized());
+                return Err(ApiResponse::unauthorized());
             }
-            _ => return Err(Answer::unauthorized()),
+            _ => return Err(ApiResponse::unauthorized()),
         };
         let method = request.method().clone();
-        let changes = method != Method::GET && method != Method::HEAD;
-        if changes && is_from_elsewhere(request.headers()) {
-            return Err(Answer::forbidden("cross-site requests may not make changes"));
+        let is_write = method != Method::GET && method != Method::HEAD;
+        if is_write && is_cross_site(request.headers()) {
+            return Err(ApiResponse::forbidden("cross-site requests may not make changes"));
         }
         let cluster = &server.cluster;
-        let check = || rights::check(&by, &method, &path, cluster.meta().access());
+        let check = || rights::check(&principal, &method, &path, cluster.meta().access());
         if check().is_err_and(|refusal| refusal.status == hyper::StatusCode::UNAUTHORIZED) {
             // The permission may have been granted through another node a moment ago.
             tokio::select! {
@@ -93,8 +93,8 @@ impl Asked {
         }
         check()?;
         let mut memory = budget.reservation();
-        let body = if changes { read_body(request.into_body(), &mut memory).await } else { Ok(Bytes::new()) };
-        Ok(Self { method, path, query, body: body?, _memory: Some(memory), by })
+        let body = if is_write { read_body(request.into_body(), &mut memory).await } else { Ok(Bytes::new()) };
+        Ok(Self { method, path, query, body: body?, _memory: Some(memory), principal })
     }
 
     pub(super) fn is_import(&self) -> bool {
@@ -106,30 +106,30 @@ impl Asked {
     }
 
     /// Builds a request with administrator rights, for an operator authenticated by the cluster secret.
-    pub(super) fn by_operator(method: &str, path: &str, body: Vec<u8>) -> Result<Self, Answer> {
-        let wrong = |_| Answer::bad_request("invalid HTTP method or path");
-        let (path, query) = read_uri(&path.parse().map_err(|error: InvalidUri| wrong(error.to_string()))?)?;
-        let method = method.parse().map_err(|error: InvalidMethod| wrong(error.to_string()))?;
-        let by = Authority { user: OPERATOR.to_owned(), tags: vec![ADMINISTRATOR.to_owned()] };
-        Ok(Self { method, path, query, body: body.into(), _memory: None, by })
+    pub(super) fn from_operator(method: &str, path: &str, body: Vec<u8>) -> Result<Self, ApiResponse> {
+        let invalid = |_| ApiResponse::bad_request("invalid HTTP method or path");
+        let (path, query) = read_uri(&path.parse().map_err(|error: InvalidUri| invalid(error.to_string()))?)?;
+        let method = method.parse().map_err(|error: InvalidMethod| invalid(error.to_string()))?;
+        let principal = Principal { user: OPERATOR_USER.to_owned(), tags: vec![ADMINISTRATOR.to_owned()] };
+        Ok(Self { method, path, query, body: body.into(), _memory: None, principal })
     }
 
     /// Parses the body as a JSON object. An empty body counts as `{}`.
-    pub(super) fn json(&self) -> Result<Json, Answer> {
+    pub(super) fn json(&self) -> Result<Json, ApiResponse> {
         let text = self.body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.body);
         if text.is_empty() {
             return Ok(Json::Object(serde_json::Map::new()));
         }
         let json: Json = serde_json::from_slice(text)
-            .map_err(|error| Answer::bad_request(format!("the body is not JSON: {error}")))?;
-        if json.is_object() { Ok(json) } else { Err(Answer::bad_request("the body must be a JSON object")) }
+            .map_err(|error| ApiResponse::bad_request(format!("the body is not JSON: {error}")))?;
+        if json.is_object() { Ok(json) } else { Err(ApiResponse::bad_request("the body must be a JSON object")) }
     }
 
     /// Returns a request with the same user and method, the given body, and no path or query.
-    pub(super) fn with(&self, body: &Json) -> Self {
-        let by = Authority { user: self.by.user.clone(), tags: self.by.tags.clone() };
+    pub(super) fn with_body(&self, body: &Json) -> Self {
+        let principal = Principal { user: self.principal.user.clone(), tags: self.principal.tags.clone() };
         let body = body.to_string().into();
-        Self { method: self.method.clone(), path: Vec::new(), query: BTreeMap::new(), body, _memory: None, by }
+        Self { method: self.method.clone(), path: Vec::new(), query: BTreeMap::new(), body, _memory: None, principal }
     }
 
     /// Returns whether the query parameter `name` is `true`.
@@ -139,14 +139,14 @@ impl Asked {
 }
 
 /// Reads a body within the memory budget.
-async fn read_body(mut body: Incoming, memory: &mut Reservation) -> Result<Bytes, Answer> {
+async fn read_body(mut body: Incoming, memory: &mut Reservation) -> Result<Bytes, ApiResponse> {
     let (mut kept, mut cost, mut length) = (Ok(Vec::new()), JsonCost::default(), 0);
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| Answer::bad_request("the body is cut short"))?;
+        let frame = frame.map_err(|_| ApiResponse::bad_request("the body is cut short"))?;
         let Some(chunk) = frame.data_ref() else { continue };
         length += chunk.len();
         if length > BODY_MAX {
-            return Err(Answer::bad_request("the body is longer than 64 MiB"));
+            return Err(ApiResponse::bad_request("the body is longer than 64 MiB"));
         }
         // After a refusal the rest is discarded: most clients read no response until they have sent everything.
         let Ok(bytes) = &mut kept else { continue };
@@ -162,15 +162,15 @@ async fn read_body(mut body: Incoming, memory: &mut Reservation) -> Result<Bytes
 }
 
 /// Returns the decoded path segments and query parameters.
-fn read_uri(uri: &Uri) -> Result<(Vec<String>, BTreeMap<String, String>), Answer> {
+fn read_uri(uri: &Uri) -> Result<(Vec<String>, BTreeMap<String, String>), ApiResponse> {
     let decoded = |part: &str| percent_decode_str(part).decode_utf8().map(|part| part.into_owned());
     let parts = uri.path().split('/').filter(|part| !part.is_empty());
     let path: Result<_, _> = parts.map(decoded).collect();
     let query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
-    let path: Vec<String> = path.map_err(|_| Answer::bad_request("the path is not UTF-8"))?;
+    let path: Vec<String> = path.map_err(|_| ApiResponse::bad_request("the path is not UTF-8"))?;
     // In every route that has a virtual host, it is the third segment. A zero byte ends its name in the metadata.
     if path.get(2).is_some_and(|segment| segment.contains('\0')) {
-        return Err(Answer::bad_request("the name of a virtual host or user cannot contain a zero byte"));
+        return Err(ApiResponse::bad_request("the name of a virtual host or user cannot contain a zero byte"));
     }
     Ok((path, query))
 }
@@ -186,7 +186,7 @@ fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
 
 /// Returns whether a browser sent the request for a page of another site (CSRF). Browsers add the user's credentials
 /// automatically.
-fn is_from_elsewhere(headers: &HeaderMap) -> bool {
+fn is_cross_site(headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).and_then(|value: &header::HeaderValue| value.to_str().ok());
     if text(header::HeaderName::from_static("sec-fetch-site"))
         .is_some_and(|site| site != "same-origin" && site != "none")
@@ -218,17 +218,17 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_other_sites_change_nothing() {
+    fn cross_site_requests_are_detected() {
         let here = ("host", "127.0.0.1:15672");
         for own in [
             vec![here],
             vec![here, ("origin", "http://127.0.0.1:15672")],
             vec![here, ("sec-fetch-site", "same-origin")],
         ] {
-            assert!(!is_from_elsewhere(&headers(&own)), "{own:?}");
+            assert!(!is_cross_site(&headers(&own)), "{own:?}");
         }
         for other in [("origin", "http://evil.example"), ("origin", "null"), ("sec-fetch-site", "cross-site")] {
-            assert!(is_from_elsewhere(&headers(&[here, other])), "{other:?}");
+            assert!(is_cross_site(&headers(&[here, other])), "{other:?}");
         }
     }
 }

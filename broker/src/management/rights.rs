@@ -5,7 +5,7 @@
 use hyper::Method;
 
 use self::Role::{Administrator, Anyone, Login, Management, Monitoring, Policymaker};
-use super::{answer::Answer, authority::Authority};
+use super::{principal::Principal, response::ApiResponse};
 use crate::routing::Access;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,26 +69,31 @@ const ROUTES: &[(&str, Role, &str)] = &[
 ///
 /// # Errors
 /// 404 if the route is not in `ROUTES`; 401 if the user may not call it.
-pub(super) fn check(by: &Authority, method: &Method, path: &[String], access: &Access) -> Result<(), Answer> {
+pub(super) fn check(
+    principal: &Principal,
+    method: &Method,
+    path: &[String],
+    access: &Access,
+) -> Result<(), ApiResponse> {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
     let rows = ROUTES.iter().filter(|(methods, ..)| methods.split(' ').any(|listed| listed == method));
     let mut routes = rows.flat_map(|(_, role, patterns)| patterns.split(' ').map(move |pattern| (*role, pattern)));
-    let (role, pattern) = routes.find(|(_, pattern)| matches(pattern, path)).ok_or_else(Answer::not_found)?;
+    let (role, pattern) = routes.find(|(_, pattern)| matches(pattern, path)).ok_or_else(ApiResponse::not_found)?;
     let (allowed, reason) = match role {
         Anyone | Login => (true, ""),
-        _ if !by.has(&["management", "monitoring", "policymaker"]) => (false, "Not management user"),
+        _ if !principal.has_any_tag(&["management", "monitoring", "policymaker"]) => (false, "Not management user"),
         Management => (true, ""),
-        Policymaker => (by.has(&["policymaker"]), "Not policymaker user"),
-        Monitoring => (by.monitors(), "Not monitor user"),
-        Administrator => (by.is_administrator(), "Not administrator user"),
+        Policymaker => (principal.has_any_tag(&["policymaker"]), "Not policymaker user"),
+        Monitoring => (principal.can_monitor(), "Not monitor user"),
+        Administrator => (principal.is_administrator(), "Not administrator user"),
     };
     if !allowed {
-        return Err(Answer::not_authorised(reason));
+        return Err(ApiResponse::not_authorised(reason));
     }
     for (expected, vhost) in segments(pattern).zip(path) {
-        let needs_permission = expected == "<permitted>" || expected == "<visible>" && !by.is_administrator();
-        if needs_permission && !access.may_enter(&by.user, vhost) {
-            return Err(Answer::not_authorised("User not authorised to access virtual host"));
+        let needs_permission = expected == "<permitted>" || expected == "<visible>" && !principal.is_administrator();
+        if needs_permission && !access.may_enter(&principal.user, vhost) {
+            return Err(ApiResponse::not_authorised("User not authorised to access virtual host"));
         }
     }
     Ok(())

@@ -6,11 +6,11 @@ use serde_json::{Value as Json, json};
 
 use super::{
     Management,
-    answer::Answer,
-    authority::ADMINISTRATOR,
-    changes::{created, done, short},
-    objects::by_name,
-    request::Asked,
+    changes::{created, no_content, short_string},
+    objects::sorted_by_name,
+    principal::ADMINISTRATOR,
+    request::ApiRequest,
+    response::ApiResponse,
 };
 use crate::{
     cluster::Cluster,
@@ -31,64 +31,65 @@ const ALGORITHMS: [(Hashing, &str); 3] = [
 
 /// A user as given in a request body or a definitions file.
 #[derive(Clone)]
-pub(super) enum Described {
+pub(super) enum UserDefinition {
     /// The password is already hashed.
-    Stored(User),
-    Told {
+    Hashed(User),
+    Plaintext {
         password: String,
         tags: Vec<String>,
     },
 }
 
-impl Described {
+impl UserDefinition {
     /// Returns the user if the password is already hashed.
-    pub(super) fn stored(&self) -> Option<&User> {
+    pub(super) fn hashed(&self) -> Option<&User> {
         match self {
-            Self::Stored(user) => Some(user),
-            Self::Told { .. } => None,
+            Self::Hashed(user) => Some(user),
+            Self::Plaintext { .. } => None,
         }
     }
 
-    pub(super) async fn user<P: Platform>(self, cluster: &Cluster<P>) -> User {
+    pub(super) async fn into_user<P: Platform>(self, cluster: &Cluster<P>) -> User {
         match self {
-            Self::Stored(user) => user,
-            Self::Told { password, tags } => cluster.user(password, tags).await,
+            Self::Hashed(user) => user,
+            Self::Plaintext { password, tags } => cluster.user(password, tags).await,
         }
     }
 }
 
-pub(super) fn everything() -> Permission {
+pub(super) fn full_permission() -> Permission {
     Permission { configure: ALL.to_owned(), write: ALL.to_owned(), read: ALL.to_owned() }
 }
 
 impl<P: Platform> Management<P> {
     pub(super) fn users(&self) -> Vec<Json> {
         let meta = self.cluster.meta();
-        let made = meta.access().users().map(|(name, user)| {
+        let stored = meta.access().users().map(|(name, user)| {
             let named = |(hashing, name): &(Hashing, &'static str)| (*hashing == user.hashing).then_some(*name);
             json!({
                 "name": name, "password_hash": BASE64_STANDARD.encode(&user.password),
                 "hashing_algorithm": ALGORITHMS.iter().find_map(named), "tags": user.tags, "limits": {},
             })
         });
-        let set = self.server.config.users.keys().filter(|name| meta.access().user(name).is_none());
-        let set = set.map(|name| json!({"name": name, "tags": [ADMINISTRATOR], "limits": {}}));
-        by_name(made.chain(set))
+        let configured = self.server.config.users.keys().filter(|name| meta.access().user(name).is_none());
+        let configured = configured.map(|name| json!({"name": name, "tags": [ADMINISTRATOR], "limits": {}}));
+        sorted_by_name(stored.chain(configured))
     }
 
     pub(super) fn permissions(&self) -> Vec<Json> {
         let meta = self.cluster.meta();
         let permission = |user: &str, vhost: &str, [configure, write, read]: [&str; 3]| json!({"user": user, "vhost": vhost, "configure": configure, "write": write, "read": read});
-        let given = meta
+        let granted = meta
             .access()
             .permissions()
             .iter()
             .map(|((user, vhost), it)| permission(user, vhost, [&it.configure, &it.write, &it.read]));
         // Users from a node's configuration have full permissions in every virtual host.
-        let set = self.server.config.users.keys().filter(|name| meta.access().user(name).is_none());
-        let set: Vec<&String> = set.collect();
-        let everywhere = meta.vhosts().flat_map(|vhost| set.iter().map(move |user| permission(user, vhost, [ALL; 3])));
-        given.chain(everywhere).collect()
+        let configured = self.server.config.users.keys().filter(|name| meta.access().user(name).is_none());
+        let configured: Vec<&String> = configured.collect();
+        let everywhere =
+            meta.vhosts().flat_map(|vhost| configured.iter().map(move |user| permission(user, vhost, [ALL; 3])));
+        granted.chain(everywhere).collect()
     }
 
     pub(super) fn topic_permissions(&self) -> Vec<Json> {
@@ -101,32 +102,32 @@ impl<P: Platform> Management<P> {
             .collect()
     }
 
-    pub(super) async fn put_user(&self, asked: &Asked, name: &str) -> Result<Answer, Answer> {
-        short(name)?;
-        let user = user(&asked.json()?)?.user(&self.cluster).await;
+    pub(super) async fn put_user(&self, request: &ApiRequest, name: &str) -> Result<ApiResponse, ApiResponse> {
+        short_string(name)?;
+        let user = user(&request.json()?)?.into_user(&self.cluster).await;
         let known = self.server.has_user(name);
-        self.keep_rights(name).await?;
+        self.preserve_permissions(name).await?;
         self.change_access(AccessChange::User { name: name.to_owned(), user: Some(user) }).await?;
         Ok(created(!known))
     }
 
     /// Stores full permissions for a user from the node's configuration, so that the user keeps them when the API
     /// changes the password or tags.
-    pub(super) async fn keep_rights(&self, user: &str) -> Result<(), Answer> {
+    pub(super) async fn preserve_permissions(&self, user: &str) -> Result<(), ApiResponse> {
         if !self.server.has_user(user) || self.cluster.meta().access().user(user).is_some() {
             return Ok(());
         }
         let vhosts: Vec<String> = self.cluster.meta().vhosts().map(str::to_owned).collect();
         for vhost in vhosts {
-            let permission = Some(everything());
+            let permission = Some(full_permission());
             self.change_access(AccessChange::Permission { user: user.to_owned(), vhost, permission }).await?;
         }
         Ok(())
     }
 
-    pub(super) async fn delete_user(&self, name: &str) -> Result<Answer, Answer> {
+    pub(super) async fn delete_user(&self, name: &str) -> Result<ApiResponse, ApiResponse> {
         if !self.server.has_user(name) {
-            return Err(Answer::not_found());
+            return Err(ApiResponse::not_found());
         }
         self.change_access(AccessChange::User { name: name.to_owned(), user: None }).await?;
         for connection in self.connections().await.iter().filter(|it| it["user"] == name) {
@@ -134,30 +135,35 @@ impl<P: Platform> Management<P> {
             let reason = format!("user '{name}' is deleted");
             self.close_connection(connection["name"].as_str().unwrap_or_default(), &reason).await.ok();
         }
-        Ok(done())
+        Ok(no_content())
     }
 
-    pub(super) async fn delete_users(&self, asked: &Asked) -> Result<Answer, Answer> {
-        let body = asked.json()?;
+    pub(super) async fn delete_users(&self, request: &ApiRequest) -> Result<ApiResponse, ApiResponse> {
+        let body = request.json()?;
         let named = body["users"].as_array().into_iter().flatten().filter_map(Json::as_str);
         // Users that do not exist count as already deleted.
         for name in named.filter(|name| self.server.has_user(name)) {
             self.delete_user(name).await?;
         }
-        Ok(done())
+        Ok(no_content())
     }
 
-    pub(super) async fn permit(&self, asked: &Asked, vhost: &str, user: &str) -> Result<Answer, Answer> {
-        let body = asked.json()?;
+    pub(super) async fn set_permissions(
+        &self,
+        request: &ApiRequest,
+        vhost: &str,
+        user: &str,
+    ) -> Result<ApiResponse, ApiResponse> {
+        let body = request.json()?;
         let permission = permission(&body)?;
         if !self.server.has_user(user) || !self.cluster.meta().has_vhost(vhost) {
-            return Err(Answer::bad_request("vhost_or_user_not_found"));
+            return Err(ApiResponse::bad_request("vhost_or_user_not_found"));
         }
         if self.cluster.meta().access().user(user).is_none() {
-            if permission == everything() {
-                return Ok(done());
+            if permission == full_permission() {
+                return Ok(no_content());
             }
-            return Err(Answer::bad_request(format!(
+            return Err(ApiResponse::bad_request(format!(
                 "'{user}' comes from the nodes' settings, and may do everything: give it a password here first (PUT \
                  /api/users/{user}), then permissions"
             )));
@@ -169,23 +175,30 @@ impl<P: Platform> Management<P> {
         Ok(created(!known))
     }
 
-    pub(super) async fn forbid(&self, vhost: &str, user: &str) -> Result<Answer, Answer> {
+    pub(super) async fn clear_permissions(&self, vhost: &str, user: &str) -> Result<ApiResponse, ApiResponse> {
         let key = (user.to_owned(), vhost.to_owned());
         if !self.cluster.meta().access().permissions().contains_key(&key) {
-            return Err(Answer::not_found());
+            return Err(ApiResponse::not_found());
         }
         let (user, vhost) = key;
         self.change_access(AccessChange::Permission { user, vhost, permission: None }).await?;
-        Ok(done())
+        Ok(no_content())
     }
 
-    pub(super) async fn permit_topics(&self, asked: &Asked, vhost: &str, user: &str) -> Result<Answer, Answer> {
-        let body = asked.json()?;
-        let exchange = body["exchange"].as_str().ok_or_else(|| Answer::bad_request("exchange is missing"))?;
+    pub(super) async fn set_topic_permissions(
+        &self,
+        request: &ApiRequest,
+        vhost: &str,
+        user: &str,
+    ) -> Result<ApiResponse, ApiResponse> {
+        let body = request.json()?;
+        let exchange = body["exchange"].as_str().ok_or_else(|| ApiResponse::bad_request("exchange is missing"))?;
         let permission = topic_permission(&body)?;
         self.check_vhost(vhost)?;
         if self.cluster.meta().access().user(user).flatten().is_none() {
-            return Err(Answer::bad_request(format!("user '{user}' does not exist or is defined only in --users")));
+            return Err(ApiResponse::bad_request(format!(
+                "user '{user}' does not exist or is defined only in --users"
+            )));
         }
         let change = AccessChange::Topics {
             user: user.to_owned(),
@@ -194,57 +207,65 @@ impl<P: Platform> Management<P> {
             permission: Some(permission),
         };
         self.change_access(change).await?;
-        Ok(Answer::status(StatusCode::CREATED))
+        Ok(ApiResponse::status(StatusCode::CREATED))
     }
 
     /// Removes a user's topic permissions for the exchange `only`, or for all exchanges.
-    pub(super) async fn forbid_topics(&self, vhost: &str, user: &str, only: Option<&str>) -> Result<Answer, Answer> {
+    pub(super) async fn clear_topic_permissions(
+        &self,
+        vhost: &str,
+        user: &str,
+        only: Option<&str>,
+    ) -> Result<ApiResponse, ApiResponse> {
         let of_user = |key: &&(String, String, String)| {
             key.0 == user && key.1 == vhost && only.is_none_or(|exchange| key.2 == exchange)
         };
         let keys: Vec<_> = self.cluster.meta().access().topics().keys().filter(of_user).cloned().collect();
         if keys.is_empty() {
-            return Err(Answer::not_found());
+            return Err(ApiResponse::not_found());
         }
         for (user, vhost, exchange) in keys {
             self.change_access(AccessChange::Topics { user, vhost, exchange, permission: None }).await?;
         }
-        Ok(done())
+        Ok(no_content())
     }
 
-    pub(super) async fn change_access(&self, change: AccessChange) -> Result<(), Answer> {
-        self.cluster.change(MetaOperation::Access(change)).await.map_err(|refusal| Answer::bad_request(refusal.text))
+    pub(super) async fn change_access(&self, change: AccessChange) -> Result<(), ApiResponse> {
+        self.cluster
+            .change(MetaOperation::Access(change))
+            .await
+            .map_err(|refusal| ApiResponse::bad_request(refusal.text))
     }
 }
 
-pub(super) fn user(body: &Json) -> Result<Described, Answer> {
+pub(super) fn user(body: &Json) -> Result<UserDefinition, ApiResponse> {
     let tags = match &body["tags"] {
         Json::Null => Vec::new(),
         Json::String(text) => text.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
         Json::Array(tags) => tags.iter().filter_map(Json::as_str).map(str::to_owned).collect(),
-        other => return Err(Answer::bad_request(format!("tags must be a string or a list, not {other}"))),
+        other => return Err(ApiResponse::bad_request(format!("tags must be a string or a list, not {other}"))),
     };
     if let Some(password) = body["password"].as_str() {
-        return Ok(Described::Told { password: password.to_owned(), tags });
+        return Ok(UserDefinition::Plaintext { password: password.to_owned(), tags });
     }
     let hash = body["password_hash"].as_str();
-    let hash = hash.ok_or_else(|| Answer::bad_request("password is missing, and so is password_hash"))?;
-    let password = BASE64_STANDARD.decode(hash).map_err(|_| Answer::bad_request("password_hash is not base64"))?;
+    let hash = hash.ok_or_else(|| ApiResponse::bad_request("password is missing, and so is password_hash"))?;
+    let password = BASE64_STANDARD.decode(hash).map_err(|_| ApiResponse::bad_request("password_hash is not base64"))?;
     let hashing = match body["hashing_algorithm"].as_str() {
         None => Hashing::default(),
         Some(name) => {
             let known = ALGORITHMS.iter().find(|(_, known)| *known == name).map(|(hashing, _)| *hashing);
-            known.ok_or_else(|| Answer::bad_request(format!("hashing_algorithm '{name}' is not supported")))?
+            known.ok_or_else(|| ApiResponse::bad_request(format!("hashing_algorithm '{name}' is not supported")))?
         }
     };
     let user = User { password, hashing, tags };
-    if !user.is_sound() {
-        return Err(Answer::bad_request("password_hash is not a valid Argon2 hash, or is too costly to verify"));
+    if !user.has_valid_hash() {
+        return Err(ApiResponse::bad_request("password_hash is not a valid Argon2 hash, or is too costly to verify"));
     }
-    Ok(Described::Stored(user))
+    Ok(UserDefinition::Hashed(user))
 }
 
-pub(super) fn permission(body: &Json) -> Result<Permission, Answer> {
+pub(super) fn permission(body: &Json) -> Result<Permission, ApiResponse> {
     Ok(Permission {
         configure: pattern(body, "configure")?,
         write: pattern(body, "write")?,
@@ -252,7 +273,7 @@ pub(super) fn permission(body: &Json) -> Result<Permission, Answer> {
     })
 }
 
-pub(super) fn topic_permission(body: &Json) -> Result<TopicPermission, Answer> {
+pub(super) fn topic_permission(body: &Json) -> Result<TopicPermission, ApiResponse> {
     Ok(TopicPermission { write: pattern(body, "write")?, read: pattern(body, "read")? })
 }
 
@@ -260,10 +281,10 @@ pub(super) fn topic_permission(body: &Json) -> Result<TopicPermission, Answer> {
 ///
 /// # Errors
 /// 400 if the field is missing or is not a valid regular expression.
-fn pattern(body: &Json, name: &str) -> Result<String, Answer> {
-    let text = body[name].as_str().ok_or_else(|| Answer::bad_request(format!("{name} is missing")))?;
+fn pattern(body: &Json, name: &str) -> Result<String, ApiResponse> {
+    let text = body[name].as_str().ok_or_else(|| ApiResponse::bad_request(format!("{name} is missing")))?;
     match crate::routing::compile_pattern(text) {
         Ok(_) => Ok(text.to_owned()),
-        Err(error) => Err(Answer::bad_request(format!("{name} is not a valid regular expression: {error}"))),
+        Err(error) => Err(ApiResponse::bad_request(format!("{name} is not a valid regular expression: {error}"))),
     }
 }

@@ -6,7 +6,7 @@ use amq_protocol::{
 };
 use serde_json::{Map, Value as Json, json};
 
-use super::{answer::Answer, changes::short};
+use super::{changes::short_string, response::ApiResponse};
 use crate::routing::{Arguments, Value};
 
 /// Converts stored `Arguments` to a JSON object.
@@ -54,7 +54,7 @@ fn from_amqp(value: &AMQPValue) -> Json {
 }
 
 /// Merges the fields of `more` into `object`, overwriting fields with the same name.
-pub(super) fn extended(mut object: Json, more: &Json) -> Json {
+pub(super) fn merge(mut object: Json, more: &Json) -> Json {
     if let (Some(fields), Some(more)) = (object.as_object_mut(), more.as_object()) {
         fields.extend(more.clone());
     }
@@ -65,20 +65,20 @@ pub(super) fn extended(mut object: Json, more: &Json) -> Json {
 ///
 /// # Errors
 /// 400 if a key exceeds 255 bytes.
-pub(super) fn to_table(json: &Json) -> Result<FieldTable, Answer> {
+pub(super) fn to_table(json: &Json) -> Result<FieldTable, ApiResponse> {
     let mut table = FieldTable::default();
     for (name, value) in json.as_object().into_iter().flatten() {
-        table.insert(short(name)?, to_amqp(value)?);
+        table.insert(short_string(name)?, to_amqp(value)?);
     }
     Ok(table)
 }
 
 /// Converts a JSON object to `Arguments`, the form stored in the metadata.
-pub(super) fn to_arguments(json: &Json) -> Result<Arguments, Answer> {
+pub(super) fn to_arguments(json: &Json) -> Result<Arguments, ApiResponse> {
     Ok(crate::amqp::arguments(&to_table(json)?))
 }
 
-fn to_amqp(json: &Json) -> Result<AMQPValue, Answer> {
+fn to_amqp(json: &Json) -> Result<AMQPValue, ApiResponse> {
     Ok(match json {
         Json::Null => AMQPValue::Void,
         Json::Bool(value) => AMQPValue::Boolean(*value),
@@ -132,7 +132,7 @@ pub(super) fn from_properties(properties: &AMQPProperties) -> Json {
 ///
 /// # Errors
 /// 400 if a string property or header name exceeds 255 bytes.
-pub(super) fn to_properties(json: &Json) -> Result<AMQPProperties, Answer> {
+pub(super) fn to_properties(json: &Json) -> Result<AMQPProperties, ApiResponse> {
     let text = |name: &str| json.get(name).and_then(Json::as_str);
     let number = |name: &str| json.get(name).and_then(Json::as_u64);
     let small = |name: &str| number(name).and_then(|number| u8::try_from(number).ok());
@@ -152,7 +152,7 @@ pub(super) fn to_properties(json: &Json) -> Result<AMQPProperties, Answer> {
     ];
     for (name, set) in texts {
         if let Some(text) = text(name) {
-            properties = set(properties, short(text)?);
+            properties = set(properties, short_string(text)?);
         }
     }
     if let Some(mode) = small("delivery_mode") {
@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_and_properties_come_back_as_they_were() {
+    fn tables_and_properties_round_trip() {
         let table = json!({"a": 1, "b": "x", "c": [true, null, -2.5], "d": {"e": {}}});
         assert_eq!(to_table(&table).map(|table| from_table(&table)).ok(), Some(table));
         let properties = json!({

@@ -6,20 +6,22 @@
 //!
 //! Like all traffic between nodes, requests are encrypted and authenticated only if the nodes share a secret.
 
-mod ask;
+mod client;
 mod members;
 mod report;
 mod serve;
 
 use std::{collections::BTreeMap, fmt};
 
-pub(crate) use ask::exchange;
-pub use ask::{AskError, Asker, ask};
+pub(crate) use client::request_once;
+pub use client::{OperatorTransport, RequestError, send_request};
 pub use report::NodeReport;
 use serde::{Deserialize, Serialize};
-pub(crate) use serve::{Api, Desk};
+pub(crate) use serve::{AdminServer, ApiHandler};
 pub use warren_platform::GroupMembers;
 
+#[doc(hidden)]
+pub use crate::compat::operator::*;
 use crate::{
     cluster::ConsumerName,
     platform::NodeId,
@@ -62,11 +64,11 @@ pub enum Request {
 impl Request {
     /// Describes the requested change for the log. Returns `None` for read-only requests, and for API requests, which
     /// are logged separately.
-    fn change(&self) -> Option<String> {
+    fn describe_change(&self) -> Option<String> {
         Some(match self {
-            Self::TransferLeader { queue, to } => format!("make {to} the leader of {}", queue_named(queue)),
-            Self::GrowQueue { queue, node } => format!("promote {node} to voter of {}", queue_named(queue)),
-            Self::ShrinkQueue { queue, node } => format!("demote {node} to learner of {}", queue_named(queue)),
+            Self::TransferLeader { queue, to } => format!("make {to} the leader of {}", describe_queue(queue)),
+            Self::GrowQueue { queue, node } => format!("promote {node} to voter of {}", describe_queue(queue)),
+            Self::ShrinkQueue { queue, node } => format!("demote {node} to learner of {}", describe_queue(queue)),
             Self::AddMember { node, address } => format!("add {node} at {address} to the cluster"),
             Self::RemoveMember { node } => format!("remove {node} from the cluster"),
             Self::CloseConnection { name, reason } => format!("close connection {name}: {reason}"),
@@ -83,7 +85,7 @@ impl Request {
 }
 
 /// Formats a queue's name for messages, adding its virtual host unless that is "/".
-fn queue_named(full_name: &str) -> String {
+fn describe_queue(full_name: &str) -> String {
     match split(full_name) {
         (ROOT, name) => format!("queue '{name}'"),
         (vhost, name) => format!("queue '{name}' in vhost '{vhost}'"),
@@ -136,13 +138,13 @@ impl fmt::Display for Change {
             Self::Leader { from: Some(from), to } => write!(f, "the leader changed from {from} to {to}"),
             Self::Leader { from: None, to } => write!(f, "the leader is now {to}"),
             Self::Voters { before: Some(before), after } => {
-                write!(f, "the voters changed from {} to {}", listed(before), listed(after))
+                write!(f, "the voters changed from {} to {}", format_nodes(before), format_nodes(after))
             }
-            Self::Voters { before: None, after } => write!(f, "the voters are now {}", listed(after)),
+            Self::Voters { before: None, after } => write!(f, "the voters are now {}", format_nodes(after)),
             Self::Cluster { before: Some(before), after } => {
-                write!(f, "the members changed from {} to {}", listed(before), listed(after))
+                write!(f, "the members changed from {} to {}", format_nodes(before), format_nodes(after))
             }
-            Self::Cluster { before: None, after } => write!(f, "the members are now {}", listed(after)),
+            Self::Cluster { before: None, after } => write!(f, "the members are now {}", format_nodes(after)),
             Self::Drained { node, drained: true } => {
                 write!(f, "{node} is drained: it accepts no clients, and other nodes lead its queues")
             }
@@ -152,7 +154,7 @@ impl fmt::Display for Change {
 }
 
 /// Formats node ids as "n1, n3", or "none" if the list is empty.
-pub fn listed(nodes: &[NodeId]) -> String {
+pub fn format_nodes(nodes: &[NodeId]) -> String {
     if nodes.is_empty() {
         return "none".to_owned();
     }

@@ -28,7 +28,7 @@ pub struct NodeReport {
 }
 
 impl NodeReport {
-    pub(crate) fn of<P: Platform>(cluster: &Cluster<P>) -> Self {
+    pub(crate) fn collect<P: Platform>(cluster: &Cluster<P>) -> Self {
         let platform = cluster.platform();
         let now = platform.now();
         Self {
@@ -39,7 +39,7 @@ impl NodeReport {
             },
             uptime: now,
             memory: platform.memory_used(),
-            contents: cluster.contents(),
+            contents: cluster.memory_bytes(),
             disk_is_low: cluster.disk_is_low(),
             connections_total: cluster.clients().total(),
             connections: cluster.clients().status(now),

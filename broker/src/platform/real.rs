@@ -7,8 +7,8 @@
 
 mod disk;
 mod identity;
-mod journal;
 mod memory;
+mod observation_log;
 mod secret;
 mod stream;
 
@@ -36,12 +36,14 @@ pub use stream::RealStream;
 use tokio::net::{TcpListener, TcpStream};
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::journal::Journal;
+use self::observation_log::ObservationLogger;
 use super::{Chaos, Listener, NodeId, Observation, Platform, Sabotage};
+#[doc(hidden)]
+pub use crate::compat::platform_real::*;
 
 /// The time after which TCP drops the connection to an unresponsive peer, with or without data in flight. The Linux
 /// default is about 15 minutes, or never if idle. The simulated network uses the same values.
-const SILENCE_MAX: Duration = Duration::from_secs(20);
+const DEAD_PEER_TIMEOUT: Duration = Duration::from_secs(20);
 const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -60,7 +62,7 @@ pub struct RealPlatform {
     secure: Vec<(String, Identity)>,
     /// The cluster listen address, and the shared secret that authenticates nodes.
     secret: Option<(String, Secret)>,
-    journal: Rc<Journal>,
+    journal: Rc<ObservationLogger>,
 }
 
 impl RealPlatform {
@@ -144,7 +146,7 @@ impl Platform for RealPlatform {
     }
 
     fn memory_used(&self) -> Option<u64> {
-        memory::named_in("/proc/self/status", "VmRSS:")
+        memory::read_proc_bytes("/proc/self/status", "VmRSS:")
     }
 
     fn files_open(&self) -> Option<(u64, u64)> {
@@ -155,7 +157,7 @@ impl Platform for RealPlatform {
     }
 
     fn certificates_end(&self) -> Option<Duration> {
-        self.secure.iter().filter_map(|(_, identity)| identity.ends()).min()
+        self.secure.iter().filter_map(|(_, identity)| identity.expires_at()).min()
     }
 
     fn build(&self) -> Option<&'static str> {
@@ -181,11 +183,11 @@ impl Platform for RealPlatform {
     }
 
     fn observe(&self, observation: Observation) {
-        self.journal.tell(&observation);
+        self.journal.log(&observation);
     }
 
     fn observes_entries(&self) -> bool {
-        Journal::lists_entries()
+        ObservationLogger::logs_entries()
     }
 
     #[inline(always)]
@@ -200,12 +202,12 @@ impl Platform for RealPlatform {
 }
 
 /// The real clock and network for `warren ctl`, which runs without a node.
-pub struct RealAsker {
+pub struct RealAdminTransport {
     origin: Instant,
     secret: Option<Secret>,
 }
 
-impl RealAsker {
+impl RealAdminTransport {
     #[expect(clippy::disallowed_methods, reason = "the real clock")]
     #[expect(clippy::new_without_default, reason = "each instance has a different clock origin")]
     pub fn new() -> Self {
@@ -218,7 +220,7 @@ impl RealAsker {
     }
 }
 
-impl crate::operator::Asker for RealAsker {
+impl crate::operator::OperatorTransport for RealAdminTransport {
     type Stream = RealStream;
 
     async fn connect(&self, address: &str) -> io::Result<RealStream> {
@@ -240,22 +242,22 @@ async fn dial(address: &str, secret: Option<&Secret>) -> io::Result<RealStream> 
     let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
         .await
         .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("{address} does not answer")))??;
-    prepare(&stream)?;
+    configure_socket(&stream)?;
     Ok(match secret {
-        Some(secret) => RealStream::greeting(stream, secret),
+        Some(secret) => RealStream::connect_peer(stream, secret),
         None => RealStream::plain(stream),
     })
 }
 
 /// Enables `TCP_NODELAY` for low latency, and keepalive and a user timeout to detect dead peers.
-fn prepare(stream: &TcpStream) -> io::Result<()> {
+fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    let probes = (SILENCE_MAX - KEEP_ALIVE_IDLE).as_secs() / KEEP_ALIVE_INTERVAL.as_secs();
+    let probes = (DEAD_PEER_TIMEOUT - KEEP_ALIVE_IDLE).as_secs() / KEEP_ALIVE_INTERVAL.as_secs();
     socket.set_tcp_keepalive(
         &TcpKeepalive::new().with_time(KEEP_ALIVE_IDLE).with_interval(KEEP_ALIVE_INTERVAL).with_retries(probes as u32),
     )?;
-    socket.set_tcp_user_timeout(Some(SILENCE_MAX))
+    socket.set_tcp_user_timeout(Some(DEAD_PEER_TIMEOUT))
 }
 
 /// A bound TCP port.
@@ -282,9 +284,9 @@ impl Listener for RealListener {
 
     async fn accept(&mut self) -> io::Result<(RealStream, String)> {
         let (stream, peer) = self.listener.accept().await?;
-        prepare(&stream)?;
+        configure_socket(&stream)?;
         let stream = match (&self.secret, &self.identity) {
-            (Some(secret), _) => RealStream::greeted(stream, secret),
+            (Some(secret), _) => RealStream::accept_peer(stream, secret),
             (None, Some(identity)) => RealStream::secure(stream, identity),
             (None, None) => RealStream::plain(stream),
         };
@@ -320,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn files_keep_what_is_written_to_them_under_the_names_they_are_given() {
+    fn files_can_be_written_truncated_renamed_and_removed() {
         on_platform(async |platform| {
             let disk = platform.disk();
             let file = disk.open("a", OpenMode::New).await.expect("it is new");
@@ -342,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_carries_bytes_both_ways_at_once_and_a_closed_port_refuses() {
+    fn connections_are_bidirectional_and_a_closed_port_refuses() {
         on_platform(async |platform| {
             let mut listener = platform.listen("127.0.0.1:0").await.expect("a free port");
             let address = listener.local_address().expect("it is bound").to_string();
@@ -351,7 +353,7 @@ mod tests {
                 assert!(stream.socket().nodelay().expect("readable"));
                 let socket = SockRef::from(stream.socket());
                 assert!(socket.keepalive().expect("readable"));
-                assert_eq!(socket.tcp_user_timeout().expect("readable"), Some(SILENCE_MAX));
+                assert_eq!(socket.tcp_user_timeout().expect("readable"), Some(DEAD_PEER_TIMEOUT));
                 let mut bytes = [0; 4];
                 stream.read_exact(&mut bytes).await.expect("four bytes come");
                 drop(listener);

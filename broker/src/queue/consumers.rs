@@ -23,7 +23,7 @@ use crate::session::Session;
 pub(super) struct Consumers {
     all: BTreeMap<ConsumerKey, Consumer>,
     /// The consumers that have credit, ordered by priority and ticket. The first receives the next message.
-    line: BTreeMap<(Reverse<i32>, u64), ConsumerKey>,
+    rotation: BTreeMap<(Reverse<i32>, u64), ConsumerKey>,
     /// All consumers, in the order in which they attached.
     arrivals: BTreeSet<(u64, ConsumerKey)>,
     /// Whether only the oldest consumer receives messages.
@@ -51,7 +51,7 @@ pub(super) struct Consumer {
 
 /// The options with which a consumer attaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Wishes {
+pub(super) struct ConsumerOptions {
     pub(super) prefetch: Option<u32>,
     pub(super) acks: Acks,
     pub(super) priority: i32,
@@ -78,11 +78,11 @@ impl Consumers {
     }
 
     /// Creates an empty set. With `single_active`, only one consumer at a time receives messages.
-    pub(super) fn serving(single_active: bool) -> Self {
+    pub(super) fn new(single_active: bool) -> Self {
         Self { single_active, ..Self::default() }
     }
 
-    pub(super) fn serves_single(&mut self, single_active: bool) {
+    pub(super) fn set_single_active(&mut self, single_active: bool) {
         self.single_active = single_active;
     }
 
@@ -98,13 +98,13 @@ impl Consumers {
     }
 
     /// Rebuilds the consumer set from snapshot data.
-    pub(super) fn restored(all: BTreeMap<ConsumerKey, Consumer>, ticket_last: u64) -> Self {
+    pub(super) fn from_snapshot(all: BTreeMap<ConsumerKey, Consumer>, ticket_last: u64) -> Self {
         let arrivals = all.iter().map(|(&key, consumer)| (consumer.joined, key)).collect();
         let mut consumers = Self { ticket_last, arrivals, ..Self::default() };
         for (&key, consumer) in &all {
             consumers.hash.add(consumer_hash(key, consumer));
             if let Some(ticket) = consumer.ticket {
-                consumers.line.insert((Reverse(consumer.priority), ticket), key);
+                consumers.rotation.insert((Reverse(consumer.priority), ticket), key);
             }
         }
         consumers.all = all;
@@ -116,7 +116,7 @@ impl Consumers {
     pub(super) fn attach(
         &mut self,
         key: ConsumerKey,
-        Wishes { prefetch, acks, priority, exclusive }: Wishes,
+        ConsumerOptions { prefetch, acks, priority, exclusive }: ConsumerOptions,
         held: u32,
     ) -> Option<Option<u32>> {
         if self.all.contains_key(&key) {
@@ -141,7 +141,7 @@ impl Consumers {
         self.hash.remove(consumer_hash(key, &consumer));
         self.arrivals.remove(&(consumer.joined, key));
         if let Some(ticket) = consumer.ticket {
-            let listed = self.line.remove(&(Reverse(consumer.priority), ticket));
+            let listed = self.rotation.remove(&(Reverse(consumer.priority), ticket));
             assert_eq!(listed, Some(key), "a ticket maps to its consumer");
         }
         true
@@ -154,7 +154,7 @@ impl Consumers {
     }
 
     /// Pauses a consumer by giving it no credit. Returns the new limit like [`Self::limit`].
-    pub(super) fn hold(&mut self, key: ConsumerKey) -> Option<Option<u32>> {
+    pub(super) fn pause(&mut self, key: ConsumerKey) -> Option<Option<u32>> {
         self.set_limit(key, Some(0))
     }
 
@@ -181,16 +181,16 @@ impl Consumers {
 
     /// Returns whether any consumer can receive a message now.
     pub(super) fn any_credit(&self) -> bool {
-        if self.single_active { self.active().is_some() } else { !self.line.is_empty() }
+        if self.single_active { self.active().is_some() } else { !self.rotation.is_empty() }
     }
 
     /// Returns whether any consumer has credit, ignoring single-active mode. Used only by a planted bug.
-    pub(super) fn any_in_line(&self) -> bool {
-        !self.line.is_empty()
+    pub(super) fn any_in_rotation(&self) -> bool {
+        !self.rotation.is_empty()
     }
 
     /// Returns whether the consumer is on standby because another consumer is the single active one.
-    pub(super) fn waits(&self, key: ConsumerKey) -> bool {
+    pub(super) fn is_standby(&self, key: ConsumerKey) -> bool {
         self.single_active && self.all.contains_key(&key) && self.arrivals.first().is_some_and(|(_, it)| *it != key)
     }
 
@@ -205,9 +205,9 @@ impl Consumers {
     /// increments its unacked count. `last_first` enables a planted bug.
     pub(super) fn serve_next(&mut self, last_first: bool) -> Option<(ConsumerKey, Acks)> {
         let next = match self.active().filter(|_| self.single_active) {
-            Some(place) => self.line.get_key_value(&place),
-            None if last_first => self.line.last_key_value(),
-            None => self.line.first_key_value(),
+            Some(place) => self.rotation.get_key_value(&place),
+            None if last_first => self.rotation.last_key_value(),
+            None => self.rotation.first_key_value(),
         };
         let (&(_, ticket), &key) = next?;
         let acks = self.all[&key].acks;
@@ -224,7 +224,7 @@ impl Consumers {
 
     /// Returns one credit to the consumer after a message is settled or requeued. Does nothing if the consumer has been
     /// cancelled.
-    pub(super) fn released(&mut self, key: ConsumerKey) {
+    pub(super) fn return_credit(&mut self, key: ConsumerKey) {
         if self.all.contains_key(&key) {
             self.update(key, |consumer| {
                 consumer.held = consumer.held.checked_sub(1).expect("the consumer has an unacked message");
@@ -246,12 +246,12 @@ impl Consumers {
         let before = consumer.ticket;
         change(consumer);
         if let Some(ticket) = before.filter(|_| consumer.ticket.is_none()) {
-            self.line.remove(&(Reverse(consumer.priority), ticket));
+            self.rotation.remove(&(Reverse(consumer.priority), ticket));
         }
         if consumer.ticket.is_none() && consumer.has_credit() {
             self.ticket_last += 1;
             consumer.ticket = Some(self.ticket_last);
-            self.line.insert((Reverse(consumer.priority), self.ticket_last), key);
+            self.rotation.insert((Reverse(consumer.priority), self.ticket_last), key);
         }
         self.hash.add(consumer_hash(key, consumer));
     }

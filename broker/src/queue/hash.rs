@@ -6,7 +6,7 @@
 
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
-use super::{ChannelKey, Message, Terms};
+use super::{ChannelKey, Message, MessageAttributes};
 use crate::routing::Arguments;
 
 /// A type tag included in each item's hash, so that items of different types cannot cancel out.
@@ -66,7 +66,7 @@ pub(super) fn message(message: &Message) -> u64 {
 }
 
 /// Combines a message's hash with its expiry time and priority.
-pub(super) fn content(message: u64, terms: Terms) -> u64 {
+pub(super) fn content(message: u64, terms: MessageAttributes) -> u64 {
     let mut bytes = [0; 17];
     bytes[..8].copy_from_slice(&message.to_le_bytes());
     bytes[8..16].copy_from_slice(&terms.expires_at.unwrap_or(0).to_le_bytes());

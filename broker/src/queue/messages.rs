@@ -7,11 +7,11 @@ use std::{
 };
 
 use super::{
-    ChannelKey, Delivery, Message, MessageNumber, Reason, Terms,
+    ChannelKey, Delivery, Message, MessageAttributes, MessageNumber, Reason,
     hash::{self, Kind, StateHash},
     paging::{
-        Content, Draft, LONG_QUEUE_FACTOR, MESSAGE_OVERHEAD_BYTES, PAGE_BYTES, PAGES_OF_A_BACKLOG,
-        PAGES_OF_A_LONG_QUEUE, Run, Spot, Write,
+        BACKLOG_PAGES, Content, LONG_QUEUE_FACTOR, LONG_QUEUE_PAGES, MESSAGE_OVERHEAD_BYTES, MessageLocation,
+        PAGE_BYTES, PageBuilder, PagedRun, Write,
     },
     two_priorities::{Head, Turn},
 };
@@ -19,16 +19,16 @@ use crate::session::Session;
 
 /// The sort key of a ready message: highest priority first, then earliest due time (in delay queues only), then lowest
 /// message number.
-pub(super) type Place = (Reverse<u8>, u64, MessageNumber);
+pub(super) type SortKey = (Reverse<u8>, u64, MessageNumber);
 
 /// Every message of the queue.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Messages {
-    ready: BTreeMap<Place, Item>,
+    ready: BTreeMap<SortKey, Item>,
     /// Whether ready messages are ordered by due time. If so, `runs` is empty.
     by_time: bool,
     /// Runs of ready messages that are paged out to disk, keyed by the sort key of each run's first message.
-    runs: BTreeMap<Place, Run>,
+    runs: BTreeMap<SortKey, PagedRun>,
     /// How many messages are in `runs`.
     run_length: u64,
     held: BTreeMap<MessageNumber, Held>,
@@ -38,9 +38,9 @@ pub(super) struct Messages {
     dead: BTreeMap<MessageNumber, (Item, Reason)>,
     bytes: u64,
     /// The part of `bytes` that is in memory.
-    bytes_here: u64,
+    bytes_in_memory: u64,
     /// The bytes of memory used by ready messages, including per-message overhead.
-    ready_here: u64,
+    ready_memory: u64,
     /// Bytes of the bodies of ready messages.
     ready_bytes: u64,
     hash: StateHash,
@@ -50,7 +50,7 @@ pub(super) struct Messages {
 #[derive(Clone, Debug)]
 pub(super) struct Item {
     pub(super) content: Content,
-    pub(super) terms: Terms,
+    pub(super) terms: MessageAttributes,
     /// The number of times the message was requeued.
     pub(super) count: u32,
     /// The number of failed deliveries of the message.
@@ -66,12 +66,12 @@ pub(super) struct Item {
 pub(super) struct Held {
     pub(super) item: Item,
     pub(super) channel: ChannelKey,
-    pub(super) taker: Taker,
+    pub(super) taker: Recipient,
 }
 
 /// Whether a channel received a message through a consumer or through `basic.get`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(super) enum Taker {
+pub(super) enum Recipient {
     Consumer(u64),
     /// Fetched by the `basic.get` with this sequence number in the channel's session.
     Get {
@@ -80,14 +80,20 @@ pub(super) enum Taker {
 }
 
 impl Item {
-    pub(super) fn new(message: Message, terms: Terms, count: u32, failures: u32) -> Self {
+    pub(super) fn new(message: Message, terms: MessageAttributes, count: u32, failures: u32) -> Self {
         let (hash, body) = (hash::message(&message), message.body.len() as u64);
         let properties = u32::try_from(message.properties.len()).unwrap_or(u32::MAX);
-        Self { content: Content::Here(message), terms, count, failures, body, properties, hash }
+        Self { content: Content::InMemory(message), terms, count, failures, body, properties, hash }
     }
 
     /// Creates an item for a paged-out message that has never been delivered.
-    pub(super) fn paged(spot: Spot, hash: u64, terms: Terms, body: u64, properties: u32) -> Self {
+    pub(super) fn paged(
+        spot: MessageLocation,
+        hash: u64,
+        terms: MessageAttributes,
+        body: u64,
+        properties: u32,
+    ) -> Self {
         Self { content: Content::Paged(spot), terms, count: 0, failures: 0, body, properties, hash }
     }
 
@@ -104,9 +110,9 @@ impl Item {
     }
 
     /// Returns the message if it is in memory. Otherwise returns an empty message and the location on disk.
-    pub(super) fn message(&self) -> (Message, Option<Spot>) {
+    pub(super) fn message(&self) -> (Message, Option<MessageLocation>) {
         match &self.content {
-            Content::Here(message) => (message.clone(), None),
+            Content::InMemory(message) => (message.clone(), None),
             Content::Paged(spot) => (Message::default(), Some(spot.clone())),
         }
     }
@@ -117,11 +123,11 @@ impl Item {
         Self { count: self.count.saturating_add(1), failures, ..self }
     }
 
-    pub(super) fn with_terms(self, terms: Terms) -> Self {
+    pub(super) fn with_terms(self, terms: MessageAttributes) -> Self {
         Self { terms, ..self }
     }
 
-    fn place(&self, number: MessageNumber, by_time: bool) -> Place {
+    fn sort_key(&self, number: MessageNumber, by_time: bool) -> SortKey {
         let due = self.terms.expires_at.filter(|_| by_time).unwrap_or(0);
         (Reverse(self.terms.priority), due, number)
     }
@@ -130,28 +136,28 @@ impl Item {
         u64::from(self.properties) + self.body
     }
 
-    fn bytes_here(&self) -> u64 {
-        if matches!(self.content, Content::Here(_)) { self.bytes() } else { 0 }
+    fn bytes_in_memory(&self) -> u64 {
+        if matches!(self.content, Content::InMemory(_)) { self.bytes() } else { 0 }
     }
 
     /// Returns the message's size in memory including overhead, or 0 if it is paged out.
-    fn weight_here(&self) -> u64 {
-        if matches!(self.content, Content::Here(_)) { self.bytes() + MESSAGE_OVERHEAD_BYTES } else { 0 }
+    fn memory_footprint(&self) -> u64 {
+        if matches!(self.content, Content::InMemory(_)) { self.bytes() + MESSAGE_OVERHEAD_BYTES } else { 0 }
     }
 
     /// Returns whether the message is in memory and has never been delivered.
     fn is_fresh(&self) -> bool {
-        self.count == 0 && self.failures == 0 && matches!(self.content, Content::Here(_))
+        self.count == 0 && self.failures == 0 && matches!(self.content, Content::InMemory(_))
     }
 }
 
 impl Messages {
     /// The ready messages that are not in [`Self::runs`].
-    pub(super) fn ready(&self) -> &BTreeMap<Place, Item> {
+    pub(super) fn ready(&self) -> &BTreeMap<SortKey, Item> {
         &self.ready
     }
 
-    pub(super) fn runs(&self) -> impl Iterator<Item = &Run> {
+    pub(super) fn runs(&self) -> impl Iterator<Item = &PagedRun> {
         self.runs.values()
     }
 
@@ -160,7 +166,7 @@ impl Messages {
         if self.by_time != by_time {
             self.by_time = by_time;
             let ready = std::mem::take(&mut self.ready).into_iter();
-            self.ready = ready.map(|(place, item)| (item.place(place.2, by_time), item)).collect();
+            self.ready = ready.map(|(key, item)| (item.sort_key(key.2, by_time), item)).collect();
         }
     }
 
@@ -180,8 +186,8 @@ impl Messages {
         self.bytes
     }
 
-    pub(super) fn bytes_here(&self) -> u64 {
-        self.bytes_here
+    pub(super) fn bytes_in_memory(&self) -> u64 {
+        self.bytes_in_memory
     }
 
     pub(super) fn ready_bytes(&self) -> u64 {
@@ -193,104 +199,104 @@ impl Messages {
     }
 
     /// Returns the sort key of the first ready message by strict priority, and whether it is in a paged run.
-    fn next(&self) -> Option<(Place, bool)> {
-        let ready = self.ready.first_key_value().map(|(place, _)| (*place, false));
-        ready.into_iter().chain(self.runs.first_key_value().map(|(place, _)| (*place, true))).min()
+    fn next(&self) -> Option<(SortKey, bool)> {
+        let ready = self.ready.first_key_value().map(|(key, _)| (*key, false));
+        ready.into_iter().chain(self.runs.first_key_value().map(|(key, _)| (*key, true))).min()
     }
 
     /// Returns the sort key of the ready message that `turn` selects, and whether it is in a paged run.
-    fn next_in(&self, turn: Turn) -> Option<(Place, bool)> {
-        const NORMAL: Place = (Reverse(0), 0, MessageNumber(0));
+    fn next_in(&self, turn: Turn) -> Option<(SortKey, bool)> {
+        const NORMAL: SortKey = (Reverse(0), 0, MessageNumber(0));
         let first = self.next()?;
         if turn == Turn::Strict || first.0 >= NORMAL {
             return Some(first);
         }
-        let ready = self.ready.range(NORMAL..).next().map(|(place, _)| (*place, false));
-        let normal = ready.into_iter().chain(self.runs.range(NORMAL..).next().map(|(place, _)| (*place, true))).min();
-        let is_requeued = |place| self.ready.get(&place).is_some_and(|item| item.count > 0);
-        let head = |place: Place| Head { number: place.2, is_requeued: is_requeued(place) };
+        let ready = self.ready.range(NORMAL..).next().map(|(key, _)| (*key, false));
+        let normal = ready.into_iter().chain(self.runs.range(NORMAL..).next().map(|(key, _)| (*key, true))).min();
+        let is_requeued = |key| self.ready.get(&key).is_some_and(|item| item.count > 0);
+        let head = |key: SortKey| Head { number: key.2, is_requeued: is_requeued(key) };
         normal.filter(|normal| turn.serves_normal(head(normal.0), head(first.0))).or(Some(first))
     }
 
     /// Returns the number and attributes of the next message to deliver.
-    pub(super) fn first(&self, turn: Turn) -> Option<(MessageNumber, Terms)> {
-        let (place, paged) = self.next_in(turn)?;
+    pub(super) fn first(&self, turn: Turn) -> Option<(MessageNumber, MessageAttributes)> {
+        let (key, paged) = self.next_in(turn)?;
         let terms = match paged {
-            true => self.runs.get(&place)?.first_terms()?,
-            false => self.ready.get(&place)?.terms,
+            true => self.runs.get(&key)?.first_attributes()?,
+            false => self.ready.get(&key)?.terms,
         };
-        Some((place.2, terms))
+        Some((key.2, terms))
     }
 
     pub(super) fn add_ready(&mut self, number: MessageNumber, item: Item) {
         assert!(!self.held.contains_key(&number), "message {} is ready and held at once", number.0);
         self.count_ready(number, &item);
-        let old = self.ready.insert(item.place(number, self.by_time), item);
+        let old = self.ready.insert(item.sort_key(number, self.by_time), item);
         assert!(old.is_none(), "message {} is ready twice", number.0);
     }
 
     fn count_ready(&mut self, number: MessageNumber, item: &Item) {
         self.bytes += item.bytes();
-        self.bytes_here += item.bytes_here();
-        self.ready_here += item.weight_here();
+        self.bytes_in_memory += item.bytes_in_memory();
+        self.ready_memory += item.memory_footprint();
         self.ready_bytes += item.body;
         self.hash.add(ready_hash(number, item));
     }
 
     /// Adds a run of paged-out messages restored from a snapshot.
-    pub(super) fn add_run(&mut self, run: Run) {
+    pub(super) fn add_run(&mut self, run: PagedRun) {
         run.iter().for_each(|(number, item)| self.count_ready(number, &item));
-        self.keep_run(run);
+        self.insert_run(run);
     }
 
-    fn keep_run(&mut self, run: Run) {
-        if let Some(place) = run.place() {
+    fn insert_run(&mut self, run: PagedRun) {
+        if let Some(key) = run.sort_key() {
             self.run_length += run.len();
-            let old = self.runs.insert(place, run);
-            assert!(old.is_none(), "message {} is ready twice", place.2.0);
+            let old = self.runs.insert(key, run);
+            assert!(old.is_none(), "message {} is ready twice", key.2.0);
         }
     }
 
     /// Removes and returns the next message to deliver.
     pub(super) fn take_ready(&mut self, turn: Turn) -> Option<(MessageNumber, Item)> {
-        let (place, paged) = self.next_in(turn)?;
-        self.take_at(place, paged)
+        let (key, paged) = self.next_in(turn)?;
+        self.take_at(key, paged)
     }
 
     /// Removes all ready messages and calls `on_removed` with each number, in queue order.
-    pub(super) fn take_all_ready(&mut self, mut gone: impl FnMut(MessageNumber)) {
-        while let Some((place, paged)) = self.next() {
+    pub(super) fn take_all_ready(&mut self, mut on_removed: impl FnMut(MessageNumber)) {
+        while let Some((key, paged)) = self.next() {
             if !paged {
-                self.take_at(place, paged);
-                gone(place.2);
+                self.take_at(key, paged);
+                on_removed(key.2);
                 continue;
             }
-            let mut run = self.runs.remove(&place).expect("the run is at the head of the queue");
+            let mut run = self.runs.remove(&key).expect("the run is at the head of the queue");
             self.run_length -= run.len();
-            let other = self.next().map(|(place, _)| place);
-            while run.place().is_some_and(|place| other.is_none_or(|other| place < other))
+            let other = self.next().map(|(key, _)| key);
+            while run.sort_key().is_some_and(|key| other.is_none_or(|other| key < other))
                 && let Some((number, item)) = run.first()
             {
-                self.taken(number, &item);
-                gone(number);
+                self.uncount_ready(number, &item);
+                on_removed(number);
                 run.next += 1;
             }
-            self.keep_run(run);
+            self.insert_run(run);
         }
     }
 
-    fn take_at(&mut self, place: Place, paged: bool) -> Option<(MessageNumber, Item)> {
+    fn take_at(&mut self, key: SortKey, paged: bool) -> Option<(MessageNumber, Item)> {
         let (number, item) = if paged {
-            let mut run = self.runs.remove(&place)?;
+            let mut run = self.runs.remove(&key)?;
             let first = run.first()?;
             self.run_length -= run.len();
             run.next += 1;
-            self.keep_run(run);
+            self.insert_run(run);
             first
         } else {
-            (place.2, self.ready.remove(&place)?)
+            (key.2, self.ready.remove(&key)?)
         };
-        self.taken(number, &item);
+        self.uncount_ready(number, &item);
         Some((number, item))
     }
 
@@ -300,108 +306,114 @@ impl Messages {
         if !new_first {
             return self.take_ready(turn);
         }
-        let new = self.ready.iter().find(|(_, item)| item.count == 0).map(|(place, _)| (*place, false));
-        let paged = self.runs.first_key_value().map(|(place, _)| (*place, true));
+        let new = self.ready.iter().find(|(_, item)| item.count == 0).map(|(key, _)| (*key, false));
+        let paged = self.runs.first_key_value().map(|(key, _)| (*key, true));
         match new.into_iter().chain(paged).min() {
-            Some((place, paged)) => self.take_at(place, paged),
+            Some((key, paged)) => self.take_at(key, paged),
             None => self.take_ready(turn),
         }
     }
 
     /// Pages out ready messages from the back of the queue, in pages of `page` bytes, while they use more memory than
     /// `max_bytes` plus one page.
-    pub(super) fn page_out_last(&mut self, most: u64, page: u64, write: Write<'_>) {
+    pub(super) fn page_out_last(&mut self, max_bytes: u64, page: u64, write: Write<'_>) {
         let page = page * self.page_factor() as u64;
-        let most = if self.is_backlog() { 0 } else { most };
-        while self.ready_here > most + page && !self.by_time {
+        let max_bytes = if self.is_backlog() { 0 } else { max_bytes };
+        while self.ready_memory > max_bytes + page && !self.by_time {
             let (mut last, mut weight) = (Vec::new(), 0);
             while weight < page
                 && let Some(entry) = self.ready.last_entry().filter(|entry| entry.get().is_fresh())
             {
-                let (place, item) = entry.remove_entry();
-                weight += item.weight_here();
-                last.push((place, item));
+                let (key, item) = entry.remove_entry();
+                weight += item.memory_footprint();
+                last.push((key, item));
             }
             if last.is_empty() {
                 // The last ready message cannot join a run, for example because it was requeued. Leave paging to the
                 // next snapshot.
                 return;
             }
-            self.write_runs(last.into_iter().rev(), Draft::of_about(weight as usize), write);
+            self.write_runs(last.into_iter().rev(), PageBuilder::with_capacity(weight as usize), write);
         }
     }
 
     fn is_backlog(&self) -> bool {
-        self.runs.len() >= PAGES_OF_A_BACKLOG
+        self.runs.len() >= BACKLOG_PAGES
     }
 
     fn page_factor(&self) -> usize {
-        if self.runs.len() < PAGES_OF_A_LONG_QUEUE { 1 } else { LONG_QUEUE_FACTOR }
+        if self.runs.len() < LONG_QUEUE_PAGES { 1 } else { LONG_QUEUE_FACTOR }
     }
 
     /// Writes in-memory ready messages to pages, starting with `builder`. `fresh` must be in queue order.
-    fn write_runs(&mut self, fresh: impl IntoIterator<Item = (Place, Item)>, mut draft: Draft, write: Write<'_>) {
+    fn write_runs(
+        &mut self,
+        fresh: impl IntoIterator<Item = (SortKey, Item)>,
+        mut builder: PageBuilder,
+        write: Write<'_>,
+    ) {
         let bytes_max = PAGE_BYTES * self.page_factor();
-        for (place, item) in fresh {
-            if !draft.add(place.2, &item, bytes_max) {
-                let full = std::mem::take(&mut draft).finish(write);
-                full.into_iter().for_each(|run| self.keep_run(run));
-                assert!(draft.add(place.2, &item, bytes_max), "an empty page takes any message");
+        for (key, item) in fresh {
+            if !builder.add(key.2, &item, bytes_max) {
+                let full = std::mem::take(&mut builder).finish(write);
+                full.into_iter().for_each(|run| self.insert_run(run));
+                assert!(builder.add(key.2, &item, bytes_max), "an empty page takes any message");
             }
-            self.bytes_here -= item.bytes();
-            self.ready_here -= item.weight_here();
+            self.bytes_in_memory -= item.bytes();
+            self.ready_memory -= item.memory_footprint();
         }
-        draft.finish(write).into_iter().for_each(|run| self.keep_run(run));
+        builder.finish(write).into_iter().for_each(|run| self.insert_run(run));
     }
 
     /// Pages out all messages if they use at least `min_bytes` of memory. In a queue with a backlog, undelivered
     /// messages are always paged out.
-    pub(super) fn page_out(&mut self, least: u64, write: Write<'_>) {
-        let all = self.bytes_here >= least;
+    pub(super) fn page_out(&mut self, min_bytes: u64, write: Write<'_>) {
+        let all = self.bytes_in_memory >= min_bytes;
         if !all && !self.is_backlog() {
             return;
         }
         let in_line = |item: &Item| item.is_fresh() && !self.by_time;
         let fresh: Vec<_> = self.ready.extract_if(.., |_, item| in_line(item)).collect();
-        self.write_runs(fresh, Draft::default(), write);
+        self.write_runs(fresh, PageBuilder::default(), write);
         if !all {
             return;
         }
         let held = self.held.values_mut().map(|held| &mut held.item);
         let others = held.chain(self.dead.values_mut().map(|(item, _)| item)).chain(self.ready.values_mut());
-        let mut here: Vec<&mut Item> = others.filter(|item| matches!(item.content, Content::Here(_))).collect();
-        while !here.is_empty() {
-            let (mut draft, mut ends) = (Draft::default(), vec![0]);
-            for item in &here {
-                let Content::Here(message) = &item.content else { continue };
-                ends.push(draft.write(message));
-                if draft.is_full() {
+        let mut in_memory: Vec<&mut Item> =
+            others.filter(|item| matches!(item.content, Content::InMemory(_))).collect();
+        while !in_memory.is_empty() {
+            let (mut builder, mut ends) = (PageBuilder::default(), vec![0]);
+            for item in &in_memory {
+                let Content::InMemory(message) = &item.content else { continue };
+                ends.push(builder.write(message));
+                if builder.is_full() {
                     break;
                 }
             }
-            let page = draft.page(write);
-            for (item, span) in here.drain(..ends.len() - 1).zip(ends.windows(2)) {
-                self.bytes_here -= item.bytes();
-                item.content = Content::Paged(Spot { page: page.clone(), start: span[0], end: span[1] });
+            let page = builder.finish_without_index(write);
+            for (item, span) in in_memory.drain(..ends.len() - 1).zip(ends.windows(2)) {
+                self.bytes_in_memory -= item.bytes();
+                item.content = Content::Paged(MessageLocation { page: page.clone(), start: span[0], end: span[1] });
             }
         }
-        self.ready_here = 0;
-        assert_eq!(self.bytes_here, 0, "everything went to pages");
+        self.ready_memory = 0;
+        assert_eq!(self.bytes_in_memory, 0, "everything went to pages");
     }
 
-    fn taken(&mut self, number: MessageNumber, item: &Item) {
+    fn uncount_ready(&mut self, number: MessageNumber, item: &Item) {
         self.bytes -= item.bytes();
-        self.bytes_here -= item.bytes_here();
-        self.ready_here -= item.weight_here();
+        self.bytes_in_memory -= item.bytes_in_memory();
+        self.ready_memory -= item.memory_footprint();
         self.ready_bytes -= item.body;
         self.hash.remove(ready_hash(number, item));
     }
 
     pub(super) fn add_held(&mut self, number: MessageNumber, held: Held) {
-        let place = held.item.place(number, self.by_time);
-        assert!(!self.ready.contains_key(&place), "message {} is held and ready at once", number.0);
+        let key = held.item.sort_key(number, self.by_time);
+        assert!(!self.ready.contains_key(&key), "message {} is held and ready at once", number.0);
         self.bytes += held.item.bytes();
-        self.bytes_here += held.item.bytes_here();
+        self.bytes_in_memory += held.item.bytes_in_memory();
         self.hash.add(held_hash(number, &held));
         self.by_channel.entry(held.channel).or_default().insert(number);
         let old = self.held.insert(number, held);
@@ -420,23 +432,23 @@ impl Messages {
         let held = self.held.remove(&number).expect("a channel's messages are among the held ones");
         assert_eq!(held.channel, channel, "a held message is listed under its holder");
         self.bytes -= held.item.bytes();
-        self.bytes_here -= held.item.bytes_here();
+        self.bytes_in_memory -= held.item.bytes_in_memory();
         self.hash.remove(held_hash(number, &held));
         Some(held)
     }
 
     pub(super) fn add_dead(&mut self, number: MessageNumber, item: Item, reason: Reason) {
         self.bytes += item.bytes();
-        self.bytes_here += item.bytes_here();
+        self.bytes_in_memory += item.bytes_in_memory();
         self.hash.add(dead_hash(number, &item, reason));
         self.dead.insert(number, (item, reason));
     }
 
     /// Removes a pending dead letter and returns whether it existed.
-    pub(super) fn bury(&mut self, number: MessageNumber) -> bool {
+    pub(super) fn remove_dead(&mut self, number: MessageNumber) -> bool {
         let Some((item, reason)) = self.dead.remove(&number) else { return false };
         self.bytes -= item.bytes();
-        self.bytes_here -= item.bytes_here();
+        self.bytes_in_memory -= item.bytes_in_memory();
         self.hash.remove(dead_hash(number, &item, reason));
         true
     }
@@ -445,7 +457,7 @@ impl Messages {
     pub(super) fn without_counts(self) -> Self {
         let forgotten = |item: Item| Item { count: 0, failures: 0, ..item };
         let mut messages = Self::default();
-        self.ready.into_iter().for_each(|(place, item)| messages.add_ready(place.2, forgotten(item)));
+        self.ready.into_iter().for_each(|(key, item)| messages.add_ready(key.2, forgotten(item)));
         self.runs.into_values().for_each(|run| messages.add_run(run));
         for (number, held) in self.held {
             messages.add_held(number, Held { item: forgotten(held.item), ..held });
@@ -460,7 +472,7 @@ impl Messages {
     }
 
     /// Returns the number of unacked messages that `channel` received through `taker`.
-    pub(super) fn held_through(&self, channel: ChannelKey, taker: Taker) -> u32 {
+    pub(super) fn held_through(&self, channel: ChannelKey, taker: Recipient) -> u32 {
         let count = self.held_by(channel).filter(|number| self.held[number].taker == taker).count();
         u32::try_from(count).unwrap_or(u32::MAX)
     }
@@ -483,8 +495,8 @@ fn dead_hash(number: MessageNumber, item: &Item, reason: Reason) -> u64 {
 fn held_hash(number: MessageNumber, held: &Held) -> u64 {
     let [node, incarnation, channel] = hash::channel(held.channel);
     let (taker, id) = match held.taker {
-        Taker::Consumer(consumer) => (0, consumer),
-        Taker::Get { sequence } => (1, sequence),
+        Recipient::Consumer(consumer) => (0, consumer),
+        Recipient::Get { sequence } => (1, sequence),
     };
     let (count, failures) = (held.item.count.into(), held.item.failures.into());
     let content = hash::content(held.item.hash, held.item.terms);

@@ -15,21 +15,23 @@ mod consumers;
 mod hash;
 mod messages;
 mod paging;
+mod planted_bugs;
 mod reconcile;
 mod rules;
 mod snapshot;
 mod state;
-mod tamper;
 mod two_priorities;
 
 use bytes::Bytes;
-pub use paging::{PAGE_BYTES, Spot, Write};
+pub use paging::{MessageLocation, PAGE_BYTES, Write};
 pub use rules::{DeadLetters, Overflow, Rules};
 use serde::{Deserialize, Serialize};
 pub use snapshot::RestoreError;
 pub use state::QueueState;
 pub use warren_platform::Reason;
 
+#[doc(hidden)]
+pub use crate::compat::queue::*;
 use crate::{routing::Arguments, session::Session};
 
 /// A message's number in its queue: 1 and up in the order of the log, never reused.
@@ -62,7 +64,7 @@ pub struct Message {
 
 /// The expiry time and priority of a queued message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct MessageAttributes {
     /// The expiry time in milliseconds, on the clock of the queue's command timestamps.
     pub expires_at: Option<u64>,
     /// Messages with a higher priority are delivered first.
@@ -77,7 +79,7 @@ pub struct DeadLetter {
     pub message: Message,
     pub reason: Reason,
     /// The message's location on disk, if it is paged out.
-    pub paged: Option<Spot>,
+    pub paged: Option<MessageLocation>,
 }
 
 /// One log entry: consecutive operations of one session, numbered from `first`.
@@ -236,7 +238,7 @@ pub struct Delivery {
     pub failures: u32,
     /// Where the message is on this node's disk, until it has been read.
     #[serde(skip)]
-    pub paged: Option<Spot>,
+    pub paged: Option<MessageLocation>,
 }
 
 /// An output of applying a command. All replicas produce the same effects, and each node acts on the effects for its

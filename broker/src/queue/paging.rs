@@ -9,8 +9,8 @@ use std::cmp::Reverse;
 use bytes::Bytes;
 
 use super::{
-    Message, MessageNumber, Terms,
-    messages::{Item, Place},
+    Message, MessageAttributes, MessageNumber,
+    messages::{Item, SortKey},
 };
 use crate::storage::Page;
 
@@ -19,13 +19,13 @@ pub const PAGE_BYTES: usize = 256 << 10;
 
 /// The page count at which a queue switches to larger pages. This limits overhead, because every snapshot lists all
 /// pages and every start reads their indexes.
-pub(super) const PAGES_OF_A_LONG_QUEUE: usize = 512;
+pub(super) const LONG_QUEUE_PAGES: usize = 512;
 /// The factor by which the page size grows for a long queue.
 pub(super) const LONG_QUEUE_FACTOR: usize = 2;
 
 /// The page count at which a queue starts paging out every full page of ready messages. Its consumers read from disk
 /// anyway, and messages kept in memory would be rewritten by every snapshot, which delays publishers.
-pub(super) const PAGES_OF_A_BACKLOG: usize = 8;
+pub(super) const BACKLOG_PAGES: usize = 8;
 
 /// The approximate memory overhead per message. It counts towards filling a page. Otherwise hundreds of thousands of
 /// small messages would accumulate and stall the node when they are written.
@@ -37,19 +37,19 @@ pub type Write<'a> = &'a mut dyn FnMut(Bytes, Bytes) -> Page;
 /// A message's contents, either in memory or paged out to disk.
 #[derive(Clone, Debug)]
 pub(super) enum Content {
-    Here(Message),
-    Paged(Spot),
+    InMemory(Message),
+    Paged(MessageLocation),
 }
 
 /// The location of a paged-out message: a page and a byte range in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Spot {
+pub struct MessageLocation {
     pub(super) page: Page,
     pub(super) start: u32,
     pub(super) end: u32,
 }
 
-impl Spot {
+impl MessageLocation {
     /// Returns the page that contains the message.
     pub fn page(&self) -> &Page {
         &self.page
@@ -72,16 +72,16 @@ impl Spot {
 
 /// A sequence of ready, never delivered messages stored in one page, in queue order.
 #[derive(Clone, Debug)]
-pub(super) struct Run {
+pub(super) struct PagedRun {
     pub(super) page: Page,
-    pub(super) base: Base,
+    pub(super) base: IndexBase,
     /// The position in the page of the first message that is still queued.
     pub(super) next: u32,
 }
 
 /// The base values that the entries of a page index are relative to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(super) struct Base {
+pub(super) struct IndexBase {
     number: u64,
     expires_at: u64,
     priority: u8,
@@ -89,7 +89,7 @@ pub(super) struct Base {
 
 /// The 28-byte entry for one message in a page index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Slot {
+struct IndexEntry {
     hash: u64,
     number: u32,
     /// The expiry time in milliseconds after [`IndexBase::expires_at`], plus 1. Zero means that the message does not
@@ -100,9 +100,9 @@ struct Slot {
     properties: u32,
 }
 
-const SLOT_BYTES: usize = 28;
+const INDEX_ENTRY_BYTES: usize = 28;
 
-impl Slot {
+impl IndexEntry {
     fn write(self, index: &mut Vec<u8>) {
         index.extend(self.hash.to_le_bytes());
         for number in [self.number, self.expires, self.end, self.body, self.properties] {
@@ -111,7 +111,7 @@ impl Slot {
     }
 
     fn read(index: &[u8], position: u32) -> Option<Self> {
-        let bytes = index.get(position as usize * SLOT_BYTES..)?.first_chunk::<SLOT_BYTES>()?;
+        let bytes = index.get(position as usize * INDEX_ENTRY_BYTES..)?.first_chunk::<INDEX_ENTRY_BYTES>()?;
         let number = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
         Some(Self {
             hash: u64::from_le_bytes(bytes[..8].try_into().expect("eight bytes")),
@@ -124,29 +124,30 @@ impl Slot {
     }
 }
 
-impl Run {
+impl PagedRun {
     /// How many messages are left.
     pub(super) fn len(&self) -> u64 {
-        self.page.index().len() as u64 / SLOT_BYTES as u64 - u64::from(self.next)
+        self.page.index().len() as u64 / INDEX_ENTRY_BYTES as u64 - u64::from(self.next)
     }
 
     /// The message at `position` of the page.
     fn at(&self, position: u32) -> Option<(MessageNumber, Item)> {
-        let slot = Slot::read(self.page.index(), position)?;
-        let start = position.checked_sub(1).and_then(|before| Slot::read(self.page.index(), before));
-        let spot = Spot { page: self.page.clone(), start: start.map_or(0, |before| before.end), end: slot.end };
-        let number = MessageNumber(self.base.number + u64::from(slot.number));
-        Some((number, Item::paged(spot, slot.hash, self.terms(slot), slot.body.into(), slot.properties)))
+        let entry = IndexEntry::read(self.page.index(), position)?;
+        let start = position.checked_sub(1).and_then(|before| IndexEntry::read(self.page.index(), before));
+        let location =
+            MessageLocation { page: self.page.clone(), start: start.map_or(0, |before| before.end), end: entry.end };
+        let number = MessageNumber(self.base.number + u64::from(entry.number));
+        Some((number, Item::paged(location, entry.hash, self.attributes(entry), entry.body.into(), entry.properties)))
     }
 
-    fn terms(&self, slot: Slot) -> Terms {
-        let expires_at = slot.expires.checked_sub(1).map(|after| self.base.expires_at + u64::from(after));
-        Terms { expires_at, priority: self.base.priority }
+    fn attributes(&self, entry: IndexEntry) -> MessageAttributes {
+        let expires_at = entry.expires.checked_sub(1).map(|after| self.base.expires_at + u64::from(after));
+        MessageAttributes { expires_at, priority: self.base.priority }
     }
 
     /// Returns the expiry time and priority of the first remaining message.
-    pub(super) fn first_terms(&self) -> Option<Terms> {
-        Slot::read(self.page.index(), self.next).map(|slot| self.terms(slot))
+    pub(super) fn first_attributes(&self) -> Option<MessageAttributes> {
+        IndexEntry::read(self.page.index(), self.next).map(|entry| self.attributes(entry))
     }
 
     /// Returns the first remaining message.
@@ -160,32 +161,32 @@ impl Run {
     }
 
     /// Returns the sort key of the first remaining message, or `None` if the run is empty.
-    pub(super) fn place(&self) -> Option<Place> {
-        let slot = Slot::read(self.page.index(), self.next)?;
-        Some((Reverse(self.base.priority), 0, MessageNumber(self.base.number + u64::from(slot.number))))
+    pub(super) fn sort_key(&self) -> Option<SortKey> {
+        let entry = IndexEntry::read(self.page.index(), self.next)?;
+        Some((Reverse(self.base.priority), 0, MessageNumber(self.base.number + u64::from(entry.number))))
     }
 }
 
 /// A page that is being filled.
 #[derive(Default)]
-pub(super) struct Draft {
+pub(super) struct PageBuilder {
     contents: Vec<u8>,
     index: Vec<u8>,
-    base: Option<Base>,
+    base: Option<IndexBase>,
 }
 
-impl Draft {
+impl PageBuilder {
     /// Preallocates `bytes` for the page contents, to avoid reallocation.
-    pub(super) fn of_about(bytes: usize) -> Self {
+    pub(super) fn with_capacity(bytes: usize) -> Self {
         Self { contents: Vec::with_capacity(bytes), ..Self::default() }
     }
 
     /// Appends a message and its index entry. Returns `false` if the page has reached `bytes_max`, or if the index
     /// cannot represent the message's number, expiry time or priority.
     pub(super) fn add(&mut self, number: MessageNumber, item: &Item, bytes_max: usize) -> bool {
-        let Content::Here(message) = &item.content else { return false };
-        let Terms { expires_at, priority } = item.terms;
-        let mut base = self.base.unwrap_or(Base { number: number.0, expires_at: 0, priority });
+        let Content::InMemory(message) = &item.content else { return false };
+        let MessageAttributes { expires_at, priority } = item.terms;
+        let mut base = self.base.unwrap_or(IndexBase { number: number.0, expires_at: 0, priority });
         if base.expires_at == 0 {
             base.expires_at = expires_at.unwrap_or(0);
         }
@@ -202,7 +203,7 @@ impl Draft {
         self.base = Some(base);
         let end = self.write(message);
         let (hash, body) = (item.hash, message.body.len() as u32);
-        Slot { hash, number, expires, end, body, properties: item.properties }.write(&mut self.index);
+        IndexEntry { hash, number, expires, end, body, properties: item.properties }.write(&mut self.index);
         true
     }
 
@@ -218,15 +219,15 @@ impl Draft {
     }
 
     /// Writes the page and returns its run, or `None` if no message was added.
-    pub(super) fn finish(self, write: Write<'_>) -> Option<Run> {
+    pub(super) fn finish(self, write: Write<'_>) -> Option<PagedRun> {
         let base = self.base?;
         // Drop the spare capacity, because the index stays in memory.
         let index = self.index.into_boxed_slice();
-        Some(Run { page: write(self.contents.into(), index.into()), base, next: 0 })
+        Some(PagedRun { page: write(self.contents.into(), index.into()), base, next: 0 })
     }
 
     /// Writes the contents as a page without an index.
-    pub(super) fn page(self, write: Write<'_>) -> Page {
+    pub(super) fn finish_without_index(self, write: Write<'_>) -> Page {
         write(self.contents.into(), Bytes::new())
     }
 }

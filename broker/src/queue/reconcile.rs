@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     ConsumerKey, Effect, MessageNumber, Outcome, QueueState,
-    messages::{Held, Taker},
+    messages::{Held, Recipient},
 };
 use crate::session::Session;
 
@@ -27,8 +27,8 @@ impl QueueState {
             for number in self.messages.held_by(channel) {
                 let held = &self.messages.held()[&number];
                 match held.taker {
-                    Taker::Consumer(consumer) => deliveries.push((number, ConsumerKey { channel, consumer })),
-                    Taker::Get { sequence } => drop(got.insert(sequence, (number, held))),
+                    Recipient::Consumer(consumer) => deliveries.push((number, ConsumerKey { channel, consumer })),
+                    Recipient::Get { sequence } => drop(got.insert(sequence, (number, held))),
                 }
             }
         }

@@ -52,24 +52,24 @@ pub struct DeadLetters {
 
 impl Rules {
     /// Returns the rules for new `arguments`, keeping the `transient` and `auto_delete` flags.
-    pub(crate) fn with(&self, arguments: &Arguments) -> Self {
+    pub(crate) fn with_arguments(&self, arguments: &Arguments) -> Self {
         let spec = QueueSpec { auto_delete: self.auto_delete, arguments: arguments.clone(), ..QueueSpec::default() };
         Self { transient: self.transient, ..Self::from(&spec) }
     }
 
     /// Returns whether the queue holds the messages of a delayed exchange until they are due. Policies cannot change
     /// this.
-    pub(crate) fn waits(&self) -> bool {
+    pub(crate) fn is_delay_queue(&self) -> bool {
         self.dead_letters.as_ref().is_some_and(|to| to.waited)
     }
 
     /// Returns whether the queue rejects publishes when it is full.
-    pub(crate) fn refuse(&self) -> bool {
+    pub(crate) fn may_reject_publish(&self) -> bool {
         self.overflow != Overflow::DropHead && (self.length_max.is_some() || self.bytes_max.is_some())
     }
 
     /// Returns whether the queue can delete itself, through auto-delete or `x-expires`.
-    pub(crate) fn end_queue(&self) -> bool {
+    pub(crate) fn may_delete_itself(&self) -> bool {
         self.auto_delete || self.expires.is_some()
     }
 }

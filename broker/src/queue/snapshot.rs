@@ -1,24 +1,24 @@
 //! Encodes and decodes queue snapshots.
 
-mod earlier;
+mod legacy;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use earlier::{Saved1, Saved2};
+use legacy::{Saved1, Saved2};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ChannelKey, ConsumerKey, Message, MessageNumber, QueueState, Reason, Rules, Spot, Terms,
+    ChannelKey, ConsumerKey, Message, MessageAttributes, MessageLocation, MessageNumber, QueueState, Reason, Rules,
     consumers::{Consumer, Consumers},
-    messages::{Held, Item, Messages, Taker},
-    paging::{Base, Content, Run},
+    messages::{Held, Item, Messages, Recipient},
+    paging::{Content, IndexBase, PagedRun},
 };
 use crate::{
     format,
     routing::Arguments,
     session::Sessions,
-    storage::{Page, PagePlace, begin_naming, named_in},
+    storage::{Page, PagePlace, encode_page_list, split_page_list},
 };
 
 /// An error while restoring a queue from a snapshot.
@@ -42,7 +42,7 @@ struct Saved<M = SavedMessage> {
     ticket_last: u64,
     consumers: BTreeMap<ConsumerKey, Consumer>,
     ready: Vec<M>,
-    held: Vec<(M, ChannelKey, Taker)>,
+    held: Vec<(M, ChannelKey, Recipient)>,
     ended: bool,
     dead: Vec<(M, Reason)>,
     used_at: u64,
@@ -56,16 +56,16 @@ struct SavedMessage {
     count: u32,
     failures: u32,
     message: Message,
-    terms: Terms,
+    terms: MessageAttributes,
 }
 
 /// A serialized message whose contents are either inline or in a page that the snapshot refers to.
 #[derive(Serialize, Deserialize)]
-struct SavedAnywhere {
+struct SavedPageableMessage {
     number: MessageNumber,
     count: u32,
     failures: u32,
-    terms: Terms,
+    terms: MessageAttributes,
     content: SavedContent,
 }
 
@@ -78,21 +78,21 @@ enum SavedContent {
 #[derive(Serialize, Deserialize)]
 struct SavedRun {
     page: u32,
-    base: Base,
+    base: IndexBase,
     next: u32,
 }
 
 /// The snapshot format used while no policy has changed the queue's arguments. Format 4 appends the changed arguments.
-const WITHOUT_RULES: u8 = 3;
+const FORMAT_WITHOUT_POLICIES: u8 = 3;
 
 /// The list of pages that a snapshot refers to. Messages identify a page by its position in this list.
 #[derive(Default)]
-struct Names {
+struct PageTable {
     places: Vec<PagePlace>,
     positions: BTreeMap<PagePlace, u32>,
 }
 
-impl Names {
+impl PageTable {
     fn position(&mut self, page: &Page) -> u32 {
         let (place, next) = (page.place(), self.places.len() as u32);
         *self.positions.entry(place).or_insert_with(|| {
@@ -105,7 +105,7 @@ impl Names {
 impl QueueState {
     /// Serializes the whole state. Equal states produce equal bytes if no messages are paged out.
     pub fn snapshot(&self) -> Bytes {
-        let mut names = Names::default();
+        let mut page_table = PageTable::default();
         let here = |number: MessageNumber, item: &Item| {
             let (message, paged) = item.message();
             let Item { count, failures, terms, .. } = *item;
@@ -114,14 +114,16 @@ impl QueueState {
         let whole = (self.messages.runs().next().is_none()).then(|| self.save(here)).flatten();
         let bytes = match whole {
             Some(saved) => match &saved.ruled {
-                None => postcard::to_extend(&saved, format::begin(WITHOUT_RULES)),
-                Some(arguments) => postcard::to_extend(&(&saved, arguments), format::begin(format::RULED)),
+                None => postcard::to_extend(&saved, format::header(FORMAT_WITHOUT_POLICIES)),
+                Some(arguments) => {
+                    postcard::to_extend(&(&saved, arguments), format::header(format::USERS_AND_POLICIES))
+                }
             },
             None => {
-                let runs: Vec<SavedRun> = self.messages.runs().map(|run| SavedRun::of(run, &mut names)).collect();
-                let saved = self.save(|number, item| Some(SavedAnywhere::of(number, item, &mut names)));
+                let runs: Vec<SavedRun> = self.messages.runs().map(|run| SavedRun::of(run, &mut page_table)).collect();
+                let saved = self.save(|number, item| Some(SavedPageableMessage::of(number, item, &mut page_table)));
                 let saved = saved.expect("a message is here or in a page");
-                postcard::to_extend(&(&saved, &saved.ruled, runs), begin_naming(&names.places))
+                postcard::to_extend(&(&saved, &saved.ruled, runs), encode_page_list(&page_table.places))
             }
         };
         bytes.expect("the state always encodes: it holds no unsized sequence").into()
@@ -148,7 +150,7 @@ impl QueueState {
             dead: dead.collect::<Option<_>>()?,
             ended: self.ended,
             used_at: self.used_at,
-            ruled: self.ruled.clone(),
+            ruled: self.policy_arguments.clone(),
             sessions: self.sessions.clone(),
         })
     }
@@ -165,36 +167,36 @@ impl QueueState {
     ///
     /// # Errors
     /// Fails if `snapshot` is invalid or a page is missing.
-    pub fn restore_with(snapshot: &[u8], recall: impl Fn(&PagePlace) -> Option<Page>) -> Result<Self, RestoreError> {
+    pub fn restore_with(snapshot: &[u8], find_page: impl Fn(&PagePlace) -> Option<Page>) -> Result<Self, RestoreError> {
         match format::version(snapshot) {
-            (1, bytes) => Saved::from(Saved2::from(postcard::from_bytes::<Saved1>(bytes)?)).state(),
-            (2, bytes) => Saved::from(postcard::from_bytes::<Saved2>(bytes)?).state(),
-            (WITHOUT_RULES, bytes) => postcard::from_bytes::<Saved>(bytes)?.state(),
-            (format::RULED, bytes) => {
+            (1, bytes) => Saved::from(Saved2::from(postcard::from_bytes::<Saved1>(bytes)?)).into_state(),
+            (2, bytes) => Saved::from(postcard::from_bytes::<Saved2>(bytes)?).into_state(),
+            (FORMAT_WITHOUT_POLICIES, bytes) => postcard::from_bytes::<Saved>(bytes)?.into_state(),
+            (format::USERS_AND_POLICIES, bytes) => {
                 let (saved, arguments): (Saved, Arguments) = postcard::from_bytes(bytes)?;
-                Saved { ruled: Some(arguments), ..saved }.state()
+                Saved { ruled: Some(arguments), ..saved }.into_state()
             }
             (format::PAGED, _) => {
-                let (places, bytes) = named_in(snapshot);
-                let pages: Option<Vec<Page>> = places.iter().map(recall).collect();
+                let (places, bytes) = split_page_list(snapshot);
+                let pages: Option<Vec<Page>> = places.iter().map(find_page).collect();
                 let pages = pages.ok_or(RestoreError::PageMissing)?;
-                let (saved, ruled, runs): (Saved<SavedAnywhere>, Option<Arguments>, Vec<SavedRun>) =
+                let (saved, ruled, runs): (Saved<SavedPageableMessage>, Option<Arguments>, Vec<SavedRun>) =
                     postcard::from_bytes(bytes)?;
                 let runs = runs.into_iter().map(|run| run.run(&pages)).collect::<Result<_, _>>()?;
-                Saved { ruled, ..saved }.state_with(runs, |message| message.item(&pages))
+                Saved { ruled, ..saved }.into_state_with(runs, |message| message.item(&pages))
             }
             (later, _) => Err(RestoreError::Version(later)),
         }
     }
 }
 
-impl SavedAnywhere {
-    fn of(number: MessageNumber, item: &Item, names: &mut Names) -> Self {
+impl SavedPageableMessage {
+    fn of(number: MessageNumber, item: &Item, page_table: &mut PageTable) -> Self {
         let Item { terms, count, failures, body, properties, hash, .. } = *item;
         let content = match &item.content {
-            Content::Here(message) => SavedContent::Here(message.clone()),
-            Content::Paged(Spot { page, start, end }) => {
-                let page = names.position(page);
+            Content::InMemory(message) => SavedContent::Here(message.clone()),
+            Content::Paged(MessageLocation { page, start, end }) => {
+                let page = page_table.position(page);
                 SavedContent::Paged { page, start: *start, end: *end, hash, body, properties }
             }
         };
@@ -206,8 +208,8 @@ impl SavedAnywhere {
         let item = match content {
             SavedContent::Here(message) => Item::new(message, terms, count, failures),
             SavedContent::Paged { page, start, end, hash, body, properties } => {
-                let spot = Spot { page: page_at(pages, page)?, start, end };
-                Item { count, failures, ..Item::paged(spot, hash, terms, body, properties) }
+                let location = MessageLocation { page: page_at(pages, page)?, start, end };
+                Item { count, failures, ..Item::paged(location, hash, terms, body, properties) }
             }
         };
         Ok((number, item))
@@ -215,12 +217,12 @@ impl SavedAnywhere {
 }
 
 impl SavedRun {
-    fn of(run: &Run, names: &mut Names) -> Self {
-        Self { page: names.position(&run.page), base: run.base, next: run.next }
+    fn of(run: &PagedRun, page_table: &mut PageTable) -> Self {
+        Self { page: page_table.position(&run.page), base: run.base, next: run.next }
     }
 
-    fn run(self, pages: &[Page]) -> Result<Run, RestoreError> {
-        Ok(Run { page: page_at(pages, self.page)?, base: self.base, next: self.next })
+    fn run(self, pages: &[Page]) -> Result<PagedRun, RestoreError> {
+        Ok(PagedRun { page: page_at(pages, self.page)?, base: self.base, next: self.next })
     }
 }
 
@@ -232,17 +234,17 @@ fn page_at(pages: &[Page], position: u32) -> Result<Page, RestoreError> {
 }
 
 impl Saved {
-    fn state(self) -> Result<QueueState, RestoreError> {
-        self.state_with(Vec::new(), |SavedMessage { number, count, failures, message, terms }| {
+    fn into_state(self) -> Result<QueueState, RestoreError> {
+        self.into_state_with(Vec::new(), |SavedMessage { number, count, failures, message, terms }| {
             Ok((number, Item::new(message, terms, count, failures)))
         })
     }
 }
 
 impl<M> Saved<M> {
-    fn state_with(
+    fn into_state_with(
         self,
-        runs: Vec<Run>,
+        runs: Vec<PagedRun>,
         item: impl Fn(M) -> Result<(MessageNumber, Item), RestoreError>,
     ) -> Result<QueueState, RestoreError> {
         let mut messages = Messages::default();
@@ -262,7 +264,7 @@ impl<M> Saved<M> {
         for (message, channel, taker) in self.held {
             let (number, item) = item(message)?;
             check(number)?;
-            if let Taker::Consumer(consumer) = taker {
+            if let Recipient::Consumer(consumer) = taker {
                 *holds.entry(ConsumerKey { channel, consumer }).or_default() += 1;
             }
             messages.add_held(number, Held { item, channel, taker });
@@ -276,10 +278,10 @@ impl<M> Saved<M> {
         runs.into_iter().for_each(|run| messages.add_run(run));
         let mut tickets = BTreeSet::new();
         for (key, consumer) in &self.consumers {
-            let fits = holds.get(key).copied().unwrap_or(0) == consumer.held
+            let is_consistent = holds.get(key).copied().unwrap_or(0) == consumer.held
                 && consumer.ticket.is_some() == consumer.has_credit()
                 && consumer.ticket.is_none_or(|ticket| ticket <= self.ticket_last && tickets.insert(ticket));
-            if !fits {
+            if !is_consistent {
                 let reason = format!("consumer {} of {} has impossible credit", key.consumer, key.channel.session);
                 return Err(RestoreError::Inconsistent(reason));
             }
@@ -287,13 +289,13 @@ impl<M> Saved<M> {
         Ok(QueueState {
             sessions: self.sessions,
             number_last: self.number_last,
-            consumers: Consumers::restored(self.consumers, self.ticket_last),
+            consumers: Consumers::from_snapshot(self.consumers, self.ticket_last),
             messages,
             ended: self.ended,
             used_at: self.used_at,
             now: 0,
             rules: Rules::default(),
-            ruled: self.ruled,
+            policy_arguments: self.ruled,
             two_priorities: false,
             planted: None,
         })

@@ -5,11 +5,11 @@ mod limits;
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use super::{
-    Acks, ChannelKey, Command, ConsumerKey, DeadLetter, Effect, Message, MessageNumber, Operation, Outcome, Overflow,
-    Reason, Rules, Settle, Terms,
-    consumers::{Consumers, Wishes},
+    Acks, ChannelKey, Command, ConsumerKey, DeadLetter, Effect, Message, MessageAttributes, MessageNumber, Operation,
+    Outcome, Overflow, Reason, Rules, Settle,
+    consumers::{ConsumerOptions, Consumers},
     hash::{self, Kind},
-    messages::{Held, Item, Messages, Taker},
+    messages::{Held, Item, Messages, Recipient},
     paging::Write,
 };
 use crate::{
@@ -20,11 +20,11 @@ use crate::{
 
 /// A purge emits one `Settled` effect per message for up to this many consecutive messages. A longer range becomes one
 /// `SettledAll`.
-const SETTLED_ONE_BY_ONE: u64 = 64;
+const INDIVIDUAL_SETTLES_MAX: u64 = 64;
 
 /// A capacity hint: the number of effects of a publish that is delivered immediately, or of an ack that triggers the
 /// next delivery.
-const EFFECTS_OF_AN_OPERATION: usize = 4;
+const EFFECTS_PER_OPERATION: usize = 4;
 
 /// The state of a queue: its messages, its consumers, and the last applied operation of each session.
 #[derive(Clone, Debug, Default)]
@@ -36,7 +36,7 @@ pub struct QueueState {
     pub(super) consumers: Consumers,
     pub(super) rules: Rules,
     /// The arguments that `rules` is derived from, if a policy has changed them since the queue was created.
-    pub(super) ruled: Option<Arguments>,
+    pub(super) policy_arguments: Option<Arguments>,
     /// The queue has a normal and a high priority. This comes from the declaration, and is not in snapshots.
     pub(super) two_priorities: bool,
     /// The queue has been deleted. Its removal from the metadata follows.
@@ -53,23 +53,24 @@ pub struct QueueState {
 impl QueueState {
     /// An empty queue that follows `rules`.
     pub fn following(rules: Rules) -> Self {
-        let mut state = Self { consumers: Consumers::serving(rules.single_active), ..Self::default() };
-        state.messages.order_by_time(rules.waits());
+        let mut state = Self { consumers: Consumers::new(rules.single_active), ..Self::default() };
+        state.messages.order_by_time(rules.is_delay_queue());
         Self { rules, ..state }
     }
 
     /// Replaces the state with `state` from a snapshot, keeping the declared settings that snapshots do not store.
     pub(crate) fn replace(&mut self, state: Self) {
         let first = std::mem::take(&mut self.rules);
-        let rules = state.ruled.as_ref().map_or_else(|| first.clone(), |arguments| first.with(arguments));
+        let rules =
+            state.policy_arguments.as_ref().map_or_else(|| first.clone(), |arguments| first.with_arguments(arguments));
         *self = Self { rules, two_priorities: self.two_priorities, ..state };
-        self.consumers.serves_single(self.rules.single_active);
-        self.messages.order_by_time(self.rules.waits());
+        self.consumers.set_single_active(self.rules.single_active);
+        self.messages.order_by_time(self.rules.is_delay_queue());
     }
 
     /// Disables single-active-consumer mode. Used only by a planted bug.
     pub(crate) fn forget_single_active(&mut self) {
-        self.consumers.serves_single(false);
+        self.consumers.set_single_active(false);
     }
 
     /// Clears the queue's limits and dead-letter settings. Used only by a planted bug.
@@ -88,45 +89,45 @@ impl QueueState {
     pub(crate) fn apply_at(&mut self, now: Option<u64>, planted: Option<Sabotage>, command: Command) -> Vec<Effect> {
         self.planted = planted;
         self.now = now.unwrap_or(self.now);
-        let mut effects = Vec::with_capacity(EFFECTS_OF_AN_OPERATION * command.operations.len());
+        let mut effects = Vec::with_capacity(EFFECTS_PER_OPERATION * command.operations.len());
         let lacks_one = |applied: u64| applied + 2 == command.first;
-        let gap = usize::from(self.has(Sabotage::GapOfOne) && self.applied(command.session).is_some_and(lacks_one));
+        let gap = usize::from(self.has_bug(Sabotage::GapOfOne) && self.applied(command.session).is_some_and(lacks_one));
         let admission =
             self.sessions.admit(command.session, command.first - gap as u64, command.operations.len() + gap);
         let Admission::Apply { skip, superseded } = admission else { return effects };
-        if self.has(Sabotage::RepeatRewinds) {
+        if self.has_bug(Sabotage::RepeatRewinds) {
             self.sessions.rewind(command.session, command.first + command.operations.len() as u64 - 1);
         }
         if self.used_at == 0 {
-            self.used();
+            self.mark_used();
         }
-        let skip = skip.saturating_sub(usize::from(self.has(Sabotage::SeamTwice)));
-        let consumed = self.consumer_count() > 0;
-        if let Some(old) = superseded.filter(|_| !self.has(Sabotage::RestartKeepsHeld)) {
+        let skip = skip.saturating_sub(usize::from(self.has_bug(Sabotage::SeamTwice)));
+        let had_consumers = self.consumer_count() > 0;
+        if let Some(old) = superseded.filter(|_| !self.has_bug(Sabotage::RestartKeepsHeld)) {
             let failed = command.operations.first() == Some(&Operation::Start);
             for channel in self.channels_of(old) {
                 self.close(channel, failed, &mut effects);
             }
-            self.end_if_unused(consumed, &mut effects);
+            self.end_if_unused(had_consumers, &mut effects);
             self.dispatch(None, &mut effects);
         }
         for (sequence, operation) in (command.first..).zip(command.operations).skip(skip) {
             self.drop_expired(None, &mut effects);
-            let consumed = self.consumer_count() > 0;
+            let had_consumers = self.consumer_count() > 0;
             let number_before = self.number_last;
-            let (channel, outcome) = self.perform(command.session, sequence, operation, &mut effects);
-            self.end_if_unused(consumed, &mut effects);
+            let (channel, outcome) = self.apply_operation(command.session, sequence, operation, &mut effects);
+            self.end_if_unused(had_consumers, &mut effects);
             effects.push(Effect::Outcome { session: command.session, sequence, channel, outcome });
             // A new message with a TTL of 0 can still be delivered to a waiting consumer.
             let fresh = (self.number_last > number_before).then_some(MessageNumber(self.number_last));
             self.dispatch(fresh, &mut effects);
             self.drop_expired(None, &mut effects);
-            self.drop_surplus(&mut effects);
+            self.enforce_length_limit(&mut effects);
         }
         effects
     }
 
-    fn has(&self, planted: Sabotage) -> bool {
+    fn has_bug(&self, planted: Sabotage) -> bool {
         self.planted == Some(planted)
     }
 
@@ -142,14 +143,14 @@ impl QueueState {
             .wrapping_add(hash::item(Kind::Counter, [0, self.number_last]))
             .wrapping_add(hash::item(Kind::Counter, [2, self.ended.into()]))
             .wrapping_add(hash::item(Kind::Counter, [3, self.used_at]))
-            .wrapping_add(self.ruled.as_ref().map_or(0, hash::rules))
+            .wrapping_add(self.policy_arguments.as_ref().map_or(0, hash::rules))
             .wrapping_add(self.messages.hash())
             .wrapping_add(self.consumers.hash())
     }
 
     /// Returns whether a policy has changed the queue's arguments since it was created.
-    pub(crate) fn was_ruled(&self) -> bool {
-        self.ruled.is_some()
+    pub(crate) fn was_changed_by_policy(&self) -> bool {
+        self.policy_arguments.is_some()
     }
 
     /// Returns whether the queue has been deleted. Its state remains until the queue is removed from the metadata.
@@ -184,18 +185,18 @@ impl QueueState {
 
     /// Returns the size in bytes of the bodies and properties that are not paged out.
     pub fn bytes_in_memory(&self) -> u64 {
-        self.messages.bytes_here()
+        self.messages.bytes_in_memory()
     }
 
     /// Pages out all messages if they use at least `min_bytes` of memory.
-    pub fn page_out(&mut self, least: u64, write: Write<'_>) {
-        self.messages.page_out(least, write);
+    pub fn page_out(&mut self, min_bytes: u64, write: Write<'_>) {
+        self.messages.page_out(min_bytes, write);
     }
 
     /// Pages out ready messages from the back of the queue, in pages of `page` bytes, while they use more memory than
     /// `max_bytes` plus one page.
-    pub fn page_out_last(&mut self, most: u64, page: u64, write: Write<'_>) {
-        self.messages.page_out_last(most, page, write);
+    pub fn page_out_last(&mut self, max_bytes: u64, page: u64, write: Write<'_>) {
+        self.messages.page_out_last(max_bytes, page, write);
     }
 
     /// Resets the requeue and failure counts of all messages. Used only by a planted bug.
@@ -209,8 +210,8 @@ impl QueueState {
     }
 
     /// Returns whether `consumer` is on standby because another consumer is the single active one.
-    pub(crate) fn waits(&self, consumer: ConsumerKey) -> bool {
-        self.consumers.waits(consumer)
+    pub(crate) fn is_standby(&self, consumer: ConsumerKey) -> bool {
+        self.consumers.is_standby(consumer)
     }
 
     /// Returns the time in milliseconds at which the head message or the queue next expires. A command must be applied
@@ -223,8 +224,8 @@ impl QueueState {
     }
 
     /// Returns up to `limit` dead letters that have not been forwarded yet, in order.
-    pub fn dead_letters(&self, most: usize) -> Vec<DeadLetter> {
-        self.dead_numbers().take(most).filter_map(|number| self.dead_letter(number)).collect()
+    pub fn dead_letters(&self, limit: usize) -> Vec<DeadLetter> {
+        self.dead_numbers().take(limit).filter_map(|number| self.dead_letter(number)).collect()
     }
 
     pub(crate) fn dead_numbers(&self) -> impl DoubleEndedIterator<Item = MessageNumber> + ExactSizeIterator {
@@ -280,7 +281,10 @@ impl QueueState {
     }
 
     /// Returns an unacked message. If it is paged out, returns an empty message and the location on disk.
-    pub(crate) fn held_message(&self, number: MessageNumber) -> Option<(super::Message, Option<super::Spot>)> {
+    pub(crate) fn held_message(
+        &self,
+        number: MessageNumber,
+    ) -> Option<(super::Message, Option<super::MessageLocation>)> {
         self.messages.held().get(&number).map(|held| held.item.message())
     }
 
@@ -289,7 +293,7 @@ impl QueueState {
         !self.channels_of(session).is_empty()
     }
 
-    fn perform(
+    fn apply_operation(
         &mut self,
         session: Session,
         sequence: u64,
@@ -298,7 +302,7 @@ impl QueueState {
     ) -> (u64, Outcome) {
         let key = |channel| ChannelKey { session, channel };
         let publishes = matches!(operation, Operation::Publish { .. } | Operation::PublishOn { .. });
-        let slips_in = publishes && self.has(Sabotage::EndedTakesMore);
+        let bypasses_deletion = publishes && self.has_bug(Sabotage::EndedTakesMore);
         match operation {
             Operation::Publish { channel, .. }
             | Operation::PublishOn { channel, .. }
@@ -309,13 +313,13 @@ impl QueueState {
             | Operation::Purge { channel }
             | Operation::Count { channel }
             | Operation::Delete { channel, .. }
-                if self.ended && !slips_in =>
+                if self.ended && !bypasses_deletion =>
             {
                 (channel, Outcome::Ended)
             }
             // The previous session was already cleaned up when this session's first command was admitted.
             Operation::Start | Operation::Begin => {
-                self.used();
+                self.mark_used();
                 (0, Outcome::Done)
             }
             Operation::Publish { channel, message } => (channel, self.publish(message, None, 0, effects)),
@@ -323,16 +327,16 @@ impl QueueState {
                 (channel, self.publish(message, ttl, priority, effects))
             }
             Operation::Attach { channel, consumer, prefetch, acks } => {
-                let wishes = Wishes { prefetch, acks, priority: 0, exclusive: false };
-                (channel, self.attach(ConsumerKey { channel: key(channel), consumer }, wishes, effects))
+                let options = ConsumerOptions { prefetch, acks, priority: 0, exclusive: false };
+                (channel, self.attach(ConsumerKey { channel: key(channel), consumer }, options, effects))
             }
             Operation::AttachFirst { channel, consumer, prefetch, acks, priority } => {
-                let wishes = Wishes { prefetch, acks, priority, exclusive: false };
-                (channel, self.attach(ConsumerKey { channel: key(channel), consumer }, wishes, effects))
+                let options = ConsumerOptions { prefetch, acks, priority, exclusive: false };
+                (channel, self.attach(ConsumerKey { channel: key(channel), consumer }, options, effects))
             }
             Operation::AttachAlone { channel, consumer, prefetch, acks, priority } => {
-                let wishes = Wishes { prefetch, acks, priority, exclusive: true };
-                (channel, self.attach(ConsumerKey { channel: key(channel), consumer }, wishes, effects))
+                let options = ConsumerOptions { prefetch, acks, priority, exclusive: true };
+                (channel, self.attach(ConsumerKey { channel: key(channel), consumer }, options, effects))
             }
             Operation::Limit { channel, consumer, prefetch } => {
                 let consumer = ConsumerKey { channel: key(channel), consumer };
@@ -343,7 +347,7 @@ impl QueueState {
             }
             Operation::Hold { channel, consumer } => {
                 let consumer = ConsumerKey { channel: key(channel), consumer };
-                if let Some(prefetch) = self.consumers.hold(consumer) {
+                if let Some(prefetch) = self.consumers.pause(consumer) {
                     effects.push(Effect::Limited { consumer, prefetch });
                 }
                 (channel, Outcome::Done)
@@ -357,25 +361,25 @@ impl QueueState {
                 (0, Outcome::Done)
             }
             Operation::Bury { messages } => {
-                let all: Option<Vec<_>> = self.has(Sabotage::BuriesAll).then(|| self.dead_numbers().collect());
+                let all: Option<Vec<_>> = self.has_bug(Sabotage::BuriesAll).then(|| self.dead_numbers().collect());
                 for message in all.unwrap_or(messages) {
-                    if self.messages.bury(message) {
+                    if self.messages.remove_dead(message) {
                         effects.push(Effect::Settled { message });
                     }
                 }
                 (0, Outcome::Done)
             }
             Operation::Rule { arguments } => {
-                self.rule(&arguments, effects);
+                self.set_arguments(&arguments, effects);
                 (0, Outcome::Done)
             }
             Operation::Cancel { channel, consumer } => {
                 let consumer = ConsumerKey { channel: key(channel), consumer };
-                self.used();
+                self.mark_used();
                 if self.consumers.remove(consumer) {
                     effects.push(Effect::Detached { consumer });
                 }
-                if self.has(Sabotage::CancelCloses) {
+                if self.has_bug(Sabotage::CancelCloses) {
                     self.close(consumer.channel, false, effects);
                 }
                 (channel, Outcome::Done)
@@ -393,7 +397,7 @@ impl QueueState {
             }
             Operation::Purge { channel } => (channel, self.purge(effects)),
             Operation::Count { channel } => {
-                self.used();
+                self.mark_used();
                 (channel, Outcome::Counted { ready: self.ready_count(), consumers: self.consumer_count() })
             }
             Operation::NodeLost { lost } | Operation::GiveUp { lost } => {
@@ -409,14 +413,14 @@ impl QueueState {
     }
 
     fn publish(&mut self, message: Message, ttl: Option<u64>, priority: u8, effects: &mut Vec<Effect>) -> Outcome {
-        let ttl = match self.rules.waits() {
+        let ttl = match self.rules.is_delay_queue() {
             true => Some(ttl.unwrap_or(0)),
             false => ttl.into_iter().chain(self.rules.ttl).min(),
         };
         let priority = self.effective_priority(priority);
-        let terms = Terms { expires_at: ttl.map(|ttl| self.now.saturating_add(ttl)), priority };
+        let terms = MessageAttributes { expires_at: ttl.map(|ttl| self.now.saturating_add(ttl)), priority };
         let refused = self.rules.overflow != Overflow::DropHead && self.is_full(message.body.len() as u64);
-        if refused && (self.rules.overflow == Overflow::Reject || self.has(Sabotage::OverflowUnlettered)) {
+        if refused && (self.rules.overflow == Overflow::Reject || self.has_bug(Sabotage::OverflowUnlettered)) {
             return Outcome::Full;
         }
         self.number_last += 1;
@@ -425,75 +429,76 @@ impl QueueState {
             effects.push(Effect::Ranked { message: number, priority });
         }
         if refused {
-            self.give_up(number, item, Reason::Length, effects);
+            self.discard(number, item, Reason::Length, effects);
             return Outcome::Full;
         }
         self.messages.add_ready(number, item);
         Outcome::Done
     }
 
-    fn attach(&mut self, consumer: ConsumerKey, wishes: Wishes, effects: &mut Vec<Effect>) -> Outcome {
-        if self.consumers.excludes(consumer, wishes.exclusive) {
+    fn attach(&mut self, consumer: ConsumerKey, options: ConsumerOptions, effects: &mut Vec<Effect>) -> Outcome {
+        if self.consumers.excludes(consumer, options.exclusive) {
             return Outcome::InUse;
         }
-        self.used();
+        self.mark_used();
         // A reused consumer id inherits the unacked messages of the cancelled consumer.
-        let held = self.messages.held_through(consumer.channel, Taker::Consumer(consumer.consumer));
-        let held = if self.has(Sabotage::AttachForgetsHeld) { 0 } else { held };
-        if let Some(prefetch) = self.consumers.attach(consumer, wishes, held) {
+        let held = self.messages.held_through(consumer.channel, Recipient::Consumer(consumer.consumer));
+        let held = if self.has_bug(Sabotage::AttachForgetsHeld) { 0 } else { held };
+        if let Some(prefetch) = self.consumers.attach(consumer, options, held) {
             effects.push(Effect::Attached { consumer, prefetch });
         }
         Outcome::Done
     }
 
     fn get(&mut self, channel: ChannelKey, sequence: u64, acks: Acks, effects: &mut Vec<Effect>) -> Outcome {
-        self.used();
+        self.mark_used();
         let delivery = self.messages.take_ready(self.turn()).map(|(number, item)| {
             let delivery = item.delivery(number);
-            self.hand_over(number, item, channel, Taker::Get { sequence }, acks, effects);
+            self.assign(number, item, channel, Recipient::Get { sequence }, acks, effects);
             delivery
         });
         Outcome::Got { delivery, ready: self.ready_count() }
     }
 
     fn settle(&mut self, channel: ChannelKey, message: MessageNumber, settle: Settle, effects: &mut Vec<Effect>) {
-        let channel = if self.has(Sabotage::AnyoneSettles) { self.holder(message).unwrap_or(channel) } else { channel };
+        let channel =
+            if self.has_bug(Sabotage::AnyoneSettles) { self.holder(message).unwrap_or(channel) } else { channel };
         let Some(held) = self.messages.take_held(message, channel) else { return };
         match settle {
             Settle::Ack => effects.push(Effect::Settled { message }),
-            Settle::Drop => self.give_up(message, held.item, Reason::Rejected, effects),
+            Settle::Drop => self.discard(message, held.item, Reason::Rejected, effects),
             Settle::Unseen => {
                 self.messages.add_ready(message, held.item);
                 effects.extend([Effect::Unseen { message, by: channel }, Effect::Requeued { message }]);
             }
             Settle::Requeue | Settle::Release => {
                 let failed = settle == Settle::Requeue;
-                let item = self.spoilt_requeue(&held.item, failed).unwrap_or_else(|| held.item.requeued(failed));
-                let spared = u32::from(self.has(Sabotage::OneMoreTry));
-                if self.rules.delivery_limit.is_some_and(|limit| item.count > limit.saturating_add(spared)) {
-                    self.give_up(message, item, Reason::DeliveryLimit, effects);
+                let item = self.sabotaged_requeue(&held.item, failed).unwrap_or_else(|| held.item.requeued(failed));
+                let extra = u32::from(self.has_bug(Sabotage::OneMoreTry));
+                if self.rules.delivery_limit.is_some_and(|limit| item.count > limit.saturating_add(extra)) {
+                    self.discard(message, item, Reason::DeliveryLimit, effects);
                 } else {
                     self.messages.add_ready(message, item);
                     effects.push(Effect::Requeued { message });
                 }
             }
         }
-        let leaks = self.has(Sabotage::CreditLeaks) && message.0.is_multiple_of(20);
-        if let (Taker::Consumer(consumer), false) = (held.taker, leaks) {
-            self.consumers.released(ConsumerKey { channel, consumer });
+        let leaks = self.has_bug(Sabotage::CreditLeaks) && message.0.is_multiple_of(20);
+        if let (Recipient::Consumer(consumer), false) = (held.taker, leaks) {
+            self.consumers.return_credit(ConsumerKey { channel, consumer });
         }
     }
 
     fn purge(&mut self, effects: &mut Vec<Effect>) -> Outcome {
         let count = self.ready_count();
         // Group the numbers into ranges. Millions of individual effects would use more memory than the queue did.
-        let mut stretches: Vec<RangeInclusive<u64>> = Vec::new();
-        self.messages.take_all_ready(|MessageNumber(number)| match stretches.last_mut() {
+        let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
+        self.messages.take_all_ready(|MessageNumber(number)| match ranges.last_mut() {
             Some(last) if *last.end() + 1 == number => *last = *last.start()..=number,
-            _ => stretches.push(number..=number),
+            _ => ranges.push(number..=number),
         });
-        for numbers in stretches {
-            if numbers.end() - numbers.start() < SETTLED_ONE_BY_ONE {
+        for numbers in ranges {
+            if numbers.end() - numbers.start() < INDIVIDUAL_SETTLES_MAX {
                 effects.extend(numbers.map(|number| Effect::Settled { message: MessageNumber(number) }));
             } else {
                 effects.push(Effect::SettledAll { numbers });
@@ -503,12 +508,12 @@ impl QueueState {
     }
 
     /// If the last consumer has just left, restarts the `x-expires` timer and deletes an auto-delete queue.
-    fn end_if_unused(&mut self, consumed: bool, effects: &mut Vec<Effect>) {
-        if consumed && self.consumer_count() == 0 {
-            if !self.has(Sabotage::ExpiresFromAttach) {
-                self.used();
+    fn end_if_unused(&mut self, had_consumers: bool, effects: &mut Vec<Effect>) {
+        if had_consumers && self.consumer_count() == 0 {
+            if !self.has_bug(Sabotage::ExpiresFromAttach) {
+                self.mark_used();
             }
-            if self.rules.auto_delete && !self.ended && !self.has(Sabotage::AutoDeleteStays) {
+            if self.rules.auto_delete && !self.ended && !self.has_bug(Sabotage::AutoDeleteStays) {
                 self.ended = true;
                 effects.push(Effect::Ended);
             }
@@ -521,7 +526,8 @@ impl QueueState {
         }
         // Unacked messages make the queue non-empty, because they may be in flight and are requeued if they do not
         // arrive. Transient queues ignore them, as RabbitMQ does. Pending dead letters also count.
-        let held = if self.rules.transient || self.has(Sabotage::HeldSeemsEmpty) { 0 } else { self.unacked_count() };
+        let held =
+            if self.rules.transient || self.has_bug(Sabotage::HeldSeemsEmpty) { 0 } else { self.unacked_count() };
         if if_empty && (self.ready_count() + held > 0 || self.has_dead_letters()) {
             return Outcome::NotEmpty;
         }
@@ -533,13 +539,13 @@ impl QueueState {
     /// Removes the channel's consumers and requeues its unacked messages, as failed deliveries if `failed` is set. Does
     /// not dispatch, so the caller can close several channels first.
     fn close(&mut self, channel: ChannelKey, failed: bool, effects: &mut Vec<Effect>) {
-        if !self.has(Sabotage::ClosedStillServed) {
+        if !self.has_bug(Sabotage::ClosedStillServed) {
             let detached = self.consumers.remove_channel(channel).into_iter();
             effects.extend(detached.map(|consumer| Effect::Detached { consumer }));
         }
         let mut held: Vec<MessageNumber> = self.messages.held_by(channel).collect();
-        if self.has(Sabotage::GotNotReturned) {
-            held.retain(|message| matches!(self.messages.held()[message].taker, Taker::Consumer(_)));
+        if self.has_bug(Sabotage::GotNotReturned) {
+            held.retain(|message| matches!(self.messages.held()[message].taker, Recipient::Consumer(_)));
         }
         let settle = if failed { Settle::Requeue } else { Settle::Release };
         for message in held {
@@ -555,37 +561,39 @@ impl QueueState {
     /// Delivers ready messages in order until messages or consumer credit run out. Discards expired messages, except
     /// for the just published message `fresh`.
     fn dispatch(&mut self, fresh: Option<MessageNumber>, effects: &mut Vec<Effect>) {
-        let anybody = self.has(Sabotage::ActivePassedOver);
-        while !self.ended && (self.consumers.any_credit() || (anybody && self.consumers.any_in_line())) {
-            if !self.has(Sabotage::ExpiredServed) {
+        let ignore_single_active = self.has_bug(Sabotage::ActivePassedOver);
+        while !self.ended && (self.consumers.any_credit() || (ignore_single_active && self.consumers.any_in_rotation()))
+        {
+            if !self.has_bug(Sabotage::ExpiredServed) {
                 self.drop_expired(fresh, effects);
             }
-            let Some((number, item)) = self.messages.take_next(self.turn(), self.has(Sabotage::RequeueAtEnd)) else {
+            let Some((number, item)) = self.messages.take_next(self.turn(), self.has_bug(Sabotage::RequeueAtEnd))
+            else {
                 return;
             };
-            let next = self.consumers.serve_next(self.has(Sabotage::TurnForgotten));
+            let next = self.consumers.serve_next(self.has_bug(Sabotage::TurnForgotten));
             let (to, acks) = next.expect("a consumer has credit");
             let delivery = item.delivery(number);
-            self.hand_over(number, item, to.channel, Taker::Consumer(to.consumer), acks, effects);
+            self.assign(number, item, to.channel, Recipient::Consumer(to.consumer), acks, effects);
             effects.push(Effect::Deliver { to, delivery });
-            if self.has(Sabotage::ServeOnce) {
+            if self.has_bug(Sabotage::ServeOnce) {
                 return;
             }
         }
     }
 
-    fn hand_over(
+    fn assign(
         &mut self,
         number: MessageNumber,
         item: Item,
         channel: ChannelKey,
-        taker: Taker,
+        taker: Recipient,
         acks: Acks,
         effects: &mut Vec<Effect>,
     ) {
         let consumer = match taker {
-            Taker::Consumer(consumer) => Some(consumer),
-            Taker::Get { .. } => None,
+            Recipient::Consumer(consumer) => Some(consumer),
+            Recipient::Get { .. } => None,
         };
         effects.push(Effect::Assigned { message: number, by: channel, consumer, count: item.count });
         match acks {

@@ -18,10 +18,10 @@ use crate::{
 impl<P: Platform, H: Host> Driver<P, H> {
     /// Discards recovered data of groups that do not exist after a metadata snapshot is installed. Their deletion was
     /// in the skipped entries, so this node would never open them.
-    pub(super) fn forget_gone(&mut self) {
+    pub(super) fn close_deleted_groups(&mut self) {
         let existing = self.host.groups();
-        let gone: Vec<GroupId> = self.dormant.keys().filter(|group| !existing.contains(group)).copied().collect();
-        for group in gone {
+        let deleted: Vec<GroupId> = self.unopened.keys().filter(|group| !existing.contains(group)).copied().collect();
+        for group in deleted {
             self.close(group);
         }
     }
@@ -32,13 +32,13 @@ impl<P: Platform, H: Host> Driver<P, H> {
             index: snapshot.index,
             reason,
         })?;
-        self.pages.room().spend(snapshot.data.len() as u64);
+        self.pages.free_space().spend(snapshot.data.len() as u64);
         if let Some(state) = self.host.state_hash(id) {
             let (index, term, state_hash) = (snapshot.index, snapshot.term, replica_hash(state, &snapshot.members));
             self.platform.observe(Observation::SnapshotInstalled { group: id, index, term, state_hash });
         }
         if id == GroupId::META {
-            self.pass_fence(snapshot.index.0);
+            self.note_metadata_applied(snapshot.index.0);
         }
         Ok(())
     }
@@ -59,16 +59,16 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let leads = self.groups.get(&id).is_some_and(Group::leads);
         for entry in entries {
             // A new leader's first entry is empty.
-            let skipped = !leads && Sabotage::SkipEntry.strikes(&self.platform, entry.index, 100);
+            let skipped = !leads && Sabotage::SkipEntry.triggers(&self.platform, entry.index, 100);
             if let Some(change) = MemberChange::of_entry(entry) {
                 self.apply_change(id, entry.index, change);
             } else if !entry.data.is_empty() && !skipped {
-                let understood = self.host.apply(id, &entry.data);
+                let result = self.host.apply(id, &entry.data);
                 let index = LogIndex(entry.index);
-                understood.map_err(|reason| DriverError::Command { group: id, index, reason })?;
+                result.map_err(|reason| DriverError::Command { group: id, index, reason })?;
             }
             if id == GroupId::META {
-                self.pass_fence(entry.index);
+                self.note_metadata_applied(entry.index);
             }
             if !self.platform.observes_entries() {
                 continue;
@@ -83,15 +83,15 @@ impl<P: Platform, H: Host> Driver<P, H> {
         group.node.advance_apply_to(last.index);
         for entry in entries {
             group.count_applied(entry.data.len());
-            self.pages.room().spend(entry.data.len() as u64);
+            self.pages.free_space().spend(entry.data.len() as u64);
         }
         Ok(())
     }
 
-    pub(super) fn compact_if_heavy(&mut self, id: GroupId) {
+    pub(super) fn compact_if_due(&mut self, id: GroupId) {
         let outdated = self.outdated.remove(&id);
         let early = |group: &Group| group.has_grown() && self.platform.chance(Chaos::CompactEarly);
-        let due = |group: &Group| group.is_heavy(&self.config.compaction) || early(group);
+        let due = |group: &Group| group.needs_snapshot(&self.config.compaction) || early(group);
         if outdated || self.groups.get(&id).is_some_and(due) {
             self.compact(id);
         }

@@ -7,9 +7,10 @@ use raft::{Ready, eraftpb::Message};
 use crate::{
     platform::{GroupId, LogIndex, NodeId, Observation, Platform, Sabotage},
     replication::{
-        driver::Driver, error::DriverError, group, host::Host, inputs::Persisted, large, wire::snapshot_from_raft,
+        driver::Driver, error::DriverError, group, host::Host, inputs::Persisted, large_messages,
+        wire::snapshot_from_raft,
     },
-    storage::{HardState, Record, Snapshot, named_in},
+    storage::{HardState, Record, Snapshot, split_page_list},
 };
 
 /// The records of one log write, and the actions that wait for its fsync.
@@ -17,12 +18,12 @@ use crate::{
 pub(super) struct Batch {
     pub(super) records: Vec<Record>,
     /// Founders whose disk ids this batch records.
-    pub(super) known: Vec<NodeId>,
+    pub(super) recorded_founders: Vec<NodeId>,
     /// Groups whose probation ends with this batch.
-    pub(super) whole: Vec<GroupId>,
+    pub(super) ended_probations: Vec<GroupId>,
     /// Submit the batch even if it is empty, so that the log writer reclaims disk space.
-    pub(super) tidies: bool,
-    waiting: Vec<Waiting>,
+    pub(super) reclaims_space: bool,
+    waiting: Vec<PendingReady>,
 }
 
 impl Batch {
@@ -38,13 +39,13 @@ pub(super) struct InFlight {
     pub(super) limit: Duration,
     /// Whether this write has exceeded `limit`, which makes this node step down as leader.
     pub(super) stalled: bool,
-    known: Vec<NodeId>,
-    whole: Vec<GroupId>,
-    waiting: Vec<Waiting>,
+    recorded_founders: Vec<NodeId>,
+    ended_probations: Vec<GroupId>,
+    waiting: Vec<PendingReady>,
 }
 
 /// The work deferred until a Raft `Ready` is durable.
-struct Waiting {
+struct PendingReady {
     group: GroupId,
     /// The sequence number that Raft gave the `Ready`.
     number: u64,
@@ -56,25 +57,34 @@ struct Waiting {
 
 impl<P: Platform, H: Host> Driver<P, H> {
     /// Handles the `Ready` output of all changed groups, and starts the next write if the log is idle.
-    pub(super) fn settle(&mut self) -> Result<(), DriverError> {
+    pub(super) fn process_ready(&mut self) -> Result<(), DriverError> {
         while let Some(id) = self.touched.pop_first() {
             while let Some(group) = self.groups.get_mut(&id)
                 && group.node.has_ready()
             {
                 let ready = group.node.ready();
-                self.handle(id, ready)?;
+                self.handle_ready(id, ready)?;
             }
-            self.compact_if_heavy(id);
+            self.compact_if_due(id);
             self.count_log_bytes(id);
         }
         self.write_pages();
-        if self.in_flight.is_empty() && (!self.gathering.records.is_empty() || self.gathering.tidies) {
+        if self.in_flight.is_empty() && (!self.next_batch.records.is_empty() || self.next_batch.reclaims_space) {
             self.add_metadata_commit();
-            let Batch { records, known, whole, waiting, tidies: _ } = std::mem::take(&mut self.gathering);
+            let Batch { records, recorded_founders, ended_probations, waiting, reclaims_space: _ } =
+                std::mem::take(&mut self.next_batch);
             let bytes: usize = records.iter().map(Record::bytes).sum();
-            let limit = self.config.stall_limit + large::to_write(bytes);
+            let limit = self.config.stall_limit + large_messages::extra_write_time(bytes);
             let (since, bytes) = (self.platform.now(), bytes as u64);
-            self.in_flight.push_back(InFlight { since, bytes, limit, stalled: false, known, whole, waiting });
+            self.in_flight.push_back(InFlight {
+                since,
+                bytes,
+                limit,
+                stalled: false,
+                recorded_founders,
+                ended_probations,
+                waiting,
+            });
             self.batches.send(records).map_err(|_| DriverError::Abandoned)?;
         }
         Ok(())
@@ -87,32 +97,32 @@ impl<P: Platform, H: Host> Driver<P, H> {
             && !self.platform.sabotaged(Sabotage::HardStateUnwritten)
             && std::mem::take(&mut meta.commit_unwritten)
         {
-            self.gathering.records.push(Record::HardState(GroupId::META, meta.hard_state()));
+            self.next_batch.records.push(Record::HardState(GroupId::META, meta.hard_state()));
         }
     }
 
     /// Bytes of the records that the log has not synced yet.
     pub(super) fn unwritten_bytes(&self) -> u64 {
-        let gathered = self.gathering.records.iter().map(|record| record.bytes() as u64);
+        let gathered = self.next_batch.records.iter().map(|record| record.bytes() as u64);
         gathered.chain(self.in_flight.iter().map(|batch| batch.bytes)).sum()
     }
 
-    fn handle(&mut self, id: GroupId, mut ready: Ready) -> Result<(), DriverError> {
+    fn handle_ready(&mut self, id: GroupId, mut ready: Ready) -> Result<(), DriverError> {
         let group = self.groups.get_mut(&id).expect("only an open group gets ready");
         let number = ready.number();
         let mut immediate = ready.take_messages();
         let mut messages = ready.take_persisted_messages();
-        if group.leads_unwritten() && !self.platform.sabotaged(Sabotage::LeadsUnwritten) {
+        if group.leads_unsynced_term() && !self.platform.sabotaged(Sabotage::LeadsUnwritten) {
             messages.splice(0..0, immediate.drain(..));
         }
         if self.platform.sabotaged(Sabotage::PromiseBeforeWrite) {
             immediate.append(&mut messages);
         }
         let committed = ready.take_committed_entries();
-        let records = &mut self.gathering.records;
+        let records = &mut self.next_batch.records;
 
         if let Some(hard_state) = ready.hs() {
-            group.node.mut_store().hold(hard_state.clone());
+            group.node.mut_store().set_hard_state(hard_state.clone());
             group.commit_unwritten = true;
         }
         let mut written = None;
@@ -127,9 +137,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let snapshot = (!ready.snapshot().is_empty()).then(|| snapshot_from_raft(ready.snapshot()));
         if let Some(snapshot) = &snapshot {
             group.node.mut_store().install(snapshot.clone());
-            group.installed(snapshot);
+            group.on_snapshot_installed(snapshot);
             group.installing += 1;
-            self.pages.name(id, snapshot.index, &named_in(&snapshot.data).0);
+            self.pages.name(id, snapshot.index, &split_page_list(&snapshot.data).0);
             if !self.platform.sabotaged(Sabotage::SnapshotUnwritten) {
                 records.push(Record::Snapshot(id, snapshot.clone()));
             }
@@ -138,23 +148,23 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let last = entries.last().map(|entry| LogIndex(entry.index));
         if !entries.is_empty() {
             group.node.mut_store().append(&entries);
-            records.push(Record::Append(id, group::appended(&self.platform, id, &entries)));
+            records.push(Record::Append(id, group::report_appended(&self.platform, id, &entries)));
         }
         let must_sync = ready.must_sync();
         group.node.advance_append_async(ready);
-        group.tell_commit(&self.platform);
+        group.report_commit(&self.platform);
 
-        let waiting = Waiting { group: id, number, last, hard_state: written, snapshot, messages };
+        let waiting = PendingReady { group: id, number, last, hard_state: written, snapshot, messages };
         if must_sync {
             group.unsynced += 1;
-            self.gathering.waiting.push(waiting);
+            self.next_batch.waiting.push(waiting);
         } else if group.unsynced > 0 {
             // This `Ready` needs no write, but must not overtake earlier ones that are waiting for an fsync.
             group.unsynced += 1;
-            let gathered = self.gathering.waiting.iter().any(|earlier| earlier.group == id);
+            let gathered = self.next_batch.waiting.iter().any(|earlier| earlier.group == id);
             let gathered = gathered && !self.platform.sabotaged(Sabotage::ReadyOvertakes);
             let busy = self.in_flight.back_mut().filter(|_| !gathered);
-            busy.map_or(&mut self.gathering.waiting, |busy| &mut busy.waiting).push(waiting);
+            busy.map_or(&mut self.next_batch.waiting, |busy| &mut busy.waiting).push(waiting);
         } else {
             group.node.on_persist_ready(number);
             self.send(id, waiting.messages);
@@ -163,15 +173,15 @@ impl<P: Platform, H: Host> Driver<P, H> {
         // the fsync (Raft thesis, 10.2.1).
         self.send(id, immediate);
         self.apply(id, &committed)?;
-        self.look(id);
+        self.after_step(id);
         Ok(())
     }
 
     /// Completes the oldest batch after its fsync: advances Raft and sends the messages that depended on it.
-    pub(super) fn persisted(&mut self, persisted: Persisted) -> Result<(), DriverError> {
+    pub(super) fn on_persisted(&mut self, persisted: Persisted) -> Result<(), DriverError> {
         let batch = self.in_flight.pop_front().expect("the log reports each batch once");
-        self.pages.room().spend(batch.bytes);
-        for Waiting { group: id, number, last, hard_state, snapshot, messages } in batch.waiting {
+        self.pages.free_space().spend(batch.bytes);
+        for PendingReady { group: id, number, last, hard_state, snapshot, messages } in batch.waiting {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             group.unsynced -= 1;
             group.node.on_persist_ready(number);
@@ -190,16 +200,16 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 group.node.advance_apply_to(snapshot.index.0);
                 self.restore(id, &snapshot)?;
                 // Report this snapshot's members, because the log may already have those of a later snapshot.
-                self.tell_members(id, snapshot.index, &snapshot.members);
+                self.report_members(id, snapshot.index, &snapshot.members);
                 if id == GroupId::META {
-                    self.forget_gone();
+                    self.close_deleted_groups();
                 }
             }
             self.send(id, messages);
-            self.look(id);
+            self.after_step(id);
         }
-        self.recorded(batch.known);
-        self.wrote_whole(&batch.whole);
+        self.on_founder_disks_synced(batch.recorded_founders);
+        self.on_probation_end_synced(&batch.ended_probations);
         self.unpin(persisted.pinning);
         Ok(())
     }

@@ -21,20 +21,20 @@ use crate::{
     platform::{Chaos, GroupId, LogIndex, NodeId, Observation, Platform, Sabotage},
     replication::{
         batches::{Batch, InFlight},
+        bootstrap::Bootstrap,
         contacts::Contacts,
-        detour::Detours,
         error::DriverError,
-        forgetful,
-        founding::Founding,
         group::{self, Group},
         hibernation::Hibernation,
         host::{Host, OpenGroup, Recovered, ReplicationConfig},
         inputs::{DriverHandle, DriverInputs, Input},
         link::Links,
+        lost_entries,
+        message_chaos::MessageChaos,
+        messages::{EarlyMessages, report_vote_or_ack},
         paging::Transfers,
         partial_partition::BetterConnected,
-        tamper,
-        transfer::{Early, promise},
+        planted_bugs,
         wire::{Frame, WireMessage},
         writer,
     },
@@ -53,29 +53,29 @@ pub struct Driver<P: Platform, H: Host> {
     inputs: mpsc::UnboundedReceiver<Input>,
     pub(super) groups: BTreeMap<GroupId, Group>,
     /// The recovered state of groups that are not open yet.
-    pub(super) dormant: Recovered,
+    pub(super) unopened: Recovered,
     /// Groups with no data on disk, which open only after the metadata has caught up. They may have been deleted, and a
     /// resurrected queue would accept and confirm messages.
-    unproven: Vec<OpenGroup>,
+    deferred_opens: Vec<OpenGroup>,
     caught_up: bool,
     /// The bootstrap state, shared with the links for their handshakes.
-    pub(super) founding: Rc<RefCell<Founding>>,
+    pub(super) bootstrap: Rc<RefCell<Bootstrap>>,
     /// Messages for groups that this node does not know yet.
-    early: Early,
+    early_messages: EarlyMessages,
     /// Peers from which part of a large frame has arrived since the last tick.
-    moving: BTreeSet<NodeId>,
+    receiving_large: BTreeSet<NodeId>,
     /// Groups that may have `Ready` output to process.
     pub(super) touched: BTreeSet<GroupId>,
     /// Groups that need a new snapshot because their latest one has outdated members.
     pub(super) outdated: BTreeSet<GroupId>,
     /// The last group whose log was trimmed to free memory. The next round starts after it.
-    pub(super) shortened_last: GroupId,
+    pub(super) last_trimmed: GroupId,
     pub(super) ticks: u64,
-    pub(super) gathering: Batch,
+    pub(super) next_batch: Batch,
     /// Batches that are being written and synced, oldest first.
     pub(super) in_flight: VecDeque<InFlight>,
     pub(super) batches: mpsc::UnboundedSender<Vec<Record>>,
-    pub(super) detours: Detours,
+    pub(super) message_chaos: MessageChaos,
     pub(super) contacts: Contacts,
     pub(super) hibernation: Hibernation,
     pub(super) better_connected: BetterConnected,
@@ -117,14 +117,14 @@ impl<P: Platform, H: Host> Driver<P, H> {
         wal.plant(bugs.into_iter().find(|bug| platform.sabotaged(*bug)));
         // Format 1 has no `Home` record. Such a disk belongs to a cluster if its probation in the metadata group has
         // ended.
-        let counts = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
-        let home = wal.home().or_else(|| counts.then_some(Home { cluster: None, original: false }));
-        let mut known = Founding::new(config.node, config.disk, &config.founders, wal.known(), home);
+        let is_member = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
+        let home = wal.home().or_else(|| is_member.then_some(Home { cluster: None, original: false }));
+        let mut known = Bootstrap::new(config.node, config.disk, &config.founders, wal.known(), home);
         if platform.sabotaged(Sabotage::FounderBeginsAnew) {
-            known.trust_nobody();
+            known.skip_discovery();
         }
-        let founding = links.founding();
-        founding.replace(known);
+        let bootstrap = links.bootstrap();
+        bootstrap.replace(known);
         let (batches, log) = mpsc::unbounded_channel();
         platform.spawn(
             "log",
@@ -138,20 +138,20 @@ impl<P: Platform, H: Host> Driver<P, H> {
             links,
             inputs: inputs.0,
             groups: BTreeMap::new(),
-            dormant: recovered,
-            unproven: Vec::new(),
+            unopened: recovered,
+            deferred_opens: Vec::new(),
             caught_up: false,
-            founding,
-            early: Early::default(),
-            moving: BTreeSet::new(),
+            bootstrap,
+            early_messages: EarlyMessages::default(),
+            receiving_large: BTreeSet::new(),
             touched: BTreeSet::new(),
             outdated: BTreeSet::new(),
-            shortened_last: GroupId::META,
+            last_trimmed: GroupId::META,
             ticks: 0,
-            gathering: Batch::of(Record::Format(format::CURRENT)),
+            next_batch: Batch::of(Record::Format(format::CURRENT)),
             in_flight: VecDeque::new(),
             batches,
-            detours: Detours::default(),
+            message_chaos: MessageChaos::default(),
             contacts,
             hibernation: Hibernation::default(),
             better_connected: BetterConnected::default(),
@@ -178,61 +178,63 @@ impl<P: Platform, H: Host> Driver<P, H> {
                     input = self.inputs.recv() => {
                         // The node holds a handle as long as it runs its driver.
                         let Some(input) = input else { return DriverError::Abandoned };
-                        if let Err(error) = self.take(input) {
+                        if let Err(error) = self.handle_input(input) {
                             return error;
                         }
                     }
                 }
                 for _ in 1..INPUTS_PER_ROUND_MAX {
                     let Ok(input) = self.inputs.try_recv() else { break };
-                    if let Err(error) = self.take(input) {
+                    if let Err(error) = self.handle_input(input) {
                         return error;
                     }
                 }
-                if let Err(error) = self.settle() {
+                if let Err(error) = self.process_ready() {
                     return error;
                 }
             }
         }
     }
 
-    fn take(&mut self, input: Input) -> Result<(), DriverError> {
+    fn handle_input(&mut self, input: Input) -> Result<(), DriverError> {
         match input {
             Input::Peer { from, group, message } => {
                 self.contacts.note_traffic(from);
                 self.receive(from, group, *message);
             }
-            Input::Probation { from, group, word } => {
+            Input::Probation { from, group, message: word } => {
                 self.wake(group);
-                self.hear(from, group, word);
+                self.handle_probation_message(from, group, word);
             }
             Input::NodeHeartbeat { from, heartbeat } => self.receive_node_heartbeat(from, heartbeat),
             Input::Hibernation { from, group, message } => self.receive_hibernation(from, group, message),
             Input::Wake(group) => self.wake(group),
             Input::Forwarded { group, command } => self.propose(group, command),
-            Input::Mail { from, payload } => self.host.take_mail(from, &payload),
+            Input::HostMessage { from, payload } => self.host.take_mail(from, &payload),
             Input::PageWanted { from, group, place } => self.send_page(from, group, place),
-            Input::Page { from, group, place, contents, index } => self.take_page(from, group, place, contents, index),
+            Input::Page { from, group, place, contents, index } => {
+                self.receive_page(from, group, place, contents, index)
+            }
             Input::PagesWritten => self.pages_written(),
-            Input::Moving(peer) => {
+            Input::LargeFrameProgress(peer) => {
                 self.contacts.note_large_frame(peer);
-                self.moving.insert(peer);
+                self.receiving_large.insert(peer);
             }
             Input::Connected(peer) => {
                 self.schedule_dependents(peer);
                 self.host.connected(peer);
             }
-            Input::Disconnected(peer) => self.disconnected(peer),
-            Input::Format(format) => self.gathering.records.push(Record::Format(format)),
-            Input::Gone(peer) => self.succeed(peer),
-            Input::Open(open) => self.open_if_there(open)?,
+            Input::Disconnected(peer) => self.on_disconnected(peer),
+            Input::Format(format) => self.next_batch.records.push(Record::Format(format)),
+            Input::PeerExited(peer) => self.on_peer_exit(peer),
+            Input::Open(open) => self.open_if_exists(open)?,
             Input::CaughtUp => {
                 self.caught_up = true;
                 if self.platform.sabotaged(Sabotage::MissedStaysShut) {
-                    self.unproven.clear();
+                    self.deferred_opens.clear();
                 }
-                for open in mem::take(&mut self.unproven) {
-                    self.open_if_there(open)?;
+                for open in mem::take(&mut self.deferred_opens) {
+                    self.open_if_exists(open)?;
                 }
             }
             Input::Close(group) => self.close(group),
@@ -242,11 +244,11 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 }
             }
             Input::Snapshot(group) => self.compact(group),
-            Input::MakeRoom => self.make_room(),
-            Input::Belongs(cluster) => self.settle_in(cluster),
+            Input::ReclaimSpace => self.reclaim_space(),
+            Input::ClusterJoined(cluster) => self.record_cluster(cluster),
             Input::Removed(by) => return Err(DriverError::Removed { by }),
-            Input::Operate(question) => self.operate(question),
-            Input::Persisted(persisted) => self.persisted(persisted)?,
+            Input::Admin(request) => self.handle_admin_request(request),
+            Input::Persisted(persisted) => self.on_persisted(persisted)?,
             Input::LogFailed(error) => return Err(DriverError::Log(error)),
         }
         Ok(())
@@ -257,11 +259,11 @@ impl<P: Platform, H: Host> Driver<P, H> {
             tracing::warn!(%from, group = %id, "dropped an inconsistent Raft message");
             return;
         }
-        let Some(group) = self.groups.get(&id) else { return self.early.keep(from, id, message) };
-        if group.is_late_answer(&message) {
+        let Some(group) = self.groups.get(&id) else { return self.early_messages.push(from, id, message) };
+        if group.is_late_heartbeat_response(&message) {
             return;
         }
-        if let Some(index) = forgetful::contradicted_index(&group.node, &message) {
+        if let Some(index) = lost_entries::contradicted_index(&group.node, &message) {
             return self.handle.disk_failed(crate::storage::StorageError::diverged(id, index, from));
         }
         self.wake(id);
@@ -274,12 +276,12 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Passes a message to Raft. The caller has already reserved disk space and fetched any snapshot pages.
     pub(super) fn step(&mut self, from: NodeId, id: GroupId, mut message: WireMessage) {
         let Some(group) = self.groups.get_mut(&id) else { return };
-        tamper::received(&self.platform, &mut group.node, &mut message);
-        if group.probation.as_ref().is_some_and(|probation| !probation.lets_pass(&message)) {
+        planted_bugs::before_step(&self.platform, &mut group.node, &mut message);
+        if group.probation.as_ref().is_some_and(|probation| !probation.allows(&message)) {
             return;
         }
         group.note_probation(&self.platform, &message);
-        forgetful::received(&mut group.node, &mut message);
+        lost_entries::before_step(&mut group.node, &mut message);
         if group.has_installed(&message) {
             group.node.report_snapshot(from.0, SnapshotStatus::Finish);
         }
@@ -287,8 +289,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if let Err(error) = group.node.step(message.into_raft()) {
             tracing::debug!(%from, group = %id, %error, "refused a message");
         }
-        tamper::stepped(&self.platform, &mut group.node);
-        self.look(id);
+        planted_bugs::after_step(&self.platform, &mut group.node);
+        self.after_step(id);
     }
 
     /// Proposes a command of this node's session, or forwards it to the leader. If there is no leader, the command is
@@ -308,19 +310,19 @@ impl<P: Platform, H: Host> Driver<P, H> {
     fn propose(&mut self, id: GroupId, command: Bytes) {
         self.wake(id);
         let Some(group) = self.groups.get_mut(&id).filter(|group| group.leads()) else { return };
-        if let Err(error) = group.node.propose(Vec::new(), stamp(command, self.platform.wall())) {
+        if let Err(error) = group.node.propose(Vec::new(), append_timestamp(command, self.platform.wall())) {
             tracing::debug!(group = %id, %error, "a proposal was dropped");
         }
-        self.look(id);
+        self.after_step(id);
     }
 
     /// Reports to Raft that messages to `peer` may be lost. The leader then probes immediately, and an interrupted
     /// snapshot does not block the follower.
-    fn disconnected(&mut self, peer: NodeId) {
+    fn on_disconnected(&mut self, peer: NodeId) {
         for (&id, group) in self.groups.iter_mut().filter(|(_, group)| group.leads()) {
             group.node.report_unreachable(peer.0);
             // The peer may return with an empty disk.
-            group.whole_followers.remove(&peer);
+            group.trusted_followers.remove(&peer);
             if !self.platform.sabotaged(Sabotage::SnapshotNeverAgain) {
                 group.node.report_snapshot(peer.0, SnapshotStatus::Failure);
             }
@@ -330,18 +332,18 @@ impl<P: Platform, H: Host> Driver<P, H> {
 
     /// Opens a group if it is still in the metadata. A group with no local data is deferred until the metadata has
     /// caught up.
-    fn open_if_there(&mut self, open: OpenGroup) -> Result<(), DriverError> {
+    fn open_if_exists(&mut self, open: OpenGroup) -> Result<(), DriverError> {
         if !self.host.has(open.group) {
             return Ok(());
         }
         // On a new disk, older queues must enter probation before the metadata group leaves it. Opening a deleted queue
         // is harmless here, because a replica on probation does not vote.
         let on_probation = self.begins_on_probation(open.group, None);
-        let is_known = open.group == GroupId::META || self.dormant.contains_key(&open.group);
+        let is_known = open.group == GroupId::META || self.unopened.contains_key(&open.group);
         if self.caught_up || on_probation || is_known {
             return self.open(open);
         }
-        self.unproven.push(open);
+        self.deferred_opens.push(open);
         Ok(())
     }
 
@@ -351,7 +353,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             return Ok(());
         }
         self.platform.observe(Observation::GroupOpened { group: id, queue: open.name.clone() });
-        let recovered = self.dormant.remove(&id);
+        let recovered = self.unopened.remove(&id);
         if let Some(snapshot) = recovered.as_ref().and_then(|group| group.snapshot.as_ref())
             && !self.platform.sabotaged(Sabotage::ForgetSnapshot)
         {
@@ -365,32 +367,32 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if on_probation {
             // Persist this group's probation before that of the metadata ends. After that, unknown groups are treated
             // as new.
-            self.gathering.records.push(Record::HardState(id, group.hard_state()));
+            self.next_batch.records.push(Record::HardState(id, group.hard_state()));
         } else if campaign || group.is_only_voter(self.config.node) {
             group.node.campaign().ok();
         }
         let applied = LogIndex(group.node.raft.raft_log.applied);
-        self.tell_members(id, applied, group.members());
+        self.report_members(id, applied, group.members());
         let can_wait = is_recovered && !on_probation && !campaign && !group.leads();
         self.groups.insert(id, group);
         self.start_ticking(id, can_wait);
-        self.look(id);
-        for (from, message) in self.early.take(id) {
+        self.after_step(id);
+        for (from, message) in self.early_messages.take(id) {
             self.receive(from, id, message);
         }
         Ok(())
     }
 
     pub(super) fn close(&mut self, id: GroupId) {
-        let dormant = self.dormant.remove(&id).is_some();
-        self.early.forget(id);
+        let was_unopened = self.unopened.remove(&id).is_some();
+        self.early_messages.forget(id);
         self.transfers.forget(id);
         self.touched.remove(&id);
         self.hibernation.forget(id);
         let closed = self.groups.remove(&id);
         self.log_bytes -= closed.as_ref().map_or(0, |group| group.log_bytes_counted);
-        if closed.is_some() || dormant {
-            self.gathering.records.push(Record::Forget(id));
+        if closed.is_some() || was_unopened {
+            self.next_batch.records.push(Record::Forget(id));
             self.platform.observe(Observation::GroupClosed { group: id });
         }
     }
@@ -405,40 +407,41 @@ impl<P: Platform, H: Host> Driver<P, H> {
         {
             // A hibernating leader steps down only if it wakes during the stall.
             let is_new = !mem::replace(&mut oldest.stalled, true);
-            let led = self.led();
+            let led = self.led_groups();
             if is_new && !led.is_empty() {
                 tracing::warn!(groups = led.len(), "the disk stalls: stepping down as leader");
             }
             self.step_down(led);
         }
-        let tired = self.led().into_iter().filter(|_| self.platform.chance(Chaos::LeaderTired)).collect();
-        self.step_down(tired);
-        self.detours.tick(&self.links);
-        let moving = mem::take(&mut self.moving);
+        let resigning = self.led_groups().into_iter().filter(|_| self.platform.chance(Chaos::LeaderTired)).collect();
+        self.step_down(resigning);
+        self.message_chaos.tick(&self.links);
+        let receiving_large = mem::take(&mut self.receiving_large);
         let ids: Vec<GroupId> = self.hibernation.awake.iter().copied().collect();
         for id in ids {
             let group = self.groups.get_mut(&id).expect("listed a moment ago");
-            if !moving.is_empty() {
-                group.hear_of(self.config.node, &moving);
+            if !receiving_large.is_empty() {
+                group.on_large_frame_progress(self.config.node, &receiving_large);
                 self.touched.insert(id);
             }
             // Do not tick between a snapshot's arrival and its fsync: an election would read a gap in Raft's log.
-            if group.installing == 0 && group.probation.is_none() && tamper::tick(&self.platform, &mut group.node) {
-                self.look(id);
+            if group.installing == 0 && group.probation.is_none() && planted_bugs::tick(&self.platform, &mut group.node)
+            {
+                self.after_step(id);
             }
             self.watch_idleness(id);
         }
         self.avoid_partial_partition();
-        self.watch_probations();
-        self.watch_transfers();
-        self.bound_logs();
-        self.recount_room();
+        self.tick_probations();
+        self.tick_transfers();
+        self.limit_log_memory();
+        self.recount_reserved_space();
         self.reconcile();
         self.host.tick();
     }
 
     /// The awake groups that this node leads and that have other voters.
-    pub(super) fn led(&self) -> Vec<GroupId> {
+    pub(super) fn led_groups(&self) -> Vec<GroupId> {
         let led = self.awake_groups().filter(|(_, group)| group.leads() && !group.is_only_voter(self.config.node));
         led.map(|(id, _)| id).collect()
     }
@@ -449,15 +452,15 @@ impl<P: Platform, H: Host> Driver<P, H> {
             let raft = &mut self.groups.get_mut(&id).expect("listed a moment ago").node.raft;
             let term = raft.term;
             raft.become_follower(term, raft::INVALID_ID);
-            self.look(id);
+            self.after_step(id);
         }
     }
 
     /// Marks the group for `Ready` processing and reports any leader change. Call after every change to its Raft state.
-    pub(super) fn look(&mut self, id: GroupId) {
+    pub(super) fn after_step(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id) else { return };
         self.touched.insert(id);
-        if let Some(change) = group.election.follow(&self.platform, id, &mut group.node) {
+        if let Some(change) = group.election.update(&self.platform, id, &mut group.node) {
             self.links.forget(id);
             self.host.leader_changed(id, change.leader, change.term);
         }
@@ -468,9 +471,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
         for mut message in messages {
             let to = NodeId(message.to);
             if let Some(group) = self.groups.get_mut(&id) {
-                promise(&self.platform, group, &message);
+                report_vote_or_ack(&self.platform, group, &message);
                 group.mark_probation(&mut message);
-                tamper::sent(&self.platform, &group.node, &mut message);
+                planted_bugs::before_send(&self.platform, &group.node, &mut message);
             }
             let snapshot = message.msg_type == MessageType::MsgSnapshot;
             if snapshot {
@@ -479,7 +482,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             let Some(message) = WireMessage::from_raft(message) else { continue };
             let mut frame = Frame::Raft { group: id, message: Box::new(message) };
             if !snapshot {
-                let Some(direct) = self.detours.take(&self.platform, to, frame) else { continue };
+                let Some(direct) = self.message_chaos.intercept(&self.platform, to, frame) else { continue };
                 frame = direct;
             }
             let sent = self.links.send(to, &frame);
@@ -495,7 +498,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
 }
 
 /// Appends the leader's wall-clock time to a command, so that all replicas apply it with the same timestamp.
-fn stamp(command: Bytes, now: Duration) -> Vec<u8> {
+fn append_timestamp(command: Bytes, now: Duration) -> Vec<u8> {
     let millis = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
     let mut stamped = Vec::from(command);
     stamped.reserve_exact(size_of_val(&millis));

@@ -21,7 +21,7 @@ pub(crate) struct Election {
 }
 
 /// A group's leader and term after either has changed.
-pub(crate) struct Change {
+pub(crate) struct LeaderChange {
     pub leader: Option<NodeId>,
     pub term: Term,
 }
@@ -29,23 +29,23 @@ pub(crate) struct Change {
 impl Election {
     pub(crate) fn new<P: Platform>(platform: &P, node: &mut RawNode<GroupLog>) -> Self {
         let raft = &mut node.raft;
-        let timeout = draw(platform, raft.election_timeout());
+        let timeout = random_timeout(platform, raft.election_timeout());
         raft.set_randomized_election_timeout(timeout);
         Self { role: raft.state, term: raft.term, leader: raft.leader_id, timeout }
     }
 
     /// Reports role changes and restores the seeded timeout. Call after anything that may change the role, term or
     /// leader. Returns `Some` if the leader or term changed.
-    pub(crate) fn follow<P: Platform>(
+    pub(crate) fn update<P: Platform>(
         &mut self,
         platform: &P,
         group: GroupId,
         node: &mut RawNode<GroupLog>,
-    ) -> Option<Change> {
+    ) -> Option<LeaderChange> {
         let raft = &mut node.raft;
         let (role, term, leader) = (raft.state, raft.term, raft.leader_id);
         if (role, term) != (self.role, self.term) {
-            self.timeout = draw(platform, raft.election_timeout());
+            self.timeout = random_timeout(platform, raft.election_timeout());
         }
         // Overwrite the timeout that `raft` drew from system entropy.
         if !platform.sabotaged(Sabotage::UnseededElection) {
@@ -64,11 +64,11 @@ impl Election {
         }
         let changed = (leader, term) != (self.leader, self.term);
         (self.role, self.term, self.leader) = (role, term, leader);
-        changed.then_some(Change { leader: (leader != 0).then_some(NodeId(leader)), term: Term(term) })
+        changed.then_some(LeaderChange { leader: (leader != 0).then_some(NodeId(leader)), term: Term(term) })
     }
 
     /// Makes the follower's election timeout expire in `ticks` ticks.
-    pub(crate) fn hasten(&self, node: &mut RawNode<GroupLog>, ticks: usize) {
+    pub(crate) fn shorten_election_timeout(&self, node: &mut RawNode<GroupLog>, ticks: usize) {
         node.raft.election_elapsed = self.timeout.saturating_sub(ticks);
     }
 
@@ -78,7 +78,7 @@ impl Election {
 }
 
 /// An election timeout between `base` and twice that, in ticks.
-fn draw<P: Platform>(platform: &P, base: usize) -> usize {
+fn random_timeout<P: Platform>(platform: &P, base: usize) -> usize {
     if platform.chance(Chaos::ElectionHasty) {
         return base;
     }

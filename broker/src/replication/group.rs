@@ -14,10 +14,10 @@ use crate::{
         hibernation::Activity,
         host::{Compaction, OpenGroup, ReplicationConfig},
         log::GroupLog,
-        tamper,
+        planted_bugs,
         wire::{MessageKind, WireMessage, entry_from_raft},
     },
-    storage::{DiskId, EntryKind, HardState, LogEntry, RecoveredGroup, Snapshot, count_named},
+    storage::{DiskId, EntryKind, HardState, LogEntry, RecoveredGroup, Snapshot, count_pages},
 };
 
 /// Flow control per follower: the number of messages in flight, and the bytes per message. Heartbeats queue behind the
@@ -47,18 +47,18 @@ pub(crate) struct Group {
     /// The highest term that is durable on disk.
     pub(crate) term_written: u64,
     /// The last term for which this node's vote for itself was reported to observers.
-    pub(crate) own_vote_told: u64,
-    commit_told: u64,
+    pub(crate) own_vote_reported: u64,
+    commit_reported: u64,
     /// The index of the entry whose commit shows that a majority knows the latest membership change to be committed.
-    pub(crate) change_known: u64,
+    pub(crate) change_confirm_index: u64,
     /// Set while this disk may lack votes or entries that the node acknowledged earlier.
     pub(crate) probation: Option<Probation>,
     /// Whether the end of probation is durable.
-    pub(crate) whole_written: bool,
+    pub(crate) probation_end_synced: bool,
     /// Followers that have reported a durable end of probation, with the time of the last report.
-    pub(crate) whole_followers: BTreeMap<NodeId, Duration>,
+    pub(crate) trusted_followers: BTreeMap<NodeId, Duration>,
     /// The fence entries that this leader has appended for followers with new disks.
-    pub(crate) vouched: BTreeMap<NodeId, Vouched>,
+    pub(crate) fences: BTreeMap<NodeId, IssuedFence>,
     /// The last log index found by recovery.
     pub(crate) recovered_last: u64,
     pub(super) activity: Activity,
@@ -66,27 +66,27 @@ pub(crate) struct Group {
     pub(super) next_transfer_tick: u64,
     /// This group's share of [`super::Driver::log_bytes`].
     pub(super) log_bytes_counted: u64,
-    weight: Weight,
+    growth: LogGrowth,
 }
 
 /// The entries applied since the last snapshot, and the size of that snapshot.
 #[derive(Clone, Copy, Debug, Default)]
-struct Weight {
+struct LogGrowth {
     entries: u64,
     bytes: u64,
     snapshot_bytes: u64,
     snapshot_pages: u64,
 }
 
-impl Weight {
-    fn is_heavy(self, compaction: &Compaction) -> bool {
+impl LogGrowth {
+    fn needs_snapshot(self, compaction: &Compaction) -> bool {
         let Self { entries, bytes, snapshot_bytes, snapshot_pages } = self;
         let bytes_max = compaction.bytes.max(snapshot_pages * LOG_BYTES_PER_PAGE);
         (entries >= compaction.entries || bytes >= bytes_max) && bytes >= snapshot_bytes / 2
     }
 
-    fn behind(snapshot: &[u8]) -> Self {
-        Self { snapshot_bytes: snapshot.len() as u64, snapshot_pages: count_named(snapshot), ..Self::default() }
+    fn after_snapshot(snapshot: &[u8]) -> Self {
+        Self { snapshot_bytes: snapshot.len() as u64, snapshot_pages: count_pages(snapshot), ..Self::default() }
     }
 }
 
@@ -98,13 +98,13 @@ impl Group {
         mut recovered: Option<RecoveredGroup>,
         on_probation: bool,
     ) -> raft::Result<Self> {
-        tamper::opened(platform, &open, recovered.as_mut());
+        planted_bugs::before_open(platform, &open, recovered.as_mut());
         let snapshot = recovered.as_ref().and_then(|group| group.snapshot.as_ref());
         let applied = snapshot.map_or(0, |snapshot| snapshot.index.0);
-        let weight = snapshot.map(|snapshot| Weight::behind(&snapshot.data)).unwrap_or_default();
+        let growth = snapshot.map(|snapshot| LogGrowth::after_snapshot(&snapshot.data)).unwrap_or_default();
         let commit = recovered.as_ref().map_or(0, |group| group.hard_state.commit.0);
         let raft_config = raft::Config {
-            id: tamper::identity(platform, config.node, open.group, recovered.is_some()),
+            id: planted_bugs::raft_id(platform, config.node, open.group, recovered.is_some()),
             election_tick: config.election_ticks,
             heartbeat_tick: config.heartbeat_ticks,
             min_election_tick: config.election_ticks,
@@ -129,18 +129,18 @@ impl Group {
             unsynced: 0,
             installing: 0,
             commit_unwritten: false,
-            own_vote_told: 0,
-            change_known: 0,
+            own_vote_reported: 0,
+            change_confirm_index: 0,
             probation: on_probation.then(Probation::default),
-            whole_written: !on_probation,
-            whole_followers: BTreeMap::new(),
-            vouched: BTreeMap::new(),
-            commit_told: commit,
+            probation_end_synced: !on_probation,
+            trusted_followers: BTreeMap::new(),
+            fences: BTreeMap::new(),
+            commit_reported: commit,
             recovered_last,
             activity: Activity::default(),
             next_transfer_tick: 0,
             log_bytes_counted: 0,
-            weight,
+            growth,
         })
     }
 
@@ -166,52 +166,52 @@ impl Group {
 
     /// Returns whether this node leads a term that is not yet durable, which only a sole voter can do. After a power
     /// loss it could lead the same term again with different entries.
-    pub(crate) fn leads_unwritten(&self) -> bool {
+    pub(crate) fn leads_unsynced_term(&self) -> bool {
         self.leads() && self.node.raft.term > self.term_written
     }
 
     /// Reports a changed commit index to observers, with the term of the entry at that index. The index should never
     /// decrease.
-    pub(crate) fn tell_commit<P: Platform>(&mut self, platform: &P) {
+    pub(crate) fn report_commit<P: Platform>(&mut self, platform: &P) {
         let commit = self.node.raft.raft_log.committed;
         // A commit index from a snapshot is reported only after the snapshot is installed.
-        if commit == self.commit_told || self.installing > 0 {
+        if commit == self.commit_reported || self.installing > 0 {
             return;
         }
-        self.commit_told = commit;
+        self.commit_reported = commit;
         let term = self.node.raft.raft_log.term(commit).unwrap_or_default();
         platform.observe(Observation::Committed { group: self.id, index: LogIndex(commit), term: Term(term) });
     }
 
     pub(crate) fn count_applied(&mut self, bytes: usize) {
-        self.weight.entries += 1;
-        self.weight.bytes += bytes as u64;
+        self.growth.entries += 1;
+        self.growth.bytes += bytes as u64;
     }
 
     /// Returns whether the log has grown enough for a new snapshot.
     ///
     /// The growth must be at least half the size of the last snapshot, and proportional to its page count. This keeps
     /// the cost of snapshots within a constant factor of the cost of the log.
-    pub(crate) fn is_heavy(&self, compaction: &Compaction) -> bool {
-        self.weight.is_heavy(compaction)
+    pub(crate) fn needs_snapshot(&self, compaction: &Compaction) -> bool {
+        self.growth.needs_snapshot(compaction)
     }
 
     /// The number of `entries` after which a snapshot with pages is due, if further entries follow.
     pub(crate) fn paged_snapshot_within(&self, entries: &[Entry], compaction: &Compaction) -> Option<usize> {
         // With less log growth than this, the queue cannot have started paging.
         const PAGED_LOG_BYTES: u64 = 2 << 20;
-        let mut weight = self.weight;
+        let mut growth = self.growth;
         let due = entries.split_last()?.1.iter().position(|entry| {
-            weight.entries += 1;
-            weight.bytes += entry.data.len() as u64;
-            weight.is_heavy(compaction) && (weight.snapshot_pages > 0 || weight.bytes >= PAGED_LOG_BYTES)
+            growth.entries += 1;
+            growth.bytes += entry.data.len() as u64;
+            growth.needs_snapshot(compaction) && (growth.snapshot_pages > 0 || growth.bytes >= PAGED_LOG_BYTES)
         });
         due.map(|position| position + 1)
     }
 
     /// Whether anything was applied since the last snapshot.
     pub(crate) fn has_grown(&self) -> bool {
-        self.weight.entries > 0
+        self.growth.entries > 0
     }
 
     /// The entries that were handed to the write-ahead log and are not applied.
@@ -236,7 +236,7 @@ impl Group {
         let term = self.node.raft.raft_log.term(index).expect("the applied entry is in the log");
         let members = self.node.store().members().clone();
         let snapshot = Snapshot { index: LogIndex(index), term: Term(term), members, data: state };
-        self.weight = Weight::behind(&snapshot.data);
+        self.growth = LogGrowth::after_snapshot(&snapshot.data);
         self.node.mut_store().compact(snapshot.clone(), tail);
         snapshot
     }
@@ -253,14 +253,14 @@ impl Group {
     }
 
     /// Resets the log growth counters after a snapshot from the leader replaces the log.
-    pub(crate) fn installed(&mut self, snapshot: &Snapshot) {
-        self.weight = Weight::behind(&snapshot.data);
+    pub(crate) fn on_snapshot_installed(&mut self, snapshot: &Snapshot) {
+        self.growth = LogGrowth::after_snapshot(&snapshot.data);
     }
 }
 
 /// Applies planted recovery bugs, corrects the commit index and reports the recovered state to observers.
 pub(crate) fn recover<P: Platform>(platform: &P, group: GroupId, recovered: &mut RecoveredGroup) {
-    tamper::recovered(platform, group, recovered);
+    planted_bugs::after_recovery(platform, group, recovered);
     let snapshot = recovered.snapshot.as_ref().map(|snapshot| (snapshot.index, snapshot.term)).unwrap_or_default();
     let last = recovered.entries.last().map_or(snapshot, |entry| (entry.index, entry.term));
     // The stored commit index may be below the snapshot's index, which Raft rejects at startup.
@@ -283,7 +283,7 @@ pub(crate) fn entry_hash(entry: &LogEntry) -> u64 {
 }
 
 /// Converts Raft entries to log entries and reports them to observers.
-pub(crate) fn appended<P: Platform>(platform: &P, group: GroupId, entries: &[Entry]) -> Vec<LogEntry> {
+pub(crate) fn report_appended<P: Platform>(platform: &P, group: GroupId, entries: &[Entry]) -> Vec<LogEntry> {
     entries
         .iter()
         .map(|entry| {
@@ -304,14 +304,14 @@ pub(crate) struct Probation {
     /// disk.
     pub(super) fence: Option<(u64, u64)>,
     /// Metadata group only: the newest group that existed at the fence. The old disk cannot have stored a later group.
-    pub(super) youngest_old: Option<GroupId>,
+    pub(super) last_group_at_fence: Option<GroupId>,
     /// Voters that have reported an empty log for the group, with their terms.
-    pub(super) untouched: BTreeMap<NodeId, u64>,
+    pub(super) empty_voters: BTreeMap<NodeId, u64>,
     pub(super) ticks: u64,
 }
 
 /// The fence entry that a leader has appended for a follower's new disk.
-pub(crate) struct Vouched {
+pub(crate) struct IssuedFence {
     pub(super) disk: DiskId,
     pub(super) term: u64,
     pub(super) index: u64,
@@ -319,7 +319,7 @@ pub(crate) struct Vouched {
 
 impl Probation {
     /// Returns whether the message may be passed to Raft during probation.
-    pub(crate) fn lets_pass(&self, message: &WireMessage) -> bool {
+    pub(crate) fn allows(&self, message: &WireMessage) -> bool {
         match message.kind {
             MessageKind::RequestVote | MessageKind::RequestPreVote => {
                 self.fence.is_some_and(|fence| (message.log_term, message.index) >= fence)

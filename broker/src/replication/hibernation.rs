@@ -84,7 +84,7 @@ impl Group {
     }
 
     /// Whether the Raft state has changed since the last call.
-    fn has_moved(&mut self) -> bool {
+    fn position_changed(&mut self) -> bool {
         let raft = &self.node.raft;
         let (last_index, transferee) = (raft.raft_log.last_index(), raft.lead_transferee);
         let position = Position { term: raft.term, leader: raft.leader_id, last_index, transferee };
@@ -92,9 +92,10 @@ impl Group {
     }
 
     /// Whether this replica has synced, committed and applied its whole log.
-    fn is_settled(&self) -> bool {
+    fn is_fully_applied(&self) -> bool {
         let log = &self.node.raft.raft_log;
-        let written = self.unsynced == 0 && self.installing == 0 && self.probation.is_none() && self.whole_written;
+        let written =
+            self.unsynced == 0 && self.installing == 0 && self.probation.is_none() && self.probation_end_synced;
         written && log.applied == log.last_index() && self.node.raft.lead_transferee.is_none()
     }
 
@@ -103,7 +104,7 @@ impl Group {
         let last = self.node.raft.raft_log.last_index();
         let progress = self.node.raft.prs().get(follower.0);
         progress.is_some_and(|progress| progress.matched == last && progress.committed_index == last)
-            && self.whole_followers.contains_key(&follower)
+            && self.trusted_followers.contains_key(&follower)
     }
 
     fn all_members(&self) -> impl Iterator<Item = NodeId> {
@@ -111,7 +112,7 @@ impl Group {
     }
 
     /// Whether the message only answers a heartbeat that this leader sent before it hibernated.
-    pub(super) fn is_late_answer(&self, message: &WireMessage) -> bool {
+    pub(super) fn is_late_heartbeat_response(&self, message: &WireMessage) -> bool {
         let raft = &self.node.raft;
         let unchanged = message.term == raft.term && message.commit == raft.raft_log.committed && !message.reject;
         self.hibernates() && self.leads() && message.kind == MessageKind::HeartbeatResponse && unchanged
@@ -128,7 +129,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// instead.
     pub(super) fn start_ticking(&mut self, id: GroupId, can_wait: bool) {
         let group = self.groups.get_mut(&id).expect("the group was just opened");
-        group.has_moved();
+        group.position_changed();
         let late = || self.hibernation.awake.len() >= WAKES_PER_TICK || self.platform.chance(Chaos::OpenedHibernating);
         if can_wait && id != GroupId::META && late() {
             group.activity.hibernating = true;
@@ -166,7 +167,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// heartbeat then counts for the leader's quorum check.
     pub(super) fn receive_node_heartbeat(&mut self, from: NodeId, heartbeat: NodeHeartbeat) {
         if heartbeat.receives_large.contains(&self.config.node) {
-            for id in self.led() {
+            for id in self.led_groups() {
                 let group = self.groups.get_mut(&id).expect("listed a moment ago");
                 if let Some(progress) = group.node.raft.mut_prs().get_mut(from.0) {
                     progress.recent_active = true;
@@ -194,7 +195,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Wakes the group if its Raft state has changed.
     pub(super) fn note_activity(&mut self, id: GroupId) {
         if let Some(group) = self.groups.get_mut(&id)
-            && group.has_moved()
+            && group.position_changed()
         {
             group.activity.idle_ticks = 0;
             self.wake(id);
@@ -213,7 +214,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.hibernation.awake.insert(id);
         if group.leads() {
             let now = self.platform.now();
-            group.whole_followers.retain(|follower, confirmed| {
+            group.trusted_followers.retain(|follower, confirmed| {
                 *confirmed = now;
                 self.contacts.reaches(*follower)
             });
@@ -225,7 +226,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         } else if let Some(leader) = group.election.leader() {
             group.node.raft.election_elapsed = self.contacts.silent_ticks(leader);
             if leader_process.is_some() && leader_process != self.contacts.process(leader) {
-                self.succeed_in(id, leader);
+                self.start_early_election(id, leader);
             } else {
                 self.send_hibernation(leader, id, HibernationMessage::Wake);
             }
@@ -263,7 +264,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             let is_served = !self.contacts.reaches(member) || group.is_current(member);
             member == self.config.node || !is_older && is_served
         };
-        group.is_settled()
+        group.is_fully_applied()
             && self.reaches_majority(group)
             && group.all_members().all(is_ready)
             && group.all_members().collect::<BTreeSet<_>>() == self.cluster_members
@@ -288,7 +289,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let Some(group) = self.groups.get_mut(&id) else { return };
         let HibernationMessage::Hibernate { term, index } = message else { return self.wake(id) };
         let raft = &group.node.raft;
-        let is_current = raft.raft_log.last_index() == index && group.is_settled();
+        let is_current = raft.raft_log.last_index() == index && group.is_fully_applied();
         if (raft.term, raft.leader_id) == (term, from.0) && is_current && self.contacts.reaches(from) {
             (group.activity.hibernating, group.activity.leader_process) = (true, self.contacts.process(from));
             self.hibernation.awake.remove(&id);
@@ -299,7 +300,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
 
     fn send_hibernation(&mut self, to: NodeId, group: GroupId, message: HibernationMessage) {
         if self.supports_hibernation(to)
-            && let Some(frame) = self.detours.take(&self.platform, to, Frame::Hibernation { group, message })
+            && let Some(frame) = self.message_chaos.intercept(&self.platform, to, Frame::Hibernation { group, message })
         {
             self.links.send(to, &frame);
         }

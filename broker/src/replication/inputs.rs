@@ -12,7 +12,7 @@ use crate::{
         hibernation::HibernationMessage,
         host::OpenGroup,
         membership::{MemberChange, Refusal},
-        wire::{WireMessage, Word},
+        wire::{ProbationMessage, WireMessage},
     },
     storage::{DiskId, Members, PagePlace, StorageError},
 };
@@ -27,7 +27,7 @@ pub(crate) enum Input {
     Probation {
         from: NodeId,
         group: GroupId,
-        word: Word,
+        message: ProbationMessage,
     },
     NodeHeartbeat {
         from: NodeId,
@@ -44,7 +44,7 @@ pub(crate) enum Input {
         group: GroupId,
         command: Bytes,
     },
-    Mail {
+    HostMessage {
         from: NodeId,
         payload: Bytes,
     },
@@ -65,26 +65,26 @@ pub(crate) enum Input {
     /// A page flush has finished: all pages added before it started are durable.
     PagesWritten,
     /// Part of a large frame has arrived from this peer. The peer's heartbeats are queued behind that frame.
-    Moving(NodeId),
+    LargeFrameProgress(NodeId),
     Connected(NodeId),
     Disconnected(NodeId),
     /// From now on, reading the log requires support for this storage format.
     Format(u8),
     /// The peer's process has exited: its host refuses connections.
-    Gone(NodeId),
+    PeerExited(NodeId),
     Open(OpenGroup),
     Close(GroupId),
     /// This node has applied all metadata committed before it started.
     CaughtUp,
     /// This node belongs to an existing cluster. Carries the cluster id if known.
-    Belongs(Option<DiskId>),
+    ClusterJoined(Option<DiskId>),
     /// A peer says that the cluster has removed this node.
     Removed(NodeId),
     Flush,
     Snapshot(GroupId),
     /// Requests log compaction because the disk is nearly full.
-    MakeRoom,
-    Operate(Question),
+    ReclaimSpace,
+    Admin(GroupRequest),
     Persisted(Persisted),
     LogFailed(LogError),
 }
@@ -104,12 +104,12 @@ pub struct GroupStatus {
 }
 
 /// An administrative request for one group.
-pub(crate) struct Question {
+pub(crate) struct GroupRequest {
     pub(super) group: GroupId,
-    pub(super) ask: Ask,
+    pub(super) kind: GroupRequestKind,
 }
 
-pub(super) enum Ask {
+pub(super) enum GroupRequestKind {
     Status(oneshot::Sender<Option<GroupStatus>>),
     Transfer(NodeId, oneshot::Sender<Result<(), Refusal>>),
     Change(MemberChange, oneshot::Sender<Result<(), Refusal>>),
@@ -170,11 +170,11 @@ impl DriverHandle {
 
     /// Sets the cluster id, which is the disk id of the cluster's first leader.
     pub fn named(&self, cluster: DiskId) {
-        self.input(Input::Belongs(Some(cluster)));
+        self.input(Input::ClusterJoined(Some(cluster)));
     }
 
     /// Marks this node's log as readable only by versions that support `format`.
-    pub(crate) fn needs(&self, format: u8) {
+    pub(crate) fn require_format(&self, format: u8) {
         self.input(Input::Format(format));
     }
 
@@ -194,8 +194,8 @@ impl DriverHandle {
     }
 
     /// Asks the driver to take snapshots and free log segments.
-    pub(crate) fn make_room(&self) {
-        self.input(Input::MakeRoom);
+    pub(crate) fn reclaim_space(&self) {
+        self.input(Input::ReclaimSpace);
     }
 
     /// Reports a storage failure, which stops the node.

@@ -8,10 +8,10 @@
 //! after two seconds without a reply. The accepting side also closes idle connections. Both count timer ticks instead
 //! of elapsed time, so a paused node does not time out its peers when it resumes.
 
-mod disks;
-mod former;
+mod disk_reports;
+mod non_members;
+mod rollback;
 mod sending;
-mod starts;
 
 use std::{
     cell::{Cell, RefCell},
@@ -22,9 +22,9 @@ use std::{
 };
 
 use bytes::Bytes;
-pub(crate) use disks::DiskReport;
-use sending::{GATHERED_BYTES, hear_pongs, write_queue};
-pub(crate) use starts::HelloStarts;
+pub(crate) use disk_reports::DiskReport;
+pub(crate) use rollback::HelloRuns;
+use sending::{BUFFER_BYTES, read_pongs, write_queue};
 use tokio::{
     io::{AsyncWriteExt, BufReader},
     sync::{Mutex, Notify},
@@ -32,15 +32,15 @@ use tokio::{
 };
 
 use crate::{
+    connection_limits::{ConnectionLimiter, ConnectionPermit, Limits},
     level,
     platform::{Chaos, GroupId, Listener, NodeId, Platform, Sabotage},
     replication::{
-        founding::{Belongs, Founding, Kinship},
+        bootstrap::{Bootstrap, ClusterAffiliation, ClusterMatch},
         inputs::{DriverHandle, Input},
         send_queue::SendQueue,
         wire::{FIRST_FRAME_BYTES_MAX, FRAME_BYTES_MAX, Frame, Hello, WIRE_VERSION},
     },
-    seats::{Limits, Seat, Seats},
     storage::DiskId,
 };
 
@@ -53,13 +53,13 @@ const UNANSWERED_PINGS_MAX: u32 = 4;
 const SILENT_INTERVALS_MAX: u32 = 10;
 
 /// The silence count assigned to a peer whose process has exited, so that timeouts expire immediately.
-const FOREVER: u32 = u32::MAX;
+const SILENT_INTERVALS_EXITED: u32 = u32::MAX;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// The maximum number of distinct connection warnings that are logged.
-const STRANGERS_MAX: usize = 1000;
+const WARNINGS_MAX: usize = 1000;
 
 /// All links of a node.
 #[derive(Clone)]
@@ -70,15 +70,15 @@ pub struct Links {
     address: Rc<str>,
     peers: Rc<RefCell<BTreeMap<NodeId, Rc<Peer>>>>,
     /// Nodes that were removed from the cluster and may not reconnect.
-    dismissed: Rc<RefCell<BTreeSet<NodeId>>>,
+    removed: Rc<RefCell<BTreeSet<NodeId>>>,
     /// Warnings already logged, so that repeated connection attempts do not flood the log.
-    told: Rc<RefCell<BTreeSet<String>>>,
+    logged_warnings: Rc<RefCell<BTreeSet<String>>>,
     /// Nodes that belong to a different cluster with the same founders.
-    foreign: Rc<RefCell<BTreeSet<NodeId>>>,
+    other_cluster_nodes: Rc<RefCell<BTreeSet<NodeId>>>,
     /// See [`Self::take_older_cluster_member`].
-    veto: Rc<Cell<Option<NodeId>>>,
+    older_cluster_member: Rc<Cell<Option<NodeId>>>,
     /// The bootstrap state. The driver initializes it before any connection opens.
-    founding: Rc<RefCell<Founding>>,
+    bootstrap: Rc<RefCell<Bootstrap>>,
     /// The minimum feature level required of peers. See [`crate::level`].
     level: Rc<Cell<u32>>,
     /// This node's disk is nearly full.
@@ -86,48 +86,48 @@ pub struct Links {
     disk_report: Rc<Cell<Option<DiskReport>>>,
     /// Notified when a peer's disk alarm or disk report changes.
     disks_changed: Rc<Notify>,
-    starts: Rc<starts::Starts>,
+    starts: Rc<rollback::RunTracker>,
 }
 
 struct Peer {
     /// The address at which the peer was last reached, or which is tried next.
     address: RefCell<Rc<str>>,
     /// Another address to try, either advertised by the peer or configured on this node.
-    elsewhere: RefCell<Option<Rc<str>>>,
+    alternate_address: RefCell<Option<Rc<str>>>,
     queue: RefCell<SendQueue>,
     ready: Notify,
     /// The number of [`PING_INTERVAL`]s since the last frame from the peer.
-    silent: Cell<u32>,
+    silent_intervals: Cell<u32>,
     /// The number of open incoming connections from the peer.
-    heard_on: Cell<u32>,
+    incoming_count: Cell<u32>,
     /// The peer's feature level, known after the first handshake.
     level: Cell<Option<u32>>,
     /// Whether the peer has reported a nearly full disk.
     disk_is_low: Cell<bool>,
     disk_report: Cell<Option<DiskReport>>,
     /// Whether the peer has connected since its last known exit.
-    was_there: Cell<bool>,
+    seen_since_exit: Cell<bool>,
     /// Notified when the peer opens or closes a connection, which cuts the reconnect backoff short.
-    moved: Notify,
-    dialling: RefCell<Option<AbortHandle>>,
+    incoming_changed: Notify,
+    connect_task: RefCell<Option<AbortHandle>>,
 }
 
 /// A guard that counts one open incoming connection from a peer.
-struct Heard(Rc<Peer>);
+struct IncomingGuard(Rc<Peer>);
 
-impl Heard {
+impl IncomingGuard {
     fn new(peer: &Rc<Peer>) -> Self {
-        peer.heard_on.set(peer.heard_on.get() + 1);
-        peer.was_there.set(true);
-        peer.moved.notify_one();
+        peer.incoming_count.set(peer.incoming_count.get() + 1);
+        peer.seen_since_exit.set(true);
+        peer.incoming_changed.notify_one();
         Self(Rc::clone(peer))
     }
 }
 
-impl Drop for Heard {
+impl Drop for IncomingGuard {
     fn drop(&mut self) {
-        self.0.heard_on.set(self.0.heard_on.get() - 1);
-        self.0.moved.notify_one();
+        self.0.incoming_count.set(self.0.incoming_count.get() - 1);
+        self.0.incoming_changed.notify_one();
     }
 }
 
@@ -135,17 +135,17 @@ impl Links {
     /// Creates the links of `node`, with no peers yet. `address` is its advertised address, and `cluster` is a
     /// fingerprint of the founders.
     pub fn new(node: NodeId, address: &str, cluster: u64) -> Self {
-        let founding = Rc::new(RefCell::new(Founding::new(node, DiskId(0), &[], &BTreeMap::new(), None)));
+        let bootstrap = Rc::new(RefCell::new(Bootstrap::new(node, DiskId(0), &[], &BTreeMap::new(), None)));
         Self {
             node,
             cluster,
             address: address.into(),
             peers: Rc::default(),
-            dismissed: Rc::default(),
-            told: Rc::default(),
-            foreign: Rc::default(),
-            veto: Rc::default(),
-            founding,
+            removed: Rc::default(),
+            logged_warnings: Rc::default(),
+            other_cluster_nodes: Rc::default(),
+            older_cluster_member: Rc::default(),
+            bootstrap,
             level: Rc::default(),
             disk_is_low: Rc::default(),
             disk_report: Rc::default(),
@@ -154,8 +154,8 @@ impl Links {
         }
     }
 
-    pub(crate) fn founding(&self) -> Rc<RefCell<Founding>> {
-        Rc::clone(&self.founding)
+    pub(crate) fn bootstrap(&self) -> Rc<RefCell<Bootstrap>> {
+        Rc::clone(&self.bootstrap)
     }
 
     /// Returns the peer's feature level ([`crate::level`]), or `None` if there has been no handshake since this node
@@ -175,45 +175,45 @@ impl Links {
 
     /// Returns this node's disk id.
     pub(crate) fn disk(&self) -> DiskId {
-        self.founding.borrow().disk()
+        self.bootstrap.borrow().disk()
     }
 
     /// Returns the time since the last frame from `peer`, counted in half-second ticks of this node. The result is
     /// effectively infinite if the peer has exited or was removed.
     pub fn silence(&self, peer: NodeId) -> Duration {
-        if self.dismissed.borrow().contains(&peer) {
+        if self.removed.borrow().contains(&peer) {
             return Duration::MAX;
         }
-        self.peers.borrow().get(&peer).map_or(Duration::ZERO, |peer| PING_INTERVAL * peer.silent.get())
+        self.peers.borrow().get(&peer).map_or(Duration::ZERO, |peer| PING_INTERVAL * peer.silent_intervals.get())
     }
 
     /// Adds `peer` and starts a task that keeps a connection open to `address`. Does nothing if the peer is already
     /// known.
     pub fn admit<P: Platform>(&self, platform: &P, driver: &DriverHandle, peer: NodeId, address: &str) {
-        let known = self.peers.borrow().contains_key(&peer) || self.dismissed.borrow().contains(&peer);
+        let known = self.peers.borrow().contains_key(&peer) || self.removed.borrow().contains(&peer);
         if peer == self.node || known {
             return;
         }
         let (links, platform_, driver) = (self.clone(), platform.clone(), driver.clone());
         let entry = Rc::new(Peer {
             address: RefCell::new(address.into()),
-            elsewhere: RefCell::default(),
+            alternate_address: RefCell::default(),
             queue: RefCell::default(),
             ready: Notify::new(),
-            silent: Cell::default(),
-            heard_on: Cell::default(),
+            silent_intervals: Cell::default(),
+            incoming_count: Cell::default(),
             level: Cell::default(),
             disk_is_low: Cell::default(),
             disk_report: Cell::default(),
-            was_there: Cell::default(),
-            moved: Notify::new(),
-            dialling: RefCell::default(),
+            seen_since_exit: Cell::default(),
+            incoming_changed: Notify::new(),
+            connect_task: RefCell::default(),
         });
         self.peers.borrow_mut().insert(peer, Rc::clone(&entry));
         let dialling = Rc::clone(&entry);
         let task =
-            platform.spawn("link", async move { links.keep_dialling(&platform_, peer, &dialling, &driver).await });
-        *entry.dialling.borrow_mut() = Some(task);
+            platform.spawn("link", async move { links.reconnect_loop(&platform_, peer, &dialling, &driver).await });
+        *entry.connect_task.borrow_mut() = Some(task);
     }
 
     /// Returns the address currently used to connect to `peer`.
@@ -229,8 +229,8 @@ impl Links {
             loop {
                 platform_.sleep(PING_INTERVAL).await;
                 for (&node, peer) in links.peers.borrow().iter() {
-                    peer.silent.set(peer.silent.get().saturating_add(1));
-                    if peer.silent.get() > SILENT_INTERVALS_MAX {
+                    peer.silent_intervals.set(peer.silent_intervals.get().saturating_add(1));
+                    if peer.silent_intervals.get() > SILENT_INTERVALS_MAX {
                         if silent.insert(node) {
                             tracing::warn!("{node} does not answer");
                         }
@@ -248,27 +248,27 @@ impl Links {
         platform: P,
         mut listener: P::Listener,
         driver: DriverHandle,
-        desk: impl Fn(P::Stream, Bytes) + Clone + 'static,
+        on_admin: impl Fn(P::Stream, Bytes) + Clone + 'static,
     ) {
-        let strangers = Seats::new(Limits::of(&platform).strangers);
+        let handshakes = ConnectionLimiter::new(Limits::of(&platform).pending_handshakes);
         loop {
             match listener.accept().await {
                 Ok((stream, address)) => {
-                    let Some(seat) = strangers.take() else {
-                        self.warn(format!(
+                    let Some(permit) = handshakes.try_acquire() else {
+                        self.warn_once(format!(
                             "refused a peer connection: {} connections are already waiting for a handshake",
-                            strangers.most
+                            handshakes.max
                         ));
                         continue;
                     };
                     let (links, platform_, driver) = (self.clone(), platform.clone(), driver.clone());
-                    let desk = desk.clone();
+                    let on_admin = on_admin.clone();
                     platform.spawn("link-in", async move {
-                        match links.take_stream(&platform_, (stream, seat), &driver, desk).await {
+                        match links.handle_incoming(&platform_, (stream, permit), &driver, on_admin).await {
                             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                                 // Omit the port, which changes on every attempt and would defeat deduplication.
                                 let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
-                                links.warn(format!("refused {host}: {error}"));
+                                links.warn_once(format!("refused {host}: {error}"));
                             }
                             Err(error) => tracing::debug!(%address, %error, "a peer's stream ended"),
                             Ok(()) => {}
@@ -300,9 +300,9 @@ impl Links {
         }
     }
 
-    async fn keep_dialling<P: Platform>(&self, platform: &P, to: NodeId, peer: &Peer, driver: &DriverHandle) {
+    async fn reconnect_loop<P: Platform>(&self, platform: &P, to: NodeId, peer: &Peer, driver: &DriverHandle) {
         let mut backoff = BACKOFF_MIN;
-        let mut just_there = false;
+        let mut was_connected = false;
         loop {
             let address = peer.address.borrow().clone();
             match self.dial(platform, to, &address, driver).await {
@@ -310,7 +310,7 @@ impl Links {
                     tracing::debug!(peer = %to, "connected");
                     backoff = BACKOFF_MIN;
                     let since = platform.now();
-                    let error = self.feed(platform, to, peer, stream, driver).await;
+                    let error = self.run_outgoing(platform, to, peer, stream, driver).await;
                     tracing::debug!(peer = %to, %error, "disconnected");
                     driver.input(Input::Disconnected(to));
                     if platform.sabotaged(Sabotage::LinkNotRedialled) {
@@ -318,35 +318,35 @@ impl Links {
                     }
                     // Reconnect immediately to find out whether the peer has exited. Back off if the connection was
                     // short-lived.
-                    just_there = platform.now().saturating_sub(since) > BACKOFF_MIN;
-                    if just_there {
+                    was_connected = platform.now().saturating_sub(since) > BACKOFF_MIN;
+                    if was_connected {
                         continue;
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                    self.warn(format!("cannot talk to {to} at {address}: {error}"));
+                    self.warn_once(format!("cannot talk to {to} at {address}: {error}"));
                 }
                 Err(error) => {
                     tracing::debug!(peer = %to, %error, "cannot connect");
                     // The peer may also restart and exit again before this node has reconnected to it.
-                    let was_there = just_there || peer.was_there.get() && peer.heard_on.get() == 0;
-                    if was_there && is_end_of_process(&error) {
-                        peer.was_there.set(false);
-                        peer.silent.set(FOREVER);
-                        driver.input(Input::Gone(to));
+                    let was_running = was_connected || peer.seen_since_exit.get() && peer.incoming_count.get() == 0;
+                    if was_running && indicates_peer_exit(&error) {
+                        peer.seen_since_exit.set(false);
+                        peer.silent_intervals.set(SILENT_INTERVALS_EXITED);
+                        driver.input(Input::PeerExited(to));
                     }
-                    if let Some(other) = peer.elsewhere.borrow_mut().as_mut() {
+                    if let Some(other) = peer.alternate_address.borrow_mut().as_mut() {
                         std::mem::swap(other, &mut peer.address.borrow_mut());
                     }
                 }
             }
-            just_there = false;
+            was_connected = false;
             platform.sleep(BACKOFF_MIN).await;
             // Add 25% jitter in either direction, so that two nodes do not retry in lockstep.
             let jitter = 768 + platform.random() % 512;
             tokio::select! {
                 biased;
-                () = peer.moved.notified() => {}
+                () = peer.incoming_changed.notified() => {}
                 () = platform.sleep((backoff * jitter as u32 / 1024).saturating_sub(BACKOFF_MIN)) => {}
             }
             backoff = (backoff * 2).min(BACKOFF_MAX);
@@ -361,10 +361,10 @@ impl Links {
         driver: &DriverHandle,
     ) -> io::Result<P::Stream> {
         let greet = async {
-            let (stream, answer) = self.greet(platform, address, Some(to)).await?;
+            let (stream, answer) = self.send_hello(platform, address, Some(to)).await?;
             // A `Hello` in reply means that the peer accepted the handshake.
             match answer {
-                Frame::Hello(hello) => self.check(&hello, Some(to), driver).map(|_| stream),
+                Frame::Hello(hello) => self.check_hello(&hello, Some(to), driver).map(|_| stream),
                 Frame::Removed => {
                     driver.input(Input::Removed(to));
                     Err(io::Error::new(io::ErrorKind::PermissionDenied, "this node was removed from its cluster"))
@@ -380,7 +380,7 @@ impl Links {
     }
 
     /// Connects to `address` and sends a `Hello`. Returns the stream and the reply.
-    async fn greet<P: Platform>(
+    async fn send_hello<P: Platform>(
         &self,
         platform: &P,
         address: &str,
@@ -395,24 +395,24 @@ impl Links {
 
     fn hello(&self, to: Option<NodeId>) -> Frame {
         let (node, cluster, address) = (self.node, self.cluster, (*self.address).to_owned());
-        let belongs = self.founding.borrow().belongs();
+        let belongs = self.bootstrap.borrow().affiliation();
         Frame::Hello(Hello {
             version: WIRE_VERSION,
             node,
             cluster,
             address,
             belongs,
-            level: level::OWN,
-            starts: self.hello_starts(to),
+            level: level::CURRENT,
+            starts: self.hello_runs(to),
         })
     }
 
     /// Validates a peer's handshake and records its feature level and address. A node with an empty disk learns of its
     /// existing cluster here.
-    fn check(&self, hello: &Hello, expected: Option<NodeId>, driver: &DriverHandle) -> io::Result<NodeId> {
-        let kinship = self.founding.borrow().kinship(hello.belongs);
-        if kinship == Kinship::Foreign && hello.cluster == self.cluster {
-            self.note_veto(hello.node);
+    fn check_hello(&self, hello: &Hello, expected: Option<NodeId>, driver: &DriverHandle) -> io::Result<NodeId> {
+        let cluster_match = self.bootstrap.borrow().compare_cluster(hello.belongs);
+        if cluster_match == ClusterMatch::Different && hello.cluster == self.cluster {
+            self.note_older_cluster(hello.node);
         }
         let refusal = if hello.version != WIRE_VERSION {
             format!("{} speaks version {} of the protocol between nodes, not {WIRE_VERSION}", hello.node, hello.version)
@@ -422,43 +422,44 @@ impl Links {
             format!("{} belongs to a cluster with different founders", hello.node)
         } else if !self.peers.borrow().contains_key(&hello.node) || expected.is_some_and(|node| node != hello.node) {
             format!("{} is not the node expected at this address", hello.node)
-        } else if kinship == Kinship::Foreign {
-            self.foreign.borrow_mut().insert(hello.node);
+        } else if cluster_match == ClusterMatch::Different {
+            self.other_cluster_nodes.borrow_mut().insert(hello.node);
             format!(
-                "{} and {} belong to two clusters of the same founders: one of them was bootstrapped on an empty disk. Stop the \
-                 nodes of the newer one, empty their data folders and start them again, and they join the older one",
+                "{} and {} belong to two clusters of the same founders: one of them was bootstrapped on an empty \
+                 disk. Stop the nodes of the newer one, empty their data folders and start them again, and they join \
+                 the older one",
                 hello.node, self.node
             )
         } else if let Some(node) = self.find_rollback(hello.node, &hello.starts) {
             format!("{node} has lost data that it had synced, perhaps by a restore: its own log names the remedy")
         } else {
-            if kinship == Kinship::Forgotten {
-                let name = if let Belongs::To(name) = hello.belongs { Some(name) } else { None };
-                driver.input(Input::Belongs(name));
+            if cluster_match == ClusterMatch::Discovered {
+                let name = if let ClusterAffiliation::To(name) = hello.belongs { Some(name) } else { None };
+                driver.input(Input::ClusterJoined(name));
             }
             if let Some(peer) = self.peers.borrow().get(&hello.node) {
                 peer.level.set(Some(hello.level));
                 if **peer.address.borrow() != *hello.address {
-                    *peer.elsewhere.borrow_mut() = Some(hello.address.as_str().into());
+                    *peer.alternate_address.borrow_mut() = Some(hello.address.as_str().into());
                 }
             }
-            self.foreign.borrow_mut().remove(&hello.node);
+            self.other_cluster_nodes.borrow_mut().remove(&hello.node);
             return Ok(hello.node);
         };
-        self.warn(format!("refused a peer: {refusal}"));
+        self.warn_once(format!("refused a peer: {refusal}"));
         Err(io::Error::new(io::ErrorKind::InvalidData, refusal))
     }
 
     /// Logs a warning, unless the same text was logged before.
-    fn warn(&self, text: String) {
-        let mut told = self.told.borrow_mut();
-        if told.len() < STRANGERS_MAX && told.insert(text.clone()) {
+    fn warn_once(&self, text: String) {
+        let mut logged = self.logged_warnings.borrow_mut();
+        if logged.len() < WARNINGS_MAX && logged.insert(text.clone()) {
             tracing::warn!("{text}");
         }
     }
 
     /// Sends queued frames to `to` until the connection fails or times out, and returns the error.
-    async fn feed<P: Platform>(
+    async fn run_outgoing<P: Platform>(
         &self,
         platform: &P,
         to: NodeId,
@@ -472,7 +473,7 @@ impl Links {
         let unanswered = Cell::new(0);
         let error = tokio::select! {
             biased;
-            error = hear_pongs(peer, &mut reader, &unanswered) => error,
+            error = read_pongs(peer, &mut reader, &unanswered) => error,
             error = write_queue(peer, &self.starts, writer, &unanswered) => error,
             error = self.ping(platform, to, &unanswered) => error,
         };
@@ -493,23 +494,23 @@ impl Links {
     }
 
     /// Reads the first frame of an incoming connection, and handles it as a peer or admin connection.
-    async fn take_stream<P: Platform>(
+    async fn handle_incoming<P: Platform>(
         &self,
         platform: &P,
-        (mut stream, seat): (P::Stream, Seat),
+        (mut stream, permit): (P::Stream, ConnectionPermit),
         driver: &DriverHandle,
-        desk: impl Fn(P::Stream, Bytes),
+        on_admin: impl Fn(P::Stream, Bytes),
     ) -> io::Result<()> {
         let first = tokio::select! {
             biased;
             first = Frame::read(&mut stream, FIRST_FRAME_BYTES_MAX, || {}) => first?,
             () = platform.sleep(PING_INTERVAL * SILENT_INTERVALS_MAX) => return Err(io::ErrorKind::TimedOut.into()),
         };
-        drop(seat);
+        drop(permit);
         match first {
             Frame::Hello(hello) => self.read_from_peer(platform, stream, driver, &hello).await,
             Frame::Operator { payload, .. } => {
-                desk(stream, payload);
+                on_admin(stream, payload);
                 Ok(())
             }
             _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the connection did not start with a handshake")),
@@ -526,7 +527,7 @@ impl Links {
     ) -> io::Result<()> {
         let silent = Cell::new(0);
         let (reader, writer) = tokio::io::split(stream);
-        let mut reader = BufReader::with_capacity(GATHERED_BYTES, reader);
+        let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
         let (writer, part) = (Mutex::new(writer), Notify::new());
         let answer = async |frame: Frame| {
             let mut writer = writer.lock().await;
@@ -534,7 +535,7 @@ impl Links {
             writer.flush().await
         };
         let read = async {
-            if hello.cluster == self.cluster && self.dismissed.borrow().contains(&hello.node) {
+            if hello.cluster == self.cluster && self.removed.borrow().contains(&hello.node) {
                 answer(Frame::Removed).await?;
                 return writer.lock().await.shutdown().await;
             }
@@ -543,19 +544,19 @@ impl Links {
             if hello.version == WIRE_VERSION && hello.cluster == self.cluster {
                 self.admit(platform, driver, hello.node, &hello.address);
             }
-            let from = self.check(hello, None, driver)?;
+            let from = self.check_hello(hello, None, driver)?;
             answer(self.hello(Some(from))).await?;
-            let _heard = self.peers.borrow().get(&from).map(Heard::new);
+            let _incoming = self.peers.borrow().get(&from).map(IncomingGuard::new);
             loop {
-                let moving = || {
+                let on_progress = || {
                     silent.set(0);
                     part.notify_one();
-                    driver.input(Input::Moving(from));
+                    driver.input(Input::LargeFrameProgress(from));
                 };
-                let frame = Frame::read(&mut reader, FRAME_BYTES_MAX, moving).await?;
+                let frame = Frame::read(&mut reader, FRAME_BYTES_MAX, on_progress).await?;
                 silent.set(0);
                 match self.peers.borrow().get(&from) {
-                    Some(peer) => peer.silent.set(0),
+                    Some(peer) => peer.silent_intervals.set(0),
                     None => {
                         return Err(io::Error::new(
                             io::ErrorKind::ConnectionAborted,
@@ -565,12 +566,12 @@ impl Links {
                 }
                 match frame {
                     Frame::Raft { group, message } => driver.input(Input::Peer { from, group, message }),
-                    Frame::Probation { group, word } => driver.input(Input::Probation { from, group, word }),
+                    Frame::Probation { group, word } => driver.input(Input::Probation { from, group, message: word }),
                     Frame::Propose { group, command } => driver.input(Input::Forwarded { group, command }),
                     Frame::NodeHeartbeat(heartbeat) => driver.input(Input::NodeHeartbeat { from, heartbeat }),
                     Frame::Hibernation { group, message } => driver.input(Input::Hibernation { from, group, message }),
                     Frame::Synced(position) => self.starts.record(from, &hello.starts, position),
-                    Frame::Mail { payload } => driver.input(Input::Mail { from, payload }),
+                    Frame::Mail { payload } => driver.input(Input::HostMessage { from, payload }),
                     Frame::PageWanted { group, place } => driver.input(Input::PageWanted { from, group, place }),
                     Frame::Page { group, place, contents, index } => {
                         driver.input(Input::Page { from, group, place, contents, index });
@@ -587,7 +588,7 @@ impl Links {
         };
         // Send pongs while a large frame arrives. The peer's pings are queued behind the frame, and its socket buffers
         // may hide the progress from it.
-        let live = async {
+        let keepalive = async {
             loop {
                 part.notified().await;
                 if let Err(error) = answer(Frame::Pong).await {
@@ -604,14 +605,14 @@ impl Links {
         tokio::select! {
             biased;
             ended = read => ended,
-            error = live => Err(error),
+            error = keepalive => Err(error),
             () = silence => Err(io::Error::new(io::ErrorKind::TimedOut, "the peer timed out")),
         }
     }
 }
 
 /// Returns whether a connect error shows that the peer's process has exited or is exiting.
-fn is_end_of_process(error: &io::Error) -> bool {
+fn indicates_peer_exit(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionRefused | ConnectionReset | UnexpectedEof)
 }

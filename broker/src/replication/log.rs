@@ -62,11 +62,11 @@ impl GroupLog {
     }
 
     /// Sets the membership after a change is applied.
-    pub(crate) fn count_by(&mut self, members: Members) {
+    pub(crate) fn set_members(&mut self, members: Members) {
         self.members = members;
     }
 
-    pub(crate) fn hold(&mut self, hard_state: HardState) {
+    pub(crate) fn set_hard_state(&mut self, hard_state: HardState) {
         self.hard_state = hard_state;
     }
 
@@ -95,11 +95,11 @@ impl GroupLog {
     /// tail lets a slow follower catch up without the snapshot.
     pub(crate) fn compact(&mut self, snapshot: Snapshot, tail: u64) {
         self.snapshot = Some(snapshot);
-        self.cut_tail(tail, TAIL_BYTES_MAX);
+        self.trim_tail(tail, TAIL_BYTES_MAX);
     }
 
     /// Drops the entries covered by the snapshot, keeping at most the last `tail` entries and `bytes_max` bytes.
-    pub(crate) fn cut_tail(&mut self, tail: u64, bytes_max: u64) {
+    pub(crate) fn trim_tail(&mut self, tail: u64, bytes_max: u64) {
         let Some(snapshot) = &self.snapshot else { return };
         let covered = self.entries.partition_point(|entry| entry.index <= snapshot.index.0);
         let mut bytes = 0;
@@ -249,15 +249,15 @@ mod tests {
     }
 
     #[test]
-    fn a_shorter_tail_frees_its_bytes_and_none_that_the_snapshot_lacks() {
+    fn trimming_frees_only_entries_covered_by_the_snapshot() {
         let (mut log, each) = (log(9), entry(1, 1).data.len() as u64);
-        log.cut_tail(u64::MAX, 0);
+        log.trim_tail(u64::MAX, 0);
         assert_eq!((log.first_index(), log.bytes()), (Ok(1), 9 * each), "there is no snapshot");
         log.compact(snapshot(6), 4);
-        log.cut_tail(u64::MAX, 2 * each);
+        log.trim_tail(u64::MAX, 2 * each);
         assert_eq!((log.first_index(), log.bytes()), (Ok(5), 5 * each));
         log.append(&[entry(8, 2)]);
-        log.cut_tail(u64::MAX, 0);
+        log.trim_tail(u64::MAX, 0);
         assert_eq!((log.first_index(), log.term(6), log.bytes()), (Ok(7), Ok(1), 2 * each));
         log.install(snapshot(20));
         assert_eq!(log.bytes(), 0);

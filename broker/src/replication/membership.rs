@@ -173,7 +173,7 @@ mod tests {
     const N9: NodeId = NodeId(9);
 
     #[test]
-    fn a_change_survives_the_way_through_raft() {
+    fn a_change_round_trips_through_the_raft_encoding() {
         for change in [MemberChange::Voter(N1), MemberChange::Learner(N9), MemberChange::Gone(N2)] {
             assert_eq!(MemberChange::decode(&change.encode()), Some(change));
         }
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_nothing_or_too_much_is_refused() {
+    fn redundant_and_invalid_changes_are_refused() {
         let members = Members { voters: vec![N1], learners: vec![N2] };
         assert_eq!(MemberChange::Voter(N2).refusal(&members), None);
         assert_eq!(MemberChange::Voter(N1).refusal(&members), Some(Refusal::VotesAlready(N1)));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_with_other_members_are_others() {
+    fn the_replica_hash_depends_on_the_membership() {
         let hash = |voters: &[NodeId], learners: &[NodeId]| {
             replica_hash(7, &Members { voters: voters.to_vec(), learners: learners.to_vec() })
         };

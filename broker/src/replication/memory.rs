@@ -13,33 +13,33 @@ use crate::{
 const LOGS_MIN: u64 = 4;
 
 /// A group that uses less than 1/N of an equal share of the limit is not trimmed.
-const SHARE_PART: u64 = 4;
+const SHARE_DIVISOR: u64 = 4;
 
 /// Trimming stops for the tick after this many bytes of snapshots, because taking snapshots delays publishers.
 const SNAPSHOT_BYTES_PER_TICK: u64 = 8 << 20;
 
 impl<P: Platform, H: Host> Driver<P, H> {
     /// Trims logs in round-robin order until they fit the memory limit. Called on every tick.
-    pub(super) fn bound_logs(&mut self) {
-        let most = self.host.memory_for_logs().max(self.config.compaction.bytes.saturating_mul(LOGS_MIN));
-        if self.log_bytes <= most {
+    pub(super) fn limit_log_memory(&mut self) {
+        let limit = self.host.memory_for_logs().max(self.config.compaction.bytes.saturating_mul(LOGS_MIN));
+        if self.log_bytes <= limit {
             return;
         }
-        let mut held: u64 = self.groups.values().map(applied_bytes).sum();
-        let least = most / SHARE_PART / self.groups.len() as u64;
+        let mut used: u64 = self.groups.values().map(applied_bytes).sum();
+        let group_bytes_min = limit / SHARE_DIVISOR / self.groups.len() as u64;
         let mut turns: Vec<GroupId> = self.groups.keys().copied().collect();
-        let next = turns.partition_point(|id| *id <= self.shortened_last);
+        let next = turns.partition_point(|id| *id <= self.last_trimmed);
         turns.rotate_left(next);
         let mut written = 0;
         for id in turns {
-            if held <= most || written >= SNAPSHOT_BYTES_PER_TICK {
+            if used <= limit || written >= SNAPSHOT_BYTES_PER_TICK {
                 break;
             }
             let group = &self.groups[&id];
             let (before, grown) = (applied_bytes(group), group.has_grown());
             // Count the old snapshot too: it may contain messages that have since been consumed.
             let outdated = if grown { group.node.store().snapshot_bytes() } else { 0 };
-            if before + outdated < least || !group.can_compact() {
+            if before + outdated < group_bytes_min || !group.can_compact() {
                 continue;
             }
             if grown {
@@ -47,9 +47,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
             }
             let group = self.groups.get_mut(&id).expect("listed a moment ago");
             written += if grown { group.node.store().snapshot_bytes() } else { 0 };
-            group.node.mut_store().cut_tail(u64::MAX, before / 2);
-            held -= before - applied_bytes(group);
-            self.shortened_last = id;
+            group.node.mut_store().trim_tail(u64::MAX, before / 2);
+            used -= before - applied_bytes(group);
+            self.last_trimmed = id;
             self.count_log_bytes(id);
         }
     }

@@ -7,45 +7,45 @@
 //!
 //! Commands are opaque to this module. Every replica passes committed commands to a [`Host`] in log order.
 
+mod admin;
 mod apply;
 mod batches;
+mod bootstrap;
 mod contacts;
-mod detour;
+mod disk_budget;
 mod driver;
 mod election;
 mod error;
-mod forgetful;
-mod founding;
+mod failover;
 mod group;
 mod hibernation;
 mod host;
 mod inputs;
-mod large;
+mod large_messages;
 mod link;
 mod log;
+mod lost_entries;
 mod membership;
 mod memory;
-mod operate;
+mod message_chaos;
+mod messages;
 mod paging;
 mod partial_partition;
+mod planted_bugs;
 mod probation;
 mod reconcile;
-mod room;
 mod send_queue;
-mod succession;
-mod tamper;
-mod transfer;
 mod wire;
 mod writer;
 
+pub(crate) use admin::is_responsive;
 pub use driver::Driver;
 pub use error::DriverError;
 pub use host::{Compaction, Host, OpenGroup, Recovered, ReplicationConfig};
 pub use inputs::{DriverHandle, DriverInputs, GroupStatus, LogError};
-pub(crate) use large::to_commit;
+pub(crate) use large_messages::extra_commit_time;
 pub(crate) use link::DiskReport;
 pub use link::Links;
 pub use membership::{MemberChange, Refusal};
-pub(crate) use operate::heard_lately;
 pub use wire::{FRAME_BYTES_MAX, WIRE_VERSION};
-pub(crate) use wire::{Frame, operator_frame, read_operator_frame};
+pub(crate) use wire::{Frame, read_operator_frame, write_operator_frame};

@@ -17,32 +17,32 @@ use raft::{ProgressState, SnapshotStatus, eraftpb::Message};
 use crate::{
     platform::{GroupId, LogIndex, NodeId, Platform, Sabotage},
     replication::{
+        disk_budget::COPIES,
         driver::Driver,
         group::Group,
         host::Host,
         inputs::Input,
-        room::COPIES,
         wire::{Frame, WireMessage},
     },
-    storage::{Page, PagePlace, Record, Snapshot, begin_naming, named_in},
+    storage::{Page, PagePlace, Record, Snapshot, encode_page_list, split_page_list},
 };
 
 /// Limits on a follower's outstanding page requests, by count and by bytes. The count is high because a page may
 /// contain a single message, and the transfer must outpace the queue's growth.
-const ASKED_MAX: usize = 256;
-const ASKED_BYTES_MAX: u64 = 8 << 20;
+const REQUESTED_PAGES_MAX: usize = 256;
+const REQUESTED_BYTES_MAX: u64 = 8 << 20;
 
 /// Ticks after which a page request is repeated.
-const ASK_AGAIN_TICKS: u64 = 20;
+const RETRY_TICKS: u64 = 20;
 
 /// A snapshot transfer is abandoned after this many ticks without a page or page request.
-const PATIENCE_TICKS: u64 = 200;
+const TRANSFER_TIMEOUT_TICKS: u64 = 200;
 
 /// The shorter transfer timeout for a follower with a nearly full disk, which has probably declined the snapshot.
-const LOW_DISK_PATIENCE_TICKS: u64 = 40;
+const LOW_DISK_TIMEOUT_TICKS: u64 = 40;
 
 /// Ticks after which a declined snapshot stops raising the disk alarm, unless another is offered.
-const DECLINED_TICKS: u64 = 3 * PATIENCE_TICKS;
+const DECLINED_TICKS: u64 = 3 * TRANSFER_TIMEOUT_TICKS;
 
 /// Pages are flushed once this many bytes are buffered, or earlier if a snapshot needs them. Larger flushes would delay
 /// the log's fsyncs.
@@ -54,7 +54,7 @@ pub(super) struct Transfers {
     /// Pages are being written.
     writing: bool,
     /// Local snapshots that reference pages which are not durable yet.
-    early: Vec<(GroupId, Snapshot)>,
+    awaiting_flush: Vec<(GroupId, Snapshot)>,
     /// Received snapshots whose pages are being fetched.
     incoming: BTreeMap<GroupId, Incoming>,
     /// Received snapshots that were declined for lack of disk space.
@@ -68,11 +68,11 @@ struct Incoming {
     message: WireMessage,
     /// Pages available locally, keyed by their location on the leader. Retained until the installed snapshot references
     /// them.
-    here: BTreeMap<PagePlace, Page>,
+    local: BTreeMap<PagePlace, Page>,
     /// Pages still to fetch, with the tick of the last request for each.
     missing: BTreeMap<PagePlace, Option<u64>>,
     /// The tick at which the last page arrived.
-    moved: u64,
+    last_page_tick: u64,
     /// Whether the snapshot has been passed to Raft.
     complete: bool,
 }
@@ -99,26 +99,26 @@ struct Offered {
     /// The tick at which the snapshot was sent.
     since: u64,
     /// The tick of the follower's last page request.
-    asked: u64,
+    last_request_tick: u64,
 }
 
 impl Transfers {
     /// Discards all transfers of `group`.
     pub(super) fn forget(&mut self, group: GroupId) {
-        self.early.retain(|(of, _)| *of != group);
+        self.awaiting_flush.retain(|(of, _)| *of != group);
         self.incoming.remove(&group);
         self.declined.remove(&group);
         self.offered.retain(|(of, _), _| *of != group);
     }
 
     /// The groups whose own snapshots wait until their pages are durable.
-    pub(super) fn early(&self) -> impl Iterator<Item = GroupId> {
-        self.early.iter().map(|(id, _)| *id)
+    pub(super) fn awaiting_flush(&self) -> impl Iterator<Item = GroupId> {
+        self.awaiting_flush.iter().map(|(id, _)| *id)
     }
 
     /// Returns the bytes still to be written for snapshots that are waiting for pages.
     pub(super) fn unwritten_bytes(&self) -> u64 {
-        let early = self.early.iter().map(|(_, snapshot)| snapshot.data.len() as u64);
+        let early = self.awaiting_flush.iter().map(|(_, snapshot)| snapshot.data.len() as u64);
         early.chain(self.incoming.values().map(Incoming::unwritten_bytes)).sum()
     }
 
@@ -131,12 +131,12 @@ impl Transfers {
 impl<P: Platform, H: Host> Driver<P, H> {
     /// Writes a snapshot to the log once its pages are durable. Until then, recovery uses the entries that it covers.
     pub(super) fn write_snapshot(&mut self, id: GroupId, snapshot: Snapshot) {
-        let (places, _) = named_in(&snapshot.data);
+        let (places, _) = split_page_list(&snapshot.data);
         self.pages.name(id, snapshot.index, &places);
         if self.pages.have_written(&places) || self.platform.sabotaged(Sabotage::SnapshotBeforePages) {
-            self.gathering.records.push(Record::Snapshot(id, snapshot));
+            self.next_batch.records.push(Record::Snapshot(id, snapshot));
         } else {
-            self.transfers.early.push((id, snapshot));
+            self.transfers.awaiting_flush.push((id, snapshot));
         }
     }
 
@@ -145,7 +145,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if self.transfers.writing || !self.pages.has_unwritten() {
             return;
         }
-        let awaited = !self.transfers.early.is_empty()
+        let awaited = !self.transfers.awaiting_flush.is_empty()
             || self.transfers.incoming.values().any(|incoming| incoming.missing.is_empty() && !incoming.complete);
         if !awaited && self.pages.unwritten_bytes() < UNWRITTEN_BYTES_MAX {
             return;
@@ -164,22 +164,23 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn pages_written(&mut self) {
         self.transfers.writing = false;
         let pages = &self.pages;
-        let ready = |(_, snapshot): &mut (GroupId, Snapshot)| pages.have_written(&named_in(&snapshot.data).0);
-        let ready = self.transfers.early.extract_if(.., ready).map(|(id, snapshot)| Record::Snapshot(id, snapshot));
-        self.gathering.records.extend(ready);
+        let ready = |(_, snapshot): &mut (GroupId, Snapshot)| pages.have_written(&split_page_list(&snapshot.data).0);
+        let ready =
+            self.transfers.awaiting_flush.extract_if(.., ready).map(|(id, snapshot)| Record::Snapshot(id, snapshot));
+        self.next_batch.records.extend(ready);
         self.host.pages_written();
         for id in self.transfers.incoming.keys().copied().collect::<Vec<_>>() {
-            self.ask_for_pages(id);
+            self.request_pages(id);
         }
     }
 
     /// Retains the pages of an outgoing snapshot, so that the follower can request them.
     pub(super) fn offer_pages(&mut self, id: GroupId, message: &Message) {
-        let (places, _) = named_in(&message.get_snapshot().data);
+        let (places, _) = split_page_list(&message.get_snapshot().data);
         let pages: Vec<Page> = places.iter().filter_map(|place| self.pages.recall(place)).collect();
         let to = (id, NodeId(message.to));
         if !pages.is_empty() || !self.transfers.offered.contains_key(&to) {
-            self.transfers.offered.insert(to, Offered { pages, since: self.ticks, asked: self.ticks });
+            self.transfers.offered.insert(to, Offered { pages, since: self.ticks, last_request_tick: self.ticks });
         }
     }
 
@@ -187,23 +188,24 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// fetched, or declined if the disk lacks space.
     pub(super) fn await_pages(&mut self, from: NodeId, id: GroupId, message: WireMessage) -> Option<WireMessage> {
         let Some(snapshot) = &message.snapshot else { return Some(message) };
-        let (places, _) = named_in(&snapshot.data);
+        let (places, _) = split_page_list(&snapshot.data);
         let declined_before = self.transfers.declined.remove(&id).is_some();
         // This node may already have identical pages at the same locations.
         let written = self.pages.have_written(&places);
-        let known = if written { None } else { self.transfers.incoming.remove(&id) };
-        self.pages.room().release(known.as_ref().map_or(0, Incoming::unwritten_bytes));
-        let mut fetched = known.filter(|known| known.from == from).map(|known| known.here).unwrap_or_default();
-        let mut here = self.pages.alike(id, &places);
+        let previous = if written { None } else { self.transfers.incoming.remove(&id) };
+        self.pages.free_space().release(previous.as_ref().map_or(0, Incoming::unwritten_bytes));
+        let mut fetched =
+            previous.filter(|previous| previous.from == from).map(|previous| previous.local).unwrap_or_default();
+        let mut local = self.pages.find_identical(id, &places);
         // One local page must not substitute for two of the leader's pages.
-        let taken: BTreeSet<PagePlace> = here.values().map(Page::place).collect();
+        let taken: BTreeSet<PagePlace> = local.values().map(Page::place).collect();
         fetched.retain(|_, page| !taken.contains(&page.place()));
-        here.extend(places.iter().filter_map(|place| fetched.remove_entry(place)));
-        let missing = places.into_iter().filter(|place| !written && !here.contains_key(place));
+        local.extend(places.iter().filter_map(|place| fetched.remove_entry(place)));
+        let missing = places.into_iter().filter(|place| !written && !local.contains_key(place));
         let (index, missing) = (snapshot.index, missing.map(|place| (place, None)).collect());
-        let incoming = Incoming { from, message, here, missing, moved: self.ticks, complete: false };
+        let incoming = Incoming { from, message, local, missing, last_page_tick: self.ticks, complete: false };
         let bytes = incoming.unwritten_bytes();
-        if id != GroupId::META && !self.pages.room().try_reserve(bytes) {
+        if id != GroupId::META && !self.pages.free_space().try_reserve(bytes) {
             if declined_before {
                 self.host.stays_behind(id);
             } else {
@@ -221,62 +223,62 @@ impl<P: Platform, H: Host> Driver<P, H> {
             return Some(incoming.message);
         }
         self.transfers.incoming.insert(id, incoming);
-        self.ask_for_pages(id);
+        self.request_pages(id);
         None
     }
 
     /// Requests the next missing pages, or passes the snapshot to Raft once all are durable.
-    fn ask_for_pages(&mut self, id: GroupId) {
+    fn request_pages(&mut self, id: GroupId) {
         let now = self.ticks;
         let Some(incoming) = self.transfers.incoming.get_mut(&id) else { return };
         let mut bytes = 0;
-        let next = incoming.missing.iter_mut().take(ASKED_MAX).take_while(|(place, _)| {
-            let fits = bytes < ASKED_BYTES_MAX;
+        let next = incoming.missing.iter_mut().take(REQUESTED_PAGES_MAX).take_while(|(place, _)| {
+            let fits = bytes < REQUESTED_BYTES_MAX;
             bytes += place.total();
             fits
         });
-        for (&place, asked) in next {
-            if asked.is_none_or(|asked| now - asked >= ASK_AGAIN_TICKS) {
-                *asked = Some(now);
+        for (&place, requested_at) in next {
+            if requested_at.is_none_or(|requested_at| now - requested_at >= RETRY_TICKS) {
+                *requested_at = Some(now);
                 self.links.send(incoming.from, &Frame::PageWanted { group: id, place });
             }
         }
         // Raft writes an accepted snapshot straight to the log, so its pages must be durable first.
-        let here: Vec<PagePlace> = incoming.here.values().map(Page::place).collect();
-        if incoming.missing.is_empty() && !incoming.complete && self.pages.have_written(&here) {
+        let local: Vec<PagePlace> = incoming.local.values().map(Page::place).collect();
+        if incoming.missing.is_empty() && !incoming.complete && self.pages.have_written(&local) {
             incoming.complete = true;
             let (from, mut message) = (incoming.from, incoming.message.clone());
             if let Some(snapshot) = &mut message.snapshot {
-                let (places, state) = named_in(&snapshot.data);
-                let places: Vec<PagePlace> = places.iter().map(|place| incoming.here[place].place()).collect();
-                snapshot.data = [&begin_naming(&places), state].concat().into();
+                let (places, state) = split_page_list(&snapshot.data);
+                let places: Vec<PagePlace> = places.iter().map(|place| incoming.local[place].place()).collect();
+                snapshot.data = [&encode_page_list(&places), state].concat().into();
             }
             self.step(from, id, message);
         }
     }
 
     /// Verifies and stores a page received from the leader.
-    pub(super) fn take_page(&mut self, from: NodeId, id: GroupId, place: PagePlace, contents: Bytes, index: Bytes) {
+    pub(super) fn receive_page(&mut self, from: NodeId, id: GroupId, place: PagePlace, contents: Bytes, index: Bytes) {
         let Some(incoming) = self.transfers.incoming.get_mut(&id).filter(|incoming| incoming.from == from) else {
             return;
         };
-        if place.fits(&contents, &index) && incoming.missing.remove(&place).is_some() {
-            incoming.here.insert(place, self.pages.put(contents, index));
-            incoming.moved = self.ticks;
-            self.pages.room().spend(place.total());
-            self.ask_for_pages(id);
+        if place.matches_checksums(&contents, &index) && incoming.missing.remove(&place).is_some() {
+            incoming.local.insert(place, self.pages.put(contents, index));
+            incoming.last_page_tick = self.ticks;
+            self.pages.free_space().spend(place.total());
+            self.request_pages(id);
         }
     }
 
     /// Sends a requested snapshot page to a follower.
     pub(super) fn send_page(&mut self, to: NodeId, id: GroupId, place: PagePlace) {
         let Some(offered) = self.transfers.offered.get_mut(&(id, to)) else { return };
-        offered.asked = self.ticks;
+        offered.last_request_tick = self.ticks;
         // A page that has been relocated can still be found by its old location.
         let Some(page) = self.pages.recall(&place).filter(|page| offered.pages.contains(page)) else {
             // An older snapshot arrived after the newer one. The follower would request its pages indefinitely.
-            if self.ticks - offered.since >= ASK_AGAIN_TICKS {
-                self.offer_again(to, id);
+            if self.ticks - offered.since >= RETRY_TICKS {
+                self.resend_snapshot(to, id);
             }
             return;
         };
@@ -294,21 +296,22 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 
     /// Repeats page requests and times out stalled snapshot transfers. Called on every tick.
-    pub(super) fn watch_transfers(&mut self) {
+    pub(super) fn tick_transfers(&mut self) {
         let now = self.ticks;
-        self.transfers.incoming.retain(|_, incoming| now - incoming.moved < PATIENCE_TICKS);
+        self.transfers.incoming.retain(|_, incoming| now - incoming.last_page_tick < TRANSFER_TIMEOUT_TICKS);
         let lacks = |id: &GroupId, index: LogIndex| {
             self.groups.get(id).is_some_and(|group| group.node.raft.raft_log.committed < index.0)
         };
         self.transfers.declined.retain(|id, declined| now - declined.at < DECLINED_TICKS && lacks(id, declined.index));
         let waiting = self.transfers.incoming.iter().filter(|(_, incoming)| !incoming.missing.is_empty());
         for id in waiting.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.ask_for_pages(id);
+            self.request_pages(id);
         }
         let low = self.links.nodes_with_low_disks();
-        let patience = |to: &NodeId| if low.contains(to) { LOW_DISK_PATIENCE_TICKS } else { PATIENCE_TICKS };
-        let given_up = self.transfers.offered.extract_if(.., |(_, to), offered| now - offered.asked >= patience(to));
-        for ((id, to), offered) in given_up.collect::<Vec<_>>() {
+        let timeout = |to: &NodeId| if low.contains(to) { LOW_DISK_TIMEOUT_TICKS } else { TRANSFER_TIMEOUT_TICKS };
+        let expired =
+            self.transfers.offered.extract_if(.., |(_, to), offered| now - offered.last_request_tick >= timeout(to));
+        for ((id, to), offered) in expired.collect::<Vec<_>>() {
             let declined = low.contains(&to) && self.groups.get(&id).is_some_and(|it| waits_for_snapshot(it, to));
             if declined {
                 // The queue may be shorter by now.
@@ -316,17 +319,17 @@ impl<P: Platform, H: Host> Driver<P, H> {
             }
             // A snapshot without pages causes no requests, so their absence is not a sign of failure.
             if declined || !offered.pages.is_empty() {
-                self.offer_again(to, id);
+                self.resend_snapshot(to, id);
             }
         }
     }
 
     /// Makes Raft send the latest snapshot, if the follower is still waiting for one.
-    fn offer_again(&mut self, to: NodeId, id: GroupId) {
+    fn resend_snapshot(&mut self, to: NodeId, id: GroupId) {
         self.transfers.offered.remove(&(id, to));
         if let Some(group) = self.groups.get_mut(&id).filter(|group| waits_for_snapshot(group, to)) {
             group.node.report_snapshot(to.0, SnapshotStatus::Failure);
-            self.look(id);
+            self.after_step(id);
         }
     }
 }

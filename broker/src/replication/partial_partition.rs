@@ -38,12 +38,12 @@ impl<P: Platform, H: Host> Driver<P, H> {
             );
             self.schedule_wake(|group| group.leads());
         }
-        let led: Vec<GroupId> = self.led();
+        let led: Vec<GroupId> = self.led_groups();
         for id in led {
             let group = self.groups.get_mut(&id).expect("listed a moment ago");
             if now >= group.next_transfer_tick && candidates.iter().any(|to| group.transfer(*to, |_| true).is_ok()) {
                 group.next_transfer_tick = now + RETRY_TIMEOUTS * timeout;
-                self.look(id);
+                self.after_step(id);
             }
         }
     }

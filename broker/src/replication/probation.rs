@@ -43,27 +43,27 @@ use raft::{
 use crate::{
     platform::{GroupId, LogIndex, NodeId, Observation, Platform, Sabotage, Term},
     replication::{
+        bootstrap::{AnnouncedDisk, ClusterAffiliation},
         driver::Driver,
-        founding::{Belongs, Heard},
-        group::{Group, Probation, Vouched},
+        group::{Group, IssuedFence, Probation},
         host::Host,
-        wire::{Frame, MessageKind, WireMessage, Word},
+        wire::{Frame, MessageKind, ProbationMessage, WireMessage},
     },
     storage::{DiskId, Record},
 };
 
 /// Ticks between the requests of a node on probation.
-const ASK_TICKS: u64 = 4;
+const REQUEST_INTERVAL_TICKS: u64 = 4;
 
 /// Ticks before the first warning about a stuck probation, and between further warnings.
-const COMPLAIN_TICKS: u64 = 200;
+const WARN_INTERVAL_TICKS: u64 = 200;
 
 impl Group {
     /// Sets `reject` on a heartbeat response until the end of probation is durable. Raft and older versions ignore the
     /// flag in this message.
     pub(super) fn mark_probation(&self, message: &mut Message) {
         if message.msg_type == MessageType::MsgHeartbeatResponse {
-            message.reject = !self.whole_written;
+            message.reject = !self.probation_end_synced;
         }
     }
 
@@ -73,9 +73,9 @@ impl Group {
             return;
         }
         if message.reject {
-            self.whole_followers.remove(&message.from);
+            self.trusted_followers.remove(&message.from);
         } else {
-            self.whole_followers.insert(message.from, platform.now());
+            self.trusted_followers.insert(message.from, platform.now());
         }
     }
 
@@ -83,32 +83,37 @@ impl Group {
     ///
     /// The leader appends a fence and returns it once committed. Any other replica of a queue answers only if its log
     /// is empty.
-    fn vouch<P: Platform>(&mut self, platform: &P, node: NodeId, disk: DiskId) -> Option<Word> {
+    fn answer_fence_request<P: Platform>(
+        &mut self,
+        platform: &P,
+        node: NodeId,
+        disk: DiskId,
+    ) -> Option<ProbationMessage> {
         let raft = &mut self.node.raft;
         let term = raft.term;
         if raft.state != StateRole::Leader {
-            let (term, untouched) = (Term(raft.term), self.probation.is_none() && raft.raft_log.last_index() == 0);
-            return (untouched && self.id != GroupId::META).then_some(Word::Untouched { disk, term });
+            let (term, is_empty) = (Term(raft.term), self.probation.is_none() && raft.raft_log.last_index() == 0);
+            return (is_empty && self.id != GroupId::META).then_some(ProbationMessage::Untouched { disk, term });
         }
         raft.prs().get(node.0)?;
-        let known = self.vouched.get(&node).filter(|known| known.disk == disk && known.term == term);
+        let known = self.fences.get(&node).filter(|known| known.disk == disk && known.term == term);
         let index = if let Some(known) = known {
             known.index
         } else {
             // Reset the follower's progress: the entries acknowledged by its old disk are lost.
             let progress = raft.mut_prs().get_mut(node.0).expect("it was there a moment ago");
-            let had = progress.matched > 0;
+            let had_entries = progress.matched > 0;
             (progress.matched, progress.committed_index) = (0, 0);
             progress.become_probe();
             self.node.propose(Vec::new(), Vec::new()).ok()?;
             let index = self.node.raft.raft_log.last_index();
             let rest = "it does not vote until it has caught up";
-            if had {
+            if had_entries {
                 tracing::warn!(group = %self.id, %node, index, "{node} has lost its disk: {rest}");
             } else {
                 tracing::info!(group = %self.id, %node, index, "{node} has a new disk: {rest}");
             }
-            self.vouched.insert(node, Vouched { disk, term, index });
+            self.fences.insert(node, IssuedFence { disk, term, index });
             index
         };
         if self.node.raft.raft_log.committed < index && !platform.sabotaged(Sabotage::FenceUncommitted) {
@@ -116,11 +121,11 @@ impl Group {
         }
         // The follower ignored any snapshot sent before the fence.
         self.node.report_snapshot(node.0, raft::SnapshotStatus::Failure);
-        Some(Word::Fence { disk, term: Term(term), index: LogIndex(index) })
+        Some(ProbationMessage::Fence { disk, term: Term(term), index: LogIndex(index) })
     }
 
     /// Accepts a fence from the current leader.
-    fn fenced(&mut self, leader: NodeId, fence: (u64, u64)) {
+    fn accept_fence(&mut self, leader: NodeId, fence: (u64, u64)) {
         let raft = &mut self.node.raft;
         let Some(probation) = &mut self.probation else { return };
         if probation.fence.is_some() || raft.term != fence.0 || raft.leader_id != leader.0 {
@@ -133,13 +138,13 @@ impl Group {
 
     /// Records that `voter` has an empty log. Returns true once all other voters do, which proves that no commit relied
     /// on this node. `hasty` is a planted bug that accepts a single report.
-    fn is_untouched(&mut self, own: NodeId, voter: NodeId, term: u64, hasty: bool) -> bool {
+    fn record_empty_voter(&mut self, own: NodeId, voter: NodeId, term: u64, hasty: bool) -> bool {
         let others: Vec<NodeId> = self.members().voters.iter().copied().filter(|node| *node != own).collect();
         let Some(probation) = self.probation.as_mut().filter(|probation| probation.fence.is_none()) else {
             return false;
         };
-        probation.untouched.insert(voter, term);
-        let terms: Option<Vec<u64>> = others.iter().map(|node| probation.untouched.get(node).copied()).collect();
+        probation.empty_voters.insert(voter, term);
+        let terms: Option<Vec<u64>> = others.iter().map(|node| probation.empty_voters.get(node).copied()).collect();
         let latest = terms.and_then(|terms| terms.into_iter().max());
         let Some(latest) = latest.or(hasty.then_some(term)) else { return false };
         let raft = &mut self.node.raft;
@@ -148,7 +153,7 @@ impl Group {
     }
 
     /// Returns whether the log is persisted, committed and applied up to the fence.
-    fn is_past_its_fence(&self) -> bool {
+    fn has_reached_fence(&self) -> bool {
         let log = &self.node.raft.raft_log;
         let fence = self.probation.as_ref().and_then(|probation| probation.fence);
         fence.is_some_and(|(_, index)| {
@@ -158,23 +163,23 @@ impl Group {
 
     /// Advances the probation timer and returns the nodes to send a request to on this tick. These are the leader or,
     /// if none is known, all other voters.
-    fn asks(&mut self, own: NodeId) -> Vec<NodeId> {
+    fn tick_probation(&mut self, own: NodeId) -> Vec<NodeId> {
         let (group, leader) = (self.id, self.election.leader());
         let others = self.members().voters.iter().copied().filter(|node| *node != own);
-        let asked = leader.map_or_else(|| others.collect(), |leader| vec![leader]);
+        let targets = leader.map_or_else(|| others.collect(), |leader| vec![leader]);
         let Some(probation) = self.probation.as_mut() else { return Vec::new() };
         probation.ticks += 1;
-        if probation.ticks.is_multiple_of(COMPLAIN_TICKS) && probation.fence.is_none() {
+        if probation.ticks.is_multiple_of(WARN_INTERVAL_TICKS) && probation.fence.is_none() {
             tracing::warn!(
                 %group,
-                "this node's disk is new to {group} and may lack what the node once acknowledged, so it does not vote. Its \
-                 leader needs a majority without this node to end this probation. A new cluster starts once its \
-                 founders have all connected. To join an existing cluster, run: warren ctl add-member. If most voters lost \
-                 their disks, their data may be lost and the group stays unavailable"
+                "this node's disk is new to {group} and may lack what the node once acknowledged, so it does not \
+                 vote. Its leader needs a majority without this node to end this probation. A new cluster starts \
+                 once its founders have all connected. To join an existing cluster, run: warren ctl add-member. If \
+                 most voters lost their disks, their data may be lost and the group stays unavailable"
             );
         }
-        let due = probation.fence.is_none() && probation.ticks.is_multiple_of(ASK_TICKS);
-        if due { asked } else { Vec::new() }
+        let due = probation.fence.is_none() && probation.ticks.is_multiple_of(REQUEST_INTERVAL_TICKS);
+        if due { targets } else { Vec::new() }
     }
 }
 
@@ -182,144 +187,147 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Returns whether a group must open on probation. `whole` is the flag from its stored hard state, or `None` if the
     /// disk has no data for the group.
     pub(super) fn begins_on_probation(&self, id: GroupId, whole: Option<bool>) -> bool {
-        let is_new = |probation: &Probation| probation.youngest_old.is_some_and(|old| old < id);
+        let is_new = |probation: &Probation| probation.last_group_at_fence.is_some_and(|old| old < id);
         let whole = match (whole, self.groups.get(&GroupId::META)) {
             (Some(whole), _) => whole || self.platform.sabotaged(Sabotage::RestartEndsProbation),
             (None, Some(meta)) => meta.probation.as_ref().is_none_or(is_new),
-            (None, None) => id == GroupId::META && self.founding.borrow().counts(),
+            (None, None) => id == GroupId::META && self.bootstrap.borrow().may_vote(),
         };
         !whole && !self.platform.sabotaged(Sabotage::WipedNodeVotes)
     }
 
     /// Records the newest existing group when the metadata's applied `index` reaches the fence.
-    pub(super) fn pass_fence(&mut self, index: u64) {
+    pub(super) fn note_metadata_applied(&mut self, index: u64) {
         let meta = self.groups.get_mut(&GroupId::META).and_then(|meta| meta.probation.as_mut());
         if let Some(probation) = meta
-            && probation.youngest_old.is_none()
+            && probation.last_group_at_fence.is_none()
             && probation.fence.is_some_and(|(_, fence)| fence <= index)
         {
-            probation.youngest_old = self.host.groups().last().copied();
+            probation.last_group_at_fence = self.host.groups().last().copied();
         }
     }
 
-    pub(super) fn hear(&mut self, from: NodeId, id: GroupId, word: Word) {
+    pub(super) fn handle_probation_message(&mut self, from: NodeId, id: GroupId, message: ProbationMessage) {
         let Some(group) = self.groups.get_mut(&id) else { return };
-        match word {
-            Word::Asks { disk } => {
-                if let Some(word) = group.vouch(&self.platform, from, disk) {
-                    self.links.send(from, &Frame::Probation { group: id, word });
+        match message {
+            ProbationMessage::Asks { disk } => {
+                if let Some(message) = group.answer_fence_request(&self.platform, from, disk) {
+                    self.links.send(from, &Frame::Probation { group: id, word: message });
                 }
             }
-            Word::Founded { disk } => self.record(from, disk),
-            Word::Recorded { disk, original, belongs } if disk == self.config.disk => {
+            ProbationMessage::Founded { disk } => self.record_founder_disk(from, disk),
+            ProbationMessage::Recorded { disk, original, belongs } if disk == self.config.disk => {
                 match belongs {
-                    Belongs::Nowhere => {}
-                    Belongs::Unnamed => self.settle_in(None),
-                    Belongs::To(cluster) => self.settle_in(Some(cluster)),
+                    ClusterAffiliation::Nowhere => {}
+                    ClusterAffiliation::Unnamed => self.record_cluster(None),
+                    ClusterAffiliation::To(cluster) => self.record_cluster(Some(cluster)),
                 }
-                self.founding.borrow_mut().recorded(from, original);
-                self.meet();
+                self.bootstrap.borrow_mut().on_recorded(from, original);
+                self.try_complete_bootstrap();
             }
-            Word::Fence { disk, term, index } if disk == self.config.disk => group.fenced(from, (term.0, index.0)),
-            Word::Untouched { disk, term } if disk == self.config.disk => {
+            ProbationMessage::Fence { disk, term, index } if disk == self.config.disk => {
+                group.accept_fence(from, (term.0, index.0))
+            }
+            ProbationMessage::Untouched { disk, term } if disk == self.config.disk => {
                 let hasty = self.platform.sabotaged(Sabotage::OneWitnessWillDo);
-                if group.is_untouched(self.config.node, from, term.0, hasty) {
+                if group.record_empty_voter(self.config.node, from, term.0, hasty) {
                     self.end_probation(id);
                 }
             }
-            Word::Recorded { .. } | Word::Fence { .. } | Word::Untouched { .. } => {}
+            ProbationMessage::Recorded { .. } | ProbationMessage::Fence { .. } | ProbationMessage::Untouched { .. } => {
+            }
         }
-        self.look(id);
+        self.after_step(id);
     }
 
     /// Confirms a founder's disk id if it matches the record. A first id is persisted, and confirmed after the fsync.
-    fn record(&mut self, node: NodeId, disk: DiskId) {
+    fn record_founder_disk(&mut self, node: NodeId, disk: DiskId) {
         let on_probation = self.groups.values().any(|group| group.probation.is_some());
-        let heard = self.founding.borrow_mut().hear(node, disk, on_probation);
-        match heard {
-            Heard::Known => self.tell_recorded(node, disk),
-            Heard::First => {
-                self.gathering.records.push(Record::Known(node, disk));
-                self.gathering.known.push(node);
+        let announced = self.bootstrap.borrow_mut().on_disk_announced(node, disk, on_probation);
+        match announced {
+            AnnouncedDisk::Known => self.confirm_founder_disk(node, disk),
+            AnnouncedDisk::First => {
+                self.next_batch.records.push(Record::Known(node, disk));
+                self.next_batch.recorded_founders.push(node);
             }
-            Heard::Nothing => {}
+            AnnouncedDisk::Ignored => {}
         }
     }
 
-    fn tell_recorded(&self, node: NodeId, disk: DiskId) {
-        let (home, belongs) = (self.founding.borrow().home(), self.founding.borrow().belongs());
+    fn confirm_founder_disk(&self, node: NodeId, disk: DiskId) {
+        let (home, belongs) = (self.bootstrap.borrow().home(), self.bootstrap.borrow().affiliation());
         let original = home.is_some_and(|home| home.original);
-        self.tell_founder(node, Word::Recorded { disk, original, belongs });
+        self.send_to_founder(node, ProbationMessage::Recorded { disk, original, belongs });
     }
 
-    fn tell_founder(&self, node: NodeId, word: Word) {
-        self.links.send(node, &Frame::Probation { group: GroupId::META, word });
+    fn send_to_founder(&self, node: NodeId, message: ProbationMessage) {
+        self.links.send(node, &Frame::Probation { group: GroupId::META, word: message });
     }
 
     /// Confirms the disk ids of these founders, now that the records are durable.
-    pub(super) fn recorded(&mut self, nodes: Vec<NodeId>) {
+    pub(super) fn on_founder_disks_synced(&mut self, nodes: Vec<NodeId>) {
         for node in nodes {
-            let disk = self.founding.borrow_mut().wrote(node);
-            self.tell_recorded(node, disk);
+            let disk = self.bootstrap.borrow_mut().mark_durable(node);
+            self.confirm_founder_disk(node, disk);
         }
-        self.meet();
+        self.try_complete_bootstrap();
     }
 
     /// Notes that the end of probation in these groups is durable.
-    pub(super) fn wrote_whole(&mut self, ids: &[GroupId]) {
+    pub(super) fn on_probation_end_synced(&mut self, ids: &[GroupId]) {
         for id in ids {
             if let Some(group) = self.groups.get_mut(id) {
-                group.whole_written = true;
+                group.probation_end_synced = true;
             }
         }
     }
 
     /// Persists that this node belongs to an existing cluster, with the cluster id if known.
-    pub(super) fn settle_in(&mut self, cluster: Option<DiskId>) {
-        let news = self.founding.borrow_mut().settle(cluster);
-        self.gathering.records.extend(news.map(Record::Home));
+    pub(super) fn record_cluster(&mut self, cluster: Option<DiskId>) {
+        let home = self.bootstrap.borrow_mut().join(cluster);
+        self.next_batch.records.extend(home.map(Record::Home));
     }
 
     /// Ends probation in all groups if this founder has completed the bootstrap exchange.
-    fn meet(&mut self) {
-        let ids = self.on_probation();
-        if !ids.is_empty() && self.founding.borrow().counts() {
-            let home = self.founding.borrow_mut().begin();
-            self.gathering.records.push(Record::Home(home));
+    fn try_complete_bootstrap(&mut self) {
+        let ids = self.groups_on_probation();
+        if !ids.is_empty() && self.bootstrap.borrow().may_vote() {
+            let home = self.bootstrap.borrow_mut().complete();
+            self.next_batch.records.push(Record::Home(home));
             for id in ids {
                 self.end_probation(id);
             }
         }
     }
 
-    fn on_probation(&self) -> Vec<GroupId> {
+    fn groups_on_probation(&self) -> Vec<GroupId> {
         // A group on probation never hibernates.
         self.awake_groups().filter(|(_, group)| group.probation.is_some()).map(|(id, _)| id).collect()
     }
 
     /// Sends the requests that are due, and ends probation in groups that have reached their fence.
-    pub(super) fn watch_probations(&mut self) {
+    pub(super) fn tick_probations(&mut self) {
         let disk = self.config.disk;
-        if self.on_probation().is_empty() {
+        if self.groups_on_probation().is_empty() {
             return;
         }
-        let ticks = self.founding.borrow_mut().tick();
-        if ticks.is_multiple_of(ASK_TICKS) {
-            let others = self.founding.borrow().others();
+        let ticks = self.bootstrap.borrow_mut().tick();
+        if ticks.is_multiple_of(REQUEST_INTERVAL_TICKS) {
+            let others = self.bootstrap.borrow().other_founders();
             for founder in others {
-                self.tell_founder(founder, Word::Founded { disk });
+                self.send_to_founder(founder, ProbationMessage::Founded { disk });
             }
         }
-        self.meet();
-        let ids = self.on_probation();
+        self.try_complete_bootstrap();
+        let ids = self.groups_on_probation();
         for id in ids {
             let group = self.groups.get_mut(&id).expect("listed a moment ago");
-            for node in group.asks(self.config.node) {
-                self.links.send(node, &Frame::Probation { group: id, word: Word::Asks { disk } });
+            for node in group.tick_probation(self.config.node) {
+                self.links.send(node, &Frame::Probation { group: id, word: ProbationMessage::Asks { disk } });
             }
             // All groups declared up to the fence must be open and on probation before the metadata's probation ends.
             let opened = id != GroupId::META || self.host.groups().iter().all(|group| self.groups.contains_key(group));
-            if opened && self.groups[&id].is_past_its_fence() {
+            if opened && self.groups[&id].has_reached_fence() {
                 self.end_probation(id);
             }
         }
@@ -337,9 +345,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let group = &self.groups[&id];
         let hard_state = group.hard_state();
         tracing::info!(group = %id, "probation ended: this disk has every entry that the node may have acknowledged in {id}");
-        self.gathering.records.push(Record::HardState(id, hard_state));
-        self.gathering.whole.push(id);
+        self.next_batch.records.push(Record::HardState(id, hard_state));
+        self.next_batch.ended_probations.push(id);
         self.platform.observe(Observation::Whole { group: id, index: hard_state.commit });
-        self.look(id);
+        self.after_step(id);
     }
 }

@@ -15,17 +15,17 @@ use std::collections::BTreeSet;
 use crate::{
     platform::{GroupId, NodeId, Platform},
     replication::{
+        admin::is_responsive,
         driver::Driver,
         group::Group,
         host::Host,
         membership::{MemberChange, Refusal},
-        operate::heard_lately,
     },
     storage::Members,
 };
 
 /// Driver ticks between membership checks.
-const TICKS_PER_LOOK: u64 = 10;
+const CHECK_INTERVAL_TICKS: u64 = 10;
 
 /// One action that moves a group's membership towards the cluster's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ enum Step {
 /// A replica's status as seen by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Health {
-    Silent,
+    Unreachable,
     Behind,
     Ready,
 }
@@ -67,10 +67,10 @@ fn next_step(
     if let Some(&node) = learners.iter().find(|node| !wanted.contains(node) && !needed.contains(node)) {
         return Some(Step::Change(MemberChange::Gone(node)));
     }
-    let mut gone: Vec<NodeId> = voters.iter().copied().filter(|node| !wanted.contains(node)).collect();
+    let mut removed: Vec<NodeId> = voters.iter().copied().filter(|node| !wanted.contains(node)).collect();
     // Remove the leader last.
-    gone.sort_by_key(|node| *node == own);
-    let &node = gone.first()?;
+    removed.sort_by_key(|node| *node == own);
+    let &node = removed.first()?;
     if !voters.len().is_multiple_of(2) {
         if let Some(successor) = ready() {
             return Some(Step::Change(MemberChange::Voter(successor)));
@@ -81,8 +81,8 @@ fn next_step(
         }
     }
     if node == own {
-        let heir = |node: &NodeId| wanted.contains(node) && health(*node) == Health::Ready;
-        return voters.iter().copied().find(heir).map(Step::Transfer);
+        let is_successor = |node: &NodeId| wanted.contains(node) && health(*node) == Health::Ready;
+        return voters.iter().copied().find(is_successor).map(Step::Transfer);
     }
     Some(Step::Change(if needed.contains(&node) { MemberChange::Learner(node) } else { MemberChange::Gone(node) }))
 }
@@ -90,7 +90,7 @@ fn next_step(
 impl<P: Platform, H: Host> Driver<P, H> {
     /// Takes the next membership step in every group that this node leads. Called on every tick.
     pub(super) fn reconcile(&mut self) {
-        if !self.ticks.is_multiple_of(TICKS_PER_LOOK) {
+        if !self.ticks.is_multiple_of(CHECK_INTERVAL_TICKS) {
             return;
         }
         let wanted = self.host.members();
@@ -99,25 +99,25 @@ impl<P: Platform, H: Host> Driver<P, H> {
             self.schedule_wake(Group::leads);
         }
         let links = self.links.clone();
-        let heard = |node| heard_lately(&links, node);
+        let is_reachable = |node| is_responsive(&links, node);
         let led: Vec<GroupId> = self.awake_groups().filter(|(_, group)| group.leads()).map(|(id, _)| id).collect();
         for id in led {
             let Members { voters, learners } = self.groups[&id].members();
             let has_removed = voters.iter().chain(learners).any(|node| !wanted.contains(node));
-            let needed = if id == GroupId::META && has_removed { self.in_queues() } else { BTreeSet::new() };
+            let needed = if id == GroupId::META && has_removed { self.queue_members() } else { BTreeSet::new() };
             let group = self.groups.get_mut(&id).expect("listed a moment ago");
             let all_vote = id == GroupId::META;
-            let health = |node: NodeId| match group.caught_up(node, heard) {
+            let health = |node: NodeId| match group.check_caught_up(node, is_reachable) {
                 Ok(()) => Health::Ready,
                 Err(Refusal::Behind { .. }) => Health::Behind,
-                Err(_) => Health::Silent,
+                Err(_) => Health::Unreachable,
             };
             let Some(step) = next_step(group.members(), &wanted, &needed, self.config.node, all_vote, health) else {
                 continue;
             };
             let taken = match step {
-                Step::Change(change) => group.begin_change(&self.platform, change, heard),
-                Step::Transfer(to) => group.transfer(to, heard),
+                Step::Change(change) => group.begin_change(&self.platform, change, is_reachable),
+                Step::Transfer(to) => group.transfer(to, is_reachable),
             };
             match taken {
                 Ok(()) => tracing::info!(group = %id, ?step, "reconciling the group's membership"),
@@ -125,21 +125,21 @@ impl<P: Platform, H: Host> Driver<P, H> {
                     tracing::debug!(group = %id, ?step, %refusal, "cannot reconcile the group's membership yet")
                 }
             }
-            self.look(id);
+            self.after_step(id);
         }
-        self.dismiss_removed();
+        self.disconnect_removed();
     }
 
     /// Returns the nodes that have a replica of any queue. Includes all metadata members while some queues are not open
     /// yet.
-    fn in_queues(&self) -> BTreeSet<NodeId> {
-        let all_open = self.dormant.is_empty();
+    fn queue_members(&self) -> BTreeSet<NodeId> {
+        let all_open = self.unopened.is_empty();
         let queues = self.groups.iter().filter(|(id, _)| **id != GroupId::META || !all_open);
         let members = queues.map(|(_, group)| group.members());
         members.flat_map(|Members { voters, learners }| voters.iter().chain(learners)).copied().collect()
     }
 
-    fn dismiss_removed(&self) {
+    fn disconnect_removed(&self) {
         for node in self.host.removed() {
             // A removed node stays a metadata learner only for the queues' sake, so that role does not keep its link
             // open.
@@ -147,7 +147,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 let Members { voters, learners } = group.members();
                 voters.contains(&node) || *id != GroupId::META && learners.contains(&node)
             };
-            if node != self.config.node && self.dormant.is_empty() && !self.groups.iter().any(has) {
+            if node != self.config.node && self.unopened.is_empty() && !self.groups.iter().any(has) {
                 self.links.dismiss(&self.platform, node);
             }
         }
@@ -165,7 +165,7 @@ mod tests {
     /// Returns the next step of leader n1. Nodes in `ready` are caught up, and all others are unreachable.
     fn next(voters: &[u64], learners: &[u64], wanted: &[u64], ready: &[u64], all_vote: bool) -> Option<Step> {
         let members = Members { voters: nodes(voters), learners: nodes(learners) };
-        let health = |node: NodeId| if ready.contains(&node.0) { Health::Ready } else { Health::Silent };
+        let health = |node: NodeId| if ready.contains(&node.0) { Health::Ready } else { Health::Unreachable };
         next_step(&members, &nodes(wanted).into_iter().collect(), &BTreeSet::new(), NodeId(1), all_vote, health)
     }
 
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_joined_becomes_a_learner_and_in_the_metadata_a_voter_when_it_is_caught_up() {
+    fn a_new_node_joins_as_a_learner_and_votes_in_the_metadata_once_caught_up() {
         let learner = Some(Step::Change(MemberChange::Learner(NodeId(4))));
         assert_eq!(next(&[1, 2, 3], &[], &[1, 2, 3, 4], &[], true), learner);
         assert_eq!(next(&[1, 2, 3], &[4], &[1, 2, 3, 4], &[], true), None);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_goes_is_replaced_so_that_the_group_survives_as_many_failures() {
+    fn a_removed_voter_is_replaced_to_preserve_fault_tolerance() {
         assert_eq!(next(&[1, 2, 3], &[4], &[1, 2, 4], &[2, 4], false), voter(4));
         assert_eq!(next(&[1, 2, 3, 4], &[], &[1, 2, 4], &[2, 4], false), gone(3));
         assert_eq!(next(&[1, 2, 3], &[], &[1, 2], &[2], false), gone(3));
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_goes_hands_over_to_one_that_stays() {
+    fn a_removed_leader_transfers_leadership_to_a_remaining_voter() {
         assert_eq!(next(&[1], &[2], &[2], &[2], false), voter(2));
         assert_eq!(next(&[1, 2], &[], &[2], &[2], false), Some(Step::Transfer(NodeId(2))));
         assert_eq!(next(&[1, 2], &[], &[2], &[], false), None);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_removed_and_needed_by_a_queue_follows_without_a_vote_until_it_is_not() {
+    fn a_removed_node_stays_a_learner_while_a_queue_needs_it() {
         let next = |voters: &[u64], learners: &[u64], needed: &[u64]| {
             let members = Members { voters: nodes(voters), learners: nodes(learners) };
             let set = |numbers| nodes(numbers).into_iter().collect();
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_as_wanted_is_left_alone() {
+    fn a_matching_membership_needs_no_step() {
         assert_eq!(next(&[1, 2, 3], &[4], &[1, 2, 3, 4], &[2, 3, 4], false), None);
         assert_eq!(next(&[1, 2, 3], &[4], &[1, 2, 3], &[2, 3, 4], false), gone(4));
     }

@@ -29,15 +29,15 @@ pub(super) struct SendQueue {
 struct Bulk {
     group: GroupId,
     bytes: usize,
-    frame: Form,
+    frame: QueuedFrame,
 }
 
-enum Form {
+enum QueuedFrame {
     Encoded(Vec<u8>),
     Large(Frame),
 }
 
-impl Form {
+impl QueuedFrame {
     /// Prepares a frame for queueing, and returns it with its approximate size.
     fn of(frame: &Frame) -> (Self, usize) {
         let large = frame.bulk_bytes();
@@ -53,7 +53,7 @@ impl Form {
 impl SendQueue {
     /// Queues `frame`. Returns false if the queue is full or the peer is disconnected.
     pub(super) fn push(&mut self, frame: &Frame) -> bool {
-        let bulk = frame.bulk_of();
+        let bulk = frame.bulk_group();
         let full = match bulk {
             Some(_) => self.bulk_bytes >= BULK_BYTES_MAX,
             None => self.urgent.len() >= URGENT_FRAMES_MAX,
@@ -63,7 +63,7 @@ impl SendQueue {
         }
         match bulk {
             Some(group) => {
-                let (frame, bytes) = Form::of(frame);
+                let (frame, bytes) = QueuedFrame::of(frame);
                 self.bulk_bytes += bytes;
                 self.bulk.push_back(Bulk { group, bytes, frame });
             }
@@ -79,8 +79,8 @@ impl SendQueue {
         let Bulk { bytes, frame, .. } = self.bulk.pop_front()?;
         self.bulk_bytes -= bytes;
         Some(match frame {
-            Form::Encoded(bytes) => bytes,
-            Form::Large(frame) => frame.encode(),
+            QueuedFrame::Encoded(bytes) => bytes,
+            QueuedFrame::Large(frame) => frame.encode(),
         })
     }
 
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sign_of_life_overtakes_megabytes_and_finds_room_where_they_do_not() {
+    fn a_ping_bypasses_a_full_bulk_queue() {
         let mut queue = SendQueue { connected: true, ..SendQueue::default() };
         while queue.push(&proposal(GROUP, 1 << 20)) {}
         assert!(queue.push(&PING));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_for_a_leader_that_is_no_more_is_dropped() {
+    fn forgetting_a_group_drops_only_its_bulk_frames() {
         let mut queue = SendQueue { connected: true, ..SendQueue::default() };
         for frame in [proposal(GROUP, 1), proposal(OTHER, 2), PING, proposal(GROUP, 3)] {
             assert!(queue.push(&frame));

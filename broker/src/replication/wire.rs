@@ -16,10 +16,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use crate::{
     platform::{GroupId, LogIndex, NodeId, Term},
     replication::{
+        bootstrap::ClusterAffiliation,
         contacts::NodeHeartbeat,
-        founding::Belongs,
         hibernation::HibernationMessage,
-        link::{DiskReport, HelloStarts},
+        link::{DiskReport, HelloRuns},
         membership::MemberChange,
     },
     storage::{DiskId, EntryKind, LogEntry, LogPosition, Members, PagePlace, Snapshot},
@@ -27,12 +27,12 @@ use crate::{
 
 /// A message of the probation and bootstrap protocols for nodes with new disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Word {
+pub(crate) enum ProbationMessage {
     /// Requests a fence for the sender's new disk. Sent to the leader, or to all other voters if no leader is known.
     Asks { disk: DiskId },
     /// The sender has durably recorded `disk` as the receiver's first disk. `original` is true if the sender has voted
     /// on its own disk since bootstrap.
-    Recorded { disk: DiskId, original: bool, belongs: Belongs },
+    Recorded { disk: DiskId, original: bool, belongs: ClusterAffiliation },
     /// The sender leads in `term` and has committed a fence at `index`. The fence supersedes all votes and
     /// acknowledgements that the receiver made before it had `disk`.
     Fence { disk: DiskId, term: Term, index: LogIndex },
@@ -89,7 +89,7 @@ pub(crate) enum Frame {
     /// A probation or bootstrap message for the group.
     Probation {
         group: GroupId,
-        word: Word,
+        word: ProbationMessage,
     },
     /// Requests a page of a snapshot that the sender has received.
     PageWanted {
@@ -126,10 +126,10 @@ pub(crate) enum Frame {
 }
 
 /// The placeholder group id under which [`Frame::Mail`] is queued for sending.
-const MAIL: GroupId = GroupId(0);
+const NO_GROUP: GroupId = GroupId(0);
 
 /// Sends an operator's request, or the answer to one.
-pub(crate) async fn operator_frame(stream: &mut (impl AsyncWrite + Unpin), payload: Vec<u8>) -> io::Result<()> {
+pub(crate) async fn write_operator_frame(stream: &mut (impl AsyncWrite + Unpin), payload: Vec<u8>) -> io::Result<()> {
     let frame = Frame::Operator { version: WIRE_VERSION, payload: payload.into() };
     stream.write_all(&frame.encode()).await?;
     stream.flush().await
@@ -158,13 +158,13 @@ pub(crate) struct Hello {
     pub cluster: u64,
     /// The sender's advertised peer address, which newly joined nodes may not know.
     pub address: String,
-    pub belongs: Belongs,
+    pub belongs: ClusterAffiliation,
     /// The sender's feature level ([`crate::level`]). Encoded as trailing bytes, which older versions ignore.
     #[serde(skip)]
     pub level: u32,
     /// Log positions for rollback detection. Encoded after the level, and ignored by older versions.
     #[serde(skip)]
-    pub starts: HelloStarts,
+    pub starts: HelloRuns,
 }
 
 /// The Raft message types that are sent between nodes. Node-local types are excluded.
@@ -361,10 +361,10 @@ pub(crate) fn snapshot_to_raft(snapshot: &Snapshot) -> eraftpb::Snapshot {
 impl Frame {
     /// Returns the frame's group if it is a bulk frame. Bulk frames may be large and must stay in order. An empty
     /// append is also bulk, because it refers to earlier appends.
-    pub(crate) fn bulk_of(&self) -> Option<GroupId> {
+    pub(crate) fn bulk_group(&self) -> Option<GroupId> {
         match self {
             Self::Propose { group, .. } | Self::Page { group, .. } => Some(*group),
-            Self::Mail { .. } => Some(MAIL),
+            Self::Mail { .. } => Some(NO_GROUP),
             Self::Raft { group, message } => match message.kind {
                 MessageKind::Append | MessageKind::Snapshot | MessageKind::TransferLeader | MessageKind::TimeoutNow => {
                     Some(*group)
@@ -431,9 +431,9 @@ impl Frame {
     pub(crate) async fn read(
         stream: &mut (impl AsyncRead + Unpin),
         bytes_max: usize,
-        moving: impl Fn(),
+        on_progress: impl Fn(),
     ) -> io::Result<Self> {
-        let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
+        let invalid = |reason: &str| io::Error::new(io::ErrorKind::InvalidData, reason.to_owned());
         let len = stream.read_u32_le().await? as usize;
         let crc = stream.read_u32_le().await?;
         if len > bytes_max {
@@ -450,7 +450,7 @@ impl Frame {
                 }
             }
             if payload.len() < len {
-                moving();
+                on_progress();
             }
         }
         if crc32c::crc32c(&payload) != crc {
@@ -510,14 +510,14 @@ mod tests {
     }
 
     #[test]
-    fn a_message_survives_the_way_through_raft_and_back() {
+    fn a_message_round_trips_through_the_raft_type() {
         for message in [append(), snapshot()] {
             assert_eq!(WireMessage::from_raft(message.clone().into_raft()), Some(message));
         }
     }
 
     #[test]
-    fn local_messages_do_not_travel() {
+    fn local_messages_are_not_sent() {
         let local = eraftpb::Message { msg_type: MessageType::MsgHup, ..Default::default() };
         assert_eq!(WireMessage::from_raft(local), None);
     }
@@ -533,7 +533,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_hello_says_what_its_node_understands_unless_that_is_of_the_first_builds() {
+    async fn a_hello_carries_the_feature_level_and_defaults_to_the_first() {
         let hello = |level| {
             let (node, address) = (NodeId(1), "n1:1".to_owned());
             Frame::Hello(Hello {
@@ -541,9 +541,9 @@ mod tests {
                 node,
                 cluster: 7,
                 address,
-                belongs: Belongs::Nowhere,
+                belongs: ClusterAffiliation::Nowhere,
                 level,
-                starts: HelloStarts::default(),
+                starts: HelloRuns::default(),
             })
         };
         let bytes = hello(3).encode();
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_ping_says_that_the_disk_is_nearly_full_where_the_first_builds_do_not_look() {
+    async fn a_ping_carries_the_disk_status_in_trailing_bytes() {
         let [full, usual] = [true, false].map(|disk_is_low| Frame::Ping { disk_is_low, report: None });
         let report =
             Some(DiskReport { serial: 1, free_bytes: 2, submitted_bytes: 3, claimed_bytes: 4, lacks_space: true });

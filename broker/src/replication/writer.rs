@@ -32,7 +32,7 @@ pub(crate) async fn run<P: Platform>(
     let mut scan_credit = 0;
     while let Some(mut records) = batches.recv().await {
         if platform.chance(Chaos::BatchSplit)
-            && let Some(rest) = second_half(&mut records)
+            && let Some(rest) = split_after_first_group(&mut records)
         {
             if let Err(error) = wal.write_and_sync(&records).await {
                 return report(&inputs, Input::LogFailed(LogError(error)));
@@ -46,18 +46,18 @@ pub(crate) async fn run<P: Platform>(
         } else {
             wal.write_and_sync(&records).await
         };
-        let tidied = if synced.is_ok() { tidy(&platform, &pages, &records).await } else { Ok(()) };
-        let given = if synced.is_ok() { give_back(&mut wal, &pages).await } else { Ok(()) };
-        match synced.and(tidied).and(given).inspect(|()| links.set_synced(wal.synced_position())) {
+        let released = if synced.is_ok() { release_pages(&platform, &pages, &records).await } else { Ok(()) };
+        let reclaimed = if synced.is_ok() { reclaim_space(&mut wal, &pages).await } else { Ok(()) };
+        match synced.and(released).and(reclaimed).inspect(|()| links.set_synced(wal.synced_position())) {
             Ok(()) if early => {}
             Ok(()) => {
-                let short = pages.room().is_short();
+                let short = pages.free_space().is_short();
                 scan_credit += GROUPS_SCANNED_PER_BATCH
                     + records.iter().map(Record::bytes).sum::<usize>() / BYTES_PER_SCANNED_GROUP;
                 let is_due = scan_credit >= wal.group_count() || records.is_empty();
                 let pinning = match (is_due, short) {
                     (false, _) => Vec::new(),
-                    (true, true) => wal.pinning_groups_of_a_small_log(),
+                    (true, true) => wal.pinning_groups_on_low_disk(),
                     (true, false) => wal.pinning_groups(),
                 };
                 if is_due {
@@ -84,14 +84,18 @@ async fn write_then_sync<P: Platform>(
         report(inputs, Input::Persisted(Persisted { pinning: wal.pinning_groups() }));
     }
     if late {
-        platform.sleep(Chaos::spell(platform, FLUSH_DELAY_MAX)).await;
+        platform.sleep(Chaos::random_delay(platform, FLUSH_DELAY_MAX)).await;
     }
     if platform.sabotaged(Sabotage::SkipSync) { Ok(()) } else { wal.sync().await }
 }
 
 /// Releases the pages of superseded snapshots and deleted groups once `records` are durable, and frees unused page
 /// files.
-async fn tidy<P: Platform>(platform: &P, pages: &Pages<P::Disk>, records: &[Record]) -> Result<(), StorageError> {
+async fn release_pages<P: Platform>(
+    platform: &P,
+    pages: &Pages<P::Disk>,
+    records: &[Record],
+) -> Result<(), StorageError> {
     let mut changed = false;
     for record in records {
         match record {
@@ -107,20 +111,20 @@ async fn tidy<P: Platform>(platform: &P, pages: &Pages<P::Disk>, records: &[Reco
 
 /// Rolls an oversized segment, so that a restart needs little space. If the disk is nearly full, also deletes unused
 /// and spare files.
-async fn give_back<D: Disk>(wal: &mut Wal<D>, pages: &Pages<D>) -> Result<(), StorageError> {
-    if pages.room().is_limited() {
-        wal.end_long_segment().await?;
+async fn reclaim_space<D: Disk>(wal: &mut Wal<D>, pages: &Pages<D>) -> Result<(), StorageError> {
+    if pages.free_space().is_limited() {
+        wal.roll_if_oversized().await?;
     }
-    if pages.room().is_short() {
+    if pages.free_space().is_short() {
         wal.give_back().await?;
-        pages.give_back().await?;
+        pages.remove_spare_files().await?;
     }
     Ok(())
 }
 
 /// Splits off the records that follow those of the first group, if any. Groups are independent, but the records of one
 /// `Ready` must be written atomically.
-fn second_half(records: &mut Vec<Record>) -> Option<Vec<Record>> {
+fn split_after_first_group(records: &mut Vec<Record>) -> Option<Vec<Record>> {
     let first = records.first()?.group();
     let border = records.iter().position(|record| record.group() != first)?;
     Some(records.split_off(border))

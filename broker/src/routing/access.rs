@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::level;
 
 /// The length in bytes of the salt that precedes a password digest.
-const SALT: usize = 4;
+const SALT_BYTES: usize = 4;
 
 /// A user created at runtime and stored in the cluster metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub enum Hashing {
 }
 
 /// The Argon2 time cost: the number of passes over its memory.
-const PASSES: u32 = 2;
+const ARGON2_PASSES: u32 = 2;
 /// The maximum memory cost of a stored Argon2 hash, in KiB. Every login would allocate this much.
 const ARGON2_MEMORY_MAX: u32 = 1 << 20;
 /// The maximum number of passes of a stored Argon2 hash.
@@ -53,7 +53,7 @@ impl Hashing {
 
     /// Hashes a password with Argon2id at a memory cost of `memory` KiB.
     pub(crate) fn argon2(salt: &[u8], password: &[u8], memory: u32) -> Vec<u8> {
-        let params = Params::new(memory, PASSES, 1, None).expect("a node uses 8 KiB at least");
+        let params = Params::new(memory, ARGON2_PASSES, 1, None).expect("a node uses 8 KiB at least");
         let salt = SaltString::encode_b64(salt).expect("16 bytes are a salt");
         let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
         argon2.hash_password(password, &salt).expect("a password is shorter than 4 GiB").to_string().into_bytes()
@@ -72,7 +72,7 @@ impl Hashing {
 }
 
 impl User {
-    pub fn with_password(salt: [u8; SALT], password: &[u8], tags: Vec<String>) -> Self {
+    pub fn with_password(salt: [u8; SALT_BYTES], password: &[u8], tags: Vec<String>) -> Self {
         let hashing = Hashing::default();
         let password = [&salt, hashing.digest(&salt, password).as_ref()].concat();
         Self { password, hashing, tags }
@@ -84,7 +84,7 @@ impl User {
     }
 
     /// Returns whether the stored hash is well-formed and can be verified within the time and memory limits.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn has_valid_hash(&self) -> bool {
         self.hashing != Hashing::Argon2
             || self.password.is_empty()
             || self.argon2().is_some_and(|hash| {
@@ -97,11 +97,11 @@ impl User {
         PasswordHash::new(std::str::from_utf8(&self.password).ok()?).ok()
     }
 
-    pub fn knows(&self, password: &[u8]) -> bool {
+    pub fn verify_password(&self, password: &[u8]) -> bool {
         if self.hashing == Hashing::Argon2 {
             return self.argon2().is_some_and(|hash| Argon2::default().verify_password(password, &hash).is_ok());
         }
-        let Some((salt, expected)) = self.password.split_at_checked(SALT) else { return false };
+        let Some((salt, expected)) = self.password.split_at_checked(SALT_BYTES) else { return false };
         equal_in_constant_time(expected, self.hashing.digest(salt, password).as_ref())
     }
 }
@@ -196,7 +196,7 @@ impl Access {
     }
 
     /// Removes all permissions for a deleted virtual host.
-    pub(super) fn forget_vhost(&mut self, vhost: &str) {
+    pub(super) fn remove_vhost(&mut self, vhost: &str) {
         self.changes += 1;
         self.permissions.retain(|(_, of), _| of != vhost);
         self.topics.retain(|(_, of, _), _| of != vhost);
@@ -262,7 +262,7 @@ impl Access {
             Right::Write => &permission.write,
             Right::Read => &permission.read,
         };
-        fits(pattern, name)
+        pattern_matches(pattern, name)
     }
 
     /// Returns whether topic permissions allow the user to use `routing_key` on `exchange`. Access to the exchange
@@ -271,7 +271,7 @@ impl Access {
         let key = (user.to_owned(), vhost.to_owned(), exchange.to_owned());
         let Some(permission) = self.topics.get(&key) else { return true };
         let pattern = if right == Right::Write { &permission.write } else { &permission.read };
-        fits(&pattern.replace("{username}", user).replace("{vhost}", vhost), routing_key)
+        pattern_matches(&pattern.replace("{username}", user).replace("{vhost}", vhost), routing_key)
     }
 }
 
@@ -282,7 +282,7 @@ fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
     }
 }
 
-fn fits(pattern: &str, name: &str) -> bool {
+fn pattern_matches(pattern: &str, name: &str) -> bool {
     let pattern = if pattern.is_empty() { "^$" } else { pattern };
     super::pattern::is_match(pattern, name)
 }
@@ -299,34 +299,34 @@ mod tests {
         let stored = BASE64_STANDARD.decode("kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR").expect("base64");
         let user = User::with_password([0x90, 0x8d, 0xc6, 0x0a], b"test12", Vec::new());
         assert_eq!(user.password, stored);
-        assert!(user.knows(b"test12"));
-        assert!(!user.knows(b"test123") && !user.knows(b""));
-        assert!(!User::default().knows(b""), "an empty hash disables login");
+        assert!(user.verify_password(b"test12"));
+        assert!(!user.verify_password(b"test123") && !user.verify_password(b""));
+        assert!(!User::default().verify_password(b""), "an empty hash disables login");
         let long = User { hashing: Hashing::Sha512, ..user };
-        assert!(!long.knows(b"test12"));
+        assert!(!long.verify_password(b"test12"));
     }
 
     #[test]
-    fn argon2_has_its_parameters_with_it_and_takes_no_more_than_is_reasonable() {
+    fn argon2_hashes_store_their_parameters_and_excessive_costs_are_rejected() {
         let stored = |memory: u32| {
             let password = Hashing::argon2(b"0123456789abcdef", b"test12", memory);
             User { password, hashing: Hashing::Argon2, tags: Vec::new() }
         };
         let user = stored(16);
-        assert!(user.knows(b"test12") && !user.knows(b"test13") && user.is_sound());
+        assert!(user.verify_password(b"test12") && !user.verify_password(b"test13") && user.has_valid_hash());
         assert_ne!(user.password, stored(8).password);
         let like = |from: &str, to: &str| {
             let text = String::from_utf8(user.password.clone()).expect("text").replace(from, to);
             User { password: text.into_bytes(), ..user.clone() }
         };
         for (from, to) in [("m=16", "m=99999999"), ("t=2", "t=4000000"), ("$argon2id$", "argon2id")] {
-            assert!(!like(from, to).is_sound(), "{to}");
+            assert!(!like(from, to).has_valid_hash(), "{to}");
         }
-        assert!(!User { password: Vec::new(), ..user }.knows(b""), "an empty hash disables login");
+        assert!(!User { password: Vec::new(), ..user }.verify_password(b""), "an empty hash disables login");
     }
 
     #[test]
-    fn users_may_do_what_they_were_given_and_no_more() {
+    fn users_have_only_their_granted_permissions() {
         let mut access = Access::default();
         assert!(
             access.may_enter("guest", "/") && access.may("guest", "/", Right::Configure, "orders"),
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn topic_permissions_know_who_asks() {
+    fn topic_permissions_expand_the_username() {
         let mut access = Access::default();
         let may = |access: &Access, key| access.may_topic("ann", "/", "events", Right::Write, key);
         assert!(may(&access, "any"), "all keys are allowed by default");

@@ -13,15 +13,15 @@ pub(super) const INNER_TYPE: &str = "x-delayed-type";
 pub(crate) const DELAY: &str = "x-delay";
 
 /// The internal queue argument that names the delayed exchange that owns the queue. Clients cannot set it.
-pub(super) const WAITS_FOR: &str = "x-delayed-exchange";
+pub(super) const DELAYED_EXCHANGE: &str = "x-delayed-exchange";
 
 /// Returns the delay in milliseconds that `headers` request, if any.
 pub(super) fn delay(headers: &Arguments) -> Option<u64> {
-    headers.get(DELAY).and_then(ahead)
+    headers.get(DELAY).and_then(pending_delay)
 }
 
 /// Parses an `x-delay` value given as a number or a string. Returns `None` unless it is positive.
-pub(crate) fn ahead(delay: &Value) -> Option<u64> {
+pub(crate) fn pending_delay(delay: &Value) -> Option<u64> {
     let delay = match delay {
         Value::Integer(number) => *number,
         Value::Float(bits) => f64::from_bits(*bits) as i64,
@@ -32,16 +32,16 @@ pub(crate) fn ahead(delay: &Value) -> Option<u64> {
 }
 
 /// Returns the full name and the spec of the queue that stores the delayed messages of `exchange`.
-pub(crate) fn waiting_queue(exchange: &str) -> (String, QueueSpec) {
+pub(crate) fn delay_queue(exchange: &str) -> (String, QueueSpec) {
     let (vhost, name) = split(exchange);
-    let arguments = [(WAITS_FOR.to_owned(), Value::text(name))].into_iter().collect();
+    let arguments = [(DELAYED_EXCHANGE.to_owned(), Value::text(name))].into_iter().collect();
     (full_name(vhost, &format!("amq.delayed.{name}")), QueueSpec { arguments, ..QueueSpec::default() })
 }
 
 impl QueueSpec {
     /// Returns the delayed exchange whose messages this queue stores, if any.
     pub fn waits_for(&self) -> Option<&str> {
-        self.arguments.get(WAITS_FOR).and_then(Value::as_text)
+        self.arguments.get(DELAYED_EXCHANGE).and_then(Value::as_text)
     }
 }
 

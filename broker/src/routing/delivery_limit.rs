@@ -20,7 +20,7 @@ impl QueueSpec {
         if is_quorum(&self.arguments) && !self.arguments.contains_key(DELIVERY_LIMIT) {
             spec.arguments.insert(DEFAULT.to_owned(), Value::Integer(default.into()));
             // Set the limit only if no policy does, because a new queue starts with the lower of the two values.
-            if policies.numbers(vhost, name, &self.arguments, DELIVERY_LIMIT).next().is_none()
+            if policies.numeric_values(vhost, name, &self.arguments, DELIVERY_LIMIT).next().is_none()
                 && policies.has_dead_letters(vhost, name, &self.arguments)
             {
                 spec.arguments.insert(DELIVERY_LIMIT.to_owned(), Value::Integer(default.into()));
@@ -48,15 +48,15 @@ impl Policies {
         let number = |argument| stored.get(argument).and_then(Value::as_integer);
         let default = number(DEFAULT);
         let declared = number(DELIVERY_LIMIT).filter(|_| default.is_none());
-        let ruled = self.numbers(vhost, name, stored, DELIVERY_LIMIT).filter(|_| is_quorum(stored));
-        let lowest = ruled.chain(declared).min_by_key(|limit| (*limit < 0, *limit));
+        let from_policy = self.numeric_values(vhost, name, stored, DELIVERY_LIMIT).filter(|_| is_quorum(stored));
+        let lowest = from_policy.chain(declared).min_by_key(|limit| (*limit < 0, *limit));
         lowest.or(default.filter(|_| self.has_dead_letters(vhost, name, stored))).filter(|limit| *limit >= 0)
     }
 
     /// Returns whether the queue uses the default delivery limit, because neither its declaration nor a policy sets a
     /// limit.
-    pub(crate) fn limits_by_default(&self, vhost: &str, name: &str, stored: &Arguments) -> bool {
-        stored.contains_key(DEFAULT) && self.numbers(vhost, name, stored, DELIVERY_LIMIT).next().is_none()
+    pub(crate) fn uses_default_limit(&self, vhost: &str, name: &str, stored: &Arguments) -> bool {
+        stored.contains_key(DEFAULT) && self.numeric_values(vhost, name, stored, DELIVERY_LIMIT).next().is_none()
     }
 
     fn has_dead_letters(&self, vhost: &str, name: &str, stored: &Arguments) -> bool {
@@ -75,7 +75,7 @@ mod tests {
             let key = PolicyKey { operator: false, vhost: "/".into(), name: "all".into() };
             (key, Policy { pattern: String::new(), applies_to: AppliesTo::All, priority: 0, definition })
         };
-        Policies::of(limit.map(policy).into_iter().collect())
+        Policies::from_saved(limit.map(policy).into_iter().collect())
     }
 
     fn spec(kind: &str, limit: Option<i64>) -> QueueSpec {
@@ -86,8 +86,8 @@ mod tests {
     }
 
     #[test]
-    fn the_default_counts_for_quorum_queues_of_which_nobody_says_otherwise() {
-        for (kind, declared, ruled, expected) in [
+    fn the_default_applies_to_quorum_queues_without_an_explicit_limit() {
+        for (kind, declared, from_policy, expected) in [
             ("quorum", None, None, Some(20)),
             ("classic", None, None, None),
             ("quorum", Some(50), None, Some(50)),
@@ -98,12 +98,12 @@ mod tests {
             ("quorum", Some(3), Some(-1), Some(3)),
         ] {
             // The result must not depend on the policy that existed when the queue was declared.
-            for at_first in [None, Some(7)] {
+            for initial_policy in [None, Some(7)] {
                 let spec = spec(kind, declared);
-                let stored = spec.with_default_limit(20, &policies(at_first), ("/", "q"));
-                let limit = policies(ruled).delivery_limit("/", "q", &stored.arguments);
-                assert_eq!(limit, expected, "{kind}, declared {declared:?}, by policy {ruled:?}");
-                let by_default = policies(ruled).limits_by_default("/", "q", &stored.arguments);
+                let stored = spec.with_default_limit(20, &policies(initial_policy), ("/", "q"));
+                let limit = policies(from_policy).delivery_limit("/", "q", &stored.arguments);
+                assert_eq!(limit, expected, "{kind}, declared {declared:?}, by policy {from_policy:?}");
+                let by_default = policies(from_policy).uses_default_limit("/", "q", &stored.arguments);
                 assert_eq!(by_default, expected == Some(20));
                 assert_eq!(stored.declared_arguments(), spec.arguments);
                 assert!(spec.equivalent("q", &stored).is_ok());

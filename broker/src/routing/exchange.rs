@@ -69,8 +69,8 @@ impl ExchangeSpec {
 
     /// Validates the known arguments. Unknown arguments are ignored, as in RabbitMQ.
     fn check(&self, name: &str, type_name: &str) -> Result<(), Refusal> {
-        let wrong = |argument: &str, why: &str| {
-            let text = format!("invalid arg '{argument}' for exchange {}: {why}", Named(name));
+        let wrong = |argument: &str, reason: &str| {
+            let text = format!("invalid arg '{argument}' for exchange {}: {reason}", Named(name));
             Err(Refusal::precondition_failed(text))
         };
         if self.arguments.get(ALTERNATE_EXCHANGE).is_some_and(|value| value.as_text().is_none()) {
@@ -124,7 +124,7 @@ pub struct Binding {
 pub struct Exchange {
     pub spec: ExchangeSpec,
     /// The alternate exchange set by a policy.
-    pub(super) ruled_alternate: Option<String>,
+    pub(super) policy_alternate: Option<String>,
     bindings: BTreeSet<Binding>,
     index: Index,
 }
@@ -149,12 +149,12 @@ impl Exchange {
             ExchangeKind::Fanout => Index::Fanout(Trie::default()),
             ExchangeKind::Headers => Index::Headers(Headers::default()),
         };
-        Self { spec, ruled_alternate: None, bindings: BTreeSet::new(), index }
+        Self { spec, policy_alternate: None, bindings: BTreeSet::new(), index }
     }
 
     /// Returns the effective alternate exchange. The declaration takes precedence over a policy.
     pub(super) fn alternate(&self) -> Option<&str> {
-        self.spec.alternate().or(self.ruled_alternate.as_deref())
+        self.spec.alternate().or(self.policy_alternate.as_deref())
     }
 
     pub fn bindings(&self) -> &BTreeSet<Binding> {
@@ -203,7 +203,7 @@ impl Exchange {
     }
 
     /// Returns all bindings that share a routing key with a binding to `to`. Used only by a planted bug.
-    pub(super) fn bindings_like_those_to(&self, to: &Destination) -> Vec<Binding> {
+    pub(super) fn bindings_sharing_keys_with(&self, to: &Destination) -> Vec<Binding> {
         let keys: BTreeSet<String> = self.bindings_to(to).into_iter().map(|binding| binding.routing_key).collect();
         self.bindings.iter().filter(|binding| keys.contains(&binding.routing_key)).cloned().collect()
     }
@@ -212,11 +212,11 @@ impl Exchange {
     pub(super) fn matching<'a>(&'a self, routing_keys: &[&str], headers: &Arguments) -> BTreeSet<&'a Destination> {
         match &self.index {
             Index::Direct(keys) => {
-                let places = routing_keys.iter().filter_map(|key| keys.at(ROOT).next.get(*key));
-                places.flat_map(|place| keys.at(*place).here.keys()).collect()
+                let places = routing_keys.iter().filter_map(|key| keys.node(ROOT).next.get(*key));
+                places.flat_map(|place| keys.node(*place).destinations.keys()).collect()
             }
             Index::Topic(topics) => routing_keys.iter().flat_map(|key| topics.matching(key)).collect(),
-            Index::Fanout(all) => all.at(ROOT).here.keys().collect(),
+            Index::Fanout(all) => all.node(ROOT).destinations.keys().collect(),
             Index::Headers(conditions) => conditions.matching(headers),
         }
     }

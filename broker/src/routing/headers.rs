@@ -18,7 +18,7 @@ const MATCH: &str = "x-match";
 pub(crate) fn check(arguments: &Arguments) -> Result<(), Refusal> {
     match arguments.get(MATCH) {
         None => Ok(()),
-        Some(Value::Text(how)) if [&b"all"[..], b"any", b"all-with-x", b"any-with-x"].contains(&how.as_slice()) => {
+        Some(Value::Text(mode)) if [&b"all"[..], b"any", b"all-with-x", b"any-with-x"].contains(&mode.as_slice()) => {
             Ok(())
         }
         Some(other) => Err(Refusal::precondition_failed(format!(
@@ -50,8 +50,8 @@ impl Headers {
         let satisfied: BTreeSet<Condition> = headers.iter().flat_map(satisfied).collect();
         let (mut found, mut left) = (BTreeSet::new(), vec![ROOT]);
         while let Some(place) = left.pop() {
-            let node = self.0.at(place);
-            found.extend(node.here.keys());
+            let node = self.0.node(place);
+            found.extend(node.destinations.keys());
             // Either set can be large, so iterate over the smaller set and look up in the larger.
             if node.next.len() < satisfied.len() {
                 left.extend(node.next.iter().filter(|(step, _)| satisfied.contains(step)).map(|(_, next)| next));
@@ -66,11 +66,11 @@ impl Headers {
 /// Converts a binding's arguments into trie paths. A message matches if it satisfies every condition of any one path.
 /// Names that start with `x-` are ignored unless `x-match` ends in `-with-x`.
 fn paths(arguments: &Arguments) -> Vec<Vec<Condition>> {
-    let how = arguments.get(MATCH).and_then(Value::as_text).unwrap_or("all");
-    let with_x = how.ends_with("-with-x");
+    let mode = arguments.get(MATCH).and_then(Value::as_text).unwrap_or("all");
+    let with_x = mode.ends_with("-with-x");
     let wanted = arguments.iter().filter(|(name, _)| *name != MATCH && (with_x || !name.starts_with("x-")));
     let conditions = wanted.map(|(name, value)| (name.clone(), value.canonical()));
-    if how.starts_with("any") { conditions.map(|one| vec![one]).collect() } else { vec![conditions.collect()] }
+    if mode.starts_with("any") { conditions.map(|one| vec![one]).collect() } else { vec![conditions.collect()] }
 }
 
 #[cfg(test)]
@@ -91,13 +91,13 @@ mod tests {
 
     /// A reference implementation that matches a single binding without the trie.
     fn naive(arguments: &Arguments, headers: &Arguments) -> bool {
-        let how = arguments.get(MATCH).and_then(Value::as_text).unwrap_or("all");
-        let with_x = how.ends_with("-with-x");
+        let mode = arguments.get(MATCH).and_then(Value::as_text).unwrap_or("all");
+        let with_x = mode.ends_with("-with-x");
         let mut wanted = arguments.iter().filter(|(name, _)| *name != MATCH && (with_x || !name.starts_with("x-")));
         let holds = |(name, wanted): (&String, &Value)| {
             headers.get(name).is_some_and(|value| *wanted == Value::Void || wanted.canonical() == value.canonical())
         };
-        if how.starts_with("any") { wanted.any(holds) } else { wanted.all(holds) }
+        if mode.starts_with("any") { wanted.any(holds) } else { wanted.all(holds) }
     }
 
     fn tables() -> impl Strategy<Value = Arguments> {
@@ -107,7 +107,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_trie_agrees_with_a_look_at_each_binding_while_they_go(
+        fn the_trie_agrees_with_a_linear_scan_as_bindings_are_removed(
             bindings in vec((tables(), select(vec!["all", "any", "all-with-x", "any-with-x"]), "[p-z]"), 0..16),
             headers in tables(),
         ) {
@@ -124,7 +124,7 @@ mod tests {
                 let (arguments, to) = left.swap_remove(0);
                 index.remove(&arguments, &to);
             }
-            prop_assert_eq!(index.0.places(), 1);
+            prop_assert_eq!(index.0.node_count(), 1);
         }
     }
 
@@ -133,9 +133,9 @@ mod tests {
     }
 
     #[test]
-    fn all_wants_every_header_and_any_wants_one() {
+    fn all_requires_every_header_and_any_requires_one() {
         let (format, size) = (("format", Value::text("pdf")), ("size", Value::Integer(4)));
-        let with = |how: &str| table(&[(MATCH, Value::text(how)), format.clone(), size.clone()]);
+        let with = |mode: &str| table(&[(MATCH, Value::text(mode)), format.clone(), size.clone()]);
         for (headers, all, any) in [
             (table(&[format.clone(), size.clone(), ("more", Value::Void)]), true, true),
             (table(std::slice::from_ref(&format)), false, true),
@@ -151,10 +151,10 @@ mod tests {
     }
 
     #[test]
-    fn void_asks_for_presence_and_names_with_x_count_only_on_demand() {
+    fn void_tests_presence_and_x_headers_need_with_x() {
         let headers = table(&[("x-kind", Value::text("a")), ("owner", Value::Integer(1))]);
         assert!(matches(&table(&[("owner", Value::Void)]), &headers));
-        let wanted = |how: &str| table(&[(MATCH, Value::text(how)), ("x-kind", Value::text("b"))]);
+        let wanted = |mode: &str| table(&[(MATCH, Value::text(mode)), ("x-kind", Value::text("b"))]);
         assert!(matches(&wanted("all"), &headers));
         assert!(!matches(&wanted("all-with-x"), &headers));
         assert!(check(&wanted("some")).is_err());

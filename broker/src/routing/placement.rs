@@ -28,18 +28,23 @@ impl Placement {
 /// Places a new queue on `nodes`. The client's node, `declaring`, and the next nodes in ring order become voters, up to
 /// `group_size`. All other nodes become learners, so that every node can serve the queue's clients.
 pub fn place(nodes: &[NodeId], declaring: NodeId, group_size: u32) -> Placement {
-    place_around(nodes, &BTreeSet::new(), declaring, group_size)
+    place_avoiding(nodes, &BTreeSet::new(), declaring, group_size)
 }
 
 /// Like [`place`], but `unreachable` nodes become voters only if there are too few other nodes. A queue with two
 /// voters, one of them down, could not elect a leader.
-pub(crate) fn place_around(nodes: &[NodeId], away: &BTreeSet<NodeId>, declaring: NodeId, group_size: u32) -> Placement {
+pub(crate) fn place_avoiding(
+    nodes: &[NodeId],
+    unreachable: &BTreeSet<NodeId>,
+    declaring: NodeId,
+    group_size: u32,
+) -> Placement {
     let mut nodes = nodes.to_vec();
     nodes.sort_unstable();
     nodes.dedup();
     let start = nodes.iter().position(|node| *node == declaring).unwrap_or(0);
     nodes.rotate_left(start);
-    nodes.sort_by_key(|node| away.contains(node));
+    nodes.sort_by_key(|node| unreachable.contains(node));
     let voting = (group_size.max(1) as usize).min(nodes.len());
     let mut learners = nodes.split_off(voting);
     nodes.sort_unstable();
@@ -60,11 +65,11 @@ mod tests {
     }
 
     #[test]
-    fn who_is_away_votes_only_where_too_few_others_are_there() {
+    fn unreachable_nodes_become_voters_only_as_a_last_resort() {
         let nodes: Vec<_> = (1..=4).map(NodeId).collect();
-        let away = BTreeSet::from([NodeId(4)]);
-        assert_eq!(place_around(&nodes, &away, NodeId(3), 2).voters, [NodeId(1), NodeId(3)]);
-        assert_eq!(place_around(&nodes, &away, NodeId(3), 4).voters, nodes);
+        let unreachable = BTreeSet::from([NodeId(4)]);
+        assert_eq!(place_avoiding(&nodes, &unreachable, NodeId(3), 2).voters, [NodeId(1), NodeId(3)]);
+        assert_eq!(place_avoiding(&nodes, &unreachable, NodeId(3), 4).voters, nodes);
     }
 
     #[test]

@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    ALTERNATE_EXCHANGE, Arguments, CONSUMER_TIMEOUT, Refusal, Value,
+    ALTERNATE_EXCHANGE, Arguments, CONSUMER_TIMEOUT, Refusal, Value, argument_error,
     delivery_limit::DELIVERY_LIMIT,
     full_name,
     pattern::{compile_pattern, needs_rewriting},
     queue::is_quorum,
-    split, wrong_argument,
+    split,
 };
 use crate::level;
 
@@ -70,7 +70,7 @@ impl AppliesTo {
 const DECLARED_ONLY: [&str; 2] = ["queue-type", "quorum-initial-group-size"];
 
 /// Keys that nodes before [`level::WIDER_POLICIES`] accept only in declarations.
-const OF_ORDER: [&str; 2] = ["max-priority", "single-active-consumer"];
+const DELIVERY_ORDER_KEYS: [&str; 2] = ["max-priority", "single-active-consumer"];
 
 /// The keys of numeric limits. If several sources set a limit, the lowest value applies.
 const LIMITS: [&str; 5] = ["message-ttl", "expires", "max-length", "max-length-bytes", "delivery-limit"];
@@ -100,7 +100,8 @@ impl Policy {
         if operator && self.definition.contains_key(OVERFLOW) {
             return level::OPERATOR_OVERFLOW;
         }
-        let is_wider = self.applies_to.is_queue_type() || OF_ORDER.iter().any(|key| self.definition.contains_key(*key));
+        let is_wider =
+            self.applies_to.is_queue_type() || DELIVERY_ORDER_KEYS.iter().any(|key| self.definition.contains_key(*key));
         if is_wider || needs_rewriting(&self.pattern) { level::WIDER_POLICIES } else { 0 }
     }
 
@@ -124,7 +125,7 @@ impl Policy {
                 ALTERNATE_EXCHANGE => value.as_text().is_none().then(|| format!("'{value}' is not a text")),
                 key if DECLARED_ONLY.contains(&key) => Some("can be set only when the queue is declared".to_owned()),
                 key if key.starts_with(MIRRORING) => None,
-                key => wrong_argument(&format!("x-{key}"), value),
+                key => argument_error(&format!("x-{key}"), value),
             };
             if let Some(wrong) = wrong {
                 return Err(Refusal::precondition_failed(format!("{key}: {wrong}")));
@@ -147,7 +148,7 @@ pub struct Policies {
 }
 
 impl Policies {
-    pub(super) fn of(saved: BTreeMap<PolicyKey, Policy>) -> Self {
+    pub(super) fn from_saved(saved: BTreeMap<PolicyKey, Policy>) -> Self {
         let compiled = |(key, policy): (PolicyKey, Policy)| {
             let pattern = compile_pattern(&policy.pattern).ok()?;
             Some((key, (policy, pattern)))
@@ -189,7 +190,7 @@ impl Policies {
     }
 
     /// Removes all policies of a deleted virtual host.
-    pub(super) fn forget_vhost(&mut self, vhost: &str) {
+    pub(super) fn remove_vhost(&mut self, vhost: &str) {
         self.all.retain(|key, _| key.vhost != vhost);
         self.rehash();
     }
@@ -243,7 +244,7 @@ impl Policies {
 
     /// Returns only the arguments that policies set for a queue, named with the `x-` prefix.
     pub fn meant_for(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
-        let mut arguments = self.added_to(Arguments::new(), vhost, name, AppliesTo::queue(declared));
+        let mut arguments = self.merge_into(Arguments::new(), vhost, name, AppliesTo::queue(declared));
         if !is_quorum(declared) {
             arguments.remove(DELIVERY_LIMIT);
         }
@@ -264,12 +265,12 @@ impl Policies {
     /// The lowest consumer timeout in a queue's declaration and policies.
     pub(crate) fn consumer_timeout(&self, vhost: &str, name: &str, declared: &Arguments) -> Option<Duration> {
         let own = declared.get(CONSUMER_TIMEOUT).and_then(Value::as_integer);
-        let lowest = self.numbers(vhost, name, declared, CONSUMER_TIMEOUT).chain(own).min()?;
+        let lowest = self.numeric_values(vhost, name, declared, CONSUMER_TIMEOUT).chain(own).min()?;
         Some(Duration::from_millis(lowest.unsigned_abs()))
     }
 
     /// Returns the values that a queue's regular and operator policies set for the numeric `argument`.
-    pub(crate) fn numbers(
+    pub(crate) fn numeric_values(
         &self,
         vhost: &str,
         name: &str,
@@ -285,10 +286,10 @@ impl Policies {
     /// Merges policies into a queue's `declared` arguments. For limits the lower value wins. Otherwise the declared
     /// value wins, except against an operator policy's `overflow`.
     pub fn applied(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
-        self.added_to(declared.clone(), vhost, name, AppliesTo::queue(declared))
+        self.merge_into(declared.clone(), vhost, name, AppliesTo::queue(declared))
     }
 
-    fn added_to(&self, mut arguments: Arguments, vhost: &str, name: &str, kind: AppliesTo) -> Arguments {
+    fn merge_into(&self, mut arguments: Arguments, vhost: &str, name: &str, kind: AppliesTo) -> Arguments {
         let keeps_overflow = kind == AppliesTo::ClassicQueues && arguments.contains_key("x-overflow");
         for operator in [false, true] {
             let Some((_, policy)) = self.matching(operator, vhost, name, kind) else { continue };
@@ -325,11 +326,13 @@ mod tests {
 
     fn with(policies: &[(&str, bool, Policy)]) -> Policies {
         let key = |name: &str, operator| PolicyKey { operator, vhost: "/".into(), name: name.into() };
-        Policies::of(policies.iter().map(|(name, operator, policy)| (key(name, *operator), policy.clone())).collect())
+        Policies::from_saved(
+            policies.iter().map(|(name, operator, policy)| (key(name, *operator), policy.clone())).collect(),
+        )
     }
 
     #[test]
-    fn the_highest_priority_counts_alone_and_the_lower_limit_wins() {
+    fn only_the_highest_priority_applies_and_the_lower_limit_wins() {
         let ttl = |number| ("message-ttl", Value::Integer(number));
         let policies = with(&[
             ("all", false, policy("", 0, &[ttl(1), ("max-length", Value::Integer(5))])),
@@ -338,8 +341,8 @@ mod tests {
         ]);
         let applied = |name: &str, declared: &[(&str, Value)]| {
             let declared = declared.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
-            let ruled = policies.applied("/", name, &declared);
-            (ruled.get("x-message-ttl").and_then(Value::as_integer), ruled.get("x-overflow").cloned(), ruled.len())
+            let merged = policies.applied("/", name, &declared);
+            (merged.get("x-message-ttl").and_then(Value::as_integer), merged.get("x-overflow").cloned(), merged.len())
         };
         let reject = Some(Value::text("reject-publish"));
         assert_eq!(applied("orders.new", &[]), (Some(50), reject.clone(), 2));
@@ -374,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delivery_limit_for_all_queues_means_quorum_queues() {
+    fn a_policy_delivery_limit_applies_only_to_quorum_queues() {
         let limit = Value::Integer(2);
         let policies = with(&[("all", false, policy("", 0, &[("delivery-limit", limit.clone())]))]);
         let in_force = |declared: &[(&str, Value)]| {
@@ -389,28 +392,28 @@ mod tests {
     }
 
     #[test]
-    fn a_policy_for_one_type_of_queue_leaves_the_others_to_the_next_best() {
+    fn other_queue_types_fall_back_to_the_next_matching_policy() {
         let any = policy("", 0, &[("max-length", Value::Integer(1))]);
         let of_type = |applies_to| Policy { applies_to, ..policy("", 1, &[("max-length", Value::Integer(2))]) };
         let quorum = Arguments::from([("x-queue-type".to_owned(), Value::text("quorum"))]);
         for (applies_to, expected) in [(AppliesTo::QuorumQueues, [2, 1]), (AppliesTo::ClassicQueues, [1, 2])] {
             let policies = with(&[("any", false, any.clone()), ("typed", false, of_type(applies_to))]);
             let limit = |declared| policies.in_force("/", "q", declared)["x-max-length"].clone();
-            let unsaid = Arguments::new();
-            assert_eq!([limit(&quorum), limit(&unsaid)], expected.map(Value::Integer));
+            let untyped = Arguments::new();
+            assert_eq!([limit(&quorum), limit(&untyped)], expected.map(Value::Integer));
             assert_eq!((policies.of_exchange("/", "q"), policies.level()), (Some("any"), level::WIDER_POLICIES));
         }
     }
 
     #[test]
-    fn patterns_are_those_that_rabbitmq_understands() {
+    fn patterns_support_look_ahead() {
         let policies = with(&[("app", false, policy(r"^(?!amq\.).*", 0, &[("expires", Value::Integer(9))]))]);
         assert_eq!(policies.of_queue("/", "orders", &Arguments::new())[0], Some("app"));
         assert_eq!(policies.of_queue("/", "amq.gen-1", &Arguments::new())[0], None);
     }
 
     #[test]
-    fn what_means_nothing_here_is_refused_by_its_name() {
+    fn an_invalid_key_is_named_in_the_error() {
         let number = Value::Integer(3);
         let refused = |operator, definition: &[(&str, Value)]| {
             policy("", 0, definition).check(operator).err().map(|refusal| refusal.text)

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Arguments, Named, Placement, Refusal, Value, means_something, wrong_argument};
+use super::{Arguments, Named, Placement, Refusal, Value, argument_error, is_known_argument};
 use crate::{platform::GroupId, session::Session};
 
 /// The argument that sets a queue's initial number of voters.
@@ -13,7 +13,7 @@ pub(crate) const SINGLE_ACTIVE: &str = "x-single-active-consumer";
 
 /// The arguments that must match when a queue is redeclared. `x-queue-type` is not compared, because the queue's flags
 /// determine how it is stored.
-const COMPARED: [&str; 12] = [
+const EQUIVALENCE_ARGUMENTS: [&str; 12] = [
     GROUP_SIZE,
     "x-dead-letter-exchange",
     "x-dead-letter-routing-key",
@@ -58,7 +58,7 @@ impl QueueSpec {
             return Err(Refusal::inequivalent(flag, "queue", name, received, current));
         }
         let declared = current.declared_arguments();
-        COMPARED
+        EQUIVALENCE_ARGUMENTS
             .into_iter()
             .try_for_each(|argument| Refusal::compare_argument(argument, "queue", name, &self.arguments, &declared))
     }
@@ -68,13 +68,13 @@ impl QueueSpec {
     /// # Errors
     /// Returns 406 with RabbitMQ's text for an invalid or unsupported argument or flag.
     pub fn check(&self, name: &str) -> Result<(), Refusal> {
-        let wrong = |argument: &str, why: &str| {
-            let text = format!("invalid arg '{argument}' for queue {}: {why}", Named(name));
+        let wrong = |argument: &str, reason: &str| {
+            let text = format!("invalid arg '{argument}' for queue {}: {reason}", Named(name));
             Err(Refusal::precondition_failed(text))
         };
-        for (argument, value) in self.arguments.iter().filter(|(argument, _)| means_something(argument)) {
-            if let Some(why) = wrong_argument(argument, value) {
-                return wrong(argument, &why);
+        for (argument, value) in self.arguments.iter().filter(|(argument, _)| is_known_argument(argument)) {
+            if let Some(reason) = argument_error(argument, value) {
+                return wrong(argument, &reason);
             }
         }
         if self.arguments.contains_key("x-dead-letter-routing-key")

@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     Arguments, Destination, ExchangeKind, MetaState, QueueRecord,
-    delay::{delay, waiting_queue},
+    delay::{delay, delay_queue},
     split,
 };
 
@@ -21,36 +21,36 @@ impl MetaState {
         routing_key: &str,
         headers: impl Fn() -> Arguments,
     ) -> Option<BTreeMap<&str, &QueueRecord>> {
-        self.route_noting(exchange, &[routing_key], headers, &mut BTreeSet::new())
+        self.route_with_keys(exchange, &[routing_key], headers, &mut BTreeSet::new())
     }
 
     /// Like [`Self::route`], for a message with several routing keys (CC and BCC). Every key is matched at every
     /// exchange. Delayed exchanges that must store the message but have no delay queue yet are added to
     /// `missing_delay_queues`.
-    pub(crate) fn route_noting(
+    pub(crate) fn route_with_keys(
         &self,
         exchange: &str,
         routing_keys: &[&str],
         headers: impl Fn() -> Arguments,
-        lacking: &mut BTreeSet<String>,
+        missing_delay_queues: &mut BTreeSet<String>,
     ) -> Option<BTreeMap<&str, &QueueRecord>> {
         let mut queues = BTreeMap::new();
         if exchange.is_empty() {
-            queues.extend(routing_keys.iter().filter_map(|key| self.named_queue(key)));
+            queues.extend(routing_keys.iter().filter_map(|key| self.queue_entry(key)));
             return Some(queues);
         }
         let (first, _) = self.exchanges_by_name().get_key_value(self.stored_key(exchange))?;
         let headers_once = OnceCell::new();
         let none = Arguments::new();
         let mut seen = BTreeSet::from([first.as_str()]);
-        let mut left = vec![first.as_str()];
-        while let Some(name) = left.pop() {
+        let mut pending = vec![first.as_str()];
+        while let Some(name) = pending.pop() {
             // Only an alternate exchange can be missing, because deleting an exchange removes the bindings to it.
             let Some(exchange) = self.exchange(name) else { continue };
             if exchange.spec.is_delayed() && delay(headers_once.get_or_init(&headers)).is_some() {
-                match self.named_queue(&waiting_queue(name).0) {
+                match self.queue_entry(&delay_queue(name).0) {
                     Some(waiting) => queues.extend([waiting]),
-                    None => drop(lacking.insert(name.to_owned())),
+                    None => drop(missing_delay_queues.insert(name.to_owned())),
                 }
                 continue;
             }
@@ -63,18 +63,18 @@ impl MetaState {
                 match exchange.alternate().map(|other| self.stored_key(other)) {
                     Some("") => {
                         let names = routing_keys.iter().map(|key| self.resolve(split(name).0, key));
-                        queues.extend(names.filter_map(|name| self.named_queue(&name)));
+                        queues.extend(names.filter_map(|name| self.queue_entry(&name)));
                     }
-                    Some(other) if seen.insert(other) => left.push(other),
+                    Some(other) if seen.insert(other) => pending.push(other),
                     _ => {}
                 }
             }
             for destination in matching {
                 match destination {
-                    Destination::Queue(queue) => queues.extend(self.named_queue(queue)),
+                    Destination::Queue(queue) => queues.extend(self.queue_entry(queue)),
                     Destination::Exchange(other) => {
                         if seen.insert(other) {
-                            left.push(other);
+                            pending.push(other);
                         }
                     }
                 }
@@ -85,8 +85,8 @@ impl MetaState {
 
     /// Whether any message that is published to `first` can pass through `exchange`.
     pub(crate) fn leads_to(&self, first: &str, exchange: &str) -> bool {
-        let (mut seen, mut left) = (BTreeSet::from([first]), vec![first]);
-        while let Some(name) = left.pop() {
+        let (mut seen, mut pending) = (BTreeSet::from([first]), vec![first]);
+        while let Some(name) = pending.pop() {
             if self.stored_key(name) == exchange {
                 return true;
             }
@@ -95,12 +95,12 @@ impl MetaState {
                 Destination::Exchange(other) => Some(other.as_str()),
                 Destination::Queue(_) => None,
             });
-            left.extend(bound.chain(found.alternate()).filter(|other| seen.insert(*other)));
+            pending.extend(bound.chain(found.alternate()).filter(|other| seen.insert(*other)));
         }
         false
     }
 
-    fn named_queue(&self, name: &str) -> Option<(&str, &QueueRecord)> {
+    fn queue_entry(&self, name: &str) -> Option<(&str, &QueueRecord)> {
         self.queues_by_name().get_key_value(self.stored_key(name)).map(|(name, queue)| (name.as_str(), queue))
     }
 }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The snapshot format used while [`AccessAndPolicies`] is empty. Format 4 appends that data.
-const WITHOUT_RULES: u8 = 3;
+const FORMAT_WITHOUT_POLICIES: u8 = 3;
 
 /// The serialized metadata, without derived data such as indexes.
 #[derive(Serialize, Deserialize)]
@@ -30,7 +30,7 @@ pub(super) struct Saved {
     pub(super) removed: BTreeSet<NodeId>,
     pub(super) cluster: Option<u64>,
     #[serde(skip)]
-    pub(super) ruled: Ruled,
+    pub(super) ruled: AccessAndPolicies,
     /// The virtual hosts whose default queue type is quorum. From format 10 on, they follow `ruled`.
     #[serde(skip)]
     pub(super) quorum_vhosts: BTreeSet<String>,
@@ -39,7 +39,7 @@ pub(super) struct Saved {
 /// The part of a snapshot that holds users, permissions, policies, and the initial arguments that policies gave to
 /// queues.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Ruled {
+pub(super) struct AccessAndPolicies {
     pub(super) access: Access,
     pub(super) policies: BTreeMap<PolicyKey, Policy>,
     pub(super) begun_with: BTreeMap<GroupId, Arguments>,
@@ -65,7 +65,7 @@ impl Saved {
             members: BTreeMap::new(),
             removed: BTreeSet::new(),
             cluster: None,
-            ruled: Ruled::default(),
+            ruled: AccessAndPolicies::default(),
             quorum_vhosts: BTreeSet::new(),
         }
     }
@@ -83,13 +83,13 @@ pub enum RestoreError {
 impl MetaState {
     pub fn snapshot(&self) -> Bytes {
         let saved = self.saved();
-        let version = format::of_metadata(self.level());
+        let version = format::for_metadata(self.level());
         let bytes = if version >= format::DEFAULT_QUEUE_TYPE {
-            postcard::to_extend(&(&saved, &saved.ruled, &saved.quorum_vhosts), format::begin(version))
-        } else if saved.ruled == Ruled::default() {
-            postcard::to_extend(&saved, format::begin(WITHOUT_RULES))
+            postcard::to_extend(&(&saved, &saved.ruled, &saved.quorum_vhosts), format::header(version))
+        } else if saved.ruled == AccessAndPolicies::default() {
+            postcard::to_extend(&saved, format::header(FORMAT_WITHOUT_POLICIES))
         } else {
-            postcard::to_extend(&(&saved, &saved.ruled), format::begin(version))
+            postcard::to_extend(&(&saved, &saved.ruled), format::header(version))
         };
         bytes.expect("maps, strings and integers always encode").into()
     }
@@ -102,17 +102,17 @@ impl MetaState {
         let saved = match format::version(snapshot) {
             (1, bytes) => Saved2::from(postcard::from_bytes::<Saved1>(bytes)?).into(),
             (2, bytes) => postcard::from_bytes::<Saved2>(bytes)?.into(),
-            (WITHOUT_RULES, bytes) => postcard::from_bytes(bytes)?,
-            (format::RULED | format::ARGON2 | format::WIDER_POLICIES, bytes) => {
-                let (saved, ruled): (Saved, Ruled) = postcard::from_bytes(bytes)?;
+            (FORMAT_WITHOUT_POLICIES, bytes) => postcard::from_bytes(bytes)?,
+            (format::USERS_AND_POLICIES | format::ARGON2 | format::WIDER_POLICIES, bytes) => {
+                let (saved, ruled): (Saved, AccessAndPolicies) = postcard::from_bytes(bytes)?;
                 Saved { ruled, ..saved }
             }
             (format::DEFAULT_QUEUE_TYPE, bytes) => {
-                let (saved, ruled, quorum_vhosts): (Saved, Ruled, _) = postcard::from_bytes(bytes)?;
+                let (saved, ruled, quorum_vhosts): (Saved, AccessAndPolicies, _) = postcard::from_bytes(bytes)?;
                 Saved { ruled, quorum_vhosts, ..saved }
             }
             (later, _) => return Err(RestoreError::Version(later)),
         };
-        Ok(Self::of(saved))
+        Ok(Self::from_saved(saved))
     }
 }

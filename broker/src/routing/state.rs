@@ -11,9 +11,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     ALTERNATE_EXCHANGE, Access, Arguments, Binding, Destination, Exchange, ExchangeSpec, Home, MetaCommand, MetaEffect,
     MetaOperation, MetaOutcome, Named, Placement, Policies, QueueRecord, QueueSpec, QueueType, ROOT, Refusal,
-    delay::waiting_queue,
+    delay::delay_queue,
     full_name,
-    snapshot::{Ruled, Saved},
+    snapshot::{AccessAndPolicies, Saved},
     split,
 };
 use crate::{
@@ -45,7 +45,7 @@ pub struct MetaState {
     policies: Policies,
     /// The initial arguments of replicated queues that policies affected at creation. Later changes are in each queue's
     /// log.
-    begun_with: BTreeMap<GroupId, Arguments>,
+    initial_arguments: BTreeMap<GroupId, Arguments>,
     /// The virtual hosts whose default queue type is quorum.
     quorum_vhosts: BTreeSet<String>,
 
@@ -53,7 +53,7 @@ pub struct MetaState {
     /// Queue names by group id.
     names: BTreeMap<GroupId, String>,
     /// For each destination, the exchanges that have a binding to it.
-    bound: BTreeMap<Destination, BTreeSet<String>>,
+    binding_sources: BTreeMap<Destination, BTreeSet<String>>,
     /// The names of each session's transient queues.
     transient: BTreeMap<Session, BTreeSet<String>>,
     queues_with_quorum_defaults: usize,
@@ -61,14 +61,14 @@ pub struct MetaState {
     hash: u64,
 
     /// Delay queues that the current operation deleted together with their exchanges. Not part of the replicated state.
-    orphans: Vec<GroupId>,
+    deleted_delay_queues: Vec<GroupId>,
     /// The planted bug that is enabled for the command being applied. Not part of the replicated state.
     planted: Option<Sabotage>,
 }
 
 impl Default for MetaState {
     fn default() -> Self {
-        Self::of(Saved::predeclared())
+        Self::from_saved(Saved::predeclared())
     }
 }
 
@@ -79,9 +79,9 @@ impl MetaState {
         Self { members, ..Self::default() }
     }
 
-    pub(super) fn of(saved: Saved) -> Self {
+    pub(super) fn from_saved(saved: Saved) -> Self {
         let Saved { exchanges, queues, next_group, sessions, members, removed, cluster, ruled, quorum_vhosts } = saved;
-        let Ruled { access, policies, begun_with } = ruled;
+        let AccessAndPolicies { access, policies, begun_with } = ruled;
         let mut state = Self {
             exchanges: BTreeMap::new(),
             queues: BTreeMap::new(),
@@ -91,15 +91,15 @@ impl MetaState {
             removed,
             cluster,
             access,
-            policies: Policies::of(policies),
-            begun_with,
+            policies: Policies::from_saved(policies),
+            initial_arguments: begun_with,
             quorum_vhosts,
             names: BTreeMap::new(),
-            bound: BTreeMap::new(),
+            binding_sources: BTreeMap::new(),
             transient: BTreeMap::new(),
             queues_with_quorum_defaults: 0,
             hash: 0,
-            orphans: Vec::new(),
+            deleted_delay_queues: Vec::new(),
             planted: None,
         };
         for (name, (spec, bindings)) in exchanges {
@@ -126,10 +126,10 @@ impl MetaState {
             members: self.members.clone(),
             removed: self.removed.clone(),
             cluster: self.cluster,
-            ruled: Ruled {
+            ruled: AccessAndPolicies {
                 access: self.access.clone(),
                 policies: self.policies.saved(),
-                begun_with: self.begun_with.clone(),
+                begun_with: self.initial_arguments.clone(),
             },
             quorum_vhosts: self.quorum_vhosts.clone(),
         }
@@ -148,7 +148,7 @@ impl MetaState {
     /// creation.
     pub fn first_spec(&self, queue: &QueueRecord) -> QueueSpec {
         let spec = queue.spec.clone();
-        let arguments = self.begun_with.get(&queue.group).cloned().unwrap_or(spec.arguments);
+        let arguments = self.initial_arguments.get(&queue.group).cloned().unwrap_or(spec.arguments);
         QueueSpec { arguments, ..spec }
     }
 
@@ -185,8 +185,8 @@ impl MetaState {
             effects.push(MetaEffect::SessionEnded { session: old });
         }
         for (sequence, operation) in (*first..).zip(operations).skip(skip) {
-            let outcome = self.change(*session, operation, &mut effects).unwrap_or_else(MetaOutcome::Refused);
-            effects.extend(self.orphans.drain(..).map(|group| MetaEffect::QueueDeleted { group }));
+            let outcome = self.apply_operation(*session, operation, &mut effects).unwrap_or_else(MetaOutcome::Refused);
+            effects.extend(self.deleted_delay_queues.drain(..).map(|group| MetaEffect::QueueDeleted { group }));
             effects.push(MetaEffect::Outcome { session: *session, sequence, outcome });
         }
         effects
@@ -200,9 +200,9 @@ impl MetaState {
 
     /// Recomputes the next group id from the existing queues, which reuses the ids of deleted queues. Used only by a
     /// planted bug.
-    pub(crate) fn count_groups_anew(&mut self) {
-        let youngest = self.names.keys().copied().filter(|group| !group.is_transient()).max();
-        self.next_group = youngest.map_or(FIRST_QUEUE_GROUP, |group| group.0 + 1);
+    pub(crate) fn recompute_next_group(&mut self) {
+        let highest = self.names.keys().copied().filter(|group| !group.is_transient()).max();
+        self.next_group = highest.map_or(FIRST_QUEUE_GROUP, |group| group.0 + 1);
     }
 
     pub fn queue(&self, name: &str) -> Option<&QueueRecord> {
@@ -286,12 +286,12 @@ impl MetaState {
     pub fn state_hash(&self) -> u64 {
         let rest = (&self.sessions, &self.members, &self.removed, self.cluster, self.next_group);
         let ruled = self.access.hash().wrapping_add(self.policies.hash());
-        let begun_with = if self.begun_with.is_empty() { 0 } else { hash_of(&self.begun_with) };
+        let begun_with = if self.initial_arguments.is_empty() { 0 } else { hash_of(&self.initial_arguments) };
         let vhosts = if self.quorum_vhosts.is_empty() { 0 } else { hash_of(&self.quorum_vhosts) };
         self.hash.wrapping_add(hash_of(&rest)).wrapping_add(ruled).wrapping_add(begun_with).wrapping_add(vhosts)
     }
 
-    fn change(
+    fn apply_operation(
         &mut self,
         session: Session,
         operation: &MetaOperation,
@@ -322,10 +322,12 @@ impl MetaState {
                 }
                 Ok(MetaOutcome::Done)
             }
-            MetaOperation::Bind2 { exchange, queue, routing_key } => self.bind(exchange, &of_queue(queue, routing_key)),
+            MetaOperation::Bind2 { exchange, queue, routing_key } => {
+                self.bind(exchange, &queue_binding(queue, routing_key))
+            }
             MetaOperation::Bind { exchange, binding } => self.bind(exchange, binding),
             MetaOperation::Unbind2 { exchange, queue, routing_key } => {
-                self.unbind(exchange, &of_queue(queue, routing_key))
+                self.unbind(exchange, &queue_binding(queue, routing_key))
             }
             MetaOperation::Unbind { exchange, binding } => self.unbind(exchange, binding),
             MetaOperation::AddMember { node, address } => self.add_member(*node, address, effects),
@@ -354,7 +356,7 @@ impl MetaState {
                     Some(policy) => self.policies.insert(key.clone(), policy.clone()),
                     None => self.policies.remove(key),
                 }
-                self.apply_to_exchanges();
+                self.update_policy_alternates();
                 Ok(MetaOutcome::Done)
             }
             MetaOperation::Access(change) => {
@@ -429,7 +431,7 @@ impl MetaState {
         let record = QueueRecord { group, spec: spec.clone(), home };
         let arguments = self.policies.applied(vhost, own_name, &spec.arguments);
         if arguments != spec.arguments {
-            self.begun_with.insert(group, arguments);
+            self.initial_arguments.insert(group, arguments);
         }
         let spec = self.first_spec(&record);
         self.insert_queue(name, record);
@@ -498,7 +500,7 @@ impl MetaState {
         self.hash = self.hash.wrapping_sub(hash_of(&(Kind::Queue, name, &queue)));
         self.queues_with_quorum_defaults -= usize::from(queue.spec.has_quorum_defaults());
         self.names.remove(&queue.group);
-        self.begun_with.remove(&queue.group);
+        self.initial_arguments.remove(&queue.group);
         if let Some(session) = queue.session()
             && let Entry::Occupied(mut names) = self.transient.entry(session)
         {
@@ -514,17 +516,17 @@ impl MetaState {
     fn insert_exchange(&mut self, name: &str, spec: ExchangeSpec) {
         self.hash = self.hash.wrapping_add(hash_of(&(Kind::Exchange, name, &spec)));
         let mut exchange = Exchange::new(spec);
-        exchange.ruled_alternate = self.policies.alternate(name);
+        exchange.policy_alternate = self.policies.alternate(name);
         self.exchanges.insert(name.to_owned(), exchange);
     }
 
     /// Recomputes the alternate exchanges that policies set. Called after a policy change.
-    fn apply_to_exchanges(&mut self) {
+    fn update_policy_alternates(&mut self) {
         // All exchanges are matched in one step, so skip the virtual hosts where no policy can set an alternate.
         let with_alternate = self.policies.iter().filter(|(_, it)| it.definition.contains_key(ALTERNATE_EXCHANGE));
         let vhosts: BTreeSet<&str> = with_alternate.map(|(key, _)| key.vhost.as_str()).collect();
         for (name, exchange) in &mut self.exchanges {
-            exchange.ruled_alternate = vhosts.contains(split(name).0).then(|| self.policies.alternate(name)).flatten();
+            exchange.policy_alternate = vhosts.contains(split(name).0).then(|| self.policies.alternate(name)).flatten();
         }
     }
 
@@ -534,16 +536,16 @@ impl MetaState {
                 "virtual host '{ROOT}' cannot be deleted: clients use it by default"
             )));
         }
-        let of_it = |name: &&String| split(name).0 == vhost;
-        let queues: Vec<String> = self.queues.keys().filter(of_it).cloned().collect();
+        let in_vhost = |name: &&String| split(name).0 == vhost;
+        let queues: Vec<String> = self.queues.keys().filter(in_vhost).cloned().collect();
         for name in queues {
             let gone = self.remove_queue(&name);
             effects.extend(gone.map(|group| MetaEffect::QueueDeleted { group }));
         }
-        let exchanges: Vec<String> = self.exchanges.keys().filter(of_it).cloned().collect();
+        let exchanges: Vec<String> = self.exchanges.keys().filter(in_vhost).cloned().collect();
         exchanges.iter().for_each(|name| self.remove_exchange(name));
-        self.policies.forget_vhost(vhost);
-        self.access.forget_vhost(vhost);
+        self.policies.remove_vhost(vhost);
+        self.access.remove_vhost(vhost);
         self.quorum_vhosts.remove(vhost);
         Ok(MetaOutcome::Done)
     }
@@ -553,12 +555,12 @@ impl MetaState {
         self.hash = self.hash.wrapping_sub(hash_of(&(Kind::Exchange, name, &exchange.spec)));
         for binding in exchange.bindings() {
             self.hash = self.hash.wrapping_sub(hash_of(&(Kind::Binding, name, binding)));
-            self.no_longer_bound(name, &binding.to);
+            self.remove_binding_source(name, &binding.to);
         }
         self.remove_bindings_to(&Destination::Exchange(name.to_owned()));
         if exchange.spec.is_delayed() {
-            let waiting = self.remove_queue(&waiting_queue(name).0);
-            self.orphans.extend(waiting);
+            let waiting = self.remove_queue(&delay_queue(name).0);
+            self.deleted_delay_queues.extend(waiting);
         }
     }
 }
@@ -571,11 +573,11 @@ enum Kind {
     Queue,
 }
 
-fn hash_of(thing: &impl Serialize) -> u64 {
-    xxh3_64(&postcard::to_stdvec(thing).expect("maps, strings and integers always encode"))
+fn hash_of(value: &impl Serialize) -> u64 {
+    xxh3_64(&postcard::to_stdvec(value).expect("maps, strings and integers always encode"))
 }
 
-fn of_queue(queue: &str, routing_key: &str) -> Binding {
+fn queue_binding(queue: &str, routing_key: &str) -> Binding {
     let (to, routing_key) = (Destination::Queue(queue.to_owned()), routing_key.to_owned());
     Binding { to, routing_key, arguments: Arguments::new() }
 }

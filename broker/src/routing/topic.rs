@@ -14,7 +14,7 @@ use super::{
 pub(super) struct Topics(Trie<String>);
 
 /// A trie node index, and whether the node was reached through `#` and can therefore consume more words.
-type Place = (usize, bool);
+type MatchState = (usize, bool);
 
 impl Topics {
     pub(super) fn add(&mut self, pattern: &str, destination: &Destination) {
@@ -28,36 +28,36 @@ impl Topics {
 
     /// Returns the destinations of the patterns that match `key`.
     pub(super) fn matching(&self, key: &str) -> BTreeSet<&Destination> {
-        let mut places = BTreeSet::new();
-        self.reach((ROOT, false), &mut places);
+        let mut states = BTreeSet::new();
+        self.add_state((ROOT, false), &mut states);
         for word in words(key) {
             let mut next = BTreeSet::new();
-            for &(place, any) in &places {
-                let node = self.0.at(place);
+            for &(state, any) in &states {
+                let node = self.0.node(state);
                 if any {
-                    self.reach((place, any), &mut next);
+                    self.add_state((state, any), &mut next);
                 }
                 // A literal `*` or `#` in the routing key is an ordinary word, not a wildcard.
                 for pattern in if word == "*" || word == "#" { ["*", "*"] } else { [word, "*"] } {
                     if let Some(&to) = node.next.get(pattern) {
-                        self.reach((to, false), &mut next);
+                        self.add_state((to, false), &mut next);
                     }
                 }
             }
-            places = next;
-            if places.is_empty() {
+            states = next;
+            if states.is_empty() {
                 break;
             }
         }
-        places.into_iter().flat_map(|(place, _)| self.0.at(place).here.keys()).collect()
+        states.into_iter().flat_map(|(state, _)| self.0.node(state).destinations.keys()).collect()
     }
 
     /// Adds `state` to `states`, with all states reachable from it by matching `#` against zero words.
-    fn reach(&self, mut place: Place, places: &mut BTreeSet<Place>) {
-        while places.insert(place)
-            && let Some(&behind) = self.0.at(place.0).next.get("#")
+    fn add_state(&self, mut state: MatchState, states: &mut BTreeSet<MatchState>) {
+        while states.insert(state)
+            && let Some(&child) = self.0.node(state.0).next.get("#")
         {
-            place = (behind, true);
+            state = (child, true);
         }
     }
 }
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_patterns_of_the_tutorial_match_as_it_says() {
+    fn the_rabbitmq_tutorial_patterns_match() {
         let mut topics = Topics::default();
         for (pattern, name) in [("*.orange.*", "q1"), ("*.*.rabbit", "q2"), ("lazy.#", "q2"), ("#", "all")] {
             topics.add(pattern, &queue(name));
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn many_hashes_in_a_pattern_cost_no_more_than_their_number() {
+    fn many_hash_wildcards_do_not_take_exponential_time() {
         let mut topics = Topics::default();
         topics.add(&vec!["#.a"; 60].join("."), &queue("q"));
         assert!(topics.matching(&["a"; 120].join(".")).contains(&queue("q")));
@@ -114,7 +114,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn the_trie_matches_what_a_search_matches_and_is_empty_after_its_patterns(
+        fn the_trie_agrees_with_the_reference_matcher_and_frees_its_nodes(
             patterns in vec(vec(select(vec!["a", "b", "", "*", "#"]), 1..6), 0..8),
             keys in vec(vec(select(vec!["a", "b", "c", ""]), 1..6), 1..8),
             kept in 0_usize..8,
@@ -144,7 +144,7 @@ mod tests {
             for (at, pattern) in text.iter().enumerate().take(kept) {
                 topics.remove(pattern, &queue(at.to_string()));
             }
-            prop_assert_eq!(topics.0.places(), 1);
+            prop_assert_eq!(topics.0.node_count(), 1);
         }
     }
 }

@@ -21,7 +21,7 @@ pub(super) struct Node<Step> {
     /// The child node for each step. Lookup is O(1), and iteration order does not depend on the hashes.
     pub(super) next: IndexMap<Step, usize, BuildHasherDefault<DefaultHasher>>,
     /// The destinations of the paths that end at this node, each with its number of bindings.
-    pub(super) here: BTreeMap<Destination, u32>,
+    pub(super) destinations: BTreeMap<Destination, u32>,
 }
 
 /// The index of the root node.
@@ -29,11 +29,11 @@ pub(super) const ROOT: usize = 0;
 
 impl<Step> Node<Step> {
     fn empty() -> Self {
-        Self { next: IndexMap::default(), here: BTreeMap::new() }
+        Self { next: IndexMap::default(), destinations: BTreeMap::new() }
     }
 
     fn is_empty(&self) -> bool {
-        self.next.is_empty() && self.here.is_empty()
+        self.next.is_empty() && self.destinations.is_empty()
     }
 }
 
@@ -44,8 +44,8 @@ impl<Step> Default for Trie<Step> {
 }
 
 impl<Step: Eq + Hash> Trie<Step> {
-    pub(super) fn at(&self, place: usize) -> &Node<Step> {
-        &self.nodes[place]
+    pub(super) fn node(&self, index: usize) -> &Node<Step> {
+        &self.nodes[index]
     }
 
     pub(super) fn add(&mut self, path: impl IntoIterator<Item = Step>, destination: &Destination) {
@@ -63,7 +63,7 @@ impl<Step: Eq + Hash> Trie<Step> {
                 }
             };
         }
-        *self.nodes[at].here.entry(destination.clone()).or_default() += 1;
+        *self.nodes[at].destinations.entry(destination.clone()).or_default() += 1;
     }
 
     /// Undoes one call to [`Self::add`] and frees nodes that become empty.
@@ -74,11 +74,11 @@ impl<Step: Eq + Hash> Trie<Step> {
             taken.push((at, step));
             at = next;
         }
-        let here = &mut self.nodes[at].here;
-        let Some(count) = here.get_mut(destination) else { return };
+        let destinations = &mut self.nodes[at].destinations;
+        let Some(count) = destinations.get_mut(destination) else { return };
         *count -= 1;
         if *count == 0 {
-            here.remove(destination);
+            destinations.remove(destination);
         }
         while self.nodes[at].is_empty()
             && let Some((parent, step)) = taken.pop()
@@ -91,7 +91,7 @@ impl<Step: Eq + Hash> Trie<Step> {
 
     /// Returns the number of nodes in use, including the root.
     #[cfg(test)]
-    pub(super) fn places(&self) -> usize {
+    pub(super) fn node_count(&self) -> usize {
         self.nodes.len() - self.free.len()
     }
 }

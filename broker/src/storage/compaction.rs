@@ -14,7 +14,7 @@ use crate::platform::{GroupId, LogIndex, Term};
 #[derive(Debug, Default)]
 pub(super) struct Extent {
     pub(super) hard_state: Option<(HardState, u64)>,
-    snapshot: Option<Placed>,
+    snapshot: Option<SnapshotLocation>,
     /// The live entries, oldest first, without gaps.
     runs: VecDeque<Run>,
     /// The index of the last entry, or of the snapshot when there is no entry after it.
@@ -22,7 +22,7 @@ pub(super) struct Extent {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Placed {
+struct SnapshotLocation {
     index: LogIndex,
     term: Term,
     segment: u64,
@@ -96,7 +96,7 @@ impl Extent {
                 self.last = index;
             }
         }
-        self.snapshot = Some(Placed { index, term, segment, bytes });
+        self.snapshot = Some(SnapshotLocation { index, term, segment, bytes });
         self.drop_covered();
     }
 

@@ -32,7 +32,7 @@ const MAGIC_PACKED: [u8; 4] = *b"WRN1";
 
 /// The two read errors expected in unwritten space, which contains zeros or stale data from a recycled segment.
 const NO_RECORD: &str = "no record begins here";
-const ELSEWHERE: &str = "a record belongs to a different segment or offset";
+const WRONG_POSITION: &str = "a record belongs to a different segment or offset";
 
 /// The borrowed on-disk form of a [`Record`], used for writing.
 #[derive(Serialize)]
@@ -79,7 +79,7 @@ impl<'a> StoredRef<'a> {
 
 /// A frame's position, the synced offset when it was written, and the previous frame's checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct FrameHeader {
     pub(super) segment: u64,
     pub(super) offset: u64,
     pub(super) synced: u64,
@@ -106,7 +106,7 @@ impl FrameWriter {
 
     /// Fills in the header, pads the frame to a sector boundary and returns its checksum. `packed` is a planted bug
     /// that omits the padding.
-    pub(super) fn seal(&mut self, place: Place, packed: bool) -> u32 {
+    pub(super) fn seal(&mut self, place: FrameHeader, packed: bool) -> u32 {
         let length = u32::try_from(self.bytes.len() - HEADER_LEN).expect("a batch stays below 4 GiB");
         self.bytes[..4].copy_from_slice(if packed { &MAGIC_PACKED } else { &MAGIC });
         self.bytes[4..8].copy_from_slice(&length.to_le_bytes());
@@ -150,7 +150,7 @@ impl FrameWriter {
 /// A frame with a valid checksum and position.
 #[derive(Debug)]
 pub(super) struct Frame<'a> {
-    pub(super) place: Place,
+    pub(super) place: FrameHeader,
     pub(super) crc: u32,
     pub(super) payload: &'a [u8],
     /// The offset of the next frame. It may be past the end of the file if only padding is missing.
@@ -168,14 +168,14 @@ impl<'a> Frame<'a> {
         if !packed && rest[..4] != MAGIC {
             return Err(NO_RECORD);
         }
-        let place = Place {
+        let place = FrameHeader {
             segment: u64_at(rest, 16),
             offset: u64_at(rest, 24),
             synced: u64_at(rest, 32),
             previous: u32_at(rest, 12),
         };
         if place.segment != segment || place.offset != offset as u64 {
-            return Err(ELSEWHERE);
+            return Err(WRONG_POSITION);
         }
         let end = HEADER_LEN + u32_at(rest, 4) as usize;
         let frame = rest.get(..end).ok_or("the file ends inside a record")?;
@@ -208,12 +208,12 @@ impl<'a> Frame<'a> {
 
 /// Returns whether the read error `damage` suggests that no frame was ever written at that offset.
 pub(super) fn is_unwritten(damage: &str) -> bool {
-    [NO_RECORD, ELSEWHERE].contains(&damage)
+    [NO_RECORD, WRONG_POSITION].contains(&damage)
 }
 
 /// Returns whether a later valid frame shows that the offset `damaged` had been synced. If not, the damage is a torn
 /// tail from a power loss before the fsync, and any later sectors may have survived.
-pub(super) fn vouched_for(bytes: &[u8], damaged: usize, segment: u64) -> bool {
+pub(super) fn was_synced(bytes: &[u8], damaged: usize, segment: u64) -> bool {
     (damaged + 1..bytes.len().saturating_sub(HEADER_LEN - 1))
         .filter(|&offset| bytes[offset..].starts_with(&MAGIC) || bytes[offset..].starts_with(&MAGIC_PACKED))
         .filter_map(|offset| Frame::read(bytes, offset, segment).ok())

@@ -52,7 +52,7 @@ pub async fn next_start<D: Disk>(
     } else if let Some(log) = names.iter().find(|name| segment::number_of(name).is_some()) {
         return Err(corrupt(format!("the file is missing, although {log} exists")));
     } else {
-        Start { incarnation: first(time_of_day), disk: DiskId(random) }
+        Start { incarnation: initial_incarnation(time_of_day), disk: DiskId(random) }
     };
     replace(disk, NAME, &encode(next, node), LEN as u64, false).await?;
     Ok(next)
@@ -86,7 +86,7 @@ pub(crate) async fn raise_incarnation<D: Disk>(disk: &D, node: NodeId, start: St
 }
 
 /// Returns the initial counter: the wall-clock time in milliseconds, which grows faster than a node can restart.
-fn first(time_of_day: Duration) -> u64 {
+fn initial_incarnation(time_of_day: Duration) -> u64 {
     u64::try_from(time_of_day.as_millis()).unwrap_or(u64::MAX / 2).max(1)
 }
 
@@ -94,8 +94,8 @@ pub(super) async fn read<D: Disk>(disk: &D, node: NodeId) -> Result<Start, Stora
     let file = disk.open(NAME, OpenMode::Existing).await.map_err(StorageError::io("open", NAME))?;
     let bytes = file.read_at(0, LEN).await.map_err(StorageError::io("read", NAME))?;
     let number = |at: usize| bytes[at..].first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-    let whole = bytes.len() == LEN;
-    let [incarnation, owner, id] = if whole { [number(0), number(8), number(16)] } else { [0; 3] };
+    let is_complete = bytes.len() == LEN;
+    let [incarnation, owner, id] = if is_complete { [number(0), number(8), number(16)] } else { [0; 3] };
     let (start, owner) = (Start { incarnation, disk: DiskId(id) }, NodeId(owner));
     if bytes != encode(start, owner) {
         return Err(corrupt("the incarnation counter does not match its checksum".to_owned()));

@@ -13,6 +13,7 @@ mod create;
 mod error;
 mod folder;
 mod frame;
+mod free_space;
 mod incarnation;
 mod manifest;
 mod page_cache;
@@ -20,7 +21,6 @@ mod pages;
 mod recovery;
 mod replace;
 pub(crate) mod reserve;
-mod room;
 mod segment;
 mod wal;
 
@@ -30,7 +30,7 @@ pub(crate) use folder::{PEERS_FILE, check_folder, forget_missing_segments, mark_
 pub use incarnation::{DiskId, Start, next_start};
 pub(crate) use incarnation::{SessionTooLow, raise_incarnation};
 pub use pages::{PAGE_FILE_BYTES, PAGE_FILE_PREFIX, Page, PagePlace, Pages};
-pub(crate) use pages::{begin_naming, count_named, named_in};
+pub(crate) use pages::{count_pages, encode_page_list, split_page_list};
 pub use reserve::RESERVE_FILE;
 use serde::{Deserialize, Serialize};
 pub use wal::{Wal, WalConfig};

@@ -20,7 +20,9 @@ use serde::{Deserialize, Serialize};
 pub use warren_platform::defaults::PAGE_FILE_BYTES;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{RecoveredGroup, StorageError, create::create, frame::SECTOR_BYTES, page_cache::Cache, room::DiskRoom};
+use super::{
+    RecoveredGroup, StorageError, create::create, frame::SECTOR_BYTES, free_space::FreeSpace, page_cache::Cache,
+};
 use crate::{
     format,
     platform::{Disk, File, GroupId, LogIndex, OpenMode},
@@ -33,7 +35,7 @@ pub const PAGE_FILE_PREFIX: &str = "pages-";
 const SPARE_MAX: usize = 4;
 
 /// The minimum number of page indexes per concurrent reader during recovery.
-const READ_IN_A_ROW: usize = 64;
+const INDEXES_PER_READER_MIN: usize = 64;
 
 static ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
 
@@ -61,7 +63,7 @@ impl PagePlace {
     }
 
     /// Returns whether `contents` and `index` match the stored checksums.
-    pub(crate) fn fits(&self, contents: &[u8], index: &[u8]) -> bool {
+    pub(crate) fn matches_checksums(&self, contents: &[u8], index: &[u8]) -> bool {
         (xxh3_64(contents), xxh3_64(index)) == (self.checksum, self.index_checksum)
     }
 }
@@ -86,7 +88,7 @@ struct PageFile {
 }
 
 impl PageFile {
-    fn holds(&self, place: PagePlace) {
+    fn extend_to(&self, place: PagePlace) {
         self.bytes.set(self.bytes.get().max(place.offset + place.total()));
     }
 }
@@ -119,28 +121,28 @@ impl Eq for Page {}
 /// All pages of a node.
 pub struct Pages<D: Disk> {
     disk: D,
-    known: Rc<RefCell<Known>>,
-    open: Rc<RefCell<Option<Open<D::File>>>>,
+    table: Rc<RefCell<PageTable>>,
+    open: Rc<RefCell<Option<OpenFile<D::File>>>>,
     /// Unused files kept for recycling.
     spare: Rc<RefCell<Vec<u64>>>,
-    room: Rc<DiskRoom>,
+    free_space: Rc<FreeSpace>,
 }
 
 /// The file that was written to last.
-struct Open<F> {
+struct OpenFile<F> {
     number: u64,
     file: Rc<F>,
 }
 
 impl<D: Disk> Clone for Pages<D> {
     fn clone(&self) -> Self {
-        let (known, open, spare) = (Rc::clone(&self.known), Rc::clone(&self.open), Rc::clone(&self.spare));
-        Self { disk: self.disk.clone(), known, open, spare, room: Rc::clone(&self.room) }
+        let (table, open, spare) = (Rc::clone(&self.table), Rc::clone(&self.open), Rc::clone(&self.spare));
+        Self { disk: self.disk.clone(), table, open, spare, free_space: Rc::clone(&self.free_space) }
     }
 }
 
 #[derive(Default)]
-struct Known {
+struct PageTable {
     file_bytes: u64,
     files: BTreeMap<u64, Rc<PageFile>>,
     /// Pages by file and offset. A relocated page is also listed at its old locations.
@@ -151,19 +153,19 @@ struct Known {
     unwritten: VecDeque<Page>,
     unwritten_bytes: u64,
     /// The pages referenced by each group's snapshots, oldest first: the durable snapshot, then those being written.
-    named: BTreeMap<GroupId, VecDeque<Named>>,
+    snapshots: BTreeMap<GroupId, VecDeque<SnapshotPages>>,
     cache: Cache,
 }
 
-struct Named {
+struct SnapshotPages {
     /// The log index of the snapshot.
     index: LogIndex,
     /// Each page, with the file in which the snapshot references it.
     pages: Vec<(Page, Rc<PageFile>)>,
 }
 
-impl Named {
-    fn by(index: LogIndex, pages: Vec<Page>) -> Self {
+impl SnapshotPages {
+    fn new(index: LogIndex, pages: Vec<Page>) -> Self {
         let with_file = |page: Page| {
             let file = Rc::clone(&page.0.at.borrow().1);
             (page, file)
@@ -178,21 +180,26 @@ impl<D: Disk> Pages<D> {
     /// # Errors
     /// [`StorageError::Corrupt`] if a page is missing or damaged; [`StorageError::Io`].
     pub async fn recover(disk: D, groups: &BTreeMap<GroupId, RecoveredGroup>) -> Result<Self, StorageError> {
-        let known = Known { file_bytes: PAGE_FILE_BYTES, ..Known::default() };
-        let pages =
-            Self { disk, known: Rc::new(known.into()), open: Rc::default(), spare: Rc::default(), room: Rc::default() };
+        let table = PageTable { file_bytes: PAGE_FILE_BYTES, ..PageTable::default() };
+        let pages = Self {
+            disk,
+            table: Rc::new(table.into()),
+            open: Rc::default(),
+            spare: Rc::default(),
+            free_space: Rc::default(),
+        };
         let names = pages.disk.list().await.map_err(StorageError::io("list", "the data folder"))?;
-        let there: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
-        pages.known.borrow_mut().file = there.iter().max().map_or(1, |last| last + 1);
+        let existing: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
+        pages.table.borrow_mut().file = existing.iter().max().map_or(1, |last| last + 1);
         for (&group, recovered) in groups {
             let Some(snapshot) = &recovered.snapshot else { continue };
-            let named = pages.find_all(&named_in(&snapshot.data).0).await?;
+            let named = pages.load_indexes(&split_page_list(&snapshot.data).0).await?;
             if !named.is_empty() {
-                pages.known.borrow_mut().named.insert(group, [Named::by(snapshot.index, named)].into());
+                pages.table.borrow_mut().snapshots.insert(group, [SnapshotPages::new(snapshot.index, named)].into());
             }
         }
-        let needed = |number: &u64| pages.known.borrow().files.contains_key(number);
-        for number in there.into_iter().filter(|number| !needed(number)) {
+        let needed = |number: &u64| pages.table.borrow().files.contains_key(number);
+        for number in existing.into_iter().filter(|number| !needed(number)) {
             pages.remove(number).await?;
         }
         Ok(pages)
@@ -200,24 +207,24 @@ impl<D: Disk> Pages<D> {
 
     /// Sets the size at which a page file is full.
     pub fn with_files_of(self, bytes: u64) -> Self {
-        self.known.borrow_mut().file_bytes = bytes;
+        self.table.borrow_mut().file_bytes = bytes;
         self
     }
 
     /// Planted bug: reuses the number of the last recovered file for the next file. Call right after recovery.
     pub(crate) fn repeat_last_number(&self) {
-        let mut known = self.known.borrow_mut();
-        known.file = known.file.saturating_sub(1).max(1);
+        let mut table = self.table.borrow_mut();
+        table.file = table.file.saturating_sub(1).max(1);
     }
 
     /// Returns the size at which a page file is full.
     pub fn file_bytes(&self) -> u64 {
-        self.known.borrow().file_bytes
+        self.table.borrow().file_bytes
     }
 
     /// Returns the free-space estimate shared by pages and the log.
-    pub(crate) fn room(&self) -> &DiskRoom {
-        &self.room
+    pub(crate) fn free_space(&self) -> &FreeSpace {
+        &self.free_space
     }
 
     /// Returns the total size of the spare files kept for recycling.
@@ -226,14 +233,14 @@ impl<D: Disk> Pages<D> {
     }
 
     /// Loads page indexes during recovery. Each needs a small read, so up to four readers run concurrently.
-    async fn find_all(&self, places: &[PagePlace]) -> Result<Vec<Page>, StorageError> {
-        let mut parts = places.chunks(places.len().div_ceil(4).max(READ_IN_A_ROW));
+    async fn load_indexes(&self, places: &[PagePlace]) -> Result<Vec<Page>, StorageError> {
+        let mut parts = places.chunks(places.len().div_ceil(4).max(INDEXES_PER_READER_MIN));
         let mut part = || {
             let places = parts.next().unwrap_or_default();
             async move {
                 let (mut found, mut last) = (Vec::with_capacity(places.len()), None);
                 for &place in places {
-                    found.push(self.find(place, &mut last).await?);
+                    found.push(self.load_index(place, &mut last).await?);
                 }
                 Ok::<_, StorageError>(found)
             }
@@ -243,13 +250,13 @@ impl<D: Disk> Pages<D> {
     }
 
     /// Loads and verifies one page's index during recovery. `last` caches the most recently opened file.
-    async fn find(&self, place: PagePlace, last: &mut Option<Open<D::File>>) -> Result<Page, StorageError> {
+    async fn load_index(&self, place: PagePlace, last: &mut Option<OpenFile<D::File>>) -> Result<Page, StorageError> {
         let name = name(place.file);
         let open = match last.take().filter(|open| open.number == place.file) {
             Some(open) => open,
             None => {
                 let file = self.disk.open(&name, OpenMode::Existing).await.map_err(StorageError::io("open", &name))?;
-                Open { number: place.file, file: Rc::new(file) }
+                OpenFile { number: place.file, file: Rc::new(file) }
             }
         };
         let file = Rc::clone(&last.insert(open).file);
@@ -261,41 +268,44 @@ impl<D: Disk> Pages<D> {
         if xxh3_64(&index) != place.index_checksum {
             return Err(damaged(name, at));
         }
-        Ok(self.known.borrow_mut().add(place, index.into(), None))
+        Ok(self.table.borrow_mut().add(place, index.into(), None))
     }
 
     /// Adds a page, to be written by the next flush. `index` stays in memory while the page is referenced.
     pub fn put(&self, contents: Bytes, index: Bytes) -> Page {
-        let mut known = self.known.borrow_mut();
-        let place = known.next_place(&contents, &index);
-        let page = known.add(place, index, Some(contents));
-        known.write_later(&page);
+        let mut table = self.table.borrow_mut();
+        let place = table.next_place(&contents, &index);
+        let page = table.add(place, index, Some(contents));
+        table.write_later(&page);
         page
     }
 
     /// Returns the page at `place`, if it is still referenced.
     pub fn recall(&self, place: &PagePlace) -> Option<Page> {
-        let known = self.known.borrow();
-        let (found, page) = known.pages.get(&(place.file, place.offset))?;
+        let table = self.table.borrow();
+        let (found, page) = table.pages.get(&(place.file, place.offset))?;
         if found == place { page.upgrade().map(Page) } else { None }
     }
 
     /// Maps another node's `places` to identical pages in the group's latest local snapshot. Each local page is used at
     /// most once.
-    pub(crate) fn alike(&self, group: GroupId, places: &[PagePlace]) -> BTreeMap<PagePlace, Page> {
-        let anywhere = |place: PagePlace| PagePlace { file: 0, offset: 0, ..place };
-        let known = self.known.borrow();
-        let newest = known.named.get(&group).and_then(VecDeque::back);
+    pub(crate) fn find_identical(&self, group: GroupId, places: &[PagePlace]) -> BTreeMap<PagePlace, Page> {
+        let without_location = |place: PagePlace| PagePlace { file: 0, offset: 0, ..place };
+        let table = self.table.borrow();
+        let newest = table.snapshots.get(&group).and_then(VecDeque::back);
         let mut own: BTreeMap<PagePlace, Vec<&Page>> = BTreeMap::new();
         for (page, _) in newest.iter().flat_map(|named| named.pages.iter().rev()) {
-            own.entry(anywhere(page.place())).or_default().push(page);
+            own.entry(without_location(page.place())).or_default().push(page);
         }
-        places.iter().filter_map(|&place| Some((place, own.get_mut(&anywhere(place))?.pop()?.clone()))).collect()
+        places
+            .iter()
+            .filter_map(|&place| Some((place, own.get_mut(&without_location(place))?.pop()?.clone())))
+            .collect()
     }
 
     /// Bytes of the pages that are to be written.
     pub fn unwritten_bytes(&self) -> u64 {
-        self.known.borrow().unwritten_bytes
+        self.table.borrow().unwritten_bytes
     }
 
     /// Returns whether all these pages exist and are durable.
@@ -306,7 +316,7 @@ impl<D: Disk> Pages<D> {
 
     /// Whether there are pages to write.
     pub fn has_unwritten(&self) -> bool {
-        !self.known.borrow().unwritten.is_empty()
+        !self.table.borrow().unwritten.is_empty()
     }
 
     /// Writes and syncs all pages added so far. `unsynced` is a planted bug that skips the fsync.
@@ -314,7 +324,7 @@ impl<D: Disk> Pages<D> {
     /// # Errors
     /// [`StorageError::Io`], after which the node must stop.
     pub async fn flush(&self, unsynced: bool) -> Result<(), StorageError> {
-        let pages: Vec<Page> = self.known.borrow().unwritten.iter().cloned().collect();
+        let pages: Vec<Page> = self.table.borrow().unwritten.iter().cloned().collect();
         for of_file in pages.chunk_by(|one, next| one.place().file == next.place().file) {
             let number = of_file[0].place().file;
             let (name, file) = (name(number), self.open(number).await?);
@@ -334,9 +344,9 @@ impl<D: Disk> Pages<D> {
                 page.0.unwritten.take();
             }
         }
-        let mut known = self.known.borrow_mut();
-        known.unwritten.drain(..pages.len());
-        known.unwritten_bytes -= pages.iter().map(|page| page.place().total()).sum::<u64>();
+        let mut table = self.table.borrow_mut();
+        table.unwritten.drain(..pages.len());
+        table.unwritten_bytes -= pages.iter().map(|page| page.place().total()).sum::<u64>();
         Ok(())
     }
 
@@ -347,14 +357,14 @@ impl<D: Disk> Pages<D> {
         }
         let spare = self.spare.borrow_mut().pop().map(name);
         let file = Rc::new(create(&self.disk, &name(number), spare).await?);
-        self.open.replace(Some(Open { number, file: Rc::clone(&file) }));
+        self.open.replace(Some(OpenFile { number, file: Rc::clone(&file) }));
         Ok(file)
     }
 
     /// The contents of a page, if they are in memory.
     pub fn look(&self, page: &Page) -> Option<Bytes> {
         let unwritten = page.0.unwritten.borrow().clone();
-        unwritten.or_else(|| self.known.borrow_mut().cache.get(page.place()))
+        unwritten.or_else(|| self.table.borrow_mut().cache.get(page.place()))
     }
 
     /// Returns a page's contents from memory or disk.
@@ -374,22 +384,22 @@ impl<D: Disk> Pages<D> {
         if xxh3_64(&contents) != place.checksum {
             return Err(damaged(name, place.offset));
         }
-        self.known.borrow_mut().cache.add(place, contents.clone());
+        self.table.borrow_mut().cache.add(place, contents.clone());
         Ok(contents)
     }
 
     /// Pins pages for the group's snapshot at `index`, which is about to be written. All the pages must exist.
     pub fn name(&self, group: GroupId, index: LogIndex, places: &[PagePlace]) {
         let named = places.iter().filter_map(|place| self.recall(place)).collect();
-        let mut known = self.known.borrow_mut();
-        if !places.is_empty() || known.named.contains_key(&group) {
-            known.named.entry(group).or_default().push_back(Named::by(index, named));
+        let mut table = self.table.borrow_mut();
+        if !places.is_empty() || table.snapshots.contains_key(&group) {
+            table.snapshots.entry(group).or_default().push_back(SnapshotPages::new(index, named));
         }
     }
 
     /// Releases the pages pinned by earlier snapshots, now that the snapshot at `index` is durable.
     pub fn named(&self, group: GroupId, index: LogIndex) {
-        if let Some(named) = self.known.borrow_mut().named.get_mut(&group) {
+        if let Some(named) = self.table.borrow_mut().snapshots.get_mut(&group) {
             let earlier = named.iter().position(|named| named.index == index).unwrap_or(0);
             named.drain(..earlier);
         }
@@ -397,13 +407,13 @@ impl<D: Disk> Pages<D> {
 
     /// Releases the pages pinned by the snapshots of a deleted group.
     pub fn forget(&self, group: GroupId) {
-        self.known.borrow_mut().named.remove(&group);
+        self.table.borrow_mut().snapshots.remove(&group);
     }
 
     /// Returns the total size of the pages that the group's latest snapshot references.
     pub fn named_bytes(&self, group: GroupId) -> u64 {
-        let known = self.known.borrow();
-        let newest = known.named.get(&group).and_then(VecDeque::back);
+        let table = self.table.borrow();
+        let newest = table.snapshots.get(&group).and_then(VecDeque::back);
         newest.map_or(0, |named| named.pages.iter().map(|(page, _)| page.place().total()).sum())
     }
 
@@ -412,21 +422,21 @@ impl<D: Disk> Pages<D> {
     ///
     /// # Errors
     /// See [`Self::read`].
-    pub async fn gather(&self, least: u64) -> Result<BTreeSet<GroupId>, StorageError> {
-        let scattered = self.known.borrow().scattered(least);
-        for page in &scattered {
+    pub async fn gather(&self, file_bytes_min: u64) -> Result<BTreeSet<GroupId>, StorageError> {
+        let moved = self.table.borrow().pages_in_sparse_files(file_bytes_min);
+        for page in &moved {
             let contents = self.read(page).await?;
-            let mut known = self.known.borrow_mut();
-            let place = known.next_place(&contents, page.index());
-            known.put_at(place, page);
+            let mut table = self.table.borrow_mut();
+            let place = table.next_place(&contents, page.index());
+            table.put_at(place, page);
             page.0.unwritten.replace(Some(contents));
-            known.write_later(page);
+            table.write_later(page);
         }
-        let known = self.known.borrow();
-        let names = |named: &VecDeque<Named>| {
-            named.iter().flat_map(|named| &named.pages).any(|(page, _)| scattered.contains(page))
+        let table = self.table.borrow();
+        let names = |named: &VecDeque<SnapshotPages>| {
+            named.iter().flat_map(|named| &named.pages).any(|(page, _)| moved.contains(page))
         };
-        Ok(known.named.iter().filter(|(_, named)| names(named)).map(|(group, _)| *group).collect())
+        Ok(table.snapshots.iter().filter(|(_, named)| names(named)).map(|(group, _)| *group).collect())
     }
 
     /// Frees unreferenced files. A few are kept for recycling, and the rest are deleted.
@@ -435,14 +445,14 @@ impl<D: Disk> Pages<D> {
     /// [`StorageError::Io`].
     pub async fn sweep(&self) -> Result<(), StorageError> {
         let unneeded: Vec<u64> = {
-            let mut known = self.known.borrow_mut();
-            let current = known.file;
-            let files = known.files.iter().filter(|(number, file)| **number != current && Rc::strong_count(file) == 1);
+            let mut table = self.table.borrow_mut();
+            let current = table.file;
+            let files = table.files.iter().filter(|(number, file)| **number != current && Rc::strong_count(file) == 1);
             let unneeded: Vec<u64> = files.map(|(number, _)| *number).collect();
             for &number in &unneeded {
-                known.files.remove(&number);
-                known.pages.extract_if((number, 0)..=(number, u64::MAX), |_, _| true).for_each(drop);
-                known.cache.forget(number);
+                table.files.remove(&number);
+                table.pages.extract_if((number, 0)..=(number, u64::MAX), |_, _| true).for_each(drop);
+                table.cache.forget(number);
             }
             unneeded
         };
@@ -457,7 +467,7 @@ impl<D: Disk> Pages<D> {
     }
 
     /// Deletes the spare files kept for recycling.
-    pub(crate) async fn give_back(&self) -> Result<(), StorageError> {
+    pub(crate) async fn remove_spare_files(&self) -> Result<(), StorageError> {
         for number in self.spare.take() {
             self.remove(number).await?;
         }
@@ -470,7 +480,7 @@ impl<D: Disk> Pages<D> {
     }
 }
 
-impl Known {
+impl PageTable {
     fn file(&mut self, number: u64) -> Rc<PageFile> {
         Rc::clone(self.files.entry(number).or_default())
     }
@@ -508,30 +518,30 @@ impl Known {
 
     fn put_at(&mut self, place: PagePlace, page: &Page) {
         let file = self.file(place.file);
-        file.holds(place);
+        file.extend_to(place);
         page.0.at.replace((place, file));
         self.pages.insert((place.file, place.offset), (place, Rc::downgrade(&page.0)));
     }
 
     /// Returns up to one file's worth of pages from files that are less than a quarter live. Page sizes are rounded up
     /// to whole sectors.
-    fn scattered(&self, least: u64) -> Vec<Page> {
+    fn pages_in_sparse_files(&self, file_bytes_min: u64) -> Vec<Page> {
         let mut needed: BTreeMap<u64, (u64, Vec<Page>)> = BTreeMap::new();
-        let there = self.pages.values().filter_map(|(place, page)| Some((place, Page(page.upgrade()?))));
-        let settled = |place: &PagePlace, page: &Page| {
+        let existing = self.pages.values().filter_map(|(place, page)| Some((place, Page(page.upgrade()?))));
+        let is_movable = |place: &PagePlace, page: &Page| {
             *place == page.place() && place.file != self.file && page.0.unwritten.borrow().is_none()
         };
-        for (place, page) in there.filter(|(place, page)| settled(place, page)) {
+        for (place, page) in existing.filter(|(place, page)| is_movable(place, page)) {
             let (bytes, pages) = needed.entry(place.file).or_default();
             *bytes += place.padded();
             pages.push(page);
         }
         let mut room = self.file_bytes;
-        let thin = needed.into_iter().filter(|(number, (bytes, _))| {
+        let sparse = needed.into_iter().filter(|(number, (bytes, _))| {
             let written = self.files.get(number).map_or(0, |file| file.bytes.get());
-            written >= least && bytes * 4 < written
+            written >= file_bytes_min && bytes * 4 < written
         });
-        let fits = thin.take_while(|(_, (bytes, _))| {
+        let fits = sparse.take_while(|(_, (bytes, _))| {
             let fits = *bytes <= room;
             room = room.saturating_sub(*bytes);
             fits
@@ -547,7 +557,7 @@ pub(super) async fn check_files<D: Disk>(
 ) -> Result<(), StorageError> {
     let mut lengths: BTreeMap<u64, u64> = BTreeMap::new();
     let snapshots = groups.values().filter_map(|group| group.snapshot.as_ref());
-    for place in snapshots.flat_map(|snapshot| named_in(&snapshot.data).0) {
+    for place in snapshots.flat_map(|snapshot| split_page_list(&snapshot.data).0) {
         let length = lengths.entry(place.file).or_default();
         *length = (*length).max(place.offset + place.total());
     }
@@ -568,7 +578,7 @@ pub(super) async fn check_files<D: Disk>(
 
 /// Splits a snapshot into its page list and its state, which refers to pages by position in that list. Only format 5
 /// snapshots can have pages.
-pub fn named_in(snapshot: &[u8]) -> (Vec<PagePlace>, &[u8]) {
+pub fn split_page_list(snapshot: &[u8]) -> (Vec<PagePlace>, &[u8]) {
     match format::version(snapshot) {
         (format::PAGED, named) => postcard::take_from_bytes(named).unwrap_or((Vec::new(), named)),
         _ => (Vec::new(), snapshot),
@@ -576,7 +586,7 @@ pub fn named_in(snapshot: &[u8]) -> (Vec<PagePlace>, &[u8]) {
 }
 
 /// Returns the number of pages that a snapshot references.
-pub(crate) fn count_named(snapshot: &[u8]) -> u64 {
+pub(crate) fn count_pages(snapshot: &[u8]) -> u64 {
     match format::version(snapshot) {
         (format::PAGED, named) => postcard::take_from_bytes(named).map_or(0, |(count, _)| count),
         _ => 0,
@@ -584,8 +594,8 @@ pub(crate) fn count_named(snapshot: &[u8]) -> u64 {
 }
 
 /// Encodes the snapshot header that lists `places`.
-pub(crate) fn begin_naming(places: &[PagePlace]) -> Vec<u8> {
-    postcard::to_extend(places, format::begin(format::PAGED)).expect("a list of numbers always encodes")
+pub(crate) fn encode_page_list(places: &[PagePlace]) -> Vec<u8> {
+    postcard::to_extend(places, format::header(format::PAGED)).expect("a list of numbers always encodes")
 }
 
 fn name(number: u64) -> String {

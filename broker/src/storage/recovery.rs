@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use super::{
     DiskId, HardState, Home, LogEntry, RecoveredGroup, Snapshot, StorageError,
     compaction::{Extent, SnapshotRule},
-    frame::{Frame, Stored, is_unwritten, vouched_for},
+    frame::{Frame, Stored, is_unwritten, was_synced},
     manifest::{self, Manifest},
     pages,
     replace::replace,
@@ -41,7 +41,7 @@ pub(super) struct Recovered {
     pub(super) previous: u32,
     pub(super) extents: BTreeMap<GroupId, Extent>,
     pub(super) groups: BTreeMap<GroupId, RecoveredGroup>,
-    pub(super) known: BTreeMap<NodeId, DiskId>,
+    pub(super) founder_disks: BTreeMap<NodeId, DiskId>,
     pub(super) home: Option<Home>,
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Res
         let lost = scanned.end == 0 && (!last || listed.is_some_and(|manifest| number <= manifest.last));
         let empty = lost.then_some("the file is empty");
         if let Some(detail) = scanned.damage.or(empty) {
-            if !last || lost || (planted != Some(Sabotage::DamageCut) && vouched_for(&bytes, scanned.end, number)) {
+            if !last || lost || (planted != Some(Sabotage::DamageCut) && was_synced(&bytes, scanned.end, number)) {
                 let (file, offset) = (segment::name(number), scanned.end as u64);
                 return Err(StorageError::Corrupt { file, offset, detail: detail.to_owned() });
             }
@@ -97,7 +97,7 @@ pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Res
     match tail {
         // No frame of this segment was durable, so its number can be reused.
         Some((number, _, Scan { end: 0, .. })) => segment::remove(disk, number).await?,
-        Some((number, bytes, scanned)) => settle_tail(disk, number, &bytes, &scanned, unsynced).await?,
+        Some((number, bytes, scanned)) => rewrite_last_segment(disk, number, &bytes, &scanned, unsynced).await?,
         None => {}
     }
     let last = segments.last().map_or(number_first - 1, |last| last.number);
@@ -105,8 +105,8 @@ pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Res
         Some(listed) => listed.recreate(disk, last).await?,
         None => Manifest::create(disk, number_first, last).await?,
     };
-    let (known, home, previous) = (replay.known, replay.home, previous.unwrap_or(0));
-    Ok(Recovered { segments, manifest, number_first, previous, extents, groups, known, home })
+    let (founder_disks, home, previous) = (replay.founder_disks, replay.home, previous.unwrap_or(0));
+    Ok(Recovered { segments, manifest, number_first, previous, extents, groups, founder_disks, home })
 }
 
 /// Replaces the last segment with a durable copy of its valid frames.
@@ -114,16 +114,16 @@ pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Res
 /// This is needed even without a torn tail. After a failed fsync in the previous process, the kernel may mark pages as
 /// clean that never reached the disk. The copy's pages are dirty, so its fsync writes them. `unsynced` is a planted bug
 /// that skips the fsync.
-async fn settle_tail<D: Disk>(
+async fn rewrite_last_segment<D: Disk>(
     disk: &D,
     number: u64,
     bytes: &[u8],
     scanned: &Scan,
     unsynced: bool,
 ) -> Result<(), StorageError> {
-    let sound = &bytes[..scanned.end.min(bytes.len())];
+    let valid = &bytes[..scanned.end.min(bytes.len())];
     let name = segment::name(number);
-    match replace(disk, &name, sound, scanned.end as u64, unsynced).await {
+    match replace(disk, &name, valid, scanned.end as u64, unsynced).await {
         // Without space for a copy, truncate the file in place.
         Err(error) if error.is_disk_full() => {
             let file = disk.open(&name, OpenMode::Existing).await.map_err(StorageError::io("open", &name))?;
@@ -179,7 +179,7 @@ fn scan(bytes: &[u8], number: u64, previous: Option<u32>, replay: &mut Replay) -
 #[derive(Default)]
 struct Replay {
     groups: BTreeMap<GroupId, Replayed>,
-    known: BTreeMap<NodeId, DiskId>,
+    founder_disks: BTreeMap<NodeId, DiskId>,
     home: Option<Home>,
     /// The log was written by a version that keeps a manifest.
     has_manifest: bool,
@@ -215,7 +215,7 @@ impl Replay {
                 self.groups.remove(&group);
             }
             Stored::Known(node, disk) => {
-                self.known.insert(node, disk);
+                self.founder_disks.insert(node, disk);
             }
             Stored::Home(home) => self.home = Some(home),
             // Commands of all existing formats can be decoded without knowing the format.

@@ -19,7 +19,7 @@ use super::{
     DiskId, Home, LogPosition, Record, RecoveredGroup, StorageError,
     compaction::{self, Extent, SnapshotRule},
     create::{create, create_with},
-    frame::{FrameWriter, Place, StoredRef},
+    frame::{FrameHeader, FrameWriter, StoredRef},
     manifest::Manifest,
     recovery,
     segment::{self, Segment},
@@ -56,8 +56,8 @@ pub struct Wal<D: Disk> {
     // Shared with any fsync in progress.
     file: Rc<D::File>,
     /// The allocated length of the current file, including preallocated or recycled space.
-    reach: u64,
-    state: Rc<State>,
+    allocated_bytes: u64,
+    state: Rc<SyncState>,
     /// The checksum of the last frame, which the next frame's header includes.
     previous: u32,
     groups: BTreeMap<GroupId, Extent>,
@@ -74,7 +74,7 @@ pub struct Wal<D: Disk> {
 
 /// State shared between the log and an fsync in progress.
 #[derive(Default)]
-struct State {
+struct SyncState {
     failed: Cell<bool>,
     syncing: Cell<bool>,
     segment: Cell<u64>,
@@ -110,11 +110,11 @@ impl<D: Disk> Wal<D> {
             segments: recovered.segments.into(),
             spare: VecDeque::new(),
             file: Rc::new(file),
-            reach: 0,
+            allocated_bytes: 0,
             state: Rc::default(),
             previous: recovered.previous,
             groups: recovered.extents,
-            known: recovered.known,
+            known: recovered.founder_disks,
             home: recovered.home,
             frame: FrameWriter::default(),
             packed: false,
@@ -156,7 +156,7 @@ impl<D: Disk> Wal<D> {
             if matches!(record, Record::Append(_, entries) if entries.is_empty()) {
                 continue;
             }
-            let rule = self.note(record)?;
+            let rule = self.track_record(record)?;
             // An outdated snapshot changes nothing, so it need not take space.
             if rule != Some(SnapshotRule::Ignore) {
                 self.frame.push(&StoredRef::of(record, rule == Some(SnapshotRule::ReplaceLog)));
@@ -255,7 +255,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Like [`Self::pinning_groups`], with a lower size threshold for a nearly full disk.
-    pub(crate) fn pinning_groups_of_a_small_log(&self) -> Vec<GroupId> {
+    pub(crate) fn pinning_groups_on_low_disk(&self) -> Vec<GroupId> {
         self.pinning(1)
     }
 
@@ -278,7 +278,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Updates the tracking of live records. For a snapshot, returns its effect on the group's log.
-    fn note(&mut self, record: &Record) -> Result<Option<SnapshotRule>, StorageError> {
+    fn track_record(&mut self, record: &Record) -> Result<Option<SnapshotRule>, StorageError> {
         let segment = self.current().number;
         match record {
             Record::Append(group, entries) => {
@@ -310,13 +310,14 @@ impl<D: Disk> Wal<D> {
     /// Writes the frame in `self.frame`. With `sync`, also makes the log durable up to the end of the frame.
     async fn write_frame(&mut self, sync: bool) -> Result<(), StorageError> {
         let Segment { number, bytes } = self.current();
-        let place = Place { segment: number, offset: bytes, synced: self.state.synced.get(), previous: self.previous };
+        let place =
+            FrameHeader { segment: number, offset: bytes, synced: self.state.synced.get(), previous: self.previous };
         let crc = self.frame.seal(place, self.packed);
         let end = bytes + self.frame.len();
-        if end > self.reach {
-            let ahead = self.ahead(end);
-            self.frame.pad(ahead);
-            self.reach = end + ahead;
+        if end > self.allocated_bytes {
+            let padding = self.preallocation_bytes(end);
+            self.frame.pad(padding);
+            self.allocated_bytes = end + padding;
         }
         let frame = self.frame.take();
         let written = self.file.write_pieces(bytes, std::slice::from_ref(&frame), sync).await;
@@ -332,14 +333,18 @@ impl<D: Disk> Wal<D> {
 
     /// Returns how many zero bytes to preallocate after a frame that extends the file to `end`. Large batches get none,
     /// because they allocate many blocks anyway.
-    fn ahead(&self, end: u64) -> u64 {
-        let most = self.config.segment_bytes / GROWTHS;
-        if self.frame.len() * LARGE_SHARE > most { 0 } else { most.min(self.config.segment_bytes.saturating_sub(end)) }
+    fn preallocation_bytes(&self, end: u64) -> u64 {
+        let step = self.config.segment_bytes / PREALLOCATION_STEPS;
+        if self.frame.len() * LARGE_BATCH_DIVISOR > step {
+            0
+        } else {
+            step.min(self.config.segment_bytes.saturating_sub(end))
+        }
     }
 
     /// Rolls the current segment if it has reached twice the configured size, because recovery needs space to copy the
     /// last segment.
-    pub(crate) async fn end_long_segment(&mut self) -> Result<(), StorageError> {
+    pub(crate) async fn roll_if_oversized(&mut self) -> Result<(), StorageError> {
         if self.state.failed.get() {
             return Err(StorageError::Failed);
         }
@@ -355,7 +360,7 @@ impl<D: Disk> Wal<D> {
     async fn roll(&mut self) -> Result<(), StorageError> {
         let Segment { number, bytes } = self.current();
         let name = segment::name(number);
-        if self.reach > bytes {
+        if self.allocated_bytes > bytes {
             self.file.set_len(bytes).await.map_err(StorageError::io("cut", &name))?;
         }
         // Sync first: recovery assumes that a segment is fully durable if a later one exists.
@@ -364,7 +369,7 @@ impl<D: Disk> Wal<D> {
         }
         let spare = self.spare.pop_front();
         let uncut = self.planted == Some(Sabotage::SpareUncut);
-        self.reach = spare.filter(|_| !uncut).map_or(0, |oldest| oldest.bytes);
+        self.allocated_bytes = spare.filter(|_| !uncut).map_or(0, |oldest| oldest.bytes);
         let spare = spare.map(|oldest| segment::name(oldest.number));
         let unsynced = self.planted == Some(Sabotage::NameUnsynced);
         self.file = Rc::new(create_with(&self.disk, &segment::name(number + 1), spare, unsynced).await?);
@@ -394,7 +399,7 @@ impl<D: Disk> Wal<D> {
             self.frame.push(&StoredRef::Home(home));
         }
         self.write_frame(true).await?;
-        self.let_go(SPARE_MAX).await
+        self.free_segments(SPARE_MAX).await
     }
 
     /// Deletes all unused segments now, including spares kept for recycling.
@@ -406,11 +411,11 @@ impl<D: Disk> Wal<D> {
         if self.state.failed.get() {
             return Err(StorageError::Failed);
         }
-        if self.is_synced() { self.let_go(0).await } else { Ok(()) }
+        if self.is_synced() { self.free_segments(0).await } else { Ok(()) }
     }
 
     /// Frees the segments that have no live records, keeping up to `spares` for recycling. All writes must be durable.
-    async fn let_go(&mut self, spares: usize) -> Result<(), StorageError> {
+    async fn free_segments(&mut self, spares: usize) -> Result<(), StorageError> {
         let current = self.current().number;
         let needed = match self.planted {
             Some(Sabotage::SnapshotLetGo) => compaction::oldest_with_entries(&self.groups),
@@ -440,10 +445,10 @@ impl<D: Disk> Wal<D> {
 const SPARE_MAX: usize = 4;
 
 /// With small batches, a segment file is preallocated in this many steps.
-const GROWTHS: u64 = 16;
+const PREALLOCATION_STEPS: u64 = 16;
 
 /// A batch larger than 1/N of a preallocation step skips preallocation.
-const LARGE_SHARE: u64 = 16;
+const LARGE_BATCH_DIVISOR: u64 = 16;
 
 /// The largest frame buffer that is kept for reuse, in bytes.
 const FRAME_MEMORY_MAX: usize = 4 * 1024 * 1024;
@@ -466,11 +471,11 @@ fn check_continues(group: GroupId, extent: &Extent, entries: &[super::LogEntry])
 
 /// Marks the log as failed when dropped without being disarmed, which happens on an error or cancellation.
 struct FailGuard {
-    state: Option<Rc<State>>,
+    state: Option<Rc<SyncState>>,
 }
 
 impl FailGuard {
-    fn arm(state: &Rc<State>) -> Self {
+    fn arm(state: &Rc<SyncState>) -> Self {
         Self { state: Some(Rc::clone(state)) }
     }
 

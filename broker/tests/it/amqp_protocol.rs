@@ -1,12 +1,12 @@
 //! AMQP protocol tests. A raw client sends valid and invalid requests to a single node and checks the exact replies.
 
+mod consumer_timeout;
+mod dead_letters;
+mod fairness;
 mod isolation;
-mod letters;
 mod limits;
-mod patience;
 pub(crate) mod raw_client;
 mod shared_prefetch;
-mod turns;
 
 use std::{collections::BTreeMap, future::Future, time::Duration};
 
@@ -186,7 +186,7 @@ fn each_connection_error_has_its_code_and_names_its_method() {
 }
 
 #[test]
-fn bytes_that_are_no_frames_and_frames_out_of_sequence_end_the_connection() {
+fn malformed_and_unexpected_frames_close_the_connection() {
     with_broker(|broker| async move {
         let too_large = [&[3, 0, 1][..], &(FRAME_MAX - 7).to_be_bytes()].concat();
         let cases: [(&[u8], u16); 6] = [
@@ -210,7 +210,7 @@ fn bytes_that_are_no_frames_and_frames_out_of_sequence_end_the_connection() {
 }
 
 #[test]
-fn a_channel_closed_by_the_broker_ignores_everything_until_the_client_agrees_and_can_then_be_opened_again() {
+fn a_closing_channel_ignores_frames_until_close_ok_and_can_be_reopened() {
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
         client.declare(1, "q").await;
@@ -228,7 +228,7 @@ fn a_channel_closed_by_the_broker_ignores_everything_until_the_client_agrees_and
 }
 
 #[test]
-fn a_body_of_many_frames_comes_back_whole_with_its_confirm_before() {
+fn a_multi_frame_body_is_confirmed_and_delivered_intact() {
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
         client.declare(1, "q").await;
@@ -263,7 +263,7 @@ fn an_unroutable_mandatory_message_is_returned_before_it_is_confirmed() {
 }
 
 #[test]
-fn a_requeued_message_comes_again_first_with_the_flag_and_its_count() {
+fn a_requeued_message_is_redelivered_first_with_its_flag_and_count() {
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
         client.declare(1, "q").await;
@@ -294,7 +294,7 @@ fn counts(properties: &basic::AMQPProperties) -> (i64, i64) {
 }
 
 #[test]
-fn a_consumer_of_higher_priority_comes_first_and_arguments_that_nobody_knows_change_nothing() {
+fn consumer_priority_applies_and_unknown_arguments_are_ignored() {
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
         client.declare(1, "q").await;
@@ -323,7 +323,7 @@ fn a_consumer_of_higher_priority_comes_first_and_arguments_that_nobody_knows_cha
 }
 
 #[test]
-fn a_queue_is_deleted_only_if_its_conditions_hold_and_what_comes_later_is_not_confirmed_away() {
+fn delete_checks_its_conditions_and_later_publishes_are_returned() {
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
         client.declare(1, "q").await;
@@ -355,7 +355,7 @@ fn a_queue_is_deleted_only_if_its_conditions_hold_and_what_comes_later_is_not_co
 }
 
 #[test]
-fn deliveries_stop_at_the_prefetch_and_go_on_with_acks() {
+fn deliveries_stop_at_the_prefetch_and_resume_after_acks() {
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
         client.declare(1, "q").await;
@@ -384,7 +384,7 @@ fn deliveries_stop_at_the_prefetch_and_go_on_with_acks() {
 }
 
 #[test]
-fn what_a_lost_connection_held_goes_to_the_next_consumer_in_order() {
+fn unacked_messages_of_a_lost_connection_are_redelivered_in_order() {
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
         client.declare(1, "q").await;
@@ -407,7 +407,7 @@ fn what_a_lost_connection_held_goes_to_the_next_consumer_in_order() {
 }
 
 #[test]
-fn what_was_asked_before_the_connection_was_closed_is_done() {
+fn publishes_sent_before_connection_close_are_applied() {
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
         client.declare(1, "q").await;
@@ -424,7 +424,7 @@ fn what_was_asked_before_the_connection_was_closed_is_done() {
 }
 
 #[test]
-fn recover_gives_everything_back_in_order() {
+fn recover_requeues_all_messages_in_order() {
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
         client.declare(1, "q").await;
@@ -441,7 +441,7 @@ fn recover_gives_everything_back_in_order() {
 }
 
 #[test]
-fn deleting_a_queue_cancels_its_consumers_and_forgives_their_acks() {
+fn deleting_a_queue_cancels_its_consumers_and_ignores_late_acks() {
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
         client.declare(1, "q").await;
@@ -491,39 +491,39 @@ fn confirms_cover_every_publish_once() {
 }
 
 #[test]
-fn who_can_hear_it_is_told_that_a_queue_is_behind_and_when_it_has_caught_up() {
+fn only_capable_clients_receive_blocked_and_unblocked() {
     with_broker(|broker| async move {
         let stream = broker.platform.connect_when_bound(CLIENTS).await;
-        let mut told = RawClient::login_with(stream, 0, &["connection.blocked"]).await;
-        told.open_channel(1).await;
-        told.declare(1, "q").await;
-        told.select_confirms(1).await;
-        told.publish(1, to_queue("q"), &[7; BACKLOG_MAX + 1]).await;
-        let AMQPClass::Connection(connection::AMQPMethod::Blocked(blocked)) = told.method(0).await else {
+        let mut capable = RawClient::login_with(stream, 0, &["connection.blocked"]).await;
+        capable.open_channel(1).await;
+        capable.declare(1, "q").await;
+        capable.select_confirms(1).await;
+        capable.publish(1, to_queue("q"), &[7; BACKLOG_MAX + 1]).await;
+        let AMQPClass::Connection(connection::AMQPMethod::Blocked(blocked)) = capable.method(0).await else {
             panic!("expected connection.blocked");
         };
         assert!(blocked.reason.as_str().contains("queue"), "{blocked:?}");
         // The confirm (channel 1) and `connection.unblocked` (channel 0) can arrive in either order.
         let mut rest = Vec::new();
         for _ in 0..2 {
-            let Some(Frame::Method(channel, method)) = told.frame().await else { panic!("no method") };
+            let Some(Frame::Method(channel, method)) = capable.frame().await else { panic!("no method") };
             rest.push((channel, method));
         }
         rest.sort_by_key(|(channel, _)| *channel);
         let unblocked = AMQPClass::Connection(connection::AMQPMethod::Unblocked(connection::Unblocked {}));
         assert_eq!(rest, [(0, unblocked), (1, ack(1, false))]);
 
-        let mut untold = broker.client_with_channel().await;
-        untold.select_confirms(1).await;
-        untold.publish(1, to_queue("q"), &[7; BACKLOG_MAX + 1]).await;
-        assert_eq!(untold.method(1).await, ack(1, false));
-        untold.publish(1, to_queue("q"), b"small").await;
-        assert_eq!(untold.method(1).await, ack(2, false));
+        let mut incapable = broker.client_with_channel().await;
+        incapable.select_confirms(1).await;
+        incapable.publish(1, to_queue("q"), &[7; BACKLOG_MAX + 1]).await;
+        assert_eq!(incapable.method(1).await, ack(1, false));
+        incapable.publish(1, to_queue("q"), b"small").await;
+        assert_eq!(incapable.method(1).await, ack(2, false));
     });
 }
 
 #[test]
-fn publishers_wait_while_queues_hold_too_much_and_nothing_is_lost_by_it() {
+fn the_memory_limit_blocks_publishers_without_losing_messages() {
     let little = |clients: &mut AmqpConfig| clients.contents_max = 30_000;
     with_settings(little, |broker| async move {
         let stream = broker.platform.connect_when_bound(CLIENTS).await;
@@ -568,7 +568,7 @@ fn heartbeats_are_sent_and_a_silent_client_is_cut_off_after_two_intervals() {
 }
 
 #[test]
-fn a_client_that_does_not_read_is_not_buffered_for_without_end() {
+fn a_client_that_does_not_read_stalls_only_itself() {
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
         client.declare(1, "q").await;
@@ -590,14 +590,14 @@ fn a_client_that_does_not_read_is_not_buffered_for_without_end() {
 }
 
 #[test]
-fn whoever_comes_beyond_the_limit_is_hung_up_on_until_somebody_goes() {
+fn connections_over_the_limit_are_closed_until_a_slot_is_free() {
     let few = |clients: &mut AmqpConfig| clients.connections_max = 2;
     with_settings(few, |broker| async move {
-        let _stays = broker.client().await;
-        let goes = broker.client().await;
+        let _first = broker.client().await;
+        let second = broker.client().await;
         let mut third = broker.platform.connect_when_bound(CLIENTS).await;
         assert_eq!(third.read(&mut [0]).await.ok(), Some(0), "the stream ends");
-        drop(goes);
+        drop(second);
         broker.platform.sleep(Duration::from_secs(1)).await;
         broker.client().await;
     });

@@ -80,7 +80,7 @@ impl Process {
     }
 
     /// Waits until this replica knows the queue.
-    pub(super) async fn sees(&self, group: GroupId) {
+    pub(super) async fn wait_for_queue(&self, group: GroupId) {
         while !self.cluster.meta().queues().any(|(_, queue)| queue.group == group) {
             self.platform.sleep(Duration::from_millis(10)).await;
         }
@@ -142,7 +142,7 @@ pub(super) fn simulate(test: impl Future<Output = ()>) {
 }
 
 #[test]
-fn a_founder_does_not_go_on_as_the_only_one() {
+fn a_founder_refuses_to_restart_as_a_single_node_cluster() {
     simulate(async {
         let machines = Machines::new(Compaction::default());
         let processes = machines.start_all().await;
@@ -160,12 +160,12 @@ fn a_founder_does_not_go_on_as_the_only_one() {
 }
 
 #[test]
-fn what_one_node_publishes_another_delivers_and_the_death_of_the_leader_loses_nothing() {
+fn messages_cross_nodes_and_survive_a_leader_crash() {
     simulate(async {
         let machines = Machines::new(Compaction::default());
         let nodes = machines.start_all().await;
         let group = nodes[0].declare("orders").await;
-        nodes[1].sees(group).await;
+        nodes[1].wait_for_queue(group).await;
         let mut publisher = nodes[1].channel();
         for body in 0..5 {
             publisher.publish(group, body).await;
@@ -184,7 +184,7 @@ fn what_one_node_publishes_another_delivers_and_the_death_of_the_leader_loses_no
 }
 
 #[test]
-fn a_killed_node_comes_back_with_what_it_had_and_its_unacked_messages_are_redelivered() {
+fn a_killed_node_recovers_and_its_unacked_messages_are_redelivered() {
     simulate(async {
         let machines = Machines::new(Compaction::default());
         let nodes = machines.start_all().await;
@@ -193,7 +193,7 @@ fn a_killed_node_comes_back_with_what_it_had_and_its_unacked_messages_are_redeli
         for body in 0..3 {
             publisher.publish(group, body).await;
         }
-        nodes[2].sees(group).await;
+        nodes[2].wait_for_queue(group).await;
         let mut consumer = nodes[2].channel();
         consumer.attach(group).await;
         let deliveries = consumer.deliveries(3).await;
@@ -203,7 +203,7 @@ fn a_killed_node_comes_back_with_what_it_had_and_its_unacked_messages_are_redeli
         }
         nodes[2].kill();
         let again = machines.start(NODES[2]).await;
-        again.sees(group).await;
+        again.wait_for_queue(group).await;
         let mut consumer = again.channel();
         consumer.attach(group).await;
         let bodies: Vec<_> = consumer.deliveries(2).await.into_iter().map(|(_, body, flag)| (body, flag)).collect();
@@ -212,14 +212,14 @@ fn a_killed_node_comes_back_with_what_it_had_and_its_unacked_messages_are_redeli
 }
 
 #[test]
-fn a_silent_node_loses_what_its_clients_held() {
+fn unacked_messages_of_an_unreachable_node_are_requeued() {
     simulate(async {
         let machines = Machines::new(Compaction::default());
         let nodes = machines.start_all().await;
         let group = nodes[0].declare("orders").await;
         let mut publisher = nodes[0].channel();
         publisher.publish(group, 7).await;
-        nodes[2].sees(group).await;
+        nodes[2].wait_for_queue(group).await;
         let mut lost = nodes[2].channel();
         lost.attach(group).await;
         lost.deliveries(1).await;
@@ -237,7 +237,7 @@ fn a_follower_that_missed_too_much_catches_up_by_a_snapshot_and_agrees() {
         let machines = Machines::new(Compaction { entries: 20, bytes: 1 << 20, tail: 5 });
         let nodes = machines.start_all().await;
         let group = nodes[0].declare("orders").await;
-        nodes[2].sees(group).await;
+        nodes[2].wait_for_queue(group).await;
         nodes[2].kill();
         let mut publisher = nodes[0].channel();
         for body in 0..100 {
@@ -245,24 +245,24 @@ fn a_follower_that_missed_too_much_catches_up_by_a_snapshot_and_agrees() {
         }
         let again = machines.start(NODES[2]).await;
         let mut consumer = again.channel();
-        again.sees(group).await;
+        again.wait_for_queue(group).await;
         consumer.attach(group).await;
         let bodies: Vec<_> = consumer.deliveries(100).await.into_iter().map(|(_, body, _)| body).collect();
         assert_eq!(bodies, (0..100).collect::<Vec<_>>());
         let installed = |seen: &Observation| matches!(seen, Observation::SnapshotInstalled { group: at, index, .. } if *at == group && index.0 > 20);
         assert!(again.observed(installed) > 0, "no snapshot was needed");
-        agree(&[&nodes[0], &nodes[1], &again]);
+        assert_replicas_agree(&[&nodes[0], &nodes[1], &again]);
     });
 }
 
 #[test]
-fn what_waits_in_a_queue_goes_to_disk_and_comes_back_on_every_node() {
+fn paged_messages_are_readable_on_every_node() {
     simulate(async {
         let machines = Machines::new(Compaction { entries: 20, bytes: 1 << 20, tail: 5 });
         machines.world.paging.set(true);
         let nodes = machines.start_all().await;
         let group = nodes[0].declare("orders").await;
-        nodes[2].sees(group).await;
+        nodes[2].wait_for_queue(group).await;
         nodes[2].kill();
         let mut publisher = nodes[0].channel();
         for body in 0..100 {
@@ -275,7 +275,7 @@ fn what_waits_in_a_queue_goes_to_disk_and_comes_back_on_every_node() {
         assert_eq!((on_disk(0).await > 0, on_disk(1).await > 0, on_disk(2).await), (true, true, 0));
         // The node that was down gets the pages from the leader. The restarted node recovers its own pages.
         let late = machines.start(NODES[2]).await;
-        late.sees(group).await;
+        late.wait_for_queue(group).await;
         nodes[1].kill();
         let again = machines.start(NODES[1]).await;
         for node in [&late, &again] {
@@ -299,7 +299,7 @@ fn what_waits_in_a_queue_goes_to_disk_and_comes_back_on_every_node() {
         }
         nodes[0].platform.sleep(Duration::from_secs(1)).await;
         assert!(on_disk(0).await <= 1);
-        agree(&[&nodes[0], &nodes[1], &late, &again]);
+        assert_replicas_agree(&[&nodes[0], &nodes[1], &late, &again]);
     });
 }
 
@@ -309,7 +309,7 @@ fn a_leader_whose_disk_stalls_steps_down_and_catches_up_later() {
         let machines = Machines::new(Compaction::default());
         let nodes = machines.start_all().await;
         let group = nodes[0].declare("orders").await;
-        nodes[1].sees(group).await;
+        nodes[1].wait_for_queue(group).await;
         let mut publisher = nodes[1].channel();
         publisher.publish(group, 0).await;
         assert_eq!(nodes[1].cluster.leader(group), Some(NODES[0]));
@@ -327,25 +327,25 @@ fn a_leader_whose_disk_stalls_steps_down_and_catches_up_later() {
         machines.disks[&NODES[0]].resume();
         let bodies: Vec<_> = slow.deliveries(5).await.into_iter().map(|(_, body, _)| body).collect();
         assert_eq!(bodies, [0, 1, 2, 3, 4]);
-        agree(&[&nodes[0], &nodes[1], &nodes[2]]);
+        assert_replicas_agree(&[&nodes[0], &nodes[1], &nodes[2]]);
     });
 }
 
 #[test]
-fn whatever_dies_or_stalls_confirmed_messages_arrive_in_order_and_replicas_agree() {
+fn confirmed_messages_survive_crashes_and_stalls_in_order() {
     for seed in 1..=12 {
-        torment(seed);
+        run_with_random_faults(seed);
     }
 }
 
 #[test]
-fn two_runs_with_the_same_chances_are_the_same() {
-    assert_eq!(torment(77), torment(77));
+fn runs_with_the_same_seed_are_identical() {
+    assert_eq!(run_with_random_faults(77), run_with_random_faults(77));
 }
 
 /// Kills, stalls and restarts random nodes while messages are published, then drains the queue through a random node.
 /// Returns the observations of every process.
-fn torment(seed: u64) -> Vec<Vec<Observation>> {
+fn run_with_random_faults(seed: u64) -> Vec<Vec<Observation>> {
     let mut observed = Vec::new();
     simulate(async {
         let machines = Machines::new(Compaction { entries: 20, bytes: 1 << 20, tail: 5 });
@@ -354,12 +354,12 @@ fn torment(seed: u64) -> Vec<Vec<Observation>> {
         let mut dead = Vec::new();
         let group = nodes[0].declare("orders").await;
         for node in &nodes {
-            node.sees(group).await;
+            node.wait_for_queue(group).await;
         }
-        let mut chance = seed;
+        let mut rng_state = seed;
         let mut draw = |bound: u64| {
-            chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (chance >> 33) % bound
+            rng_state = rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (rng_state >> 33) % bound
         };
         let (mut next, mut confirmed) = (0, Vec::new());
         for _ in 0..12 {
@@ -383,7 +383,7 @@ fn torment(seed: u64) -> Vec<Vec<Observation>> {
             } else {
                 let again = machines.start(NODES[victim]).await;
                 dead.push(std::mem::replace(&mut nodes[victim], again));
-                nodes[victim].sees(group).await;
+                nodes[victim].wait_for_queue(group).await;
             }
         }
         let mut consumer = nodes[draw(3) as usize].channel();
@@ -391,14 +391,14 @@ fn torment(seed: u64) -> Vec<Vec<Observation>> {
         let bodies: Vec<_> = consumer.deliveries(confirmed.len()).await.into_iter().map(|(_, body, _)| body).collect();
         assert_eq!(bodies, confirmed, "with seed {seed}");
         dead.extend(nodes);
-        agree(&dead.iter().collect::<Vec<_>>());
+        assert_replicas_agree(&dead.iter().collect::<Vec<_>>());
         observed = dead.iter().map(|process| process.platform.observed.borrow().clone()).collect();
     });
     observed
 }
 
 /// Asserts that all replicas of a group had the same state hash at each log index.
-fn agree(processes: &[&Process]) {
+fn assert_replicas_agree(processes: &[&Process]) {
     let mut states = BTreeMap::new();
     for process in processes {
         for observation in process.platform.observed.borrow().iter() {

@@ -107,7 +107,7 @@ fn a_node_on_an_older_copy_of_its_folder_stops_and_does_not_start_again() {
         let (third, disk) = third_node(&world).await;
         let older = copy(&disk).await;
         restart(&world, third, &disk, 1).await.kill();
-        assert_stops_for_good(&world, &older).await;
+        assert_stops_permanently(&world, &older).await;
     });
 }
 
@@ -125,7 +125,7 @@ fn a_copy_from_the_latest_run_is_detected_by_peers_that_have_restarted_since() {
         nodes[0].platform.sleep(Duration::from_secs(1)).await;
         nodes.iter().for_each(Process::kill);
         start(&world, NODES[0], &disks[0], 1).await.expect("the folder is intact");
-        assert_stops_for_good(&world, &older).await;
+        assert_stops_permanently(&world, &older).await;
     });
 }
 
@@ -205,7 +205,7 @@ fn a_bare_majority_of_copies_recovers_the_newest_of_them() {
     });
 }
 
-async fn assert_stops_for_good(world: &World, older: &MemoryDisk) {
+async fn assert_stops_permanently(world: &World, older: &MemoryDisk) {
     let (restored, ended) = start(world, NODES[2], older, 2).await.expect("the files belong together");
     let reason = tokio::select! {
         biased;
@@ -218,7 +218,7 @@ async fn assert_stops_for_good(world: &World, older: &MemoryDisk) {
 }
 
 #[test]
-fn an_empty_folder_gets_a_session_above_those_of_the_lost_one_whatever_the_clock_says() {
+fn an_empty_folder_gets_a_higher_incarnation_even_if_the_clock_is_behind() {
     simulate(async {
         let world = World::default();
         let (third, disk) = third_node(&world).await;

@@ -28,15 +28,15 @@ async fn load(machines: &Machines, format: &str) {
 }
 
 #[test]
-fn former_formats_open_with_their_queues_bindings_and_messages() {
+fn older_formats_open_with_their_queues_bindings_and_messages() {
     for format in
         ["format-1", "format-2", "format-3", "format-4", "format-5", "format-6", "format-7", "format-8", "format-10"]
     {
-        opens_whole(format);
+        assert_opens_intact(format);
     }
 }
 
-fn opens_whole(format: &str) {
+fn assert_opens_intact(format: &str) {
     simulate(async {
         let machines = Machines::new(Compaction::default());
         load(&machines, format).await;
@@ -71,8 +71,8 @@ fn opens_whole(format: &str) {
                 match channel.events.recv().await.expect("the node lives") {
                     ChannelEvent::Outcome { outcome: Outcome::Got { delivery: Some(delivery), .. }, .. } => {
                         bodies.push(String::from_utf8(delivery.message.body.to_vec()).expect("text"));
-                        let put_back = delivery.message.body == "event 30" && group == groups[0];
-                        assert_eq!((delivery.redelivered, delivery.failures), (put_back, u32::from(put_back)));
+                        let requeued = delivery.message.body == "event 30" && group == groups[0];
+                        assert_eq!((delivery.redelivered, delivery.failures), (requeued, u32::from(requeued)));
                     }
                     ChannelEvent::Outcome { outcome: Outcome::Got { delivery: None, .. }, .. } => break,
                     other => panic!("not an answer to a get: {other:?}"),
@@ -89,7 +89,7 @@ fn opens_whole(format: &str) {
 /// Restores snapshots written by the last format 2 build. The fixture folders do not cover these, because their logs
 /// are too short to have snapshots.
 #[test]
-fn snapshots_of_format_2_are_read_whole() {
+fn format_2_snapshots_restore_intact() {
     let meta = MetaState::restore(include_bytes!("../data/snapshots-2/meta")).expect("the fixture is valid");
     let names = |exchange, key| -> Vec<String> {
         meta.route(exchange, key, Arguments::new).expect("it is there").into_keys().map(str::to_owned).collect()

@@ -27,7 +27,7 @@ async fn declare(process: &Process, queues: usize) -> Vec<GroupId> {
 /// Returns the number of Raft messages sent in five seconds, counted at the `MessageLost` chaos point that each message
 /// passes.
 async fn raft_messages(nodes: &[Process]) -> u64 {
-    let sent = || nodes.iter().map(|node| node.platform.times_asked(Chaos::MessageLost)).sum::<u64>();
+    let sent = || nodes.iter().map(|node| node.platform.times_reached(Chaos::MessageLost)).sum::<u64>();
     let before = sent();
     nodes[0].platform.sleep(IDLE).await;
     sent() - before

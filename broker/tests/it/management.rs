@@ -48,14 +48,14 @@ impl Cluster {
         (code, body.to_owned())
     }
 
-    async fn ask(&self, node: u64, request: &str, body: &Json) -> (u16, Json) {
+    async fn request_json(&self, node: u64, request: &str, body: &Json) -> (u16, Json) {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let (code, text) = self.send(NodeId(node), request, GUEST, &body).await;
         (code, serde_json::from_str(&text).unwrap_or(Json::Null))
     }
 
     async fn get(&self, node: u64, path: &str) -> Json {
-        let (code, json) = self.ask(node, &format!("GET /api/{path}"), &Json::Null).await;
+        let (code, json) = self.request_json(node, &format!("GET /api/{path}"), &Json::Null).await;
         assert_eq!(code, 200, "{path}: {json}");
         json
     }
@@ -93,7 +93,7 @@ fn with_configured_cluster<F: Future<Output = ()>>(configure: fn(&mut Config), t
 }
 
 #[test]
-fn nobody_gets_in_without_a_password_and_no_other_site_changes_anything() {
+fn the_api_requires_a_password_and_rejects_cross_origin_writes() {
     with_cluster(async |cluster| {
         let n1 = NodeId(1);
         assert_eq!(cluster.send(n1, "GET /api/overview", "", "").await.0, 401);
@@ -107,58 +107,62 @@ fn nobody_gets_in_without_a_password_and_no_other_site_changes_anything() {
 }
 
 #[test]
-fn what_is_declared_through_one_node_is_used_through_the_others() {
+fn a_queue_declared_on_one_node_is_usable_on_the_others() {
     with_cluster(async |cluster| {
         let queue = "/api/queues/%2F/a%2Fb";
         assert_eq!(
             cluster
-                .ask(1, &format!("PUT {queue}"), &json!({"durable": true, "arguments": {"x-max-length": 2}}))
+                .request_json(1, &format!("PUT {queue}"), &json!({"durable": true, "arguments": {"x-max-length": 2}}))
                 .await
                 .0,
             201
         );
-        assert_eq!(cluster.ask(2, &format!("PUT {queue}"), &json!({"arguments": {"x-max-length": 2}})).await.0, 204);
-        let (code, refused) = cluster.ask(2, &format!("PUT {queue}"), &json!({})).await;
+        assert_eq!(
+            cluster.request_json(2, &format!("PUT {queue}"), &json!({"arguments": {"x-max-length": 2}})).await.0,
+            204
+        );
+        let (code, refused) = cluster.request_json(2, &format!("PUT {queue}"), &json!({})).await;
         assert!(
-            code == 400 && refused["reason"].as_str().is_some_and(|why| why.starts_with("inequivalent arg")),
+            code == 400 && refused["reason"].as_str().is_some_and(|reason| reason.starts_with("inequivalent arg")),
             "{refused}"
         );
 
         let message =
             json!({"routing_key": "a/b", "payload": "aGk=", "payload_encoding": "base64", "properties": {"type": "t"}});
         for _ in 0..2 {
-            let published = cluster.ask(3, "POST /api/exchanges/%2F/amq.default/publish", &message).await;
+            let published = cluster.request_json(3, "POST /api/exchanges/%2F/amq.default/publish", &message).await;
             assert_eq!(published, (200, json!({"routed": true})));
         }
         let nowhere = json!({"routing_key": "nobody", "payload": ""});
-        let published = cluster.ask(3, "POST /api/exchanges/%2F/amq.default/publish", &nowhere).await;
+        let published = cluster.request_json(3, "POST /api/exchanges/%2F/amq.default/publish", &nowhere).await;
         assert_eq!(published, (200, json!({"routed": false})));
-        let (_, got) =
-            cluster.ask(2, &format!("POST {queue}/get"), &json!({"count": "5", "ackmode": "ack_requeue_false"})).await;
+        let (_, got) = cluster
+            .request_json(2, &format!("POST {queue}/get"), &json!({"count": "5", "ackmode": "ack_requeue_false"}))
+            .await;
         assert_eq!((got[0]["payload"].as_str(), got[1]["properties"]["type"].as_str()), (Some("hi"), Some("t")));
-        assert_eq!(cluster.ask(2, &format!("POST {queue}/get"), &Json::Null).await, (200, json!([])));
+        assert_eq!(cluster.request_json(2, &format!("POST {queue}/get"), &Json::Null).await, (200, json!([])));
 
         let listed = &cluster.get(1, "queues").await[0];
         assert_eq!((&listed["messages"], &listed["members"]), (&json!(0), &json!(["n1", "n2", "n3"])));
         assert_eq!((&listed["message_stats"]["publish"], &listed["message_stats"]["ack"]), (&json!(2), &json!(2)));
-        assert_eq!(cluster.ask(3, &format!("DELETE {queue}"), &Json::Null).await.0, 204);
-        assert_eq!(cluster.ask(3, &format!("DELETE {queue}"), &Json::Null).await.0, 404);
+        assert_eq!(cluster.request_json(3, &format!("DELETE {queue}"), &Json::Null).await.0, 204);
+        assert_eq!(cluster.request_json(3, &format!("DELETE {queue}"), &Json::Null).await.0, 404);
     });
 }
 
 #[test]
-fn what_monitors_draw_counts_what_clients_do() {
+fn metrics_count_client_activity() {
     with_cluster(async |cluster| {
         let publish = async |to: &str| {
             let message = json!({"routing_key": to, "payload": "hello"});
-            cluster.ask(1, "POST /api/exchanges/%2F/amq.default/publish", &message).await.0
+            cluster.request_json(1, "POST /api/exchanges/%2F/amq.default/publish", &message).await.0
         };
-        assert_eq!(cluster.ask(3, "PUT /api/queues/%2F/brief", &json!({"durable": false})).await.0, 201);
+        assert_eq!(cluster.request_json(3, "PUT /api/queues/%2F/brief", &json!({"durable": false})).await.0, 201);
         for to in ["brief", "brief", "nobody"] {
             assert_eq!(publish(to).await, 200);
         }
         let got = json!({"count": 1, "ackmode": "ack_requeue_true"});
-        assert_eq!(cluster.ask(1, "POST /api/queues/%2F/brief/get", &got).await.0, 200);
+        assert_eq!(cluster.request_json(1, "POST /api/queues/%2F/brief/get", &got).await.0, 200);
         let metrics = cluster.send(NodeId(1), "GET /metrics", "", "").await.1;
         let count = |name: &str| {
             let name = format!("rabbitmq_global_messages_{name}_total{{protocol=\"amqp091\"}} ");
@@ -187,7 +191,10 @@ fn what_monitors_draw_counts_what_clients_do() {
         assert_eq!(cluster.get(2, "overview").await["message_stats"]["get"], 1);
 
         assert_eq!(cluster.get(1, "health/checks/certificate-expiration/2/months").await["status"], "ok");
-        assert_eq!(cluster.ask(1, "GET /api/health/checks/certificate-expiration/2/moons", &Json::Null).await.0, 400);
+        assert_eq!(
+            cluster.request_json(1, "GET /api/health/checks/certificate-expiration/2/moons", &Json::Null).await.0,
+            400
+        );
         assert_eq!(cluster.get(1, "healthchecks/node").await["status"], "ok");
     });
 }
@@ -197,19 +204,19 @@ fn clients_and_queues_of_one_node_are_seen_from_the_others() {
     with_cluster(async |cluster| {
         let mut client = RawClient::login(cluster.machine.connect_when_bound("n2:5672").await, 0).await;
         client.open_channel(1).await;
-        assert_eq!(cluster.ask(3, "PUT /api/queues/%2F/brief", &json!({"durable": false})).await.0, 201);
+        assert_eq!(cluster.request_json(3, "PUT /api/queues/%2F/brief", &json!({"durable": false})).await.0, 201);
         let queue = cluster.get(1, "queues/%2F/brief").await;
         assert_eq!((&queue["node"], &queue["type"]), (&json!("n3"), &json!("classic")));
         let connections = cluster.get(1, "connections").await;
         assert_eq!((&connections[0]["node"], &connections[0]["channels"]), (&json!("n2"), &json!(1)));
         let name = connections[0]["name"].as_str().expect("a name").replace(' ', "%20").replace('>', "%3E");
-        assert_eq!(cluster.ask(1, &format!("DELETE /api/connections/{name}"), &Json::Null).await.0, 204);
+        assert_eq!(cluster.request_json(1, &format!("DELETE /api/connections/{name}"), &Json::Null).await.0, 204);
         assert_eq!(client.connection_error().await.0, 320);
     });
 }
 
 #[test]
-fn who_asks_a_cluster_without_a_majority_is_not_left_waiting() {
+fn a_request_times_out_without_a_majority() {
     with_cluster(async |cluster| {
         let mut client = RawClient::login(cluster.machine.connect_when_bound("n1:5672").await, 0).await;
         client.open_channel(1).await;
@@ -224,21 +231,21 @@ fn who_asks_a_cluster_without_a_majority_is_not_left_waiting() {
 }
 
 #[test]
-fn of_a_single_active_consumer_the_others_are_told_to_wait() {
-    others_wait(json!({"x-single-active-consumer": true}), json!({"max-length": 5}));
+fn standby_consumers_are_listed_as_waiting() {
+    assert_single_active_consumer(json!({"x-single-active-consumer": true}), json!({"max-length": 5}));
 }
 
 #[test]
 fn a_policy_can_ask_for_a_single_active_consumer() {
-    others_wait(json!({}), json!({"single-active-consumer": true}));
+    assert_single_active_consumer(json!({}), json!({"single-active-consumer": true}));
 }
 
-fn others_wait(declared: serde_json::Value, definition: serde_json::Value) {
+fn assert_single_active_consumer(declared: serde_json::Value, definition: serde_json::Value) {
     with_cluster(async move |cluster| {
         let policy = json!({"pattern": "one", "apply-to": "classic_queues", "definition": definition});
-        assert_eq!(cluster.ask(1, "PUT /api/policies/%2F/order", &policy).await.0, 201);
+        assert_eq!(cluster.request_json(1, "PUT /api/policies/%2F/order", &policy).await.0, 201);
         let arguments = json!({"arguments": declared});
-        assert_eq!(cluster.ask(1, "PUT /api/queues/%2F/one", &arguments).await.0, 201);
+        assert_eq!(cluster.request_json(1, "PUT /api/queues/%2F/one", &arguments).await.0, 201);
         let mut clients = Vec::new();
         for node in ["n2", "n3"] {
             let mut client =
@@ -269,7 +276,7 @@ fn others_wait(declared: serde_json::Value, definition: serde_json::Value) {
 }
 
 #[test]
-fn definitions_make_the_topology_again_and_what_would_be_lost_is_refused_by_name() {
+fn definitions_round_trip_and_unsupported_entries_are_named() {
     with_cluster(async |cluster| {
         let definitions = json!({
             "rabbit_version": "3.10.8", "vhosts": [{"name": "/"}, {"name": "shop"}],
@@ -287,7 +294,7 @@ fn definitions_make_the_topology_again_and_what_would_be_lost_is_refused_by_name
                 "arguments": {"alternate-exchange": "rest"}}],
             "bindings": [{"source": "e", "vhost": "shop", "destination": "a", "destination_type": "queue", "routing_key": "x.*", "arguments": {}}],
         });
-        let (code, answer) = cluster.ask(1, "POST /api/definitions", &definitions).await;
+        let (code, answer) = cluster.request_json(1, "POST /api/definitions", &definitions).await;
         assert_eq!((code, answer), (204, Json::Null));
         let again = cluster.get(2, "definitions").await;
         for (part, defined) in definitions.as_object().expect("a JSON object") {
@@ -295,16 +302,16 @@ fn definitions_make_the_topology_again_and_what_would_be_lost_is_refused_by_name
                 assert_eq!(again[part], *defined, "{part}");
             }
         }
-        assert_eq!(cluster.ask(3, "POST /api/definitions", &again).await.0, 204, "a second time");
+        assert_eq!(cluster.request_json(3, "POST /api/definitions", &again).await.0, 204, "a second time");
         let upstream = json!({"parameters": [{"component": "federation-upstream", "name": "up", "vhost": "/"}], "queues": [{"name": "never"}]});
-        let (code, answer) = cluster.ask(1, "POST /api/definitions", &upstream).await;
-        assert!(code == 400 && answer["reason"].as_str().is_some_and(|why| why.contains("up")), "{answer}");
+        let (code, answer) = cluster.request_json(1, "POST /api/definitions", &upstream).await;
+        assert!(code == 400 && answer["reason"].as_str().is_some_and(|reason| reason.contains("up")), "{answer}");
         assert_eq!(cluster.get(1, "queues/%2F").await, json!([]));
         let limited =
             json!({"users": [{"name": "app", "password_hash": "", "tags": "", "limits": {"max-connections": 1}}]});
-        let (code, answer) = cluster.ask(1, "POST /api/definitions", &limited).await;
+        let (code, answer) = cluster.request_json(1, "POST /api/definitions", &limited).await;
         assert!(
-            code == 400 && answer["reason"].as_str().is_some_and(|why| why.contains("max-connections")),
+            code == 400 && answer["reason"].as_str().is_some_and(|reason| reason.contains("max-connections")),
             "{answer}"
         );
         // Existing objects stay unchanged and do not prevent the import of the other entries.
@@ -313,20 +320,23 @@ fn definitions_make_the_topology_again_and_what_would_be_lost_is_refused_by_name
             "exchanges": [{"name": "e", "vhost": "shop", "type": "fanout"}],
             "queues": [{"name": "a", "vhost": "shop", "arguments": {"x-max-length": 5}}, {"name": "b", "vhost": "shop"}],
         });
-        assert_eq!(cluster.ask(1, "POST /api/definitions", &other).await, (204, Json::Null));
+        assert_eq!(cluster.request_json(1, "POST /api/definitions", &other).await, (204, Json::Null));
         let queues = cluster.get(1, "queues/shop").await;
         assert_eq!((&queues[0]["arguments"], &queues[1]["name"]), (&json!({"x-message-ttl": 5}), &json!("b")));
         assert_eq!(cluster.get(1, "exchanges/shop/e").await["type"], "topic");
         let unknown = json!({"queues": [
             {"name": "x", "arguments": {"x-queue-type": "stream"}}, {"name": "y", "arguments": {"x-max-priority": 256}}
         ]});
-        let (code, answer) = cluster.ask(1, "POST /api/definitions", &unknown).await;
-        let why = answer["reason"].as_str().unwrap_or_default();
-        assert!(code == 400 && why.contains("queue 'x' in vhost '/': streams"), "{answer}");
-        assert!(why.contains("'x-max-priority' for queue 'y'") && why.contains("{max_value_exceeded,256}"), "{answer}");
+        let (code, answer) = cluster.request_json(1, "POST /api/definitions", &unknown).await;
+        let reason = answer["reason"].as_str().unwrap_or_default();
+        assert!(code == 400 && reason.contains("queue 'x' in vhost '/': streams"), "{answer}");
+        assert!(
+            reason.contains("'x-max-priority' for queue 'y'") && reason.contains("{max_value_exceeded,256}"),
+            "{answer}"
+        );
         let nowhere = json!({"queues": [{"name": "never", "vhost": "ghost"}]});
-        let (code, answer) = cluster.ask(1, "POST /api/definitions", &nowhere).await;
-        assert!(code == 400 && answer["reason"].as_str().is_some_and(|why| why.contains("'ghost'")), "{answer}");
+        let (code, answer) = cluster.request_json(1, "POST /api/definitions", &nowhere).await;
+        assert!(code == 400 && answer["reason"].as_str().is_some_and(|reason| reason.contains("'ghost'")), "{answer}");
         assert_eq!(cluster.get(1, "queues").await.as_array().map(Vec::len), Some(2));
         for wrong in ["[]", "{", "nothing"] {
             assert_eq!(cluster.send(NodeId(1), "POST /api/definitions", GUEST, wrong).await.0, 400, "{wrong}");
@@ -335,14 +345,14 @@ fn definitions_make_the_topology_again_and_what_would_be_lost_is_refused_by_name
 }
 
 #[test]
-fn an_import_takes_no_permission_away_from_a_user_of_the_nodes_settings() {
+fn an_import_keeps_the_permissions_of_a_configured_user() {
     with_cluster(async |cluster| {
         let definitions = json!({
             "vhosts": [{"name": "shop"}, {"name": "other"}],
             "users": [{"name": "guest", "password": "guest", "tags": ["administrator"]}],
             "permissions": [{"user": "guest", "vhost": "shop", "configure": "", "write": "", "read": ".*"}],
         });
-        assert_eq!(cluster.ask(1, "POST /api/definitions", &definitions).await, (204, Json::Null));
+        assert_eq!(cluster.request_json(1, "POST /api/definitions", &definitions).await, (204, Json::Null));
         let expected = json!([
             {"user": "guest", "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"},
             {"user": "guest", "vhost": "shop", "configure": "", "write": "", "read": ".*"},
@@ -352,26 +362,26 @@ fn an_import_takes_no_permission_away_from_a_user_of_the_nodes_settings() {
 }
 
 #[test]
-fn users_do_what_they_may_over_amqp_and_http() {
+fn permissions_are_enforced_over_amqp_and_http() {
     with_cluster(async |cluster| {
         let app = json!({"password": "secret", "tags": "management"});
-        assert_eq!(cluster.ask(1, "PUT /api/users/app", &app).await.0, 201);
-        assert_eq!(cluster.ask(2, "PUT /api/users/app", &app).await.0, 204);
+        assert_eq!(cluster.request_json(1, "PUT /api/users/app", &app).await.0, 201);
+        assert_eq!(cluster.request_json(2, "PUT /api/users/app", &app).await.0, 204);
         assert_eq!(
             cluster
-                .ask(1, "PUT /api/permissions/%2F/nobody", &json!({"configure": "", "write": "", "read": ""}))
+                .request_json(1, "PUT /api/permissions/%2F/nobody", &json!({"configure": "", "write": "", "read": ""}))
                 .await
                 .0,
             400
         );
         let knock = async || {
             let stream = cluster.machine.connect_when_bound("n3:5672").await;
-            RawClient::knock(stream, 0, &[], ["app", "secret"]).await
+            RawClient::begin_login(stream, 0, &[], ["app", "secret"]).await
         };
         // The user has no permissions in any virtual host yet.
         assert_eq!(knock().await.connection_error().await.0, 530);
         let permission = json!({"configure": "^app", "write": "^app", "read": "^app"});
-        assert_eq!(cluster.ask(1, "PUT /api/permissions/%2F/app", &permission).await.0, 201);
+        assert_eq!(cluster.request_json(1, "PUT /api/permissions/%2F/app", &permission).await.0, 201);
         let mut client = knock().await;
         assert!(matches!(client.method(0).await, AMQPClass::Connection(connection::AMQPMethod::OpenOk(_))));
         client.open_channel(1).await;
@@ -397,30 +407,33 @@ fn users_do_what_they_may_over_amqp_and_http() {
             send("GET /api/users").await,
             (401, r#"{"error":"not_authorised","reason":"Not administrator user"}"#.to_owned())
         );
-        assert_eq!(cluster.ask(3, "DELETE /api/users/app", &Json::Null).await.0, 204);
+        assert_eq!(cluster.request_json(3, "DELETE /api/users/app", &Json::Null).await.0, 204);
         assert_eq!(client.connection_error().await.0, 320, "deleting a user closes its connections");
         assert_eq!(send("GET /api/queues").await.0, 401);
 
         // A user from the node's configuration keeps its permissions when its password is changed through the API.
         assert_eq!(
-            cluster.ask(1, "PUT /api/users/guest", &json!({"password": "guest", "tags": "administrator"})).await.0,
+            cluster
+                .request_json(1, "PUT /api/users/guest", &json!({"password": "guest", "tags": "administrator"}))
+                .await
+                .0,
             204
         );
-        assert_eq!(cluster.ask(2, "PUT /api/queues/%2F/kept", &json!({})).await.0, 201);
+        assert_eq!(cluster.request_json(2, "PUT /api/queues/%2F/kept", &json!({})).await.0, 201);
     });
 }
 
 #[test]
-fn policies_reach_queues_that_are_there_and_those_to_come() {
+fn policies_apply_to_existing_and_new_queues() {
     with_cluster(async |cluster| {
         let publish = async |queue: &str| {
             let message = json!({"routing_key": queue, "payload": "x"});
-            cluster.ask(2, "POST /api/exchanges/%2F/amq.default/publish", &message).await.0
+            cluster.request_json(2, "POST /api/exchanges/%2F/amq.default/publish", &message).await.0
         };
         let length = async |queue: &str| cluster.get(1, &format!("queues/%2F/{queue}")).await["messages"].clone();
         for (queue, durable) in [("there", true), ("brief", false)] {
             assert_eq!(
-                cluster.ask(3, &format!("PUT /api/queues/%2F/{queue}"), &json!({"durable": durable})).await.0,
+                cluster.request_json(3, &format!("PUT /api/queues/%2F/{queue}"), &json!({"durable": durable})).await.0,
                 201
             );
             for _ in 0..4 {
@@ -429,8 +442,8 @@ fn policies_reach_queues_that_are_there_and_those_to_come() {
             assert_eq!(length(queue).await, 4);
         }
         let short = |most| json!({"pattern": ".*", "apply-to": "queues", "definition": {"max-length": most}});
-        assert_eq!(cluster.ask(1, "PUT /api/policies/%2F/short", &short(2)).await.0, 201);
-        assert_eq!(cluster.ask(1, "PUT /api/queues/%2F/new", &json!({"durable": true})).await.0, 201);
+        assert_eq!(cluster.request_json(1, "PUT /api/policies/%2F/short", &short(2)).await.0, 201);
+        assert_eq!(cluster.request_json(1, "PUT /api/queues/%2F/new", &json!({"durable": true})).await.0, 201);
         for _ in 0..3 {
             publish("new").await;
         }
@@ -441,18 +454,19 @@ fn policies_reach_queues_that_are_there_and_those_to_come() {
             let described = cluster.get(2, &format!("queues/%2F/{queue}")).await;
             assert_eq!((&described["policy"], &described["arguments"]), (&json!("short"), &json!({})));
         }
-        assert_eq!(cluster.ask(2, "DELETE /api/policies/%2F/short", &Json::Null).await.0, 204);
+        assert_eq!(cluster.request_json(2, "DELETE /api/policies/%2F/short", &Json::Null).await.0, 204);
         cluster.machine.sleep(Duration::from_secs(1)).await;
         publish("there").await;
         assert_eq!(length("there").await, 3);
-        let (code, wrong) =
-            cluster.ask(1, "PUT /api/policies/%2F/p", &json!({"pattern": "", "definition": {"max-lenght": 1}})).await;
-        assert!(code == 400 && wrong["reason"].as_str().is_some_and(|why| why.contains("max-lenght")), "{wrong}");
+        let (code, wrong) = cluster
+            .request_json(1, "PUT /api/policies/%2F/p", &json!({"pattern": "", "definition": {"max-lenght": 1}}))
+            .await;
+        assert!(code == 400 && wrong["reason"].as_str().is_some_and(|reason| reason.contains("max-lenght")), "{wrong}");
     });
 }
 
 #[test]
-fn a_skipped_binding_keeps_none_of_the_others_out() {
+fn a_skipped_binding_does_not_block_other_bindings() {
     with_cluster(async |cluster| {
         let binding = |to: &str, kind: &str| json!({"source": "e", "vhost": "/", "destination": to, "destination_type": kind, "routing_key": to, "arguments": {}});
         let queue =
@@ -464,8 +478,8 @@ fn a_skipped_binding_keeps_none_of_the_others_out() {
             "parameters": [{"vhost": "/", "component": "operator_policy", "name": "cap", "value":
                 {"pattern": "", "apply-to": "queues", "priority": 0, "definition": [["max-length", 5]]}}],
         });
-        assert_eq!(cluster.ask(1, "POST /api/definitions", &definitions).await.0, 400);
-        assert_eq!(cluster.ask(1, "POST /api/definitions?skip-unsupported=true", &definitions).await.0, 200);
+        assert_eq!(cluster.request_json(1, "POST /api/definitions", &definitions).await.0, 400);
+        assert_eq!(cluster.request_json(1, "POST /api/definitions?skip-unsupported=true", &definitions).await.0, 200);
         let bound = cluster.get(2, "exchanges/%2F/e/bindings/source").await;
         let to: Vec<&Json> = bound.as_array().expect("a list").iter().map(|binding| &binding["destination"]).collect();
         assert_eq!(to, ["a", "b"]);

@@ -32,7 +32,7 @@ async fn declare(process: &Process) -> Vec<GroupId> {
     groups
 }
 
-async fn ask(channel: &mut Channel, group: GroupId, operation: Operation) {
+async fn submit_and_wait(channel: &mut Channel, group: GroupId, operation: Operation) {
     channel.cluster.submit(group, operation);
     assert!(matches!(channel.events.recv().await, Some(ChannelEvent::Outcome { .. })));
 }
@@ -40,12 +40,12 @@ async fn ask(channel: &mut Channel, group: GroupId, operation: Operation) {
 async fn fill(channel: &mut Channel, group: GroupId) {
     for number in 0..MESSAGES {
         let message = Message { body: Bytes::from(vec![number; BODY_BYTES]), ..Message::default() };
-        ask(channel, group, Operation::Publish { channel: channel.id, message }).await;
+        submit_and_wait(channel, group, Operation::Publish { channel: channel.id, message }).await;
     }
 }
 
-async fn assert_all_there(process: &Process, group: GroupId) {
-    process.sees(group).await;
+async fn assert_all_delivered(process: &Process, group: GroupId) {
+    process.wait_for_queue(group).await;
     let mut consumer = process.channel();
     consumer.attach(group).await;
     let mut next = 0;
@@ -58,7 +58,7 @@ async fn assert_all_there(process: &Process, group: GroupId) {
 }
 
 #[test]
-fn as_many_as_it_takes_go_to_disk_at_once() {
+fn enough_queues_page_out_to_meet_the_memory_limit() {
     simulate(async {
         let nodes = machines().start_all().await;
         let (groups, mut publisher) = (declare(&nodes[0]).await, nodes[0].channel());
@@ -70,13 +70,13 @@ fn as_many_as_it_takes_go_to_disk_at_once() {
             assert!((1..=MEMORY / 2).contains(&node.platform.held.get()), "{}", node.platform.held.get());
         }
         for group in groups {
-            assert_all_there(&nodes[1], group).await;
+            assert_all_delivered(&nodes[1], group).await;
         }
     });
 }
 
 #[test]
-fn their_logs_are_cut_and_a_node_that_was_away_gets_snapshots() {
+fn memory_pressure_compacts_logs_and_a_returning_node_gets_snapshots() {
     simulate(async {
         let machines = machines();
         let nodes = machines.start_all().await;
@@ -88,11 +88,11 @@ fn their_logs_are_cut_and_a_node_that_was_away_gets_snapshots() {
         for &group in purged {
             fill(&mut publisher, group).await;
             let channel = publisher.id;
-            ask(&mut publisher, group, Operation::Purge { channel }).await;
+            submit_and_wait(&mut publisher, group, Operation::Purge { channel }).await;
         }
         nodes[0].platform.sleep(Duration::from_secs(1)).await;
         let back = machines.start(NODES[2]).await;
-        assert_all_there(&back, kept).await;
+        assert_all_delivered(&back, kept).await;
         back.platform.sleep(Duration::from_secs(5)).await;
         let observed = back.platform.observed.borrow();
         let installed = observed.iter().filter(|seen| matches!(seen, Observation::SnapshotInstalled { .. })).count();

@@ -59,7 +59,7 @@ impl MemoryPlatform {
     }
 
     /// How often this process has passed the chaos point.
-    pub(crate) fn times_asked(&self, point: Chaos) -> u64 {
+    pub(crate) fn times_reached(&self, point: Chaos) -> u64 {
         self.asked.borrow().get(&point).copied().unwrap_or(0)
     }
 

@@ -10,7 +10,7 @@ use tokio::{
 use warren::{
     cluster::Cluster,
     node::{self, Config},
-    operator::{AskError, Change, GroupMembers, Reply, Request, ask},
+    operator::{Change, GroupMembers, Reply, Request, RequestError, send_request},
     platform::{GroupId, NodeId, Platform},
     routing::{self, MetaOperation, MetaOutcome, QueueSpec},
 };
@@ -22,7 +22,7 @@ const N1: NodeId = NodeId(1);
 const N4: NodeId = NodeId(4);
 /// A node that is not a founder and joins later.
 const N5: NodeId = NodeId(5);
-const WITHIN: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The machines of four founders, a spare fifth node, and the operator.
 struct Machines {
@@ -59,15 +59,15 @@ impl Machines {
     }
 
     /// Sends `request` to `node` and follows redirects.
-    async fn ask(&self, node: NodeId, request: Request) -> Result<Change, AskError> {
-        match ask(&self.operator, &[address(node)], &request, WITHIN).await? {
+    async fn ask(&self, node: NodeId, request: Request) -> Result<Change, RequestError> {
+        match send_request(&self.operator, &[address(node)], &request, REQUEST_TIMEOUT).await? {
             Reply::Done(change) => Ok(change),
             other => panic!("no answer to {request:?}: {other:?}"),
         }
     }
 
     async fn members(&self, node: NodeId) -> GroupMembers {
-        match ask(&self.operator, &[address(node)], &Request::Members, WITHIN).await {
+        match send_request(&self.operator, &[address(node)], &Request::Members, REQUEST_TIMEOUT).await {
             Ok(Reply::Members(groups)) => {
                 groups.into_iter().find(|group| group.queue.is_some()).expect("the queue is known")
             }
@@ -96,13 +96,13 @@ async fn with_a_queue<F: Future<Output = ()>>(test: impl FnOnce(Machines, Vec<Me
             let MetaOutcome::Queue { group, .. } = clusters[0].change_meta(declare).await else {
                 panic!("the queue was not declared")
             };
-            led(&clusters[3], group).await;
+            wait_for_leader(&clusters[3], group).await;
             test(machines, platforms).await;
         })
         .await;
 }
 
-async fn led(cluster: &Cluster<MemoryPlatform>, group: GroupId) {
+async fn wait_for_leader(cluster: &Cluster<MemoryPlatform>, group: GroupId) {
     while !cluster.has_leader(group) {
         cluster.platform().sleep(Duration::from_millis(10)).await;
     }
@@ -121,7 +121,7 @@ fn shrink(node: NodeId) -> Request {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drained_node_leads_nothing_until_it_is_taken_back() {
+async fn a_drained_node_leads_nothing_until_it_is_revived() {
     with_a_queue(async |machines, _platforms| {
         let leader = machines.members(N4).await.leader.expect("the queue has a leader");
         let other = if leader == N1 { NodeId(2) } else { N1 };
@@ -147,10 +147,10 @@ async fn a_drained_node_leads_nothing_until_it_is_taken_back() {
         assert!(matches!(back, Ok(Change::Leader { to, .. }) if to == leader), "{back:?}");
         machines.operator.sleep(Duration::from_secs(3)).await;
         assert_eq!(machines.members(N4).await.leader, Some(leader));
-        assert!(matches!(drain(N5, true).await, Err(AskError::Refused(_))), "it is no member");
+        assert!(matches!(drain(N5, true).await, Err(RequestError::Refused(_))), "it is no member");
 
         let behind = Request::Behind { queue: orders() };
-        let behind = ask(&machines.operator, &[address(N4)], &behind, WITHIN).await;
+        let behind = send_request(&machines.operator, &[address(N4)], &behind, REQUEST_TIMEOUT).await;
         let expected = NODES.into_iter().map(|node| (node, 0)).collect();
         assert_eq!(behind, Ok(Reply::Behind(expected)));
     })
@@ -180,7 +180,7 @@ async fn any_node_takes_a_request_and_the_leader_carries_it_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_makes_no_sense_is_refused_with_a_reason() {
+async fn invalid_queue_changes_are_refused_with_a_reason() {
     with_a_queue(async |machines, _platforms| {
         for (request, reason) in [
             (grow(N1), "queue 'orders': n1 votes in it already"),
@@ -192,14 +192,14 @@ async fn what_makes_no_sense_is_refused_with_a_reason() {
             ),
             (Request::GrowQueue { queue: "order".into(), node: N4 }, "there is no queue 'order'"),
         ] {
-            assert_eq!(machines.ask(N4, request).await, Err(AskError::Refused(reason.to_owned())));
+            assert_eq!(machines.ask(N4, request).await, Err(RequestError::Refused(reason.to_owned())));
         }
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_are_remembered_by_nodes_that_were_all_killed() {
+async fn membership_survives_a_restart_of_all_nodes() {
     with_a_queue(async |machines, platforms| {
         machines.ask(N1, grow(N4)).await.expect("n4 is caught up");
         machines.ask(N1, shrink(N1)).await.expect("three others vote");
@@ -210,7 +210,7 @@ async fn members_are_remembered_by_nodes_that_were_all_killed() {
         for node in NODES {
             clusters.push(machines.start(node).await.1);
         }
-        led(&clusters[3], GroupId(2)).await;
+        wait_for_leader(&clusters[3], GroupId(2)).await;
         let members = machines.members(N1).await.members;
         assert_eq!((members.voters, members.learners), (vec![NodeId(2), NodeId(3), N4], vec![N1]));
     })
@@ -218,18 +218,18 @@ async fn members_are_remembered_by_nodes_that_were_all_killed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_without_a_majority_says_in_time_that_it_did_nothing() {
+async fn a_request_without_a_majority_is_reported_as_unfinished() {
     with_a_queue(async |machines, platforms| {
         platforms[0].kill();
         platforms[1].kill();
         let error = machines.ask(N4, grow(N4)).await.expect_err("one of three voters is left");
-        assert!(matches!(error, AskError::Unfinished { .. }), "{error}");
+        assert!(matches!(error, RequestError::Unfinished { .. }), "{error}");
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn bytes_that_mean_nothing_end_their_stream_and_nothing_else() {
+async fn malformed_input_closes_only_its_connection() {
     with_a_queue(async |machines, _platforms| {
         let crc = |payload: &[u8]| crc32c::crc32c(payload).to_le_bytes();
         let framed = |payload: &[u8]| [&(payload.len() as u32).to_le_bytes(), &crc(payload)[..], payload].concat();
@@ -259,13 +259,13 @@ async fn bytes_that_mean_nothing_end_their_stream_and_nothing_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_joins_every_group_and_another_leaves_every_group_and_ends() {
+async fn a_node_joins_and_leaves_every_group() {
     with_a_queue(async |machines, _platforms| {
         let (_, cluster) = machines.start(N5).await;
-        let four_and_it = [&NODES[..], &[N5]].concat();
+        let all_five = [&NODES[..], &[N5]].concat();
         let joined = machines.ask(N1, Request::AddMember { node: N5, address: address(N5) }).await;
-        assert_eq!(joined, Ok(Change::Cluster { before: Some(NODES.to_vec()), after: four_and_it.clone() }));
-        assert_eq!(cluster.nodes(), four_and_it);
+        assert_eq!(joined, Ok(Change::Cluster { before: Some(NODES.to_vec()), after: all_five.clone() }));
+        assert_eq!(cluster.nodes(), all_five);
         // The new node's replica starts following once the leader has ended the probation of its new disk.
         while machines.members(N5).await.members.learners != [N4, N5] {
             cluster.platform().sleep(Duration::from_millis(50)).await;
@@ -278,24 +278,24 @@ async fn a_node_joins_every_group_and_another_leaves_every_group_and_ends() {
         let declare = MetaOperation::DeclareTransient { name, spec: QueueSpec::default(), group, connection: None };
         assert!(matches!(cluster.change_meta(declare).await, MetaOutcome::Queue { .. }));
         let left = machines.ask(N5, Request::RemoveMember { node: N5 }).await;
-        assert_eq!(left, Ok(Change::Cluster { before: Some(four_and_it), after: NODES.to_vec() }));
+        assert_eq!(left, Ok(Change::Cluster { before: Some(all_five), after: NODES.to_vec() }));
         assert_eq!(machines.members(N4).await.members.learners, [N4]);
         let again = machines.ask(N1, Request::AddMember { node: N5, address: address(N5) }).await;
         let reason = "n5 was removed from the cluster: let it join under a new number".to_owned();
-        assert_eq!(again, Err(AskError::Refused(reason)));
+        assert_eq!(again, Err(RequestError::Refused(reason)));
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_that_make_no_sense_are_refused_with_a_reason() {
+async fn invalid_member_changes_are_refused_with_a_reason() {
     with_a_queue(async |machines, _platforms| {
         for (request, reason) in [
             (Request::AddMember { node: N5, address: "nowhere".into() }, "'nowhere' is not HOST:PORT"),
             (Request::AddMember { node: N4, address: address(N4) }, "n4 is a member already"),
             (Request::RemoveMember { node: NodeId(9) }, "n9 is no member of the cluster"),
         ] {
-            assert_eq!(machines.ask(N1, request).await, Err(AskError::Refused(reason.to_owned())));
+            assert_eq!(machines.ask(N1, request).await, Err(RequestError::Refused(reason.to_owned())));
         }
     })
     .await;

@@ -76,7 +76,7 @@ fn operation() -> impl Strategy<Value = Operation> {
 
 /// A generated command. `offset` shifts its first sequence number to produce a duplicate or a gap.
 #[derive(Clone, Debug)]
-struct Sent {
+struct GeneratedCommand {
     node: u64,
     restart: bool,
     outdated: bool,
@@ -86,12 +86,12 @@ struct Sent {
     snapshot: bool,
 }
 
-fn sent() -> impl Strategy<Value = Sent> {
+fn sent() -> impl Strategy<Value = GeneratedCommand> {
     let offset = prop_oneof![12 => Just(0_i64), 2 => -3..0_i64, 1 => 1..3_i64];
     let operations = proptest::collection::vec(operation(), 0..6);
     let rare = || proptest::bool::weighted(0.05);
     (1..=NODES, rare(), rare(), offset, operations, proptest::bool::weighted(0.2)).prop_map(
-        |(node, restart, outdated, offset, operations, snapshot)| Sent {
+        |(node, restart, outdated, offset, operations, snapshot)| GeneratedCommand {
             node,
             restart,
             outdated,
@@ -103,7 +103,7 @@ fn sent() -> impl Strategy<Value = Sent> {
 }
 
 /// Assigns sessions and sequence numbers to the generated commands.
-fn commands(sent: &[Sent]) -> Vec<Command> {
+fn commands(sent: &[GeneratedCommand]) -> Vec<Command> {
     let mut nodes: BTreeMap<u64, (u64, u64)> = (1..=NODES).map(|node| (node, (1, 0))).collect();
     let mut commands = Vec::new();
     for sent in sent {
@@ -148,7 +148,7 @@ proptest! {
     }
 
     #[test]
-    fn replicas_agree_also_one_that_was_restored_from_a_snapshot_at_any_point(
+    fn replicas_agree_after_a_snapshot_restore_at_any_point(
         sent in proptest::collection::vec(sent(), 0..60),
     ) {
         let [mut first, mut second, mut third] = [(); 3].map(|()| QueueState::default());
@@ -171,15 +171,15 @@ proptest! {
     }
 
     #[test]
-    fn a_replica_that_moves_its_messages_to_disk_does_what_the_others_do(
+    fn paging_does_not_change_behaviour(
         sent in proptest::collection::vec(sent(), 0..60),
     ) {
         let pages = empty_pages();
-        let [mut here, mut paged] = [(); 2].map(|()| QueueState::default());
+        let [mut in_memory, mut paged] = [(); 2].map(|()| QueueState::default());
         for (command, sent) in commands(&sent).iter().zip(&sent) {
             if sent.snapshot {
                 paged.page_out(0, &mut |contents, index| pages.put(contents, index));
-                prop_assert_eq!((paged.bytes_in_memory(), paged.bytes()), (0, here.bytes()));
+                prop_assert_eq!((paged.bytes_in_memory(), paged.bytes()), (0, in_memory.bytes()));
                 let snapshot = paged.snapshot();
                 paged = QueueState::restore_with(&snapshot, |place| pages.recall(place)).expect("it was just taken");
                 prop_assert_eq!(paged.snapshot(), snapshot);
@@ -191,9 +191,9 @@ proptest! {
             for effect in &mut effects {
                 read_back(&pages, effect);
             }
-            prop_assert_eq!(effects, here.apply(command));
-            prop_assert_eq!(paged.state_hash(), here.state_hash());
-            prop_assert_eq!((paged.ready_count(), paged.due_at()), (here.ready_count(), here.due_at()));
+            prop_assert_eq!(effects, in_memory.apply(command));
+            prop_assert_eq!(paged.state_hash(), in_memory.state_hash());
+            prop_assert_eq!((paged.ready_count(), paged.due_at()), (in_memory.ready_count(), in_memory.due_at()));
         }
     }
 
@@ -211,7 +211,7 @@ proptest! {
     }
 
     #[test]
-    fn reconciling_tells_every_missed_outcome_and_all_that_is_held(
+    fn reconcile_returns_all_missed_outcomes_and_unacked_deliveries(
         sent in proptest::collection::vec(sent(), 0..60),
         missed in 0..20_u64,
     ) {
@@ -242,9 +242,9 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_restore_panic(bytes: Vec<u8>, flip in any::<(usize, u8)>()) {
+    fn restore_never_panics(bytes: Vec<u8>, flip in any::<(usize, u8)>()) {
         let _ = QueueState::restore(&bytes);
-        let mut queue = Bench::default();
+        let mut queue = TestQueue::default();
         queue.run(vec![publish(b"a"), publish(b"b"), attach(1, 1, Some(1))]);
         let mut snapshot = queue.state.snapshot().to_vec();
         let at = flip.0 % snapshot.len();
@@ -269,7 +269,7 @@ fn long_queue(count: u64, bytes: usize, pages: &Pages<MemoryDisk>) -> (QueueStat
 }
 
 #[test]
-fn a_long_queue_goes_on_with_larger_pages() {
+fn a_long_queue_switches_to_larger_pages() {
     let (_, sizes) = long_queue(2_400, 64 << 10, &empty_pages());
     let (first, later) = sizes.split_at(512);
     assert!(first.iter().all(|bytes| *bytes < 2 * PAGE_BYTES));
@@ -298,7 +298,7 @@ fn a_short_queue_stays_in_memory() {
 }
 
 #[test]
-fn a_purge_tells_of_a_long_queue_at_once() {
+fn purging_a_long_queue_emits_one_range() {
     let (mut state, _) = long_queue(200, 64 << 10, &empty_pages());
     let purge = Command { session: session(1, 1), first: 201, operations: vec![Operation::Purge { channel: 1 }] };
     let effects = state.apply(&purge);
@@ -329,19 +329,19 @@ fn read_back(pages: &Pages<MemoryDisk>, effect: &mut Effect) {
 }
 
 /// A queue driven by a single session.
-struct Bench {
+struct TestQueue {
     state: QueueState,
     session: Session,
     next: u64,
 }
 
-impl Default for Bench {
+impl Default for TestQueue {
     fn default() -> Self {
         Self { state: QueueState::default(), session: session(1, 1), next: 1 }
     }
 }
 
-impl Bench {
+impl TestQueue {
     fn run(&mut self, operations: Vec<Operation>) -> Vec<Effect> {
         let first = self.next;
         self.next += operations.len() as u64;
@@ -399,7 +399,7 @@ fn states_that_differ_in_one_thing_only_have_different_hashes() {
     ];
     let mut hashes = BTreeMap::new();
     for (history, incarnation) in histories.into_iter().flat_map(|history| [(history.clone(), 1), (history, 2)]) {
-        let mut queue = Bench { session: session(1, incarnation), ..Bench::default() };
+        let mut queue = TestQueue { session: session(1, incarnation), ..TestQueue::default() };
         queue.run(history.clone());
         let same = hashes.insert(queue.state.state_hash(), history.clone());
         assert_eq!(same, None, "the same hash as {history:?}");
@@ -408,7 +408,7 @@ fn states_that_differ_in_one_thing_only_have_different_hashes() {
 
 #[test]
 fn a_requeued_message_comes_before_all_fresh_ones_and_is_flagged() {
-    let mut queue = Bench::default();
+    let mut queue = TestQueue::default();
     let get = || Operation::Get { channel: 1, acks: Acks::Manual };
     queue.run(vec![publish(b"a"), publish(b"b"), publish(b"c"), get(), get()]);
     queue.run(vec![settle(1, &[2], Settle::Requeue), settle(1, &[1], Settle::Requeue)]);
@@ -417,7 +417,7 @@ fn a_requeued_message_comes_before_all_fresh_ones_and_is_flagged() {
 
 #[test]
 fn consumers_take_turns_and_none_exceeds_its_prefetch() {
-    let mut queue = Bench::default();
+    let mut queue = TestQueue::default();
     queue.run(vec![attach(1, 1, Some(1)), attach(1, 2, Some(2)), attach(1, 3, Some(1))]);
     let five = (0..5).map(|_| publish(b"m")).collect();
     assert_eq!(queue.delivered(five), [(1, 1, false), (2, 2, false), (3, 3, false), (2, 4, false)]);
@@ -425,8 +425,8 @@ fn consumers_take_turns_and_none_exceeds_its_prefetch() {
 }
 
 #[test]
-fn what_a_cancelled_consumer_holds_is_settled_by_its_channel_also_after_its_name_is_used_again() {
-    let mut queue = Bench::default();
+fn a_reused_consumer_id_inherits_unacked_messages() {
+    let mut queue = TestQueue::default();
     queue.run(vec![publish(b"a"), publish(b"b"), attach(1, 1, Some(1)), Operation::Cancel { channel: 1, consumer: 1 }]);
     assert_eq!(queue.delivered(vec![attach(1, 1, Some(1))]), [], "the first message still counts");
     let holder = ChannelKey { session: queue.session, channel: 1 };
@@ -435,8 +435,8 @@ fn what_a_cancelled_consumer_holds_is_settled_by_its_channel_also_after_its_name
 }
 
 #[test]
-fn a_lost_node_is_revoked_and_may_go_on_under_the_same_channel() {
-    let mut queue = Bench::default();
+fn a_lost_node_is_revoked_and_can_reuse_its_channel() {
+    let mut queue = TestQueue::default();
     let lost = queue.session;
     queue.run(vec![Operation::Start, attach(1, 1, None), publish(b"a")]);
     let finder = session(2, 1);
@@ -450,8 +450,8 @@ fn a_lost_node_is_revoked_and_may_go_on_under_the_same_channel() {
 }
 
 #[test]
-fn a_new_incarnation_returns_what_the_old_one_held_and_the_old_one_is_heard_no_more() {
-    let mut queue = Bench::default();
+fn a_new_incarnation_requeues_unacked_messages_and_fences_the_old_session() {
+    let mut queue = TestQueue::default();
     queue.run(vec![publish(b"a"), attach(1, 1, None)]);
     let start = Command { session: session(1, 2), first: 1, operations: vec![Operation::Start] };
     assert!(queue.state.apply(&start).contains(&Effect::Requeued { message: MessageNumber(1) }));
@@ -461,7 +461,7 @@ fn a_new_incarnation_returns_what_the_old_one_held_and_the_old_one_is_heard_no_m
 
 #[test]
 fn a_get_whose_result_was_missed_is_answered_again_from_the_snapshot() {
-    let mut queue = Bench::default();
+    let mut queue = TestQueue::default();
     queue.run(vec![publish(b"a"), Operation::Get { channel: 7, acks: Acks::Manual }]);
     let restored = QueueState::restore(&queue.state.snapshot()).expect("it was just taken");
     let effects = restored.reconcile(queue.session, 1);

@@ -6,7 +6,7 @@
 //! `corruption_in_the_last_frame_is_truncated_like_a_torn_write`.
 
 mod pages;
-mod room;
+mod reclaim;
 mod torn_disk;
 
 use std::{
@@ -36,7 +36,7 @@ const SMALL: WalConfig = WalConfig { segment_bytes: 5 * BLOCK as u64 };
 const LARGE: WalConfig = WalConfig { segment_bytes: 1 << 20 };
 
 /// Polls `future` once and returns its output. Operations on the test disk complete immediately.
-fn now<T>(future: impl Future<Output = T>) -> T {
+fn run_now<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(value) => value,
         Poll::Pending => unreachable!("the test disk answers at once"),
@@ -44,7 +44,7 @@ fn now<T>(future: impl Future<Output = T>) -> T {
 }
 
 fn open(disk: &TornDisk, config: WalConfig) -> Result<(Wal<TornDisk>, Groups), StorageError> {
-    now(Wal::open(disk.clone(), config))
+    run_now(Wal::open(disk.clone(), config))
 }
 
 fn entry(index: u64, term: u64, data: &[u8]) -> LogEntry {
@@ -89,35 +89,35 @@ fn apply(groups: &mut Groups, record: &Record) {
 }
 
 /// Generates a random record that a Raft node could write in the state `groups`.
-fn draw(groups: &Groups, chance: &mut Xoshiro256PlusPlus) -> Record {
-    let group = GroupId(chance.random_range(1..4));
+fn random_record(groups: &Groups, rng: &mut Xoshiro256PlusPlus) -> Record {
+    let group = GroupId(rng.random_range(1..4));
     let known = groups.get(&group);
     let base = known.and_then(|known| known.snapshot.as_ref()).map_or((0, 0), |base| (base.index.0, base.term.0));
     let entries: &[LogEntry] = known.map_or(&[], |known| &known.entries);
     let last = entries.last().map_or(base, |last| (last.index.0, last.term.0));
-    match chance.random_range(0..20) {
+    match rng.random_range(0..20) {
         0..10 => {
-            let first = if chance.random_bool(0.2) { chance.random_range(base.0 + 1..=last.0 + 1) } else { last.0 + 1 };
-            let term = last.1 + chance.random_range(0..2);
+            let first = if rng.random_bool(0.2) { rng.random_range(base.0 + 1..=last.0 + 1) } else { last.0 + 1 };
+            let term = last.1 + rng.random_range(0..2);
             // Some entries span several blocks, so that segments differ in length.
-            let bytes_max = if chance.random_bool(0.1) { 3 * BLOCK } else { 90 };
-            let data = vec![chance.random(); chance.random_range(0..bytes_max)];
-            let count = chance.random_range(1..4);
+            let bytes_max = if rng.random_bool(0.1) { 3 * BLOCK } else { 90 };
+            let data = vec![rng.random(); rng.random_range(0..bytes_max)];
+            let count = rng.random_range(1..4);
             Record::Append(group, (first..first + count).map(|index| entry(index, term, &data)).collect())
         }
         10..14 => {
-            let vote = chance.random_bool(0.5).then_some(NodeId(2));
+            let vote = rng.random_bool(0.5).then_some(NodeId(2));
             let hard_state = HardState { term: Term(last.1), vote, commit: LogIndex(last.0), whole: true };
             Record::HardState(group, hard_state)
         }
-        14..16 => match entries.get(chance.random_range(0..entries.len().max(1))) {
+        14..16 => match entries.get(rng.random_range(0..entries.len().max(1))) {
             Some(at) => snapshot(group.0, at.index.0, at.term.0, b"taken here"),
             None => snapshot(group.0, base.0, base.1, b"taken again"),
         },
-        16 => snapshot(group.0, last.0 + chance.random_range(1..5), last.1 + 1, b"from the leader"),
+        16 => snapshot(group.0, last.0 + rng.random_range(1..5), last.1 + 1, b"from the leader"),
         // A snapshot that conflicts with the log or is outdated.
-        17 => snapshot(group.0, chance.random_range(1..=last.0 + 1), last.1 + 1, b"from a newer leader"),
-        18 if chance.random_bool(0.3) => Record::Forget(group),
+        17 => snapshot(group.0, rng.random_range(1..=last.0 + 1), last.1 + 1, b"from a newer leader"),
+        18 if rng.random_bool(0.3) => Record::Forget(group),
         _ => Record::HardState(
             group,
             HardState { term: Term(last.1 + 1), vote: None, commit: LogIndex(last.0), whole: true },
@@ -126,32 +126,32 @@ fn draw(groups: &Groups, chance: &mut Xoshiro256PlusPlus) -> Record {
 }
 
 /// A log on a test disk, with all states that recovery is allowed to return.
-struct Bench {
+struct CrashTest {
     disk: TornDisk,
     /// Small or large segments. Only large segments exercise file preallocation.
     config: WalConfig,
-    chance: Xoshiro256PlusPlus,
+    rng: Xoshiro256PlusPlus,
     /// The state found by the last recovery, followed by the state after each later batch.
     states: Vec<Groups>,
     /// The number of batches fsynced since the last recovery.
     synced: usize,
 }
 
-impl Bench {
+impl CrashTest {
     fn new(seed: u64) -> Self {
-        let mut chance = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let config = if chance.random_bool(0.3) { LARGE } else { SMALL };
-        Self { disk: TornDisk::default(), config, chance, states: vec![Groups::new()], synced: 0 }
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let config = if rng.random_bool(0.3) { LARGE } else { SMALL };
+        Self { disk: TornDisk::default(), config, rng, states: vec![Groups::new()], synced: 0 }
     }
 
     /// Opens the log, with random power losses during recovery, and checks the recovered state.
     fn recover(&mut self) -> Wal<TornDisk> {
-        while self.chance.random_bool(0.5) {
-            self.disk.cut_power_after(self.chance.random_range(0..12));
+        while self.rng.random_bool(0.5) {
+            self.disk.cut_power_after(self.rng.random_range(0..12));
             if let Err(error) = open(&self.disk, self.config).map(drop) {
                 assert!(matches!(error, StorageError::Io { .. }), "a power loss is no corruption: {error}");
             }
-            self.disk.power_loss(&mut self.chance);
+            self.disk.power_loss(&mut self.rng);
         }
         let (wal, found) = open(&self.disk, self.config).expect("a power loss never makes a log unreadable");
         let at = (self.synced..self.states.len()).rev().find(|&batch| self.states[batch] == found);
@@ -166,40 +166,43 @@ impl Bench {
     }
 
     /// Writes and fsyncs random batches until the power fails after `steps` disk operations.
-    fn live(&mut self, mut wal: Wal<TornDisk>, steps: u64) {
+    fn write_until_power_loss(&mut self, mut wal: Wal<TornDisk>, steps: u64) {
         self.disk.cut_power_after(steps);
         loop {
             let mut state = self.states.last().expect("never empty").clone();
             let mut batch: Vec<Record> = Vec::new();
-            if self.chance.random_bool(0.1) {
+            if self.rng.random_bool(0.1) {
                 batch.extend(wal.pinning_groups().into_iter().filter_map(|group| {
                     state[&group].snapshot.clone().map(|snapshot| Record::Snapshot(group, snapshot))
                 }));
             }
-            for _ in 0..self.chance.random_range(1..4) {
+            for _ in 0..self.rng.random_range(1..4) {
                 let mut after = state.clone();
                 batch.iter().for_each(|record| apply(&mut after, record));
-                batch.push(draw(&after, &mut self.chance));
+                batch.push(random_record(&after, &mut self.rng));
             }
             batch.iter().for_each(|record| apply(&mut state, record));
             // The batch may survive even if the write returns an error.
             self.states.push(state);
-            let at_once = self.chance.random_bool(0.2);
-            let written = if at_once { now(wal.write_and_sync(&batch)) } else { now(wal.write(&batch)) };
+            let at_once = self.rng.random_bool(0.2);
+            let written = if at_once { run_now(wal.write_and_sync(&batch)) } else { run_now(wal.write(&batch)) };
             if written.is_err() {
                 break;
             }
-            if at_once || self.chance.random_bool(0.3) {
+            if at_once || self.rng.random_bool(0.3) {
                 let written = self.states.len() - 1;
-                if !at_once && now(wal.sync()).is_err() {
+                if !at_once && run_now(wal.sync()).is_err() {
                     break;
                 }
                 assert!(wal.is_synced());
                 self.synced = written;
             }
         }
-        assert!(matches!(now(wal.write(&[append(1)])), Err(StorageError::Failed)), "a failed log takes nothing more");
-        assert!(matches!(now(wal.sync()), Err(StorageError::Failed)));
+        assert!(
+            matches!(run_now(wal.write(&[append(1)])), Err(StorageError::Failed)),
+            "a failed log takes nothing more"
+        );
+        assert!(matches!(run_now(wal.sync()), Err(StorageError::Failed)));
     }
 }
 
@@ -211,24 +214,24 @@ proptest! {
         seed: u64,
         lives in proptest::collection::vec(1_u64..60, 1..6),
     ) {
-        let mut bench = Bench::new(seed);
+        let mut bench = CrashTest::new(seed);
         for steps in lives {
             let wal = bench.recover();
-            bench.live(wal, steps);
-            bench.disk.power_loss(&mut bench.chance);
+            bench.write_until_power_loss(wal, steps);
+            bench.disk.power_loss(&mut bench.rng);
         }
         bench.recover();
     }
 
     #[test]
-    fn what_a_killed_process_left_in_the_page_cache_is_durable_once_recovered(seed: u64, steps in 1_u64..40) {
-        let mut bench = Bench::new(seed);
+    fn recovery_makes_page_cache_data_durable(seed: u64, steps in 1_u64..40) {
+        let mut bench = CrashTest::new(seed);
         let wal = bench.recover();
-        bench.live(wal, steps);
+        bench.write_until_power_loss(wal, steps);
         bench.disk.cut_power_after(u64::MAX);
         // Only the process crashed, so unsynced data is still in the page cache. A later power loss could lose it.
         let found = open(&bench.disk, bench.config).expect("nothing is damaged").1;
-        bench.disk.power_loss(&mut bench.chance);
+        bench.disk.power_loss(&mut bench.rng);
         prop_assert_eq!(open(&bench.disk, bench.config).expect("nothing is damaged").1, found);
     }
 }
@@ -238,8 +241,8 @@ fn three_synced_entries() -> (TornDisk, String) {
     let disk = TornDisk::default();
     let (mut wal, _) = open(&disk, LARGE).unwrap();
     for index in 1..=3 {
-        now(wal.write(&[append(index)])).unwrap();
-        now(wal.sync()).unwrap();
+        run_now(wal.write(&[append(index)])).unwrap();
+        run_now(wal.sync()).unwrap();
     }
     (disk, "wal-0000000001".to_owned())
 }
@@ -256,7 +259,7 @@ fn last_index(groups: &Groups) -> u64 {
 }
 
 #[test]
-fn a_flipped_byte_in_vouched_data_is_refused() {
+fn corruption_before_the_last_frame_is_refused() {
     let (disk, file) = three_synced_entries();
     let content = disk.content(&file);
     let frames = frames(&content);
@@ -296,7 +299,7 @@ fn a_flipped_byte_in_an_earlier_segment_is_refused() {
 }
 
 #[test]
-fn damage_that_nothing_vouches_for_is_cut_like_a_torn_tail() {
+fn corruption_in_the_last_frame_is_truncated_like_a_torn_write() {
     let (disk, file) = three_synced_entries();
     let mut content = disk.content(&file);
     let last = frames(&content).last().unwrap().end - 1;
@@ -306,13 +309,13 @@ fn damage_that_nothing_vouches_for_is_cut_like_a_torn_tail() {
 }
 
 #[test]
-fn a_write_cut_short_takes_nothing_with_it_that_was_synced() {
+fn a_torn_write_does_not_damage_synced_data() {
     for seed in 0..50 {
         let (disk, _) = three_synced_entries();
         let (mut wal, _) = open(&disk, LARGE).unwrap();
-        now(wal.write(&[append(4)])).unwrap();
-        now(wal.sync()).unwrap();
-        now(wal.write(&[append(5)])).unwrap();
+        run_now(wal.write(&[append(4)])).unwrap();
+        run_now(wal.sync()).unwrap();
+        run_now(wal.write(&[append(5)])).unwrap();
         disk.power_loss(&mut Xoshiro256PlusPlus::seed_from_u64(seed));
         let last = last_index(&open(&disk, LARGE).expect("nothing that was synced is damaged").1);
         assert!(last >= 4, "entry {last} is the last one with seed {seed}");
@@ -320,13 +323,13 @@ fn a_write_cut_short_takes_nothing_with_it_that_was_synced() {
 }
 
 #[test]
-fn a_power_loss_during_a_rename_may_leave_both_names_and_nothing_is_lost_by_it() {
+fn an_interrupted_rename_that_leaves_both_names_loses_nothing() {
     let disk = TornDisk::default();
     for round in 1..=3 {
         let (mut wal, _) = open(&disk, LARGE).unwrap();
-        now(wal.write(&[append(round)])).unwrap();
-        now(wal.sync()).unwrap();
-        let last = now(disk.list()).unwrap().pop().expect("there is a log");
+        run_now(wal.write(&[append(round)])).unwrap();
+        run_now(wal.sync()).unwrap();
+        let last = run_now(disk.list()).unwrap().pop().expect("there is a log");
         disk.link(&last, &format!("{last}.new"));
         // Cut the power at each step of recovery in turn, until recovery completes.
         for steps in 0..20 {
@@ -343,43 +346,43 @@ fn a_missing_segment_is_refused_by_name() {
     let (disk, _) = three_synced_entries();
     drop(open(&disk, LARGE).unwrap());
     let (mut wal, _) = open(&disk, LARGE).unwrap();
-    now(wal.write(&[append(4)])).unwrap();
-    now(wal.sync()).unwrap();
-    now(disk.remove("wal-0000000002")).unwrap();
+    run_now(wal.write(&[append(4)])).unwrap();
+    run_now(wal.sync()).unwrap();
+    run_now(disk.remove("wal-0000000002")).unwrap();
     let error = open(&disk, LARGE).err().expect("a segment is missing").to_string();
     assert!(error.contains("wal-0000000002") && error.contains("missing"), "{error}");
 }
 
 #[test]
-fn a_sound_write_behind_a_hole_is_neither_recovered_nor_taken_for_damage() {
+fn a_valid_frame_after_a_hole_is_discarded_without_an_error() {
     let (disk, file) = three_synced_entries();
     let (mut wal, _) = open(&disk, LARGE).unwrap();
     let second = "wal-0000000002";
-    now(wal.write(&[append(4)])).unwrap();
+    run_now(wal.write(&[append(4)])).unwrap();
     let last_frame = || frames(&disk.content(second)).pop().expect("each segment begins with one");
     let from = last_frame().end.next_multiple_of(SECTOR);
     // This batch is long enough to start in a separate sector.
-    now(wal.write(&[append(5), append(6)])).unwrap();
-    now(wal.write(&[append(7)])).unwrap();
+    run_now(wal.write(&[append(5), append(6)])).unwrap();
+    run_now(wal.write(&[append(7)])).unwrap();
     drop(wal);
     disk.power_loss_with_hole(second, from);
     assert!(last_frame().start >= from, "the writes behind the hole survived");
     assert!(!disk.content(&file).is_empty());
     let (mut wal, found) = open(&disk, LARGE).unwrap();
     assert_eq!(last_index(&found), 3);
-    now(wal.write(&[append(4)])).unwrap();
-    now(wal.sync()).unwrap();
+    run_now(wal.write(&[append(4)])).unwrap();
+    run_now(wal.sync()).unwrap();
     assert_eq!(last_index(&open(&disk, LARGE).unwrap().1), 4);
 }
 
 #[test]
-fn a_sync_that_failed_leaves_nothing_that_is_believed_and_not_durable() {
+fn data_recovered_after_a_failed_fsync_is_durable() {
     let (disk, _) = three_synced_entries();
     let (mut wal, _) = open(&disk, LARGE).unwrap();
-    now(wal.write(&[append(4)])).unwrap();
+    run_now(wal.write(&[append(4)])).unwrap();
     disk.fail_syncs(true);
-    assert!(matches!(now(wal.sync()), Err(StorageError::Io { .. })));
-    assert!(matches!(now(wal.write(&[append(5)])), Err(StorageError::Failed)));
+    assert!(matches!(run_now(wal.sync()), Err(StorageError::Io { .. })));
+    assert!(matches!(run_now(wal.write(&[append(5)])), Err(StorageError::Failed)));
     disk.fail_syncs(false);
     // After the failed fsync, the page cache still holds entry 4, marked clean. Recovery may return it only after
     // making it durable.
@@ -389,19 +392,19 @@ fn a_sync_that_failed_leaves_nothing_that_is_believed_and_not_durable() {
 }
 
 #[test]
-fn a_sync_under_way_vouches_only_for_what_was_written_before_it() {
+fn an_fsync_covers_only_earlier_writes() {
     let (disk, _) = three_synced_entries();
     let (mut wal, _) = open(&disk, LARGE).unwrap();
-    now(wal.write(&[append(4)])).unwrap();
+    run_now(wal.write(&[append(4)])).unwrap();
     disk.hold_syncs(true);
     let mut sync = Box::pin(wal.sync());
     let mut context = Context::from_waker(Waker::noop());
     assert!(sync.as_mut().poll(&mut context).is_pending());
-    now(wal.write(&[append(5)])).unwrap();
+    run_now(wal.write(&[append(5)])).unwrap();
     disk.hold_syncs(false);
     assert!(matches!(sync.as_mut().poll(&mut context), Poll::Ready(Ok(()))));
     assert!(!wal.is_synced(), "entry 5 came after");
-    now(wal.sync()).unwrap();
+    run_now(wal.sync()).unwrap();
     assert!(wal.is_synced());
     assert_eq!(last_index(&open(&disk, LARGE).unwrap().1), 5);
 }
@@ -410,19 +413,19 @@ fn a_sync_under_way_vouches_only_for_what_was_written_before_it() {
 fn a_sync_that_is_dropped_half_way_closes_the_log() {
     let (disk, _) = three_synced_entries();
     let (mut wal, _) = open(&disk, LARGE).unwrap();
-    now(wal.write(&[append(4)])).unwrap();
+    run_now(wal.write(&[append(4)])).unwrap();
     disk.hold_syncs(true);
     let mut sync = Box::pin(wal.sync());
     assert!(sync.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     drop(sync);
-    assert!(matches!(now(wal.write(&[append(5)])), Err(StorageError::Failed)));
+    assert!(matches!(run_now(wal.write(&[append(5)])), Err(StorageError::Failed)));
 }
 
 #[test]
 fn entries_that_leave_a_gap_are_refused() {
     let (disk, _) = three_synced_entries();
     let (mut wal, _) = open(&disk, LARGE).unwrap();
-    let error = now(wal.write(&[append(5)])).expect_err("entry 4 is missing");
+    let error = run_now(wal.write(&[append(5)])).expect_err("entry 4 is missing");
     assert!(matches!(error, StorageError::Discontinuous { group: GroupId(2), .. }), "{error}");
 }
 
@@ -430,37 +433,37 @@ fn entries_that_leave_a_gap_are_refused() {
 fn an_idle_group_does_not_keep_old_segments_once_it_takes_its_snapshot_again() {
     let disk = TornDisk::default();
     let (mut wal, _) = open(&disk, SMALL).unwrap();
-    now(wal.write(&[snapshot(3, 7, 1, b"idle")])).unwrap();
+    run_now(wal.write(&[snapshot(3, 7, 1, b"idle")])).unwrap();
     for index in 1..400 {
-        now(wal.write(&[append(index), snapshot(2, index, 1, b"busy")])).unwrap();
+        run_now(wal.write(&[append(index), snapshot(2, index, 1, b"busy")])).unwrap();
         let again: Vec<Record> = wal.pinning_groups().iter().map(|group| snapshot(group.0, 7, 1, b"idle")).collect();
         if !again.is_empty() {
             assert_eq!(again, [snapshot(3, 7, 1, b"idle")]);
-            now(wal.write(&again)).unwrap();
+            run_now(wal.write(&again)).unwrap();
         }
     }
     assert!(wal.bytes() < 8 * SMALL.segment_bytes, "{} bytes", wal.bytes());
-    now(wal.sync()).unwrap();
+    run_now(wal.sync()).unwrap();
     let found = open(&disk, SMALL).unwrap().1;
     assert_eq!(found[&GroupId(2)].snapshot.as_ref().unwrap().index, LogIndex(399));
     assert_eq!(found[&GroupId(3)].snapshot.as_ref().unwrap().data, "idle");
 }
 
-async fn next_incarnation(disk: &TornDisk, node: NodeId, time_of_day: Duration) -> Result<u64, StorageError> {
-    Ok(next_start(disk, node, time_of_day, 7).await?.incarnation)
+async fn next_incarnation(disk: &TornDisk, node: NodeId, wall_time: Duration) -> Result<u64, StorageError> {
+    Ok(next_start(disk, node, wall_time, 7).await?.incarnation)
 }
 
 #[test]
-fn a_disk_keeps_its_name_until_it_is_emptied() {
+fn a_disk_keeps_its_id_until_it_is_wiped() {
     let disk = TornDisk::default();
-    let name = |random| now(next_start(&disk, NodeId(1), Duration::ZERO, random)).unwrap().disk.0;
+    let name = |random| run_now(next_start(&disk, NodeId(1), Duration::ZERO, random)).unwrap().disk.0;
     assert_eq!([name(7), name(8), name(9)], [7; 3]);
-    now(disk.remove("incarnation")).unwrap();
+    run_now(disk.remove("incarnation")).unwrap();
     assert_eq!(name(8), 8);
 }
 
 #[test]
-fn a_new_segment_takes_the_file_of_one_that_nobody_needs_and_nothing_of_what_was_in_it() {
+fn a_recycled_segment_ignores_its_old_contents() {
     let disk = TornDisk::default();
     let (mut wal, _) = open(&disk, SMALL).unwrap();
     let mut reused = 0;
@@ -468,9 +471,9 @@ fn a_new_segment_takes_the_file_of_one_that_nobody_needs_and_nothing_of_what_was
         // Vary the entry size, so that a recycled file can be longer than its new contents.
         let data = vec![7; index as usize % 5 * BLOCK];
         let append = Record::Append(GroupId(2), vec![entry(index, 1, &data)]);
-        now(wal.write(&[append, snapshot(2, index, 1, b"state")])).unwrap();
-        now(wal.sync()).unwrap();
-        let last = now(disk.list()).unwrap().pop().expect("there is a log");
+        run_now(wal.write(&[append, snapshot(2, index, 1, b"state")])).unwrap();
+        run_now(wal.sync()).unwrap();
+        let last = run_now(disk.list()).unwrap().pop().expect("there is a log");
         let content = disk.content(&last);
         // Each frame stores its segment number at byte offset 16.
         let of = |begin: usize| u64::from_le_bytes(content[begin + 16..][..8].try_into().unwrap());
@@ -482,32 +485,32 @@ fn a_new_segment_takes_the_file_of_one_that_nobody_needs_and_nothing_of_what_was
         }
     }
     assert!(reused > 50, "the last segment was an older one's file {reused} times");
-    assert!(now(disk.list()).unwrap().len() < 10);
+    assert!(run_now(disk.list()).unwrap().len() < 10);
 }
 
 #[test]
-fn a_file_grows_by_many_small_batches_at_a_time_and_never_beyond_its_segment() {
+fn files_are_preallocated_in_steps_up_to_the_segment_size() {
     let disk = TornDisk::default();
     let (mut wal, _) = open(&disk, LARGE).unwrap();
     let mut lengths = BTreeSet::new();
     for index in 1..=100 {
-        now(wal.write(&[append(index)])).unwrap();
-        now(wal.sync()).unwrap();
+        run_now(wal.write(&[append(index)])).unwrap();
+        run_now(wal.sync()).unwrap();
         lengths.insert(disk.content("wal-0000000001").len());
     }
     assert!((2..10).contains(&lengths.len()), "{lengths:?}");
     // A large batch extends the file only by its own size, without preallocation.
     let before = frames(&disk.content("wal-0000000001")).len();
     let large = vec![7; 300_000];
-    now(wal.write(&[Record::Append(GroupId(2), vec![entry(101, 1, &large)])])).unwrap();
+    run_now(wal.write(&[Record::Append(GroupId(2), vec![entry(101, 1, &large)])])).unwrap();
     let content = disk.content("wal-0000000001");
     assert_eq!(frames(&content).len(), before + 1);
     assert_eq!(frames(&content)[before].end.next_multiple_of(BLOCK), content.len());
     for index in 102..400 {
-        now(wal.write(&[append(index)])).unwrap();
+        run_now(wal.write(&[append(index)])).unwrap();
     }
-    now(wal.sync()).unwrap();
-    let files = now(disk.list()).unwrap();
+    run_now(wal.sync()).unwrap();
+    let files = run_now(disk.list()).unwrap();
     assert!(files.len() > 1, "{files:?}");
     assert!(files.iter().all(|file| disk.content(file).len() <= LARGE.segment_bytes as usize), "{files:?}");
     assert_eq!(last_index(&open(&disk, LARGE).unwrap().1), 399);
@@ -517,31 +520,34 @@ fn a_file_grows_by_many_small_batches_at_a_time_and_never_beyond_its_segment() {
 fn known_disks_outlive_the_segments_that_they_were_written_to() {
     let disk = TornDisk::default();
     let (mut wal, _) = open(&disk, SMALL).unwrap();
-    now(wal.write(&[Record::Known(NodeId(2), DiskId(22))])).unwrap();
+    run_now(wal.write(&[Record::Known(NodeId(2), DiskId(22))])).unwrap();
     for index in 1..200 {
         let data = vec![0; 100].into();
         let snapshot = Snapshot { index: LogIndex(index), term: Term(1), members: Members::default(), data };
-        now(wal.write(&[Record::Snapshot(GroupId(3), snapshot)])).unwrap();
+        run_now(wal.write(&[Record::Snapshot(GroupId(3), snapshot)])).unwrap();
     }
-    now(wal.sync()).unwrap();
+    run_now(wal.sync()).unwrap();
     drop(wal);
-    assert!(!now(disk.list()).unwrap().iter().any(|name| name.ends_with("-0000000001")), "the first segment is gone");
+    assert!(
+        !run_now(disk.list()).unwrap().iter().any(|name| name.ends_with("-0000000001")),
+        "the first segment is gone"
+    );
     let (wal, _) = open(&disk, SMALL).unwrap();
     assert_eq!(wal.known().get(&NodeId(2)), Some(&DiskId(22)));
 }
 
 #[test]
-fn no_incarnation_is_given_twice_whatever_power_losses_fall_between() {
+fn incarnations_are_never_reused_across_power_losses() {
     let disk = TornDisk::default();
-    let mut chance = Xoshiro256PlusPlus::seed_from_u64(7);
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(7);
     let mut last = 0;
     for round in 0..400 {
-        disk.cut_power_after(chance.random_range(0..8));
-        if let Ok(incarnation) = now(next_incarnation(&disk, NodeId(1), Duration::ZERO)) {
+        disk.cut_power_after(rng.random_range(0..8));
+        if let Ok(incarnation) = run_now(next_incarnation(&disk, NodeId(1), Duration::ZERO)) {
             assert!(incarnation > last, "{incarnation} after {last} in round {round}");
             last = incarnation;
         }
-        disk.power_loss(&mut chance);
+        disk.power_loss(&mut rng);
     }
     assert!(last > 20, "too few starts succeeded");
 }
@@ -553,8 +559,8 @@ fn a_new_disk_begins_with_an_incarnation_that_the_old_one_never_had() {
     for number in 0..3u32 {
         let disk = TornDisk::default();
         for start in 0..50u32 {
-            let time_of_day = 20_000 * day + number * Duration::from_secs(1) + start * Duration::from_millis(3);
-            let incarnation = now(next_incarnation(&disk, NodeId(1), time_of_day)).unwrap();
+            let wall_time = 20_000 * day + number * Duration::from_secs(1) + start * Duration::from_millis(3);
+            let incarnation = run_now(next_incarnation(&disk, NodeId(1), wall_time)).unwrap();
             assert!(incarnation > last, "{incarnation} after {last} on disk {number}");
             last = incarnation;
         }
@@ -562,40 +568,40 @@ fn a_new_disk_begins_with_an_incarnation_that_the_old_one_never_had() {
 }
 
 #[test]
-fn a_folder_is_one_nodes_and_no_other_may_speak_with_its_votes() {
+fn a_data_folder_of_another_node_is_refused() {
     let disk = TornDisk::default();
-    assert_eq!(now(next_incarnation(&disk, NodeId(1), Duration::ZERO)).unwrap(), 1);
-    let error = now(next_incarnation(&disk, NodeId(2), Duration::ZERO)).unwrap_err();
+    assert_eq!(run_now(next_incarnation(&disk, NodeId(1), Duration::ZERO)).unwrap(), 1);
+    let error = run_now(next_incarnation(&disk, NodeId(2), Duration::ZERO)).unwrap_err();
     assert!(matches!(error, StorageError::Foreign { node: NodeId(2), owner: NodeId(1) }), "{error}");
     assert_eq!(
-        now(next_incarnation(&disk, NodeId(1), Duration::ZERO)).unwrap(),
+        run_now(next_incarnation(&disk, NodeId(1), Duration::ZERO)).unwrap(),
         2,
         "the refused start changes nothing"
     );
 }
 
 #[test]
-fn a_log_whose_count_of_starts_is_gone_is_refused_and_an_empty_folder_is_not() {
+fn a_missing_incarnation_file_is_refused_only_if_a_log_exists() {
     let disk = TornDisk::default();
-    assert_eq!(now(next_incarnation(&disk, NodeId(1), Duration::ZERO)).unwrap(), 1);
-    now(disk.remove("incarnation")).unwrap();
-    assert_eq!(now(next_incarnation(&disk, NodeId(1), Duration::ZERO)).unwrap(), 1, "there was no log yet");
+    assert_eq!(run_now(next_incarnation(&disk, NodeId(1), Duration::ZERO)).unwrap(), 1);
+    run_now(disk.remove("incarnation")).unwrap();
+    assert_eq!(run_now(next_incarnation(&disk, NodeId(1), Duration::ZERO)).unwrap(), 1, "there was no log yet");
     drop(open(&disk, SMALL).unwrap());
-    now(disk.remove("incarnation")).unwrap();
-    let error = now(next_incarnation(&disk, NodeId(1), Duration::ZERO)).unwrap_err();
+    run_now(disk.remove("incarnation")).unwrap();
+    let error = run_now(next_incarnation(&disk, NodeId(1), Duration::ZERO)).unwrap_err();
     assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
 }
 
 #[test]
-fn a_log_whose_commands_only_a_later_program_understands_is_left_alone() {
+fn a_log_in_a_newer_format_is_refused() {
     let disk = TornDisk::default();
     let (mut wal, _) = open(&disk, SMALL).unwrap();
-    now(wal.write(&[Record::Format(3), append(1)])).unwrap();
-    now(wal.sync()).unwrap();
+    run_now(wal.write(&[Record::Format(3), append(1)])).unwrap();
+    run_now(wal.sync()).unwrap();
     drop(wal);
     let (mut wal, _) = open(&disk, SMALL).unwrap();
-    now(wal.write(&[Record::Format(200)])).unwrap();
-    now(wal.sync()).unwrap();
+    run_now(wal.write(&[Record::Format(200)])).unwrap();
+    run_now(wal.sync()).unwrap();
     drop(wal);
     assert!(matches!(open(&disk, SMALL), Err(StorageError::Later(200))));
 }

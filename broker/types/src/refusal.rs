@@ -108,19 +108,19 @@ impl Refusal {
             return Ok(());
         }
         let same_kind = received.map(Value::kind) == current.map(Value::kind);
-        let words = |value: Option<&Value>| match value {
+        let describe = |value: Option<&Value>| match value {
             None => "none".to_owned(),
             Some(value) => {
                 // Strip the virtual host prefix from exchange names.
-                let told = value.as_text().map_or_else(|| value.to_string(), |text| split(text).1.to_owned());
-                if same_kind { format!("'{told}'") } else { format!("the value '{told}' of type '{}'", value.kind()) }
+                let shown = value.as_text().map_or_else(|| value.to_string(), |text| split(text).1.to_owned());
+                if same_kind { format!("'{shown}'") } else { format!("the value '{shown}' of type '{}'", value.kind()) }
             }
         };
         Err(Self::precondition_failed(format!(
             "inequivalent arg '{argument}' for {what} {}: received {} but current is {}",
             Named(name),
-            words(received),
-            words(current)
+            describe(received),
+            describe(current)
         )))
     }
 }

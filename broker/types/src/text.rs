@@ -63,7 +63,7 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
         [0xff, 0xfe, ref rest @ ..] => utf16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, ref rest @ ..] => utf16(rest, u16::from_be_bytes)?,
         [0xef, 0xbb, 0xbf, ref rest @ ..] => utf8(rest.to_vec())?,
-        _ => match unmarked_utf16(&bytes) {
+        _ => match detect_utf16(&bytes) {
             Some(unit) => utf16(&bytes, unit)?,
             None => utf8(bytes)?,
         },
@@ -71,11 +71,11 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     Ok(if text.contains("\r\n") { text.replace("\r\n", "\n") } else { text })
 }
 
-type Unit = fn([u8; 2]) -> u16;
+type CodeUnitDecoder = fn([u8; 2]) -> u16;
 
 /// Detects UTF-16 without a byte-order mark and returns the decoder for its byte order. Configuration files are mostly
 /// ASCII, so in UTF-16 every other byte is zero. Other text has no zero bytes.
-fn unmarked_utf16(bytes: &[u8]) -> Option<Unit> {
+fn detect_utf16(bytes: &[u8]) -> Option<CodeUnitDecoder> {
     let sample = &bytes[..bytes.len().min(SAMPLE_BYTES)];
     let zeros = |odd: usize| sample.iter().skip(odd).step_by(2).filter(|byte| **byte == 0).count();
     let (even, odd) = (zeros(0), zeros(1));
@@ -89,7 +89,7 @@ fn unmarked_utf16(bytes: &[u8]) -> Option<Unit> {
     }
 }
 
-fn utf16(bytes: &[u8], unit: Unit) -> Result<String, NotText> {
+fn utf16(bytes: &[u8], unit: CodeUnitDecoder) -> Result<String, NotText> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(pairs.len());
     for character in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_damaged_or_no_text_is_told_from_a_code_page() {
+    fn damaged_and_binary_files_are_distinguished_from_code_pages() {
         let mut stray = TEXT.as_bytes().to_vec();
         stray.extend(b"b = \"\xeb\"\n");
         assert_eq!(decode(stray), Err(NotText::StrayByte { line: 4, byte: 0xeb }));

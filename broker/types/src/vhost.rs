@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_in_one_host_is_none_in_another() {
+    fn full_names_differ_between_vhosts() {
         assert_eq!((full_name("/", "a"), full_name("shop", "")), ("a".to_owned(), String::new()));
         let there = full_name("shop", "a");
         assert_ne!(there, full_name("/", "shopa"));

@@ -74,7 +74,7 @@ pub enum Pattern {
 
 /// Checks whether `intervals`, in any order, are linearizable as a FIFO queue that starts empty.
 pub fn check(intervals: &[Interval]) -> Verdict {
-    match find(intervals) {
+    match check_patterns(intervals) {
         Ok(()) => Verdict::Linearizable,
         Err(pattern) => Verdict::Violated(pattern),
     }
@@ -83,7 +83,7 @@ pub fn check(intervals: &[Interval]) -> Verdict {
 /// The addition and removal intervals of one value. Indices are `u32` so that a million operations fit in the CPU
 /// caches.
 #[derive(Clone, Copy)]
-struct Life {
+struct ValueSpan {
     add_start: u64,
     add_end: u64,
     /// `remove_start` and `remove_end` are both `u64::MAX` if the value was never removed.
@@ -93,14 +93,14 @@ struct Life {
     remove: Option<u32>,
 }
 
-fn find(intervals: &[Interval]) -> Result<(), Pattern> {
-    let mut lives = lives(intervals)?;
-    overtaken(&mut lives)?;
-    empties(intervals, lives)
+fn check_patterns(intervals: &[Interval]) -> Result<(), Pattern> {
+    let mut spans = value_spans(intervals)?;
+    check_order(&mut spans)?;
+    check_empty_removals(intervals, spans)
 }
 
 /// Joins additions and removals by value.
-fn lives(intervals: &[Interval]) -> Result<Vec<Life>, Pattern> {
+fn value_spans(intervals: &[Interval]) -> Result<Vec<ValueSpan>, Pattern> {
     let mut adds: Vec<(u64, u32)> = Vec::new();
     let mut removes: Vec<(u64, u32)> = Vec::new();
     for (index, interval) in intervals.iter().enumerate() {
@@ -118,7 +118,7 @@ fn lives(intervals: &[Interval]) -> Result<Vec<Life>, Pattern> {
     if let Some(pair) = removes.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         return Err(Pattern::RemovedTwice { first: pair[0].1 as usize, second: pair[1].1 as usize });
     }
-    let mut lives = Vec::with_capacity(adds.len());
+    let mut spans = Vec::with_capacity(adds.len());
     let mut removes = removes.into_iter().peekable();
     for (value, add) in adds {
         if let Some(&(other, remove)) = removes.peek().filter(|(other, _)| *other < value) {
@@ -126,20 +126,21 @@ fn lives(intervals: &[Interval]) -> Result<Vec<Life>, Pattern> {
             return Err(Pattern::NeverAdded { remove: remove as usize });
         }
         let remove = removes.next_if(|(other, _)| *other == value).map(|(_, remove)| remove);
-        let (add_start, add_end) = ends(&intervals[add as usize]);
-        let (remove_start, remove_end) = remove.map_or((u64::MAX, u64::MAX), |index| ends(&intervals[index as usize]));
+        let (add_start, add_end) = bounds(&intervals[add as usize]);
+        let (remove_start, remove_end) =
+            remove.map_or((u64::MAX, u64::MAX), |index| bounds(&intervals[index as usize]));
         if let Some(remove) = remove.filter(|_| remove_end < add_start) {
             return Err(Pattern::RemovedBeforeAdded { add: add as usize, remove: remove as usize });
         }
-        lives.push(Life { add_start, add_end, remove_start, remove_end, add, remove });
+        spans.push(ValueSpan { add_start, add_end, remove_start, remove_end, add, remove });
     }
     match removes.next() {
         Some((_, remove)) => Err(Pattern::NeverAdded { remove: remove as usize }),
-        None => Ok(lives),
+        None => Ok(spans),
     }
 }
 
-fn ends(interval: &Interval) -> (u64, u64) {
+fn bounds(interval: &Interval) -> (u64, u64) {
     (interval.start, interval.end.max(interval.start))
 }
 
@@ -148,23 +149,23 @@ fn ends(interval: &Interval) -> (u64, u64) {
 ///
 /// Visits each `b` in order of `add_start`, and compares it only with the latest `remove_start` among the values
 /// already added. Leaves `spans` sorted by `add_end`.
-fn overtaken(lives: &mut [Life]) -> Result<(), Pattern> {
-    lives.sort_unstable_by_key(|life| life.add_end);
-    let mut later: Vec<u32> = (0..lives.len() as u32).filter(|&index| lives[index as usize].remove.is_some()).collect();
-    later.sort_unstable_by_key(|&index| lives[index as usize].add_start);
+fn check_order(spans: &mut [ValueSpan]) -> Result<(), Pattern> {
+    spans.sort_unstable_by_key(|span| span.add_end);
+    let mut later: Vec<u32> = (0..spans.len() as u32).filter(|&index| spans[index as usize].remove.is_some()).collect();
+    later.sort_unstable_by_key(|&index| spans[index as usize].add_start);
     let mut added = 0;
     let mut slowest: Option<usize> = None;
     for later in later {
-        let later = lives[later as usize];
-        while added < lives.len() && lives[added].add_end < later.add_start {
+        let later = spans[later as usize];
+        while added < spans.len() && spans[added].add_end < later.add_start {
             // A value that is never removed sorts after a value whose removal starts at `u64::MAX`.
-            let key = |index: usize| (lives[index].remove_start, lives[index].remove.is_none());
+            let key = |index: usize| (spans[index].remove_start, spans[index].remove.is_none());
             if slowest.is_none_or(|slowest| key(slowest) < key(added)) {
                 slowest = Some(added);
             }
             added += 1;
         }
-        let Some(earlier) = slowest.map(|index| lives[index]) else { continue };
+        let Some(earlier) = slowest.map(|index| spans[index]) else { continue };
         if let Some(later_remove) = later.remove
             && (earlier.remove.is_none() || later.remove_end < earlier.remove_start)
         {
@@ -181,24 +182,24 @@ fn overtaken(lives: &mut [Life]) -> Result<(), Pattern> {
 
 /// Looks for a removal that found the queue empty although some value was definitely present throughout its interval.
 /// `spans` must be sorted by `add_end`, the time at which a value becomes definitely present.
-fn empties(intervals: &[Interval], lives: Vec<Life>) -> Result<(), Pattern> {
+fn check_empty_removals(intervals: &[Interval], spans: Vec<ValueSpan>) -> Result<(), Pattern> {
     let mut empties: Vec<u32> =
         (0..intervals.len() as u32).filter(|&i| intervals[i as usize].operation == Operation::Empty).collect();
     empties.sort_unstable_by_key(|&index| intervals[index as usize].start);
     // Merge the times at which values are definitely present into open intervals: (start, end, index of the first
     // span). Intervals that only touch stay separate, because the queue may be empty at that point.
-    let mut lives = lives;
-    lives.retain(|life| life.add_end < until(life));
+    let mut spans = spans;
+    spans.retain(|span| span.add_end < present_until(span));
     let mut runs: Vec<(u64, u64, usize)> = Vec::new();
-    for (index, life) in lives.iter().enumerate() {
+    for (index, span) in spans.iter().enumerate() {
         match runs.last_mut() {
-            Some(run) if life.add_end < run.1 => run.1 = run.1.max(until(life)),
-            _ => runs.push((life.add_end, until(life), index)),
+            Some(run) if span.add_end < run.1 => run.1 = run.1.max(present_until(span)),
+            _ => runs.push((span.add_end, present_until(span), index)),
         }
     }
     let mut next = 0;
     for empty in empties {
-        let (start, end) = ends(&intervals[empty as usize]);
+        let (start, end) = bounds(&intervals[empty as usize]);
         while next < runs.len() && runs[next].1 <= start {
             next += 1;
         }
@@ -206,35 +207,35 @@ fn empties(intervals: &[Interval], lives: Vec<Life>) -> Result<(), Pattern> {
             && begin < start
             && end < until
         {
-            return Err(Pattern::NotEmpty { empty: empty as usize, chain: chain(&lives[first..], start, end) });
+            return Err(Pattern::NotEmpty { empty: empty as usize, chain: chain(&spans[first..], start, end) });
         }
     }
     Ok(())
 }
 
 /// Returns the time until which the value is definitely present, or `u64::MAX` if it is never removed.
-fn until(life: &Life) -> u64 {
-    life.remove_start
+fn present_until(span: &ValueSpan) -> u64 {
+    span.remove_start
 }
 
 /// Returns the fewest additions whose values cover `start..=end` without a gap. Greedily picks the value that stays
 /// longest.
-fn chain(lives: &[Life], start: u64, end: u64) -> Vec<usize> {
+fn chain(spans: &[ValueSpan], start: u64, end: u64) -> Vec<usize> {
     let mut chain = Vec::new();
     let mut reached = start;
     let mut begins_by = start;
-    let mut candidates = lives.iter().peekable();
+    let mut candidates = spans.iter().peekable();
     while reached <= end {
-        let mut best: Option<&Life> = None;
-        while let Some(life) = candidates.next_if(|life| life.add_end < begins_by) {
-            if best.is_none_or(|best| until(best) < until(life)) {
-                best = Some(life);
+        let mut best: Option<&ValueSpan> = None;
+        while let Some(span) = candidates.next_if(|span| span.add_end < begins_by) {
+            if best.is_none_or(|best| present_until(best) < present_until(span)) {
+                best = Some(span);
             }
         }
         let Some(best) = best else { break };
-        if until(best) > reached || chain.is_empty() {
+        if present_until(best) > reached || chain.is_empty() {
             chain.push(best.add as usize);
-            reached = until(best);
+            reached = present_until(best);
         }
         begins_by = reached;
         if reached == u64::MAX {

@@ -8,9 +8,10 @@
 //! faults. `evidence` holds the shared indexes. [`fifo`] is the algorithm behind `queue-linearizable`. `incremental`
 //! checks a long history while it grows.
 
-mod along;
+mod compat;
 pub mod evidence;
 pub mod fifo;
+mod incremental;
 mod liveness;
 pub mod queues;
 mod raft;
@@ -20,20 +21,23 @@ mod tests;
 
 use std::{collections::BTreeSet, time::Duration};
 
-pub use along::{Along, left_of};
 use evidence::{
     ledger::{Ledger, Position},
     verdict::{Judgement, seconds},
 };
 use ferret_history::{EventKind, History, Publishing, QueueRules};
 use ferret_reports::InvariantResult;
+pub use incremental::{IncrementalChecker, pruned_history};
 pub use liveness::is_consumer_timeout;
 use queues::{
-    changes, confirms, count, delivery, expiry, length, letters, linearizability, lock, loss, order, ownership,
-    prefetch, ranks, requeue, settles, temporary,
+    changes, confirms, dead_letter, delivery, delivery_count, dispatch_order, expiry, length, linearizability, lock,
+    loss, order, ownership, prefetch, requeue, settles, temporary,
 };
 use raft::{durability, progress, quorum, replication};
 use serde::{Deserialize, Serialize};
+
+#[doc(hidden)]
+pub use crate::compat::root::*;
 
 /// Returns how often a client acquired a lock while another client still believed that it held the lock.
 pub fn lock_overlaps(history: &History) -> u64 {
@@ -185,7 +189,8 @@ impl Invariant {
             Self::NoAckResurrection => "no message is delivered after its settle has committed",
             Self::SingleOwner => "no message belongs to two consumers at once",
             Self::DeliveryCount => {
-                "each requeue raises a message's delivery count by one, nothing resets it, and the delivery limit is enforced"
+                "each requeue raises a message's delivery count by one, nothing resets it, and the delivery limit \
+                 is enforced"
             }
             Self::SettleApplied => "a queue applies exactly the acks, nacks and rejects that clients send",
             Self::ConfirmProtocol => "each publish has one outcome, and each outcome matches a publish",
@@ -223,25 +228,25 @@ impl Invariant {
 
 /// Returns the invariants to check. An invariant about a feature that the run does not use is omitted unless it is in
 /// `requested`.
-pub fn concerning(history: &History, asked: &BTreeSet<Invariant>) -> Vec<Invariant> {
+pub fn applicable_invariants(history: &History, requested: &BTreeSet<Invariant>) -> Vec<Invariant> {
     let any = |does: &dyn Fn(&QueueRules) -> bool| history.rules.iter().any(does);
     let publishes = |asks: &dyn Fn(&Publishing) -> bool| history.publishing.iter().any(asks);
     let happens = |is: fn(&EventKind) -> bool| history.events.iter().any(|event| is(&event.kind));
-    let concerns = |invariant: &Invariant| match invariant {
+    let applies = |invariant: &Invariant| match invariant {
         Invariant::DeadLetter => any(&|rules| rules.dead_letters.is_some()),
-        Invariant::Ttl => any(&|rules| rules.ttl_ms.is_some()) || publishes(&|how| how.ttl_ms.is_some()),
-        Invariant::Delay => publishes(&|how| how.delay_ms.is_some()),
+        Invariant::Ttl => any(&|rules| rules.ttl_ms.is_some()) || publishes(&|options| options.ttl_ms.is_some()),
+        Invariant::Delay => publishes(&|options| options.delay_ms.is_some()),
         Invariant::Priority => any(&|rules| rules.priorities > 0),
         Invariant::SingleActiveConsumer => any(&|rules| rules.single_active),
         Invariant::MaxLength => any(&|rules| rules.length_max.is_some() || rules.bytes_max.is_some()),
         Invariant::ChangeApplied => {
-            happens(|event| matches!(event, EventKind::ChangeAsked { change, .. } if change.takes_away()))
+            happens(|event| matches!(event, EventKind::ChangeAsked { change, .. } if change.is_removal()))
         }
         Invariant::ConsumerPriority => happens(|event| matches!(event, EventKind::ConsumerPriority { .. })),
         Invariant::TemporaryQueue => happens(|event| matches!(event, EventKind::Temporary { .. })),
         _ => true,
     };
-    Invariant::ALL.into_iter().filter(|invariant| asked.contains(invariant) || concerns(invariant)).collect()
+    Invariant::ALL.into_iter().filter(|invariant| requested.contains(invariant) || applies(invariant)).collect()
 }
 
 /// Checks `history` against each invariant in `names`, in order. Every result is marked as required.
@@ -251,40 +256,42 @@ pub fn concerning(history: &History, asked: &BTreeSet<Invariant>) -> Vec<Invaria
 /// found there remains a violation, and a result that is undecided both there and at the end remains undecided.
 pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Vec<InvariantResult> {
     let ledger = Ledger::new(history);
-    let beyond = ledger.beyond_recovery();
-    let before = beyond.as_ref().map(|beyond| up_to(history, beyond.at));
+    let data_loss = ledger.unrecoverable_loss();
+    let before = data_loss.as_ref().map(|data_loss| history_prefix(history, data_loss.at));
     let before = before.as_ref().map(Ledger::new);
-    let forgetful = beyond.is_some() && ledger.forgetful_election();
-    let came_back = along::came_back(&ledger);
+    let amnesiac_election = data_loss.is_some() && ledger.has_amnesiac_election();
+    let reappeared_at = incremental::pruned_message_reappeared_at(&ledger);
     let judge = |&name: &Invariant| {
-        if let Some(violated) = found_before(history, name) {
+        if let Some(violated) = earlier_violation(history, name) {
             return violated.clone();
         }
-        let excused = is_excused(name, forgetful);
-        let owed = before.as_ref().filter(|_| excused);
-        let mut open = false;
-        if let Some(owed) = owed {
-            let judgement = sentence_of_a_part(owed, config, name);
+        let excused = is_excused(name, amnesiac_election);
+        let prefix = before.as_ref().filter(|_| excused);
+        let mut was_undecided = false;
+        if let Some(prefix) = prefix {
+            let judgement = run_checker_on_prefix(prefix, config, name);
             if judgement.is_violated() {
-                return judgement.into_result(name, owed);
+                return judgement.into_result(name, prefix);
             }
-            open = judgement.is_undecided();
+            was_undecided = judgement.is_undecided();
             if name == Invariant::CommittedStays
-                && let Some(violated) = raft::anew::begun_anew(&ledger)
+                && let Some(violated) = raft::rebootstrap::find_rebootstrap(&ledger)
             {
                 return violated.into_result(name, &ledger);
             }
         }
-        let mut judgement = sentence(&ledger, config, name);
-        if let Some(at) = came_back.filter(|_| follows_messages(name)) {
-            let why = format!(
+        let mut judgement = run_checker(&ledger, config, name);
+        if let Some(at) = reappeared_at.filter(|_| needs_message_history(name)) {
+            let reason = format!(
                 "a message reappeared at {} after its events were pruned; rerun with `--hold all`",
                 seconds(at.0)
             );
-            judgement = judgement.doubted(why);
+            judgement = judgement.downgrade_to_undecided(reason);
         }
-        let judgement = match &beyond {
-            Some(beyond) if excused && !(open && judgement.is_undecided()) => judgement.excused(&beyond.why),
+        let judgement = match &data_loss {
+            Some(data_loss) if excused && !(was_undecided && judgement.is_undecided()) => {
+                judgement.into_not_recoverable(&data_loss.reason)
+            }
             _ => judgement,
         };
         judgement.into_result(name, &ledger)
@@ -297,16 +304,16 @@ pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Ve
 /// Invariants that are local to one node are never excused. Two leaders in one term are excused only after an
 /// `amnesiac_election`, in which a voter had undetected data loss. A node with an empty disk can detect the loss and
 /// must not vote.
-fn is_excused(name: Invariant, forgetful: bool) -> bool {
+fn is_excused(name: Invariant, amnesiac_election: bool) -> bool {
     match name {
         Invariant::ConfirmProtocol | Invariant::NoPhantom | Invariant::Prefetch | Invariant::Durability => false,
-        Invariant::OneLeaderPerTerm => forgetful,
+        Invariant::OneLeaderPerTerm => amnesiac_election,
         _ => true,
     }
 }
 
 /// Returns whether the invariant compares a message's events with earlier events of the same message.
-fn follows_messages(name: Invariant) -> bool {
+fn needs_message_history(name: Invariant) -> bool {
     use Invariant as I;
     matches!(
         name,
@@ -324,24 +331,24 @@ fn follows_messages(name: Invariant) -> bool {
 }
 
 /// Returns a copy of the history before `at`.
-fn up_to(history: &History, at: Position) -> History {
+fn history_prefix(history: &History, at: Position) -> History {
     History { events: history.events[..at].to_vec(), forgotten: history.forgotten.clone(), ..history.without_events() }
 }
 
 /// Returns the violation of the invariant that incremental checking found during the run, if any.
-fn found_before(history: &History, name: Invariant) -> Option<&InvariantResult> {
+fn earlier_violation(history: &History, name: Invariant) -> Option<&InvariantResult> {
     history.forgotten.violated.iter().find(|result| result.name == name.name())
 }
 
 /// Checks one invariant on a prefix of the history, skipping the checks that apply only after the heal.
-fn sentence_of_a_part(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judgement {
+fn run_checker_on_prefix(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judgement {
     match name {
-        Invariant::Liveness => liveness::owed_during_faults(ledger, config),
-        _ => sentence(ledger, config, name),
+        Invariant::Liveness => liveness::check_during_faults(ledger, config),
+        _ => run_checker(ledger, config, name),
     }
 }
 
-fn sentence(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judgement {
+fn run_checker(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judgement {
     match name {
         Invariant::NoConfirmedLoss => loss::no_confirmed_loss(ledger),
         Invariant::NoPhantom => delivery::no_phantom(ledger),
@@ -349,7 +356,7 @@ fn sentence(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judge
         Invariant::AttemptsBound => delivery::attempts_bound(ledger),
         Invariant::NoAckResurrection => ownership::no_ack_resurrection(ledger),
         Invariant::SingleOwner => ownership::single_owner(ledger),
-        Invariant::DeliveryCount => count::delivery_count(ledger),
+        Invariant::DeliveryCount => delivery_count::delivery_count(ledger),
         Invariant::SettleApplied => settles::settle_applied(ledger),
         Invariant::ConfirmProtocol => confirms::confirm_protocol(ledger),
         Invariant::LogMatching => progress::log_matching(ledger),
@@ -364,11 +371,11 @@ fn sentence(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judge
         Invariant::Quorum => quorum::quorum(ledger),
         Invariant::Durability => durability::durability(ledger),
         Invariant::Lock => lock::lock(ledger),
-        Invariant::DeadLetter => letters::dead_letter(ledger),
+        Invariant::DeadLetter => dead_letter::dead_letter(ledger),
         Invariant::Ttl => expiry::ttl(ledger),
         Invariant::Delay => expiry::delay(ledger),
-        Invariant::Priority => ranks::priority(ledger),
-        Invariant::SingleActiveConsumer => ranks::single_active_consumer(ledger),
+        Invariant::Priority => dispatch_order::priority(ledger),
+        Invariant::SingleActiveConsumer => dispatch_order::single_active_consumer(ledger),
         Invariant::MaxLength => length::max_length(ledger),
         Invariant::ConsumerPriority => liveness::consumer_priority(ledger),
         Invariant::TemporaryQueue => temporary::temporary_queue(ledger, config),

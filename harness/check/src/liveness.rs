@@ -2,7 +2,7 @@
 //!
 //! These checks also apply during faults, regardless of how the run ends:
 //! - after each log entry, no message is ready while a consumer has credit (see [`starvation`]);
-//! - a leader whose disk is stalled steps down within the bound (see [`stalled_leader`]);
+//! - a leader whose disk is stalled steps down within the bound (see [`check_stalled_leader`]);
 //! - a node that is asked to stop exits in time (see [`slow_shutdown`]);
 //! - a queue with a stable leader requeues the messages assigned to a node that is down (see [`orphaned_messages`]);
 //! - with a healthy majority of voters, a queue keeps committing (see [`stalled_queue`]), and every queue and the
@@ -28,25 +28,25 @@
 
 mod admission;
 mod blocked;
-mod fallen;
-mod forgotten;
-mod gone;
-mod kept;
+mod consumer_timeout;
+mod detached_consumers;
+mod disk_usage;
+mod exited_nodes;
 mod leaderless;
-mod lingering;
-pub(crate) mod parted;
-mod stalled;
-mod standstill;
+mod orphaned_messages;
+mod slow_shutdown;
+mod stalled_leader;
+mod stalled_queue;
 mod starvation;
+mod stuck_dead_letters;
 mod unanswered;
-mod unburied;
-mod unreclaimed;
+pub(crate) mod unexplained_disconnects;
 mod unsent;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use consumer_timeout::is_consumer_timeout;
 use ferret_history::{EventKind, PublishOutcome, nanos};
-pub use kept::is_consumer_timeout;
 pub(crate) use starvation::consumer_priority;
 use warren_platform::{GroupId, NodeId, Observation};
 
@@ -58,248 +58,249 @@ use crate::{
         verdict::{Judgement, Witness, seconds},
     },
     liveness::{
-        admission::admission,
-        blocked::{held_back_for_nothing, never_let_on},
-        fallen::{Fall, fallen},
-        forgotten::forgotten,
-        gone::held_by_the_gone,
-        kept::kept_for_ever,
-        leaderless::leaderless,
-        lingering::lingering,
-        parted::parted,
-        stalled::stalled_leader,
-        standstill::standstill,
-        starvation::{Holder, Key, Mirrored, mirror},
-        unanswered::unanswered,
-        unburied::unburied,
-        unreclaimed::unreclaimed,
-        unsent::unsent,
+        admission::check_admission,
+        blocked::{check_unblocked, find_blocked_while_empty},
+        consumer_timeout::check_consumer_timeout,
+        detached_consumers::check_consumers_attached,
+        disk_usage::check_disk_usage,
+        exited_nodes::{NodeExit, unexplained_exits},
+        leaderless::check_leaderless,
+        orphaned_messages::check_orphaned_messages,
+        slow_shutdown::check_shutdown_time,
+        stalled_leader::check_stalled_leader,
+        stalled_queue::check_stalled_queue,
+        starvation::{ConsumerKey, Holder, ReplayResult, replay_queues},
+        stuck_dead_letters::check_dead_letters_forwarded,
+        unanswered::find_unanswered_publish,
+        unexplained_disconnects::check_disconnects,
+        unsent::check_assignments_sent,
     },
     queues::{
-        drained::{Emptied, emptied},
-        unheeded::unheeded,
+        drained::{DrainProof, drain_proof},
+        ignored_settles::check_settle_deadlines,
     },
 };
 
 const UNIT: &str = "obligations";
 
 /// After a channel closes, its unacked messages must be requeued within the liveness bound divided by this value.
-const CLOSE_PART: u64 = 4;
+const CLOSE_BOUND_DIVISOR: u64 = 4;
 
 /// A consumer with credit must be served within the liveness bound divided by this value.
-const ATTACH_PART: u64 = 2;
+const ATTACH_BOUND_DIVISOR: u64 = 2;
 
 pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let running = ledger.running();
     let Some(healed) = ledger.healed else {
-        return match cannot_recover(ledger, &running, &BTreeMap::new()) {
+        return match unrecoverable_reason(ledger, &running, &BTreeMap::new()) {
             Some(reason) => Judgement::not_recoverable(0, UNIT, reason),
             None => Judgement::undecided(0, UNIT, "the history ends before the faults were healed".to_owned()),
         };
     };
     let bound = nanos(config.liveness_bound);
-    let DuringFaults { checked, held, attached, broken } = DuringFaults::of(ledger, bound);
-    if let Some(witness) = broken {
+    let DuringFaults { checked, held, attached, violation } = DuringFaults::check(ledger, bound);
+    if let Some(witness) = violation {
         return Judgement::violated(checked, UNIT, witness);
     }
-    let fallen = fallen(ledger, &running, healed);
-    if let Some(reason) = cannot_recover(ledger, &running, &fallen) {
+    let exits = unexplained_exits(ledger, &running, healed);
+    if let Some(reason) = unrecoverable_reason(ledger, &running, &exits) {
         return Judgement::not_recoverable(checked, UNIT, reason);
     }
-    let there = all_there(ledger, healed);
-    let owed = there.saturating_add(bound);
+    let start = recovery_start(ledger, healed);
+    let bound_end = start.saturating_add(bound);
     let end = ledger.end().0;
     // A run may end before the bound expires. It passes if all work is done. Unfinished work is not yet late, so it
     // makes the verdict undecided.
-    let early = end < owed;
-    let (due, patience) = if early { (end, 0) } else { (owed, bound) };
-    let mut watch = Watch { ledger, running, healed, due, patience, end, checked };
-    let broken = watch
-        .members(&fallen)
-        .or_else(|| unanswered(ledger, bound))
-        .or_else(|| watch.outcomes())
-        .or_else(|| watch.leaders())
-        .or_else(|| watch.convergence())
-        .or_else(|| watch.orphans())
-        .or_else(|| watch.forgotten())
-        .or_else(|| watch.abandoned(&held, &attached))
-        .or_else(|| watch.blocked())
-        .or_else(|| held_back_for_nothing(ledger, there))
-        .or_else(|| watch.of_clients(bound));
-    let (disks, overfull) = unreclaimed(ledger, bound);
-    watch.checked += disks;
+    let early = end < bound_end;
+    let (deadline, timeout) = if early { (end, 0) } else { (bound_end, bound) };
+    let mut checker = RecoveryChecker { ledger, running, healed, deadline, timeout, end, checked };
+    let violation = checker
+        .check_members(&exits)
+        .or_else(|| find_unanswered_publish(ledger, bound))
+        .or_else(|| checker.check_publish_outcomes())
+        .or_else(|| checker.check_leaders())
+        .or_else(|| checker.check_convergence())
+        .or_else(|| checker.check_orphans())
+        .or_else(|| checker.check_consumers())
+        .or_else(|| checker.check_closed_channels(&held, &attached))
+        .or_else(|| checker.check_blocked())
+        .or_else(|| find_blocked_while_empty(ledger, start))
+        .or_else(|| checker.check_clients(bound));
+    let (disks, overfull) = check_disk_usage(ledger, bound);
+    checker.checked += disks;
     let since_heal = seconds(end.saturating_sub(ledger.time(healed).0));
     // Disk space is reclaimed continuously, so excess usage is a violation even if the run ends before the bound.
-    if let (None, Some(witness)) = (&broken, overfull) {
-        return Judgement::violated(watch.checked, UNIT, witness);
+    if let (None, Some(witness)) = (&violation, overfull) {
+        return Judgement::violated(checker.checked, UNIT, witness);
     }
-    match (broken, emptied(ledger)) {
+    match (violation, drain_proof(ledger)) {
         (Some(witness), _) if early => {
             let reason = format!(
                 "{}; but the run ended {since_heal} after the heal, before the bound of {}",
-                witness.sentence,
+                witness.explanation,
                 seconds(bound)
             );
-            Judgement::undecided(watch.checked, UNIT, reason)
+            Judgement::undecided(checker.checked, UNIT, reason)
         }
-        (Some(witness), _) => Judgement::violated(watch.checked, UNIT, witness),
-        (None, Err(reason)) => Judgement::undecided(watch.checked, UNIT, reason),
-        (None, Ok(Emptied { without, .. })) => Judgement::holds_with(watch.checked, UNIT, without),
+        (Some(witness), _) => Judgement::violated(checker.checked, UNIT, witness),
+        (None, Err(reason)) => Judgement::undecided(checker.checked, UNIT, reason),
+        (None, Ok(DrainProof { skipped_nodes: without, .. })) => Judgement::holds_with(checker.checked, UNIT, without),
     }
 }
 
 /// Runs only the liveness checks that also apply during faults. Used on a prefix of the history.
-pub(crate) fn owed_during_faults(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
-    let DuringFaults { checked, broken, .. } = DuringFaults::of(ledger, nanos(config.liveness_bound));
-    Judgement::unless(checked, UNIT, broken)
+pub(crate) fn check_during_faults(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
+    let DuringFaults { checked, violation, .. } = DuringFaults::check(ledger, nanos(config.liveness_bound));
+    Judgement::from_witness(checked, UNIT, violation)
 }
 
 /// Runs the liveness checks for a run in progress: the checks that apply during faults, and the checks on messages that
 /// are about to be pruned.
-pub(crate) fn owed_so_far(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
+pub(crate) fn check_in_progress(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let bound = nanos(config.liveness_bound);
-    let DuringFaults { checked, broken, .. } = DuringFaults::of(ledger, bound);
-    let (served, wronged) = owed_to_clients(ledger, bound);
-    Judgement::unless(checked + served, UNIT, broken.or(wronged))
+    let DuringFaults { checked, violation, .. } = DuringFaults::check(ledger, bound);
+    let (served, client_violation) = check_client_progress(ledger, bound);
+    Judgement::from_witness(checked + served, UNIT, violation.or(client_violation))
 }
 
 /// Checks deliveries, settles, disconnects and the consumer timeout. Returns the number of cases checked and the first
 /// violation.
-fn owed_to_clients(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
-    let (given, stuck) = unsent(ledger, bound / ATTACH_PART);
+fn check_client_progress(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
+    let (assignment, stuck) = check_assignments_sent(ledger, bound / ATTACH_BOUND_DIVISOR);
     // Allow the full bound, because a lost command is resent only after a delay and may be lost again.
-    let (settled, lost) = unheeded(ledger, bound);
-    let (channels, parted) = parted(ledger);
-    let (taken, kept) = kept_for_ever(ledger);
-    (given + settled + channels + taken, stuck.or(lost).or(parted).or(kept))
+    let (settled, lost) = check_settle_deadlines(ledger, bound);
+    let (channels, disconnect) = check_disconnects(ledger);
+    let (taken, kept) = check_consumer_timeout(ledger);
+    (assignment + settled + channels + taken, stuck.or(lost).or(disconnect).or(kept))
 }
 
 /// The results of the liveness checks that also apply during faults, regardless of how the run ends.
 struct DuringFaults {
     checked: u64,
     held: BTreeMap<(GroupId, u64), Holder>,
-    attached: BTreeMap<(GroupId, Key), Position>,
-    broken: Option<Witness>,
+    attached: BTreeMap<(GroupId, ConsumerKey), Position>,
+    violation: Option<Witness>,
 }
 
 impl DuringFaults {
-    fn of(ledger: &Ledger<'_>, bound: u64) -> Self {
-        let Mirrored { checked, starved, held, attached } = mirror(ledger);
-        let (synced, stalled) = stalled_leader(ledger, bound);
-        let (gone, kept) = held_by_the_gone(ledger, bound);
-        let (moved, stands) = standstill(ledger, bound);
-        let (led, awaited) = leaderless(ledger, bound);
-        let (stopped, lingers) = lingering(ledger);
-        let broken = starved.or(stalled).or(kept).or(stands).or(awaited).or(lingers);
-        Self { checked: checked + synced + gone + moved + led + stopped, held, attached, broken }
+    fn check(ledger: &Ledger<'_>, bound: u64) -> Self {
+        let ReplayResult { checked, starved, held, attached } = replay_queues(ledger);
+        let (synced, stalled) = check_stalled_leader(ledger, bound);
+        let (gone, kept) = check_orphaned_messages(ledger, bound);
+        let (moved, stalled_queue) = check_stalled_queue(ledger, bound);
+        let (led, no_leader) = check_leaderless(ledger, bound);
+        let (stopped, slow_shutdown) = check_shutdown_time(ledger);
+        let violation = starved.or(stalled).or(kept).or(stalled_queue).or(no_leader).or(slow_shutdown);
+        Self { checked: checked + synced + gone + moved + led + stopped, held, attached, violation }
     }
 }
 
 /// Returns the reason why the cluster has no majority to recover with after the heal, if any.
-fn cannot_recover(
+fn unrecoverable_reason(
     ledger: &Ledger<'_>,
     running: &BTreeMap<NodeId, Option<Position>>,
-    fallen: &BTreeMap<NodeId, Fall<'_>>,
+    exits: &BTreeMap<NodeId, NodeExit<'_>>,
 ) -> Option<String> {
     let gone: BTreeSet<NodeId> = running
         .iter()
-        .filter(|(node, since)| since.is_none() && !fallen.contains_key(node))
+        .filter(|(node, since)| since.is_none() && !exits.contains_key(node))
         .map(|(node, _)| *node)
         .collect();
     if !running.is_empty() && gone.len() * 2 >= running.len() {
         let (gone, all) = (gone.len(), running.len());
         return Some(format!("{gone} of {all} nodes are down at the end, so no majority can form"));
     }
-    let bereft = ledger.majority_of_voters_among(|node, group| gone.contains(&node) || ledger.lacks(node, group));
-    if let Some(group) = bereft {
+    let without_quorum =
+        ledger.group_without_quorum(|node, group| gone.contains(&node) || ledger.is_missing_data(node, group));
+    if let Some(group) = without_quorum {
         let group = ledger.group(group);
         return Some(format!("at least half of the voters of {group} are down or missing data at the end"));
     }
-    ledger.majority_lost().map(|beyond| beyond.why.clone())
+    ledger.majority_lost().map(|loss| loss.reason.clone())
 }
 
-struct Watch<'a, 'h> {
+struct RecoveryChecker<'a, 'h> {
     ledger: &'a Ledger<'h>,
     /// The position of each node's last start, or `None` if the node is down at the end.
     running: BTreeMap<NodeId, Option<Position>>,
     healed: Position,
     /// The time by which the cluster must have recovered, in virtual nanoseconds.
-    due: u64,
+    deadline: u64,
     /// The time allowed for a single operation, in virtual nanoseconds.
-    patience: u64,
+    timeout: u64,
     end: u64,
     checked: u64,
 }
 
-impl Watch<'_, '_> {
+impl RecoveryChecker<'_, '_> {
     /// Checks that every member is running, unless a fault explains its exit.
-    fn members(&mut self, fallen: &BTreeMap<NodeId, Fall<'_>>) -> Option<Witness> {
+    fn check_members(&mut self, exits: &BTreeMap<NodeId, NodeExit<'_>>) -> Option<Witness> {
         self.checked += self.running.len() as u64;
-        let (node, fall) = fallen.first_key_value()?;
-        let reason = fall.reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
-        let sentence = format!(
+        let (node, exit) = exits.first_key_value()?;
+        let reason = exit.reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
+        let explanation = format!(
             "{node} exited at {}{reason} and was down at the end, although no fault had destroyed its fsynced data",
-            self.ledger.clock(fall.at)
+            self.ledger.clock(exit.at)
         );
-        Some(Witness { sentence, events: vec![fall.at, self.healed] })
+        Some(Witness { explanation, events: vec![exit.at, self.healed] })
     }
 
     /// Checks that every blocked publisher was unblocked in time.
-    fn blocked(&mut self) -> Option<Witness> {
-        let (checked, broken) = never_let_on(self.ledger, self.due, self.patience);
+    fn check_blocked(&mut self) -> Option<Witness> {
+        let (checked, violation) = check_unblocked(self.ledger, self.deadline, self.timeout);
         self.checked += checked;
-        broken
+        violation
     }
 
     /// Runs the client-facing checks that apply whenever no fault is active. `bound` is in virtual nanoseconds.
-    fn of_clients(&mut self, bound: u64) -> Option<Witness> {
+    fn check_clients(&mut self, bound: u64) -> Option<Witness> {
         let ledger = self.ledger;
-        let (knocked, shut) = admission(ledger, &self.running, self.due);
-        let (served, wronged) = owed_to_clients(ledger, bound);
-        let (letters, unburied) = unburied(ledger, bound);
-        self.checked += knocked + served + letters;
-        wronged.or(shut).or(unburied)
+        let (probed, refused) = check_admission(ledger, &self.running, self.deadline);
+        let (served, client_violation) = check_client_progress(ledger, bound);
+        let (dead_letters, stuck) = check_dead_letters_forwarded(ledger, bound);
+        self.checked += probed + served + dead_letters;
+        client_violation.or(refused).or(stuck)
     }
 
-    fn outcomes(&mut self) -> Option<Witness> {
+    fn check_publish_outcomes(&mut self) -> Option<Witness> {
         let ledger = self.ledger;
         for attempt in &ledger.attempts {
-            let due = self.due.max(ledger.time(attempt.published).0.saturating_add(self.patience));
+            let deadline = self.deadline.max(ledger.time(attempt.published).0.saturating_add(self.timeout));
             let lost = ledger.channels.get(&attempt.channel).and_then(|channel| channel.lost);
-            if due > self.end || lost.is_some_and(|at| ledger.time(at).0 <= due) {
+            if deadline > self.end || lost.is_some_and(|at| ledger.time(at).0 <= deadline) {
                 continue;
             }
             let answered = match attempt.outcome {
                 None => false,
                 // The publisher stopped waiting before the deadline, so this publish cannot be checked.
-                Some((PublishOutcome::Unknown, at)) if ledger.time(at).0 < due => continue,
-                Some((_, at)) => ledger.time(at).0 <= due,
+                Some((PublishOutcome::Unknown, at)) if ledger.time(at).0 < deadline => continue,
+                Some((_, at)) => ledger.time(at).0 <= deadline,
             };
             self.checked += 1;
             if !answered {
-                let sentence = format!(
+                let explanation = format!(
                     "{} was published at {} on a channel that stayed open; {} after the heal it had no outcome",
                     ledger.message(attempt.id),
                     ledger.clock(attempt.published),
-                    seconds(due.saturating_sub(ledger.time(self.healed).0))
+                    seconds(deadline.saturating_sub(ledger.time(self.healed).0))
                 );
                 let mut events = vec![attempt.published, self.healed];
                 events.extend(attempt.outcome.map(|(_, at)| at));
-                return Some(Witness { sentence, events });
+                return Some(Witness { explanation, events });
             }
         }
         None
     }
 
     /// Checks that every group has a leader at some time after the recovery deadline.
-    fn leaders(&mut self) -> Option<Witness> {
+    fn check_leaders(&mut self) -> Option<Witness> {
         let ledger = self.ledger;
         let mut groups: BTreeMap<GroupId, Leadership> = BTreeMap::new();
         for (at, event) in ledger.history.events.iter().enumerate() {
-            let late = event.at.0 > self.due;
+            let late = event.at.0 > self.deadline;
             match &event.kind {
                 EventKind::NodeUp { node } | EventKind::NodeDown { node, .. } => {
-                    groups.values_mut().for_each(|group| group.leave(*node, late, at));
+                    groups.values_mut().for_each(|group| group.remove_leader(*node, late, at));
                 }
                 EventKind::Observed { node, observation } => match *observation {
                     Observation::GroupOpened { group, .. } => {
@@ -311,10 +312,10 @@ impl Watch<'_, '_> {
                     Observation::BecameLeader { group, .. } => {
                         let group = groups.entry(group).or_default();
                         group.leaders.insert(*node);
-                        group.served |= late;
+                        group.led_after_deadline |= late;
                     }
                     Observation::SteppedDown { group, .. } | Observation::GroupClosed { group } => {
-                        groups.entry(group).or_default().leave(*node, late, at);
+                        groups.entry(group).or_default().remove_leader(*node, late, at);
                     }
                     _ => {}
                 },
@@ -323,21 +324,22 @@ impl Watch<'_, '_> {
         }
         groups.retain(|group, _| !ledger.is_deleted(*group));
         self.checked += groups.len() as u64;
-        let (group, state) = groups.into_iter().find(|(_, group)| !group.served && group.leaders.is_empty())?;
-        let since = state.left.map_or("ever".to_owned(), |at| format!("since {}", ledger.clock(at)));
-        let sentence = format!(
+        let (group, state) =
+            groups.into_iter().find(|(_, group)| !group.led_after_deadline && group.leaders.is_empty())?;
+        let since = state.lost_at.map_or("ever".to_owned(), |at| format!("since {}", ledger.clock(at)));
+        let explanation = format!(
             "{} had no leader {since}, although the faults were healed at {} and a majority is running",
             ledger.group(group),
             ledger.clock(self.healed)
         );
-        Some(Witness { sentence, events: state.left.into_iter().chain([self.healed]).collect() })
+        Some(Witness { explanation, events: state.lost_at.into_iter().chain([self.healed]).collect() })
     }
 
     /// Checks that every running replica has applied the entries that any replica had applied one liveness bound before
     /// the end.
-    fn convergence(&mut self) -> Option<Witness> {
+    fn check_convergence(&mut self) -> Option<Witness> {
         let ledger = self.ledger;
-        let settled = self.end - self.patience;
+        let settled = self.end - self.timeout;
         let mut goal: BTreeMap<GroupId, (u64, Position)> = BTreeMap::new();
         let mut reached: BTreeMap<(NodeId, GroupId), u64> = BTreeMap::new();
         for (at, node, observation) in ledger.observations() {
@@ -367,14 +369,14 @@ impl Watch<'_, '_> {
                 self.checked += 1;
                 let reached = reached.get(&(node, group)).copied().unwrap_or(0);
                 if reached < goal {
-                    let sentence = format!(
-                        "entry {goal} of {} was applied at {}, but {node}, which is running, had applied only up to {reached} \
-                         at the end, {} later",
+                    let explanation = format!(
+                        "entry {goal} of {} was applied at {}, but {node}, which is running, had applied only up to \
+                         {reached} at the end, {} later",
                         ledger.group(group),
                         ledger.clock(at),
                         seconds(self.end.saturating_sub(ledger.time(at).0))
                     );
-                    return Some(Witness { sentence, events: vec![self.healed, at] });
+                    return Some(Witness { explanation, events: vec![self.healed, at] });
                 }
             }
         }
@@ -382,7 +384,7 @@ impl Watch<'_, '_> {
     }
 
     /// Checks that no message is still assigned to a node process that exited more than the timeout ago.
-    fn orphans(&mut self) -> Option<Witness> {
+    fn check_orphans(&mut self) -> Option<Witness> {
         let ledger = self.ledger;
         // The assigned messages according to each replica's events since its last restart or snapshot.
         let mut held: BTreeMap<(NodeId, GroupId), BTreeMap<u64, (NodeId, Position)>> = BTreeMap::new();
@@ -417,7 +419,7 @@ impl Watch<'_, '_> {
         }
         let mut ended: BTreeMap<NodeId, Position> = BTreeMap::new();
         for crash in &ledger.crashes {
-            let requeue_by = self.due.max(ledger.time(crash.at).0.saturating_add(self.patience));
+            let requeue_by = self.deadline.max(ledger.time(crash.at).0.saturating_add(self.timeout));
             if requeue_by <= self.end {
                 ended.insert(crash.node, crash.at);
             }
@@ -429,23 +431,24 @@ impl Watch<'_, '_> {
                 (assigned < ended).then_some((message, owner, assigned, ended))
             });
             if let Some((message, owner, assigned, ended)) = orphan {
-                let sentence = format!(
+                let explanation = format!(
                     "message {message} of {} is still assigned to a channel of {owner}, whose process ended at {} \
                      (according to {node})",
                     ledger.group(group),
                     ledger.clock(ended)
                 );
-                return Some(Witness { sentence, events: vec![assigned, ended, self.healed] });
+                return Some(Witness { explanation, events: vec![assigned, ended, self.healed] });
             }
         }
         None
     }
 }
 
-impl Watch<'_, '_> {
+impl RecoveryChecker<'_, '_> {
     /// Checks that queues serve every consumer that has had enough time to be attached.
-    fn forgotten(&mut self) -> Option<Witness> {
-        let (checked, witness) = forgotten(self.ledger, self.due, self.patience / ATTACH_PART);
+    fn check_consumers(&mut self) -> Option<Witness> {
+        let (checked, witness) =
+            check_consumers_attached(self.ledger, self.deadline, self.timeout / ATTACH_BOUND_DIVISOR);
         self.checked += checked;
         witness
     }
@@ -454,10 +457,10 @@ impl Watch<'_, '_> {
     ///
     /// The broker has the full bound to detect a channel lost before the heal. A channel that ended later was closed
     /// explicitly, so it needs no detection time.
-    fn abandoned(
+    fn check_closed_channels(
         &mut self,
         held: &BTreeMap<(GroupId, u64), Holder>,
-        attached: &BTreeMap<(GroupId, Key), Position>,
+        attached: &BTreeMap<(GroupId, ConsumerKey), Position>,
     ) -> Option<Witness> {
         let ledger = self.ledger;
         let mut left: BTreeMap<NodeId, Option<Position>> = BTreeMap::new();
@@ -472,24 +475,24 @@ impl Watch<'_, '_> {
         let consumers = attached.iter().map(|(&(group, (node, channel, _)), &since)| {
             (format!("{} still serves a consumer of", ledger.group(group)), node, channel, since)
         });
-        let grace = self.patience / CLOSE_PART;
+        let grace = self.timeout / CLOSE_BOUND_DIVISOR;
         for (what, node, channel, since) in messages.chain(consumers) {
             let Some(&Some(last)) = left.get(&node) else { continue };
-            if self.due.max(ledger.time(last).0.saturating_add(grace)) > self.end {
+            if self.deadline.max(ledger.time(last).0.saturating_add(grace)) > self.end {
                 continue;
             }
             self.checked += 1;
             if since < last {
-                return Some(match self.owner_left(node, channel, since) {
+                return Some(match self.client_disconnect(node, channel, since) {
                     Some((client, lost)) => Witness {
-                        sentence: format!(
+                        explanation: format!(
                             "{what} channel {channel} of {node} at the end, although {client} left it at {}",
                             ledger.clock(lost)
                         ),
                         events: vec![lost],
                     },
                     None => Witness {
-                        sentence: format!(
+                        explanation: format!(
                             "{what} channel {channel} of {node}, whose last client left at {}",
                             ledger.clock(last)
                         ),
@@ -503,18 +506,18 @@ impl Watch<'_, '_> {
 
     /// Returns the name of the client that had channel `number` on `node` at `at`, and the position at which it lost
     /// the channel.
-    fn owner_left(&self, node: NodeId, number: u64, at: Position) -> Option<(String, Position)> {
-        let (channel, _) = pairing::at(&pairing::pair(self.ledger), node, number, at)?;
+    fn client_disconnect(&self, node: NodeId, number: u64, at: Position) -> Option<(String, Position)> {
+        let (channel, _) = pairing::at(&pairing::broker_channels(self.ledger), node, number, at)?;
         Some((self.ledger.client(channel), self.ledger.channels.get(&channel)?.lost?))
     }
 }
 
 /// Returns the time, in virtual nanoseconds, by which all faults were healed and the nodes that were down had
 /// restarted. A node that exited while an operator was removing it restarts later than the heal.
-fn all_there(ledger: &Ledger<'_>, healed: Position) -> u64 {
+fn recovery_start(ledger: &Ledger<'_>, healed: Position) -> u64 {
     let mut down: BTreeSet<NodeId> = BTreeSet::new();
     let mut last = healed;
-    for (at, event) in ledger.outside_events() {
+    for (at, event) in ledger.external_events() {
         match event.kind {
             EventKind::NodeDown { node, .. } if at < healed => drop(down.insert(node)),
             EventKind::NodeUp { node } if down.remove(&node) => last = last.max(at),
@@ -528,16 +531,16 @@ fn all_there(ledger: &Ledger<'_>, healed: Position) -> u64 {
 struct Leadership {
     leaders: BTreeSet<NodeId>,
     /// Whether the group had a leader after the recovery deadline.
-    served: bool,
+    led_after_deadline: bool,
     /// The position at which the group last lost a leader.
-    left: Option<Position>,
+    lost_at: Option<Position>,
 }
 
 impl Leadership {
-    fn leave(&mut self, node: NodeId, late: bool, at: Position) {
+    fn remove_leader(&mut self, node: NodeId, late: bool, at: Position) {
         if self.leaders.remove(&node) {
-            self.served |= late;
-            self.left = Some(at);
+            self.led_after_deadline |= late;
+            self.lost_at = Some(at);
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::Narrator;
 
 /// Maximum time to detect a lost client connection, in nanoseconds: two heartbeat intervals plus the cleanup that
 /// follows.
-const NOTICED: u64 = 15_000_000_000;
+const DISCONNECT_DETECTION_NS: u64 = 15_000_000_000;
 
 impl Narrator<'_> {
     /// Returns one sentence for each witness event whose cause is known.
@@ -17,18 +17,18 @@ impl Narrator<'_> {
         let mut causes: Vec<String> = Vec::new();
         for at in result.witness.iter().filter_map(|event| self.position(event)) {
             let EventKind::Observed { observation, .. } = &self.ledger.history.events[at].kind else { continue };
-            let told = match *observation {
+            let cause = match *observation {
                 Observation::ConsumerDetached { group, owner, channel, .. } => {
                     let what = format!("{} stopped serving channel {channel} of {owner}", self.ledger.group(group));
-                    Some((what, self.taken_away(at, group, owner, channel)))
+                    Some((what, self.release_reason(at, group, owner, channel)))
                 }
                 Observation::Requeued { group, message } => self.holder(at, group, message).map(|(owner, channel)| {
                     let what = format!("{} requeued message {message}", self.ledger.group(group));
-                    (what, self.taken_away(at, group, owner, channel))
+                    (what, self.release_reason(at, group, owner, channel))
                 }),
                 _ => None,
             };
-            let Some((what, why)) = told else { continue };
+            let Some((what, why)) = cause else { continue };
             let sentence = format!("At {} {what}: {why}.", self.ledger.clock(at));
             if !causes.contains(&sentence) {
                 causes.push(sentence);
@@ -38,34 +38,35 @@ impl Narrator<'_> {
     }
 
     /// Returns the position of a witness event in the history.
-    fn position(&self, told: &WitnessEvent) -> Option<Position> {
+    fn position(&self, witness_event: &WitnessEvent) -> Option<Position> {
         let events = &self.ledger.history.events;
-        let first = events.partition_point(|event| event.at.0 < told.at_ns);
-        let same_time = events[first..].iter().take_while(|event| event.at.0 == told.at_ns).count();
-        (first..first + same_time).find(|at| self.ledger.line(*at) == *told)
+        let first = events.partition_point(|event| event.at.0 < witness_event.at_ns);
+        let same_time = events[first..].iter().take_while(|event| event.at.0 == witness_event.at_ns).count();
+        (first..first + same_time).find(|at| self.ledger.format_event(*at) == *witness_event)
     }
 
     /// Returns the node and channel to which `message` was last assigned before `at`.
     fn holder(&self, at: Position, group: GroupId, message: u64) -> Option<(NodeId, u64)> {
-        let tape = self.ledger.tape().queues.get(&group)?;
-        let given = tape.facts.iter().take_while(|fact| fact.at < at).filter_map(|fact| match *fact.what {
-            Observation::Assigned { message: of, owner, channel, .. } if of == message => Some((owner, channel)),
-            _ => None,
-        });
-        given.last()
+        let log = self.ledger.applied_log().queues.get(&group)?;
+        let assignments =
+            log.effects.iter().take_while(|fact| fact.at < at).filter_map(|fact| match *fact.observation {
+                Observation::Assigned { message: of, owner, channel, .. } if of == message => Some((owner, channel)),
+                _ => None,
+            });
+        assignments.last()
     }
 
     /// Explains why a queue detached a channel's consumer, or requeued the channel's messages, at `at`.
-    fn taken_away(&self, at: Position, group: GroupId, owner: NodeId, channel: u64) -> String {
+    fn release_reason(&self, at: Position, group: GroupId, owner: NodeId, channel: u64) -> String {
         let ledger = &self.ledger;
-        let facts = ledger.tape().queues.get(&group).map(|tape| &tape.facts[..]).unwrap_or_default();
+        let facts = ledger.applied_log().queues.get(&group).map(|log| &log.effects[..]).unwrap_or_default();
         let entry = facts.iter().skip_while(|fact| fact.at < at);
-        let mut entry = entry.take_while(|fact| !matches!(fact.what, Observation::Applied { .. }));
-        let revoked = |what: &Observation| matches!(*what, Observation::Revoked { owner: of, channel: the, .. } if (of, the) == (owner, channel));
-        if entry.any(|fact| revoked(fact.what)) {
+        let mut entry = entry.take_while(|fact| !matches!(fact.observation, Observation::Applied { .. }));
+        let revoked = |what: &Observation| matches!(*what, Observation::Revoked { owner: of, channel: revoked_channel, .. } if (of, revoked_channel) == (owner, channel));
+        if entry.any(|fact| revoked(fact.observation)) {
             return format!("it had declared {owner} lost, because that node timed out or was removed");
         }
-        let pairs = self.pairs.get_or_init(|| pairing::pair(ledger));
+        let pairs = self.pairs.get_or_init(|| pairing::broker_channels(ledger));
         let Some((id, opened)) = pairing::at(pairs, owner, channel, at) else {
             return format!("the history does not show which client owned channel {channel} of {owner}");
         };
@@ -75,7 +76,8 @@ impl Narrator<'_> {
         }
         let client = ledger.client(id);
         let lost = ledger.channels.get(&id).and_then(|channel| channel.lost);
-        let lost = lost.filter(|lost| ledger.time(*lost).0 <= ledger.time(at).0.saturating_add(NOTICED));
+        let lost =
+            lost.filter(|lost| ledger.time(*lost).0 <= ledger.time(at).0.saturating_add(DISCONNECT_DETECTION_NS));
         match lost.map(|lost| (lost, &ledger.history.events[lost].kind)) {
             Some((lost, EventKind::ChannelLost { reason, .. })) => {
                 format!("the channel belonged to {client}, which lost it at {} ({reason})", ledger.clock(lost))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_check::{Along, CheckConfig};
+use ferret_check::{CheckConfig, IncrementalChecker};
 use ferret_history::{ClientId, Event, EventKind, History};
 use ferret_reports::RunRecord;
 use ferret_scenario::Scenario;
@@ -14,7 +14,7 @@ const BATCH: usize = 1 << 16;
 /// Discards old events as the run did, but keeps the events around witnesses and around messages named by a violation
 /// or by the user.
 pub struct Excerpt {
-    along: Along,
+    checker: IncrementalChecker,
     batch: Vec<Event>,
     batch_max: usize,
     /// The messages to keep, by publisher and sequence number. `numbers` identifies further messages by their number in
@@ -39,9 +39,9 @@ impl Excerpt {
         let numbers = numbers.collect();
         let scenario = Scenario::parse(&record.scenario.path, &record.scenario.text);
         let config = scenario.map(|scenario| CheckConfig { liveness_bound: scenario.run.liveness }).unwrap_or_default();
-        let mut along = Along::new(history, config, hold);
-        record.invariants.iter().for_each(|result| along.keep_witness(&result.witness));
-        Self { along, batch: Vec::new(), batch_max: hold.min(BATCH), names, numbers }
+        let mut checker = IncrementalChecker::new(history, config, hold);
+        record.invariants.iter().for_each(|result| checker.keep_witness(&result.witness));
+        Self { checker, batch: Vec::new(), batch_max: hold.min(BATCH), names, numbers }
     }
 
     pub fn push(&mut self, event: Event) {
@@ -53,15 +53,15 @@ impl Excerpt {
             _ => false,
         };
         if is_named {
-            self.along.keep_around(event.at);
+            self.checker.keep_around(event.at);
         }
         if self.batch.len() >= self.batch_max {
-            self.along.take(std::mem::take(&mut self.batch));
+            self.checker.extend(std::mem::take(&mut self.batch));
         }
         self.batch.push(event);
     }
 
     pub fn finish(self) -> History {
-        self.along.finish(self.batch)
+        self.checker.finish(self.batch)
     }
 }

@@ -5,6 +5,7 @@
 //! result into prose.
 
 mod cause;
+mod compat;
 mod excerpt;
 pub mod export;
 pub mod life;
@@ -20,13 +21,15 @@ use std::{
 
 use ferret_check::evidence::{
     ledger::{Ledger, Position},
-    pairing::Paired,
+    pairing::BrokerChannel,
 };
 use ferret_history::{ChannelId, ClientId, History, MessageId};
 use ferret_reports::WitnessEvent;
 use warren_platform::{GroupId, Observation};
 
-pub use self::{excerpt::Excerpt, life::Life, replicas::Replica, story::Story};
+pub use self::{excerpt::Excerpt, life::Lifecycle, replicas::Replica, story::Story};
+#[doc(hidden)]
+pub use crate::compat::root::*;
 
 /// Maps a queue's group and a message number to the messages (publisher and sequence number) received under that
 /// number.
@@ -35,7 +38,7 @@ type Received = BTreeMap<(GroupId, u64), BTreeSet<(ClientId, u64)>>;
 /// Describes the events of one history as text.
 pub struct Narrator<'h> {
     pub(crate) ledger: Ledger<'h>,
-    pairs: OnceCell<Rc<BTreeMap<ChannelId, Paired>>>,
+    pairs: OnceCell<Rc<BTreeMap<ChannelId, BrokerChannel>>>,
     received: OnceCell<Received>,
 }
 
@@ -46,12 +49,12 @@ impl<'h> Narrator<'h> {
 
     /// Returns a description of the event at `position`.
     pub fn event(&self, position: usize) -> Option<WitnessEvent> {
-        (position < self.ledger.history.events.len()).then(|| self.ledger.line(position))
+        (position < self.ledger.history.events.len()).then(|| self.ledger.format_event(position))
     }
 
     /// Returns a description of each event, in order.
     pub fn events(&self) -> impl Iterator<Item = WitnessEvent> {
-        (0..self.ledger.history.events.len()).map(|position| self.ledger.line(position))
+        (0..self.ledger.history.events.len()).map(|position| self.ledger.format_event(position))
     }
 
     /// Returns the messages that `text` mentions, without duplicates. Messages mentioned by name or as `message 7 of
@@ -62,10 +65,10 @@ impl<'h> Narrator<'h> {
             text.split(separates).map(|word| word.trim_end_matches('.')).filter(|word| !word.is_empty()).collect();
         let places = 0..words.len();
         // Direct mentions come first, because the mention of an entry may refer to any of its messages, or to none.
-        let named = places.clone().flat_map(|place| self.named_at(&words[place..]));
-        let brought = places.flat_map(|place| self.brought_at(&words[place..]));
+        let named = places.clone().flat_map(|place| self.parse_message_reference(&words[place..]));
+        let in_entries = places.flat_map(|place| self.parse_entry_reference(&words[place..]));
         let mut found: Vec<MessageName> = Vec::new();
-        for name in named.chain(brought) {
+        for name in named.chain(in_entries) {
             if !found.contains(&name) {
                 found.push(name);
             }
@@ -74,28 +77,30 @@ impl<'h> Narrator<'h> {
     }
 
     /// Parses a message reference at the start of `words`: a name, or `message N of QUEUE`.
-    fn named_at(&self, words: &[&str]) -> Option<MessageName> {
+    fn parse_message_reference(&self, words: &[&str]) -> Option<MessageName> {
         if let ["message", number, "of", queue, rest @ ..] = words
-            && let Some((group, number)) = self.of_queue(number, queue, rest)
+            && let Some((group, number)) = self.resolve_in_queue(number, queue, rest)
         {
-            return self.numbered(group, number);
+            return self.message_by_number(group, number);
         }
         self.message(words.first()?).ok()
     }
 
     /// If `words` starts with `entry N of QUEUE`, returns the messages that this entry enqueued.
-    fn brought_at(&self, words: &[&str]) -> Vec<MessageName> {
+    fn parse_entry_reference(&self, words: &[&str]) -> Vec<MessageName> {
         let ["entry", index, "of", queue, rest @ ..] = words else { return Vec::new() };
         let term = match rest {
             ["term", term, ..] => term.parse().ok(),
             _ => None,
         };
-        self.of_queue(index, queue, rest).map(|(group, index)| self.carried(group, index, term)).unwrap_or_default()
+        self.resolve_in_queue(index, queue, rest)
+            .map(|(group, index)| self.messages_in_entry(group, index, term))
+            .unwrap_or_default()
     }
 
     /// Resolves `number` and `queue` to a group and an integer. A redeclared queue restarts its numbering, so the first
     /// timestamp in `rest` selects the incarnation of the queue.
-    fn of_queue(&self, number: &str, queue: &str, rest: &[&str]) -> Option<(GroupId, u64)> {
+    fn resolve_in_queue(&self, number: &str, queue: &str, rest: &[&str]) -> Option<(GroupId, u64)> {
         let seconds = rest.windows(2).find_map(|pair| pair[0].parse::<f64>().ok().filter(|_| pair[1] == "s"));
         let events = &self.ledger.history.events;
         // Times are written in whole milliseconds.
@@ -106,16 +111,16 @@ impl<'h> Narrator<'h> {
     /// Returns the Raft group of `queue`. If several groups have had that name, returns the last group opened before
     /// `until`.
     fn group_of(&self, queue: &str, until: Option<Position>) -> Option<GroupId> {
-        let is_it = |group: &GroupId| self.ledger.groups.get(group).is_some_and(|known| known == queue);
-        let mut lives = self.ledger.groups.keys().copied().filter(is_it);
-        let (first, None) = (lives.next()?, lives.next()) else {
+        let has_name = |group: &GroupId| self.ledger.groups.get(group).is_some_and(|known| known == queue);
+        let mut incarnations = self.ledger.groups.keys().copied().filter(has_name);
+        let (first, None) = (incarnations.next()?, incarnations.next()) else {
             let until = until?;
             let before = self.ledger.observations().take_while(|(at, ..)| *at < until);
             let opened = before.filter_map(|(.., observation)| match observation {
                 Observation::GroupOpened { group, .. } => Some(*group),
                 _ => None,
             });
-            return opened.filter(is_it).max();
+            return opened.filter(has_name).max();
         };
         Some(first)
     }
@@ -131,9 +136,9 @@ impl<'h> Narrator<'h> {
     /// # Errors
     /// Fails if the name is malformed or no such message was published in this run.
     pub fn message(&self, text: &str) -> Result<MessageName, String> {
-        let wrong = || format!("`{text}` is not a message name: write PUBLISHER/NUMBER, such as `pub-1/417`");
-        let (client, sequence) = text.rsplit_once('/').ok_or_else(wrong)?;
-        let sequence: u64 = sequence.parse().map_err(|_| wrong())?;
+        let malformed = || format!("`{text}` is not a message name: write PUBLISHER/NUMBER, such as `pub-1/417`");
+        let (client, sequence) = text.rsplit_once('/').ok_or_else(malformed)?;
+        let sequence: u64 = sequence.parse().map_err(|_| malformed())?;
         let clients = &self.ledger.history.clients;
         let Some(index) = clients.iter().position(|known| known == client) else {
             return Err(format!("there is no client `{client}` in this run; there are {}", clients.join(", ")));

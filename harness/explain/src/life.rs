@@ -7,28 +7,30 @@ use std::{
 };
 
 use ferret_check::evidence::{
-    ledger::{Attempt, Position, Sighting},
+    ledger::{Attempt, Position, Receipt},
     pairing,
-    pairing::Given,
+    pairing::AssignmentId,
 };
 use ferret_history::{EventKind, MessageId, Nanos, PublishOutcome, Settle};
 use ferret_reports::WitnessEvent;
 use warren_platform::{GroupId, LogIndex, NodeId, Observation, Reason, Term};
 
+#[doc(hidden)]
+pub use crate::compat::life::*;
 use crate::{MessageName, Narrator, Received, replicas::Replica};
 
 /// An entry appended more than this many nanoseconds after a confirm is not assumed to contain the confirmed message.
-const IN_HAND: u64 = 1_000_000_000;
+const APPEND_WINDOW_NS: u64 = 1_000_000_000;
 
 /// The recorded lifecycle of one message.
-pub struct Life {
+pub struct Lifecycle {
     pub name: MessageName,
     pub queue: String,
-    pub attempts: Vec<Try>,
+    pub attempts: Vec<PublishAttempt>,
     /// The message's number in the queue, if known. This is the number of the first received copy. Confirmed attempts
     /// take precedence.
     pub number: Option<u64>,
-    pub carrier: Carrier,
+    pub carrier: EntryLookup,
     /// The progress of the message's log entry on each node, in node order.
     pub replicas: Vec<Replica>,
     /// The client and queue events for this message, in time order.
@@ -43,7 +45,7 @@ pub struct Life {
 }
 
 /// One attempt to publish a message.
-pub struct Try {
+pub struct PublishAttempt {
     pub at: Nanos,
     pub through: Option<NodeId>,
     pub outcome: Option<(PublishOutcome, Nanos)>,
@@ -51,7 +53,7 @@ pub struct Try {
 
 /// The result of looking up the log entry that contained a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Carrier {
+pub enum EntryLookup {
     Entry(Entry),
     /// The message was confirmed, but every entry appended since its publish is known to contain only other messages,
     /// or none.
@@ -70,7 +72,7 @@ pub struct Entry {
     pub guessed: bool,
 }
 
-impl Carrier {
+impl EntryLookup {
     pub fn entry(self) -> Option<Entry> {
         match self {
             Self::Entry(entry) => Some(entry),
@@ -80,7 +82,7 @@ impl Carrier {
 }
 
 /// An applied log entry and the numbers of the messages that it enqueued, as far as they are known.
-pub(super) struct Carried {
+pub(super) struct AppliedEntry {
     pub(super) index: LogIndex,
     pub(super) term: Term,
     numbers: RangeInclusive<u64>,
@@ -88,7 +90,7 @@ pub(super) struct Carried {
 
 impl Narrator<'_> {
     /// Returns the lifecycle of the message `name`, which comes from [`Narrator::message`].
-    pub fn life(&self, name: &MessageName) -> Life {
+    pub fn life(&self, name: &MessageName) -> Lifecycle {
         let ledger = &self.ledger;
         let attempts: Vec<&Attempt> = ledger
             .attempts
@@ -96,13 +98,15 @@ impl Narrator<'_> {
             .filter(|attempt| (attempt.id.publisher, attempt.id.sequence) == (name.publisher, name.sequence))
             .collect();
         // An exchange may have routed the message to several queues. Prefer a queue that lost the message.
-        let missing = |attempt: &&&Attempt| attempt.confirmed().is_some() && attempt.sightings.is_empty();
-        let told = attempts.iter().find(missing).or(attempts.first()).map(|attempt| attempt.queue);
-        let attempts: Vec<&Attempt> =
-            attempts.into_iter().filter(|attempt| attempt.letter || Some(attempt.queue) == told).collect();
-        let sightings: Vec<&Sighting> = attempts.iter().flat_map(|attempt| ledger.sightings_of(attempt)).collect();
+        let missing = |attempt: &&&Attempt| attempt.confirmed().is_some() && attempt.receipts.is_empty();
+        let chosen_queue = attempts.iter().find(missing).or(attempts.first()).map(|attempt| attempt.queue);
+        let attempts: Vec<&Attempt> = attempts
+            .into_iter()
+            .filter(|attempt| attempt.via_dead_letter || Some(attempt.queue) == chosen_queue)
+            .collect();
+        let sightings: Vec<&Receipt> = attempts.iter().flat_map(|attempt| ledger.receipts_of(attempt)).collect();
         let queue = attempts.first().map(|attempt| ledger.queue(attempt.queue)).unwrap_or_default();
-        let mut given = sightings.iter().filter_map(|seen| Some(self.given(seen)?.group));
+        let mut given = sightings.iter().filter_map(|seen| Some(self.sent_delivery(seen)?.group));
         let group = given.find(|group| ledger.groups.get(group).is_some_and(|known| *known == queue)).or_else(|| {
             let confirmed = attempts.iter().find_map(|attempt| attempt.confirmed());
             self.group_of(&queue, confirmed.or(attempts.first().map(|attempt| attempt.published)))
@@ -111,23 +115,24 @@ impl Narrator<'_> {
         // those.
         let (confirmed, others): (Vec<&Attempt>, _) =
             attempts.iter().copied().partition(|attempt| attempt.confirmed().is_some());
-        let number =
-            confirmed.iter().chain(&others).flat_map(|attempt| ledger.sightings_of(attempt)).find_map(|seen| {
-                let given = self.given(seen)?;
-                (Some(given.group) == group).then_some(given.message)
-            });
+        let number = confirmed.iter().chain(&others).flat_map(|attempt| ledger.receipts_of(attempt)).find_map(|seen| {
+            let given = self.sent_delivery(seen)?;
+            (Some(given.group) == group).then_some(given.message)
+        });
         let carrier = match (group, number) {
-            (Some(group), Some(number)) => self.entry_of(group, number).map_or(Carrier::Unknown, Carrier::Entry),
+            (Some(group), Some(number)) => {
+                self.entry_of(group, number).map_or(EntryLookup::Unknown, EntryLookup::Entry)
+            }
             // A client received the message, but its number in the queue is unknown.
-            (Some(_), None) if !sightings.is_empty() => Carrier::Unknown,
+            (Some(_), None) if !sightings.is_empty() => EntryLookup::Unknown,
             (Some(group), None) => {
-                let carriers: Vec<Carrier> =
-                    confirmed.iter().map(|attempt| self.entry_of_confirmed(group, attempt)).collect();
+                let carriers: Vec<EntryLookup> =
+                    confirmed.iter().map(|attempt| self.infer_entry(group, attempt)).collect();
                 let entry = carriers.iter().find(|carrier| carrier.entry().is_some());
                 let common = carriers.first().filter(|first| carriers.iter().all(|one| one == *first));
-                entry.or(common).copied().unwrap_or(Carrier::Unknown)
+                entry.or(common).copied().unwrap_or(EntryLookup::Unknown)
             }
-            (None, _) => Carrier::Unknown,
+            (None, _) => EntryLookup::Unknown,
         };
         let mut positions: Vec<Position> = Vec::new();
         for attempt in &attempts {
@@ -140,9 +145,9 @@ impl Narrator<'_> {
         }
         let (mut given_up, mut settled) = (None, None);
         if let (Some(group), Some(number)) = (group, number) {
-            let facts = ledger.tape().queues.get(&group).map(|tape| &tape.facts[..]).unwrap_or_default();
+            let facts = ledger.applied_log().queues.get(&group).map(|log| &log.effects[..]).unwrap_or_default();
             for fact in facts {
-                match *fact.what {
+                match *fact.observation {
                     Observation::Settled { message, .. } if message == number => {
                         settled.get_or_insert(ledger.time(fact.at));
                         positions.push(fact.at);
@@ -164,7 +169,7 @@ impl Narrator<'_> {
         positions.dedup();
         let first = positions.first().map_or(Nanos(0), |at| ledger.time(*at));
         let last = positions.last().map_or(first, |at| ledger.time(*at));
-        Life {
+        Lifecycle {
             name: name.clone(),
             queue,
             // A publish that can be dead-lettered is recorded as one attempt per queue on its route. List it only once.
@@ -175,7 +180,7 @@ impl Narrator<'_> {
             number,
             replicas: carrier.entry().map(|entry| self.replicas(entry, first)).unwrap_or_default(),
             carrier,
-            events: positions.into_iter().map(|at| ledger.line(at)).collect(),
+            events: positions.into_iter().map(|at| ledger.format_event(at)).collect(),
             deliveries: sightings.len() as u64,
             given_up,
             settled,
@@ -183,7 +188,7 @@ impl Narrator<'_> {
         }
     }
 
-    fn attempt(&self, attempt: &Attempt) -> Try {
+    fn attempt(&self, attempt: &Attempt) -> PublishAttempt {
         let ledger = &self.ledger;
         // In stored runs of applications, `Unowed` precedes the answer that the publisher received.
         let received = |outcome, at: Position| match ledger
@@ -195,7 +200,7 @@ impl Narrator<'_> {
             Some((EventKind::Unowed { .. }, EventKind::PublishOutcome { outcome, .. })) => *outcome,
             _ => outcome,
         };
-        Try {
+        PublishAttempt {
             at: ledger.time(attempt.published),
             through: ledger.channels.get(&attempt.channel).map(|channel| channel.node),
             outcome: attempt.outcome.map(|(outcome, at)| (received(outcome, at), ledger.time(at))),
@@ -203,8 +208,8 @@ impl Narrator<'_> {
     }
 
     /// Returns the node's record of a delivery that a client received, matched by channel and delivery tag.
-    fn given(&self, seen: &Sighting) -> Option<&Given> {
-        let pairs = self.pairs.get_or_init(|| pairing::pair(&self.ledger));
+    fn sent_delivery(&self, seen: &Receipt) -> Option<&AssignmentId> {
+        let pairs = self.pairs.get_or_init(|| pairing::broker_channels(&self.ledger));
         pairs.get(&seen.channel)?.sent.get(&seen.delivery.tag)
     }
 
@@ -215,16 +220,16 @@ impl Narrator<'_> {
     }
 
     /// Returns the group's applied entries in log order, each with the message numbers that it assigned.
-    pub(super) fn entries(&self, group: GroupId) -> Vec<Carried> {
-        let Some(tape) = self.ledger.tape().queues.get(&group) else { return Vec::new() };
+    pub(super) fn entries(&self, group: GroupId) -> Vec<AppliedEntry> {
+        let Some(log) = self.ledger.applied_log().queues.get(&group) else { return Vec::new() };
         // If the recording starts mid-log, the message numbers assigned by its first entry are unknown.
-        let (mut before, mut last) = (tape.whole.then_some(0), 0);
+        let (mut before, mut last) = (log.from_start.then_some(0), 0);
         let mut entries = Vec::new();
-        for fact in &tape.facts {
-            match *fact.what {
+        for fact in &log.effects {
+            match *fact.observation {
                 Observation::Enqueued { last: number, .. } => last = number,
                 Observation::Applied { index, term, .. } => {
-                    entries.push(Carried { index, term, numbers: before.unwrap_or(last) + 1..=last });
+                    entries.push(AppliedEntry { index, term, numbers: before.unwrap_or(last) + 1..=last });
                     if last > 0 {
                         before = Some(last);
                     }
@@ -237,7 +242,7 @@ impl Narrator<'_> {
 
     /// Returns the name of the message with this number in its queue. Returns `None` unless clients received exactly
     /// one message under that number.
-    pub(super) fn numbered(&self, group: GroupId, number: u64) -> Option<MessageName> {
+    pub(super) fn message_by_number(&self, group: GroupId, number: u64) -> Option<MessageName> {
         let mut names = self.received().get(&(group, number))?.iter();
         let (Some(&(publisher, sequence)), None) = (names.next(), names.next()) else { return None };
         Some(self.name(MessageId { publisher, sequence, attempt: 1 }))
@@ -245,18 +250,18 @@ impl Narrator<'_> {
 
     /// Returns the names of the messages that a log entry enqueued and that a client received. If `term` is `None`, the
     /// result is empty unless all entries ever appended at `index` have the same term.
-    pub(super) fn carried(&self, group: GroupId, index: u64, term: Option<u64>) -> Vec<MessageName> {
-        let stood = self.ledger.observations().filter_map(|(_, _, observation)| match *observation {
+    pub(super) fn messages_in_entry(&self, group: GroupId, index: u64, term: Option<u64>) -> Vec<MessageName> {
+        let appended_terms = self.ledger.observations().filter_map(|(_, _, observation)| match *observation {
             Observation::Appended { group: of, index: at, term, .. } if of == group && at.0 == index => Some(term),
             _ => None,
         });
-        let terms: BTreeSet<Term> = stood.collect();
-        let meant = |entry: &Carried| match term {
+        let terms: BTreeSet<Term> = appended_terms.collect();
+        let term_matches = |entry: &AppliedEntry| match term {
             Some(term) => entry.term.0 == term,
             None => terms.len() == 1,
         };
-        let entries = self.entries(group).into_iter().filter(|entry| entry.index.0 == index && meant(entry));
-        entries.flat_map(|entry| entry.numbers).filter_map(|number| self.numbered(group, number)).collect()
+        let entries = self.entries(group).into_iter().filter(|entry| entry.index.0 == index && term_matches(entry));
+        entries.flat_map(|entry| entry.numbers).filter_map(|number| self.message_by_number(group, number)).collect()
     }
 
     /// Infers from the event order which log entry contained a message that was confirmed but never received.
@@ -265,14 +270,14 @@ impl Narrator<'_> {
     /// messages that the node applied before the confirm. If there is no such entry, the message was confirmed early or
     /// never applied, and the guess is the first entry that any node appended after the publish. Both guesses skip
     /// entries known to contain only other messages.
-    fn entry_of_confirmed(&self, group: GroupId, attempt: &Attempt) -> Carrier {
+    fn infer_entry(&self, group: GroupId, attempt: &Attempt) -> EntryLookup {
         let ledger = &self.ledger;
-        let Some(confirmed) = attempt.confirmed() else { return Carrier::Unknown };
+        let Some(confirmed) = attempt.confirmed() else { return EntryLookup::Unknown };
         let Some(node) = ledger.channels.get(&attempt.channel).map(|channel| channel.node) else {
-            return Carrier::Unknown;
+            return EntryLookup::Unknown;
         };
-        let until = ledger.time(confirmed).0.saturating_add(IN_HAND);
-        let of_others = self.entries_of_others(group, attempt);
+        let until = ledger.time(confirmed).0.saturating_add(APPEND_WINDOW_NS);
+        let unrelated = self.unrelated_entries(group, attempt);
         let mut numbered = false;
         let (mut applied, mut appended, mut late) = (None, None, false);
         for (at, by, observation) in ledger.observations() {
@@ -286,12 +291,12 @@ impl Narrator<'_> {
                         && of == group
                         && std::mem::take(&mut numbered)
                         && at < confirmed
-                        && !of_others.contains(&(index, term)) =>
+                        && !unrelated.contains(&(index, term)) =>
                 {
                     applied = Some(Entry { group, index, term, guessed: true });
                 }
                 Observation::Appended { group: of, index, term, .. }
-                    if of == group && !of_others.contains(&(index, term)) =>
+                    if of == group && !unrelated.contains(&(index, term)) =>
                 {
                     if ledger.time(at).0 <= until {
                         appended.get_or_insert(Entry { group, index, term, guessed: true });
@@ -303,9 +308,9 @@ impl Narrator<'_> {
             }
         }
         match applied.or(appended) {
-            Some(entry) => Carrier::Entry(entry),
-            None if late => Carrier::Unknown,
-            None => Carrier::Nothing,
+            Some(entry) => EntryLookup::Entry(entry),
+            None if late => EntryLookup::Unknown,
+            None => EntryLookup::Nothing,
         }
     }
 
@@ -316,10 +321,10 @@ impl Narrator<'_> {
     ///
     /// An entry is identified by index and term. The last two cases require that the replicas agree on the state hash,
     /// because message numbers of diverged replicas are not comparable.
-    fn entries_of_others(&self, group: GroupId, attempt: &Attempt) -> BTreeSet<(LogIndex, Term)> {
+    fn unrelated_entries(&self, group: GroupId, attempt: &Attempt) -> BTreeSet<(LogIndex, Term)> {
         let message = (attempt.id.publisher, attempt.id.sequence);
         let received = self.received();
-        let of_others =
+        let unrelated =
             |number: u64| received.get(&(group, number)).is_some_and(|messages| !messages.contains(&message));
         let mut others = BTreeSet::new();
         let mut numbering: BTreeSet<(LogIndex, Term)> = BTreeSet::new();
@@ -340,10 +345,11 @@ impl Narrator<'_> {
                 _ => {}
             }
         }
-        let agreed = |entry: &Carried| states.get(&(entry.index, entry.term)).is_some_and(|states| states.len() == 1);
+        let agreed =
+            |entry: &AppliedEntry| states.get(&(entry.index, entry.term)).is_some_and(|states| states.len() == 1);
         let known = self.entries(group).into_iter().filter(agreed).filter(|entry| {
             let numbers_nothing = !numbering.contains(&(entry.index, entry.term));
-            numbers_nothing || (!entry.numbers.is_empty() && entry.numbers.clone().all(of_others))
+            numbers_nothing || (!entry.numbers.is_empty() && entry.numbers.clone().all(unrelated))
         });
         others.extend(known.map(|entry| (entry.index, entry.term)));
         others
@@ -356,7 +362,7 @@ impl Narrator<'_> {
             let ledger = &self.ledger;
             let mut received = Received::new();
             for attempt in &ledger.attempts {
-                for given in ledger.sightings_of(attempt).filter_map(|seen| self.given(seen)) {
+                for given in ledger.receipts_of(attempt).filter_map(|seen| self.sent_delivery(seen)) {
                     let messages = received.entry((given.group, given.message)).or_default();
                     messages.insert((attempt.id.publisher, attempt.id.sequence));
                 }
@@ -366,7 +372,7 @@ impl Narrator<'_> {
     }
 
     /// Returns the position of the ack, nack or reject that the consumer sent for a delivery.
-    fn settle_of(&self, seen: &Sighting) -> Option<Position> {
+    fn settle_of(&self, seen: &Receipt) -> Option<Position> {
         let events = &self.ledger.history.events[seen.received..];
         let settles = |kind: &EventKind| match *kind {
             EventKind::Settle { channel, tag, settle } if channel == seen.channel => match settle {

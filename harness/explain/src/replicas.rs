@@ -3,7 +3,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
-use ferret_check::evidence::verdict::down;
+use ferret_check::evidence::verdict::describe_exit;
 use ferret_history::{EventKind, Nanos};
 use warren_platform::{NodeId, Observation};
 
@@ -39,7 +39,7 @@ impl Narrator<'_> {
         let mut replicas: BTreeMap<NodeId, Replica> = ledger.history.nodes.iter().map(new).collect();
         let mut leader = None;
         let applied = self.entries(entry.group).into_iter().find(|one| one.index == entry.index);
-        let mut place = Place { entry, contents: None, anothers: applied.is_some_and(|one| one.term != entry.term) };
+        let mut slot = LogSlot { entry, contents: None, replaced: applied.is_some_and(|one| one.term != entry.term) };
         for event in &ledger.history.events {
             let at = event.at;
             match &event.kind {
@@ -47,7 +47,7 @@ impl Narrator<'_> {
                     let Some(replica) = replicas.get_mut(node).filter(|replica| replica.appended.is_some()) else {
                         continue;
                     };
-                    replica.fates.push((at, down(*how).to_owned()));
+                    replica.fates.push((at, describe_exit(*how).to_owned()));
                 }
                 EventKind::SyncedDataLost { node } => {
                     if let Some(replica) = replicas.get_mut(node) {
@@ -60,7 +60,7 @@ impl Narrator<'_> {
                         continue;
                     }
                     let Some(replica) = replicas.get_mut(node) else { continue };
-                    replica.observe(at, &mut place, observation);
+                    replica.observe(at, &mut slot, observation);
                     // The leader that created the entry is the first node to append it.
                     if replica.appended == Some(at) {
                         leader.get_or_insert(*node);
@@ -81,12 +81,12 @@ impl Narrator<'_> {
 }
 
 /// The log position of the tracked entry.
-struct Place {
+struct LogSlot {
     entry: Entry,
     /// The entry's hash, once a node has appended it. Used to detect that a different entry has replaced it.
     contents: Option<u64>,
     /// Whether the entry applied at this index has a different term than the tracked entry.
-    anothers: bool,
+    replaced: bool,
 }
 
 impl Replica {
@@ -105,16 +105,16 @@ impl Replica {
         }
     }
 
-    fn observe(&mut self, at: Nanos, place: &mut Place, observation: &Observation) {
-        let entry = place.entry;
+    fn observe(&mut self, at: Nanos, slot: &mut LogSlot, observation: &Observation) {
+        let entry = slot.entry;
         let covers = |group, index| group == entry.group && index >= entry.index;
         match *observation {
             Observation::Appended { group, index, term, hash } if group == entry.group && index == entry.index => {
                 if term == entry.term {
-                    place.contents.get_or_insert(hash);
+                    slot.contents.get_or_insert(hash);
                 }
-                self.lost = term != entry.term || place.contents != Some(hash);
-                if place.contents.is_none() {
+                self.lost = term != entry.term || slot.contents != Some(hash);
+                if slot.contents.is_none() {
                     // Ignore entries that occupied this index before the tracked entry.
                     return;
                 }
@@ -127,15 +127,15 @@ impl Replica {
                 }
             }
             Observation::Appended { group, index, term, .. }
-                if group == entry.group && index < entry.index && self.has() =>
+                if group == entry.group && index < entry.index && self.has_entry() =>
             {
                 self.lost = true;
                 self.fates.push((at, format!("truncated its log at {} for the leader of term {}", index.0, term.0)));
             }
-            Observation::Persisted { group, last } if covers(group, last) && self.has() => {
+            Observation::Persisted { group, last } if covers(group, last) && self.has_entry() => {
                 self.durable.get_or_insert(at);
             }
-            Observation::AppendAcknowledged { group, index, .. } if covers(group, index) && self.has() => {
+            Observation::AppendAcknowledged { group, index, .. } if covers(group, index) && self.has_entry() => {
                 self.promised.get_or_insert(at);
             }
             Observation::Committed { group, index, .. } if covers(group, index) && !self.lost => {
@@ -148,10 +148,10 @@ impl Replica {
             }
             Observation::SnapshotInstalled { group, index, .. } if covers(group, index) => {
                 let before = (self.lost, self.covered);
-                (self.lost, self.covered) = (place.anothers, !place.anothers);
+                (self.lost, self.covered) = (slot.replaced, !slot.replaced);
                 // Record a snapshot only if it changes the entry's status on this node.
                 if before != (self.lost, self.covered) {
-                    let what = if place.anothers { "has another entry in its place" } else { "covers it" };
+                    let what = if slot.replaced { "has another entry in its place" } else { "covers it" };
                     self.fates.push((at, format!("installed a snapshot that {what} (up to {})", index.0)));
                 }
             }
@@ -168,8 +168,8 @@ impl Replica {
                 let fate = if self.lost { "came back without it" } else { "came back with it" };
                 self.fates.push((at, format!("{fate}: its log ends at {}", last.0)));
             }
-            Observation::BecameLeader { group, term } if group == entry.group && self.knows_nothing_else() => {
-                let lacks = place.contents.is_some() && !self.has() && !self.covered;
+            Observation::BecameLeader { group, term } if group == entry.group && self.can_record_more() => {
+                let lacks = slot.contents.is_some() && !self.has_entry() && !self.covered;
                 let fate = if lacks { "was elected leader without it" } else { "was elected leader" };
                 self.fates.push((at, format!("{fate}, term {}", term.0)));
             }
@@ -177,13 +177,13 @@ impl Replica {
         }
     }
 
-    fn has(&self) -> bool {
+    fn has_entry(&self) -> bool {
         self.appended.is_some() && !self.lost
     }
 
     /// Returns whether few enough events are recorded to add another. Later events are unlikely to be relevant to the
     /// entry.
-    fn knows_nothing_else(&self) -> bool {
+    fn can_record_more(&self) -> bool {
         self.fates.len() < 6
     }
 }

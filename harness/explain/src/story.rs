@@ -5,20 +5,20 @@ use std::collections::BTreeSet;
 use ferret_check::{
     Invariant,
     evidence::{
-        letters::why,
-        parties::{METADATA, concerns},
+        participants::{METADATA, affects_any},
+        queue_rules::describe_drop_reason,
         verdict::seconds,
     },
 };
 use ferret_history::{ClientId, Nanos, PublishOutcome, QueueId, Victim};
 use ferret_reports::{FaultRecord, InvariantResult, RunRecord};
 
-use crate::{Life, MessageName, Narrator, life::Carrier};
+use crate::{Lifecycle, MessageName, Narrator, life::EntryLookup};
 
 /// Maximum number of messages described in one explanation.
 const MESSAGES_MAX: usize = 3;
 /// How long after its end a fault still counts as relevant, in nanoseconds. This allows time for an election.
-const AFTERMATH: u64 = 5_000_000_000;
+const FAULT_RELEVANCE_NS: u64 = 5_000_000_000;
 
 /// The explanation of a run's failure.
 pub struct Story {
@@ -35,7 +35,7 @@ pub struct Story {
     /// The other violated invariants, each formatted with its explanation.
     pub also_explained: Vec<String>,
     /// The lifecycles of the messages involved.
-    pub lives: Vec<Life>,
+    pub lives: Vec<Lifecycle>,
 }
 
 impl Story {
@@ -43,17 +43,19 @@ impl Story {
     /// scenario requires.
     pub fn of(narrator: &Narrator<'_>, record: &RunRecord, message: Option<&MessageName>) -> Self {
         let mut others: Vec<_> = record.violated().collect();
-        let broken = (!others.is_empty()).then(|| others.remove(to_tell(&others)).clone());
+        let broken = (!others.is_empty()).then(|| others.remove(primary_violation(&others)).clone());
         let names = match message {
             Some(message) => vec![message.clone()],
             None => broken.iter().flat_map(|result| messages_of(narrator, result)).take(MESSAGES_MAX).collect(),
         };
-        let mut lives: Vec<Life> = names.iter().map(|name| narrator.life(name)).collect();
+        let mut lives: Vec<Lifecycle> = names.iter().map(|name| narrator.life(name)).collect();
         let span = span(&lives, broken.as_ref().filter(|_| message.is_none()));
         let parties = parties(narrator, broken.as_ref().filter(|_| message.is_none()), &lives);
-        let faults = (0..).zip(&record.faults).filter(|(index, fault)| touched(narrator, *index, fault, &parties));
+        let faults = (0..).zip(&record.faults).filter(|(index, fault)| may_affect(narrator, *index, fault, &parties));
         let faults: Vec<FaultRecord> = match span {
-            Some(span) => faults.filter(|(_, fault)| matters(fault, span)).map(|(_, fault)| fault.clone()).collect(),
+            Some(span) => {
+                faults.filter(|(_, fault)| is_relevant(fault, span)).map(|(_, fault)| fault.clone()).collect()
+            }
             None => faults.filter(|(_, fault)| fault.began_ns.is_some()).map(|(_, fault)| fault.clone()).collect(),
         };
         let mut prose: Vec<String> = Vec::new();
@@ -65,7 +67,7 @@ impl Story {
         {
             // If the witness mentions publishers, consider only their messages.
             let publishers = publishers_of(narrator, result);
-            let (before, whose) = match publishers.iter().map(|(_, at)| *at).max() {
+            let (before, qualifier) = match publishers.iter().map(|(_, at)| *at).max() {
                 Some(at) => (Some(at), "confirmed to its publisher by then"),
                 None => (faults.first().and_then(|fault| fault.began_ns), "confirmed before the fault"),
             };
@@ -77,15 +79,15 @@ impl Story {
             let queues = queues_of(narrator, result);
             let last = before.filter(|_| !about_none);
             if let Some(last) = last.and_then(|before| last_confirmed(narrator, before, &publishers, &queues)) {
-                prose.push(format!("The witness names no message; the last one {whose} was {last}."));
+                prose.push(format!("The witness names no message; the last one {qualifier} was {last}."));
                 lives.push(narrator.life(&last));
             }
         }
         if message.is_none() && broken.is_none() {
             prose.extend(record.reasons.iter().skip(1).map(|reason| format!("Also, {reason}.")));
         }
-        prose.extend(lives.iter().map(|life| told(narrator, life)));
-        prose.extend(faults.iter().map(fault_told));
+        prose.extend(lives.iter().map(|life| describe_lifecycle(narrator, life)));
+        prose.extend(faults.iter().map(describe_fault));
         if message.is_some() {
             others.clear();
         }
@@ -104,14 +106,15 @@ impl Story {
                 None => format!("{seed} passed: there is nothing to explain; name a message with --message"),
             },
         };
-        let (also, also_explained) = others.into_iter().map(|result| (result.name.clone(), named(result))).unzip();
+        let (also, also_explained) =
+            others.into_iter().map(|result| (result.name.clone(), format_result(result))).unzip();
         Self { headline, prose, faults, broken: broken.filter(|_| message.is_none()), also, also_explained, lives }
     }
 }
 
 /// Returns the index of the violation to explain, normally the first. If the first is a liveness violation, returns the
 /// earliest violation of a required invariant, which is more likely to show the cause.
-fn to_tell(violated: &[&InvariantResult]) -> usize {
+fn primary_violation(violated: &[&InvariantResult]) -> usize {
     if violated[0].name != Invariant::Liveness.name() {
         return 0;
     }
@@ -151,24 +154,24 @@ fn queues_of(narrator: &Narrator<'_>, result: &InvariantResult) -> Vec<QueueId> 
 /// Returns the nodes and clients involved in the failure. These are the ones named in the witness and, for each
 /// message, its publisher, the nodes it was published through, the leader, and the replicas with later events such as a
 /// crash.
-fn parties(narrator: &Narrator<'_>, broken: Option<&InvariantResult>, lives: &[Life]) -> BTreeSet<Victim> {
+fn parties(narrator: &Narrator<'_>, broken: Option<&InvariantResult>, lives: &[Lifecycle]) -> BTreeSet<Victim> {
     let mut parties = broken.map(|result| narrator.ledger.named_in(&text_of(result))).unwrap_or_default();
     for life in lives {
         parties.insert(Victim::Client(life.name.publisher));
         parties.extend(life.attempts.iter().filter_map(|attempt| attempt.through).map(Victim::Node));
-        let struck = life.replicas.iter().filter(|replica| replica.led || !replica.fates.is_empty());
-        parties.extend(struck.map(|replica| Victim::Node(replica.node)));
+        let affected = life.replicas.iter().filter(|replica| replica.led || !replica.fates.is_empty());
+        parties.extend(affected.map(|replica| Victim::Node(replica.node)));
     }
     parties
 }
 
 /// Returns whether fault number `index` of the run may have affected any of `parties`.
-fn touched(narrator: &Narrator<'_>, index: u32, fault: &FaultRecord, parties: &BTreeSet<Victim>) -> bool {
+fn may_affect(narrator: &Narrator<'_>, index: u32, fault: &FaultRecord, parties: &BTreeSet<Victim>) -> bool {
     let windows = narrator.ledger.faults.iter().filter(|window| window.fault == index);
     let mut victims: Vec<Victim> = windows.flat_map(|window| window.victims.iter().copied()).collect();
     let nodes = narrator.ledger.history.nodes.iter().filter(|node| fault.nodes.contains(&node.to_string()));
     victims.extend(nodes.copied().map(Victim::Node));
-    concerns(&victims, parties)
+    affects_any(&victims, parties)
 }
 
 /// Returns the explanation and the witness events as one string, without the fault events.
@@ -188,28 +191,29 @@ fn last_confirmed(
     queues: &[QueueId],
 ) -> Option<MessageName> {
     let ledger = &narrator.ledger;
-    let asked = ledger.attempts.iter().filter(|one| publishers.is_empty() || publishers.contains(&one.id.publisher));
-    let asked = asked.filter(|one| queues.is_empty() || queues.contains(&one.queue));
-    let confirmed = asked.filter_map(|attempt| Some((ledger.time(attempt.confirmed()?), attempt.id)));
+    let candidates =
+        ledger.attempts.iter().filter(|one| publishers.is_empty() || publishers.contains(&one.id.publisher));
+    let candidates = candidates.filter(|one| queues.is_empty() || queues.contains(&one.queue));
+    let confirmed = candidates.filter_map(|attempt| Some((ledger.time(attempt.confirmed()?), attempt.id)));
     let last = confirmed.filter(|(confirmed, _)| confirmed.0 <= at).max_by_key(|(confirmed, _)| *confirmed)?;
     Some(narrator.name(last.1))
 }
 
 /// Returns the time range that covers all events of the messages and of the witness.
-fn span(lives: &[Life], broken: Option<&InvariantResult>) -> Option<(u64, u64)> {
+fn span(lives: &[Lifecycle], broken: Option<&InvariantResult>) -> Option<(u64, u64)> {
     let of_lives = lives.iter().flat_map(|life| [life.span.0.0, life.span.1.0]);
     let witness = broken.into_iter().flat_map(InvariantResult::deeds);
     let times: Vec<u64> = of_lives.chain(witness.map(|event| event.at_ns)).collect();
     Some((*times.iter().min()?, *times.iter().max()?))
 }
 
-fn matters(fault: &FaultRecord, (first, last): (u64, u64)) -> bool {
-    let ended = fault.ended_ns.unwrap_or(u64::MAX).saturating_add(AFTERMATH);
+fn is_relevant(fault: &FaultRecord, (first, last): (u64, u64)) -> bool {
+    let ended = fault.ended_ns.unwrap_or(u64::MAX).saturating_add(FAULT_RELEVANCE_NS);
     fault.began_ns.is_some_and(|began| began <= last && ended >= first)
 }
 
 /// Describes the lifecycle of a message in a few sentences.
-fn told(narrator: &Narrator<'_>, life: &Life) -> String {
+fn describe_lifecycle(narrator: &Narrator<'_>, life: &Lifecycle) -> String {
     let ledger = &narrator.ledger;
     let at = |time: Nanos| seconds(time.0);
     let mut sentences: Vec<String> = Vec::new();
@@ -221,24 +225,24 @@ fn told(narrator: &Narrator<'_>, life: &Life) -> String {
             "It was retried".into()
         };
         let outcome = match attempt.outcome {
-            Some((PublishOutcome::Confirmed, told)) => format!(", and confirmed at {}", at(told)),
-            Some((PublishOutcome::Nacked, told)) => format!(", and nacked by the broker at {}", at(told)),
-            Some((PublishOutcome::Returned, told)) => format!(", and returned at {}", at(told)),
-            Some((PublishOutcome::Unknown, told)) if told == attempt.at => ", without a confirm".to_owned(),
-            Some((PublishOutcome::Unknown, told)) => {
-                format!("; the attempt ended at {} without a confirm", at(told))
+            Some((PublishOutcome::Confirmed, ended)) => format!(", and confirmed at {}", at(ended)),
+            Some((PublishOutcome::Nacked, ended)) => format!(", and nacked by the broker at {}", at(ended)),
+            Some((PublishOutcome::Returned, ended)) => format!(", and returned at {}", at(ended)),
+            Some((PublishOutcome::Unknown, ended)) if ended == attempt.at => ", without a confirm".to_owned(),
+            Some((PublishOutcome::Unknown, ended)) => {
+                format!("; the attempt ended at {} without a confirm", at(ended))
             }
             None => "; the broker never replied".to_owned(),
         };
         sentences.push(format!("{what}{through} at {}{outcome}", at(attempt.at)));
     }
     if let Some(entry) = life.carrier.entry() {
-        let sure = if entry.guessed { ", as far as the order of events shows" } else { "" };
+        let caveat = if entry.guessed { ", as far as the order of events shows" } else { "" };
         let number = life.number.map(|number| format!(" as message {number}")).unwrap_or_default();
         let leader = life.replicas.iter().find(|replica| replica.led);
         let leader = leader.map(|replica| format!(", which {} led,", replica.node)).unwrap_or_default();
         let (index, queue) = (entry.index.0, ledger.group(entry.group));
-        sentences.push(format!("Entry {index} of the log of {queue}{leader} carried it{number}{sure}"));
+        sentences.push(format!("Entry {index} of the log of {queue}{leader} carried it{number}{caveat}"));
         let durable: Vec<String> = life
             .replicas
             .iter()
@@ -257,7 +261,7 @@ fn told(narrator: &Narrator<'_>, life: &Life) -> String {
         gone.sort_by_key(|(time, node, _)| (*time, *node));
         sentences.extend(gone.iter().map(|(time, node, fate)| format!("At {} {node} {fate}", at(*time))));
     }
-    if life.carrier == Carrier::Nothing {
+    if life.carrier == EntryLookup::Nothing {
         let queue = &life.queue;
         sentences.push(format!("As far as the order of events shows, no entry of the log of {queue} enqueued it"));
     }
@@ -271,7 +275,7 @@ fn told(narrator: &Narrator<'_>, life: &Life) -> String {
             "{} dropped or dead-lettered it at {} because {}",
             life.queue,
             at(given_up),
-            why(reason)
+            describe_drop_reason(reason)
         ));
     }
     match (life.settled, life.given_up) {
@@ -288,14 +292,14 @@ fn told(narrator: &Narrator<'_>, life: &Life) -> String {
     sentences.join(". ") + "."
 }
 
-fn fault_told(fault: &FaultRecord) -> String {
+fn describe_fault(fault: &FaultRecord) -> String {
     let began = fault.began_ns.map_or("never".to_owned(), seconds);
     let ended = fault.ended_ns.map(|ended| format!(" until {}", seconds(ended))).unwrap_or_default();
     format!("Fault: {}, from {began}{ended}: {}.", fault.description, fault.effect)
 }
 
 /// Formats an invariant result as `name: explanation`.
-fn named(result: &InvariantResult) -> String {
+fn format_result(result: &InvariantResult) -> String {
     let how = result.explanation.as_deref().map(|sentence| format!(": {sentence}"));
     format!("{}{}", result.name, how.unwrap_or_default())
 }
@@ -321,10 +325,10 @@ mod tests {
     }
 
     #[test]
-    fn what_broke_before_the_cluster_stopped_working_is_told_and_a_loss_in_any_case() {
+    fn an_earlier_violation_is_preferred_to_liveness_but_not_to_a_loss() {
         let durability = violated("durability", 2);
-        assert_eq!(to_tell(&[&violated("liveness", 3), &durability]), 1);
-        assert_eq!(to_tell(&[&violated("liveness", 1), &durability]), 0);
-        assert_eq!(to_tell(&[&violated("no-confirmed-loss", 3), &durability]), 0);
+        assert_eq!(primary_violation(&[&violated("liveness", 3), &durability]), 1);
+        assert_eq!(primary_violation(&[&violated("liveness", 1), &durability]), 0);
+        assert_eq!(primary_violation(&[&violated("no-confirmed-loss", 3), &durability]), 0);
     }
 }

@@ -43,7 +43,7 @@ impl ClusterView {
     }
 
     /// Updates leaders and members from the reply to an admin status request.
-    pub fn told(&mut self, groups: &[GroupMembers]) {
+    pub fn update_from_status(&mut self, groups: &[GroupMembers]) {
         for GroupMembers { queue, leader, term, members } in groups {
             let next = GroupId(GroupId::META.0 + 1 + self.groups.len() as u64);
             let group = queue.as_ref().map_or(GroupId::META, |queue| *self.groups.entry(queue.clone()).or_insert(next));
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_leader_of_the_newest_term_counts_even_while_an_older_one_has_not_noticed() {
+    fn the_leader_with_the_highest_term_replaces_a_stale_leader() {
         let mut view = ClusterView::default();
         let group = GroupId(2);
         view.observe(NodeId(1), &Observation::GroupOpened { group, queue: "orders".into() });

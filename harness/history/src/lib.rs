@@ -4,7 +4,8 @@
 //! The history is the only input of the checkers.
 
 mod cluster_view;
-mod forgotten;
+mod compat;
+mod pruned;
 pub mod recorder;
 pub mod spool;
 pub mod temporary;
@@ -17,9 +18,11 @@ use serde::{Deserialize, Serialize};
 use warren_platform::{NodeId, Observation, Reason};
 
 pub use self::{
-    forgotten::{Allowed, Forgotten, Overview},
+    pruned::{Overview, PrunedEvents, ToleratedCounts},
     spool::Spool,
 };
+#[doc(hidden)]
+pub use crate::compat::root::*;
 
 /// Virtual nanoseconds since the start of the simulation. In a run's output, time is counted from the start of the load
 /// instead.
@@ -384,7 +387,7 @@ pub enum Change {
 
 impl Change {
     /// Returns whether the change is a delete, purge or unbind.
-    pub fn takes_away(self) -> bool {
+    pub fn is_removal(self) -> bool {
         !matches!(self, Self::DeclareQueue { .. } | Self::DeclareExchange { .. } | Self::Bind { .. })
     }
 }
@@ -491,7 +494,7 @@ pub struct History {
     pub samples: Samples,
     /// A summary of the events that a long run pruned from memory. The history file still has all events.
     #[serde(skip)]
-    pub forgotten: Forgotten,
+    pub forgotten: PrunedEvents,
 }
 
 /// A node's disk usage, in bytes.
@@ -546,27 +549,27 @@ impl History {
 
     /// Makes all times relative to `zero`, the start of the load, to match the scenario's times. Earlier events get
     /// time 0 and keep their order.
-    pub fn count_from(&mut self, zero: Nanos) {
+    pub fn rebase_time(&mut self, zero: Nanos) {
         for event in &mut self.events {
             event.at = event.at.since(zero);
         }
-        self.samples.count_from(zero);
+        self.samples.rebase_time(zero);
     }
 }
 
 impl Samples {
-    fn count_from(&mut self, zero: Nanos) {
+    fn rebase_time(&mut self, zero: Nanos) {
         let Some(before) = zero.0.checked_div(self.every_ns) else { return };
-        self.disks.retain_mut(|sample| later(&mut sample.sample, before));
-        self.links.retain_mut(|sample| later(&mut sample.sample, before));
+        self.disks.retain_mut(|sample| rebase_sample(&mut sample.sample, before));
+        self.links.retain_mut(|sample| rebase_sample(&mut sample.sample, before));
     }
 }
 
 /// Subtracts `before` from a sample index. Returns `false` if the sample precedes `before` and should be dropped.
-fn later(sample: &mut u64, before: u64) -> bool {
-    let later = *sample >= before;
+fn rebase_sample(sample: &mut u64, before: u64) -> bool {
+    let is_kept = *sample >= before;
     *sample = sample.saturating_sub(before);
-    later
+    is_kept
 }
 
 /// Limits the size of an event, because a busy cluster produces tens of thousands of events per second.

@@ -14,10 +14,10 @@ use super::{
 /// The only writer of a run's history. Shared by every client, fault and node of the simulation.
 pub struct Recorder {
     /// Cleared when the history is finished, to break the reference cycle between the world and this recorder.
-    world: RefCell<Option<Ties>>,
+    world: RefCell<Option<WorldHooks>>,
     history: RefCell<History>,
     /// The number of leading events whose order is final. New events are inserted after them.
-    settled: Cell<usize>,
+    finalized: Cell<usize>,
     channels: Cell<u32>,
     changes: Cell<u32>,
     /// The number of publish outcomes and deliveries so far.
@@ -30,7 +30,7 @@ pub struct Recorder {
 }
 
 /// Callbacks from the recorder into the world.
-struct Ties {
+struct WorldHooks {
     clock: Box<dyn Fn() -> Nanos>,
     /// Adds a client-side event to the trace hash. The simulated world traces observations itself.
     trace: Box<dyn Fn(&Event)>,
@@ -46,9 +46,9 @@ pub struct Milestones {
 impl Recorder {
     pub fn new(history: History, clock: impl Fn() -> Nanos + 'static, trace: impl Fn(&Event) + 'static) -> Self {
         Self {
-            world: RefCell::new(Some(Ties { clock: Box::new(clock), trace: Box::new(trace) })),
+            world: RefCell::new(Some(WorldHooks { clock: Box::new(clock), trace: Box::new(trace) })),
             history: RefCell::new(history),
-            settled: Cell::new(0),
+            finalized: Cell::new(0),
             channels: Cell::new(0),
             changes: Cell::new(0),
             progress: Cell::new(0),
@@ -60,7 +60,7 @@ impl Recorder {
 
     /// Records an event at the current time. Does nothing once the history is finished.
     pub fn record(&self, kind: EventKind) {
-        let at = self.world.borrow().as_ref().map(|ties| (ties.clock)());
+        let at = self.world.borrow().as_ref().map(|hooks| (hooks.clock)());
         if let Some(at) = at {
             self.record_at(at, kind);
         }
@@ -91,28 +91,28 @@ impl Recorder {
             }
             _ => {}
         }
-        self.note(&kind);
+        self.update_progress(&kind);
         let mut history = self.history.borrow_mut();
-        if of_the_run(&kind) {
-            self.settled.set(history.events.len());
+        if is_barrier(&kind) {
+            self.finalized.set(history.events.len());
         }
-        let settled = self.settled.get();
-        let position = settled + history.events[settled..].partition_point(|other| other.at <= at);
+        let finalized = self.finalized.get();
+        let position = finalized + history.events[finalized..].partition_point(|other| other.at <= at);
         let at = position.checked_sub(1).map_or(at, |before| history.events[before].at.max(at));
         let event = Event { at, kind };
         if !matches!(event.kind, EventKind::Observed { .. }) {
             let world = self.world.borrow();
-            world.as_ref().inspect(|ties| (ties.trace)(&event));
+            world.as_ref().inspect(|hooks| (hooks.trace)(&event));
         }
-        if of_the_run(&event.kind) {
-            self.settled.set(position + 1);
+        if is_barrier(&event.kind) {
+            self.finalized.set(position + 1);
         }
         history.events.insert(position, event);
     }
 
     /// Ends a tick. Later events are placed after all events recorded so far.
     pub fn end_tick(&self) {
-        self.settled.set(self.history.borrow().events.len());
+        self.finalized.set(self.history.borrow().events.len());
     }
 
     /// Records that `client` opened a channel on a new connection to `node`. Returns the channel's id.
@@ -142,7 +142,7 @@ impl Recorder {
 
     /// Returns the current time of the run on the calling machine.
     pub fn now(&self) -> Nanos {
-        self.world.borrow().as_ref().map_or(Nanos(0), |ties| (ties.clock)())
+        self.world.borrow().as_ref().map_or(Nanos(0), |hooks| (hooks.clock)())
     }
 
     /// Returns the number of confirmed messages that no client has received yet.
@@ -150,7 +150,7 @@ impl Recorder {
         self.confirmed_unseen.borrow().len()
     }
 
-    fn note(&self, kind: &EventKind) {
+    fn update_progress(&self, kind: &EventKind) {
         let mut milestones = self.milestones.get();
         match kind {
             EventKind::Publish { .. } | EventKind::Temporary { .. } => milestones.published = true,
@@ -173,17 +173,17 @@ impl Recorder {
     }
 
     /// Calls `read` with the history recorded so far.
-    pub fn with<T>(&self, look: impl FnOnce(&History) -> T) -> T {
-        look(&self.history.borrow())
+    pub fn with<T>(&self, read: impl FnOnce(&History) -> T) -> T {
+        read(&self.history.borrow())
     }
 
     /// Removes and returns the events whose order is final. The last such event stays, as a lower bound for later
     /// timestamps.
-    pub fn release(&self) -> History {
+    pub fn take_finalized(&self) -> History {
         let mut history = self.history.borrow_mut();
-        let given = self.settled.get().saturating_sub(1);
-        self.settled.set(self.settled.get() - given);
-        let rest = history.events.split_off(given);
+        let count = self.finalized.get().saturating_sub(1);
+        self.finalized.set(self.finalized.get() - count);
+        let rest = history.events.split_off(count);
         History { events: std::mem::replace(&mut history.events, rest), ..history.without_events() }
     }
 
@@ -195,7 +195,7 @@ impl Recorder {
 }
 
 /// Returns whether the event concerns the whole run. Other events are never reordered across such an event.
-fn of_the_run(kind: &EventKind) -> bool {
+fn is_barrier(kind: &EventKind) -> bool {
     matches!(
         kind,
         EventKind::LoadStopped
@@ -238,39 +238,43 @@ mod tests {
     }
 
     /// Returns each event as (time in milliseconds, node). The node is 0 for a barrier event.
-    fn told(recorder: &Recorder) -> Vec<(u64, u64)> {
-        let told = |Event { at, kind }: &Event| match kind {
+    fn recorded(recorder: &Recorder) -> Vec<(u64, u64)> {
+        let summarize = |Event { at, kind }: &Event| match kind {
             EventKind::ChannelOpened { node, .. } => (at.0 / MS, node.0),
             _ => (at.0 / MS, 0),
         };
-        recorder.with(|history| history.events.iter().map(told).collect())
+        recorder.with(|history| history.events.iter().map(summarize).collect())
     }
 
     #[test]
-    fn events_of_one_tick_go_in_order_of_their_machines_time() {
+    fn events_in_one_tick_are_ordered_by_machine_time() {
         let (recorder, clock) = recorder(History::default());
         for (at, node) in [(13, 1), (19, 1), (11, 2), (13, 2), (18, 2)] {
             clock.set(at);
             recorder.record(up(node));
         }
-        assert_eq!(told(&recorder), [(11, 2), (13, 1), (13, 2), (18, 2), (19, 1)]);
+        assert_eq!(recorded(&recorder), [(11, 2), (13, 1), (13, 2), (18, 2), (19, 1)]);
     }
 
     #[test]
-    fn an_event_never_goes_before_an_earlier_tick_nor_before_an_event_of_the_run() {
+    fn events_are_not_reordered_across_ticks_or_barriers() {
         let (recorder, clock) = recorder(History::default());
         clock.set(19);
         recorder.record(up(1));
         recorder.end_tick();
         clock.set(18);
         recorder.record(up(2));
-        assert_eq!(told(&recorder), [(19, 1), (19, 2)], "the event of the later tick comes last despite its timestamp");
+        assert_eq!(
+            recorded(&recorder),
+            [(19, 1), (19, 2)],
+            "the event of the later tick comes last despite its timestamp"
+        );
         clock.set(25);
         recorder.record(up(1));
         clock.set(22);
         recorder.record(EventKind::DrainEnded { complete: true, reason: String::new() });
         clock.set(23);
         recorder.record(up(3));
-        assert_eq!(told(&recorder)[2..], [(25, 1), (25, 0), (25, 3)], "the end of the drain is a barrier");
+        assert_eq!(recorded(&recorder)[2..], [(25, 1), (25, 0), (25, 3)], "the end of the drain is a barrier");
     }
 }

@@ -14,14 +14,14 @@ use super::Event;
 
 /// The size of the buffer in front of the gzip encoder. The encoder has a fixed cost per write, and the JSON serializer
 /// makes many small writes.
-const COMPRESS_AT_ONCE: usize = 64 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// Writes JSON lines as one gzip member. Concatenated members decompress as a single file.
-pub struct Lines<W: Write>(BufWriter<GzEncoder<W>>);
+pub struct GzipJsonLines<W: Write>(BufWriter<GzEncoder<W>>);
 
-impl<W: Write> Lines<W> {
+impl<W: Write> GzipJsonLines<W> {
     pub fn new(to: W) -> Self {
-        Self(BufWriter::with_capacity(COMPRESS_AT_ONCE, GzEncoder::new(to, Compression::fast())))
+        Self(BufWriter::with_capacity(BUFFER_BYTES, GzEncoder::new(to, Compression::fast())))
     }
 
     pub fn write<T: Serialize>(&mut self, lines: &[T]) -> io::Result<()> {
@@ -37,11 +37,11 @@ impl<W: Write> Lines<W> {
 }
 
 /// Writes events to an anonymous temporary file, which is deleted when it is closed.
-pub struct Spooling(io::Result<Lines<File>>);
+pub struct SpoolWriter(io::Result<GzipJsonLines<File>>);
 
-impl Spooling {
+impl SpoolWriter {
     pub fn new(folder: &Path) -> Self {
-        Self(tempfile::tempfile_in(folder).map(Lines::new))
+        Self(tempfile::tempfile_in(folder).map(GzipJsonLines::new))
     }
 
     /// Appends events. On a write error, the file is deleted and [`Spool::copy_to`] reports the error later, so the run
@@ -55,7 +55,7 @@ impl Spooling {
     }
 
     pub fn finish(self) -> Spool {
-        Spool(self.0.and_then(Lines::finish))
+        Spool(self.0.and_then(GzipJsonLines::finish))
     }
 }
 

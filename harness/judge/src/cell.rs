@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{
     history::{Operation, Outcome},
     model::Verb,
-    search::{Object, Placed, mix},
-    shortened::shortened,
+    search::{Object, TimedAction, mix},
+    truncate::shortened,
     values::Values,
 };
 
@@ -28,7 +28,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    pub fn only_looks(self) -> bool {
+    pub fn is_read_only(self) -> bool {
         matches!(self, Self::Read(_) | Self::Cas { done: Some(false), .. })
     }
 }
@@ -40,7 +40,7 @@ pub(super) struct Cell<'v> {
 
 impl<'v> Cell<'v> {
     /// Describes the state of a register after `actions` are applied to `initial`.
-    pub fn after(actions: impl Iterator<Item = Action>, initial: u32, values: &'v Values) -> String {
+    pub fn describe_after(actions: impl Iterator<Item = Action>, initial: u32, values: &'v Values) -> String {
         let mut cell = Self { value: initial, values };
         for action in actions {
             let allowed = cell.apply(&action).is_some();
@@ -85,8 +85,8 @@ impl Object for Cell<'_> {
         format!("its value is {}", shortened(&self.values.value(self.value).to_string()))
     }
 
-    fn only_looks(action: &Action) -> bool {
-        action.only_looks()
+    fn is_read_only(action: &Action) -> bool {
+        action.is_read_only()
     }
 }
 
@@ -96,20 +96,20 @@ pub(super) fn action(operation: &Operation, initial: u32, values: &mut Values) -
     const PAIR: &str = "a cas has two values, [from, to], and with a key before them it is [key, [from, to]]";
     let known = operation.outcome == Outcome::Ok;
     Ok(match operation.verb {
-        Verb::Read | Verb::Get => known.then(|| Action::Read(values.number(&operation.value))),
-        Verb::Append => Some(Action::Append(values.number(&operation.value))),
+        Verb::Read | Verb::Get => known.then(|| Action::Read(values.intern(&operation.value))),
+        Verb::Append => Some(Action::Append(values.intern(&operation.value))),
         Verb::Delete => Some(Action::Write(initial)),
         Verb::Cas => {
             let Some([from, to]) = operation.value.as_array().map(Vec::as_slice) else { return Err(PAIR) };
             let done = known.then_some(!operation.refused);
-            Some(Action::Cas { from: values.number(from), to: values.number(to), done })
+            Some(Action::Cas { from: values.intern(from), to: values.intern(to), done })
         }
-        _ => Some(Action::Write(values.number(&operation.value))),
+        _ => Some(Action::Write(values.intern(&operation.value))),
     })
 }
 
 /// Removes operations with an unknown outcome whose written value was never observed. They cannot affect the verdict.
-pub(super) fn leave_out_unseen(operations: &mut Vec<Placed<Action>>) {
+pub(super) fn remove_unobserved(operations: &mut Vec<TimedAction<Action>>) {
     let mut seen = BTreeSet::new();
     for operation in operations.iter() {
         match operation.action {
@@ -131,7 +131,7 @@ pub(super) fn leave_out_unseen(operations: &mut Vec<Placed<Action>>) {
 
 /// Returns the first operation that observed a value before any write of that value had started. Always returns `None`
 /// if the history contains appends.
-pub(super) fn from_nowhere(operations: &[Placed<Action>], initial: u32) -> Option<&Placed<Action>> {
+pub(super) fn find_unwritten_read(operations: &[TimedAction<Action>], initial: u32) -> Option<&TimedAction<Action>> {
     let mut written: BTreeMap<u32, u64> = BTreeMap::from([(initial, 0)]);
     for operation in operations {
         match operation.action {
@@ -145,11 +145,11 @@ pub(super) fn from_nowhere(operations: &[Placed<Action>], initial: u32) -> Optio
             Action::Read(_) => {}
         }
     }
-    let strange = operations.iter().filter(|operation| match (operation.action, operation.end) {
+    let impossible = operations.iter().filter(|operation| match (operation.action, operation.end) {
         (Action::Read(seen) | Action::Cas { from: seen, done: Some(true), .. }, Some(end)) => {
             written.get(&seen).is_none_or(|first| end < *first)
         }
         _ => false,
     });
-    strange.min_by_key(|operation| operation.end)
+    impossible.min_by_key(|operation| operation.end)
 }

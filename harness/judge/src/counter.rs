@@ -45,7 +45,7 @@ impl Object for Counter {
         format!("the counter is at {}", self.sum)
     }
 
-    fn only_looks(action: &Action) -> bool {
+    fn is_read_only(action: &Action) -> bool {
         matches!(action, Action::Read(_))
     }
 

@@ -16,29 +16,29 @@ pub fn detect(text: &str) -> Format {
     let is_list = begin.starts_with(['[', '(']);
     let map = if is_list { begin[1..].trim_start() } else { begin };
     match map.strip_prefix('{').map(str::trim_start) {
-        Some(inner) if inner.starts_with(['"', '}']) => json(map),
-        Some(_) if !is_list && has_porcupines_key(lines.next().unwrap_or_default()) => Format::Porcupine,
+        Some(inner) if inner.starts_with(['"', '}']) => detect_json(map),
+        Some(_) if !is_list && is_porcupine_kv_event(lines.next().unwrap_or_default()) => Format::Porcupine,
         Some(_) => Format::JepsenEdn,
         None if begin.starts_with(['[', '(', ';']) => Format::JepsenEdn,
         // `#jepsen.history.Op{…}` is an EDN tag, but `# A title` is not.
         None if begin.strip_prefix('#').is_some_and(|tag| tag.starts_with(char::is_alphabetic)) => Format::JepsenEdn,
-        None if lines.clone().any(|line| porcupine::is_log_line(line) && !event_line::is_one(line)) => {
+        None if lines.clone().any(|line| porcupine::is_log_line(line) && !event_line::is_event(line)) => {
             Format::Porcupine
         }
-        None if lines.any(event_line::is_one) => Format::JepsenText,
+        None if lines.any(event_line::is_event) => Format::JepsenText,
         None => Format::Jsonl,
     }
 }
 
 /// Returns whether an EDN map looks like an event of Porcupine's key-value tests, where values start as `""`. Other
 /// histories also have a `:key`, so the operation name is checked too.
-fn has_porcupines_key(map: &str) -> bool {
+fn is_porcupine_kv_event(map: &str) -> bool {
     let verb = edn::field(map, "f").map(|span| &map[span]);
     edn::field(map, "key").is_some() && !matches!(verb, Some(":read" | ":write" | ":cas"))
 }
 
 /// Distinguishes the JSON formats. Ferret's lines have an `operation` field, and Jepsen's events have `type` and `f`.
-fn json(text: &str) -> Format {
+fn detect_json(text: &str) -> Format {
     let first = Deserializer::from_str(text).into_iter::<Map<String, Value>>().next();
     let has = |name: &str| match &first {
         Some(Ok(object)) => object.contains_key(name),

@@ -36,15 +36,15 @@ pub(super) fn check(intervals: &[Interval], drains: &[Drain]) -> Option<Verdict>
         Operation::Remove(value) => added.get(&value).copied(),
         Operation::Add(_) | Operation::Empty => None,
     };
-    if let Some(pattern) = drains.iter().find_map(|drain| disordered(intervals, drain, add)) {
+    if let Some(pattern) = drains.iter().find_map(|drain| find_reordering(intervals, drain, add)) {
         return Some(Verdict::Violated(pattern));
     }
-    let ordered = in_one_order(intervals, drains, add)?;
+    let ordered = serialize_drains(intervals, drains, add)?;
     (fifo::check(&ordered) == Verdict::Linearizable).then_some(Verdict::Linearizable)
 }
 
 /// Finds two values that a drain dequeued in the wrong order.
-fn disordered(intervals: &[Interval], drain: &Drain, add: impl Fn(usize) -> Option<usize>) -> Option<Pattern> {
+fn find_reordering(intervals: &[Interval], drain: &Drain, add: impl Fn(usize) -> Option<usize>) -> Option<Pattern> {
     // The latest-starting enqueue so far, and the step that dequeued its value.
     let mut last: Option<(usize, usize)> = None;
     for step in drain.clone() {
@@ -72,14 +72,14 @@ struct Step {
     /// starts.
     cluster: usize,
     /// The latest enqueue start among the values of this step and of the drain's earlier steps.
-    came: u64,
+    enqueue_start_max: u64,
     drain: usize,
     interval: usize,
 }
 
 /// Rescales the intervals and pins each removal by a drain to a distinct point in time. Returns `None` if a removal
 /// does not fit its interval.
-fn in_one_order(
+fn serialize_drains(
     intervals: &[Interval],
     drains: &[Drain],
     add: impl Fn(usize) -> Option<usize>,
@@ -92,11 +92,11 @@ fn in_one_order(
         let Interval { start, end, .. } = intervals[drains[drain].start];
         cluster += usize::from(start > latest);
         latest = end.max(latest);
-        let mut came = 0;
+        let mut enqueue_start_max = 0;
         for interval in drains[drain].clone() {
             let Some(added) = add(interval) else { continue };
-            came = intervals[added].start.max(came);
-            steps.push(Step { cluster, came, drain, interval });
+            enqueue_start_max = intervals[added].start.max(enqueue_start_max);
+            steps.push(Step { cluster, enqueue_start_max, drain, interval });
         }
     }
     steps.sort_unstable();
@@ -104,7 +104,7 @@ fn in_one_order(
     let mut now = 0;
     let mut points: BTreeMap<u64, Vec<Step>> = BTreeMap::new();
     for step in steps {
-        now = step.came.max(intervals[step.interval].start).max(now);
+        now = step.enqueue_start_max.max(intervals[step.interval].start).max(now);
         if now > intervals[step.interval].end {
             return None;
         }
@@ -127,19 +127,19 @@ fn in_one_order(
         *last = next + 1;
         next += 2;
     }
-    let pointed: Vec<bool> = {
-        let mut pointed = vec![false; intervals.len()];
-        points.values().flatten().for_each(|step| pointed[step.interval] = true);
-        pointed
+    let pinned: Vec<bool> = {
+        let mut pinned = vec![false; intervals.len()];
+        points.values().flatten().for_each(|step| pinned[step.interval] = true);
+        pinned
     };
-    for (index, interval) in ordered.iter_mut().enumerate().filter(|(index, _)| !pointed[*index]) {
+    for (index, interval) in ordered.iter_mut().enumerate().filter(|(index, _)| !pinned[*index]) {
         let Interval { start, end, .. } = intervals[index];
         (interval.start, interval.end) = (scale[&start].0, scale[&end.max(start)].1);
     }
     // A drain finds the queue empty only after its last removal.
     for (drain, last) in lasts {
-        let nothing = &mut ordered[drains[drain].end - 1];
-        nothing.start = last.max(nothing.start);
+        let empty_step = &mut ordered[drains[drain].end - 1];
+        empty_step.start = last.max(empty_step.start);
     }
     Some(ordered)
 }

@@ -15,7 +15,7 @@ const DEPTH_MAX: usize = 64;
 
 /// An EDN syntax error and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wrong {
+pub struct SyntaxError {
     pub span: Range<usize>,
     pub message: String,
 }
@@ -43,11 +43,11 @@ impl<'t> Reader<'t> {
     ///
     /// # Errors
     /// Fails if a discarded value is not valid EDN.
-    pub fn peek(&mut self) -> Result<Option<char>, Wrong> {
-        self.peek_within(0)
+    pub fn peek(&mut self) -> Result<Option<char>, SyntaxError> {
+        self.peek_at_depth(0)
     }
 
-    fn peek_within(&mut self, depth: usize) -> Result<Option<char>, Wrong> {
+    fn peek_at_depth(&mut self, depth: usize) -> Result<Option<char>, SyntaxError> {
         loop {
             let rest = &self.text[self.at..];
             let trimmed = rest.trim_start_matches(|c: char| c.is_whitespace() || c == ',');
@@ -57,7 +57,7 @@ impl<'t> Reader<'t> {
             } else if trimmed.starts_with("#_") {
                 let begin = self.at;
                 self.at += 2;
-                self.value_within(depth + 1)?.ok_or_else(|| self.wrong(begin, "nothing follows this `#_`"))?;
+                self.value_at_depth(depth + 1)?.ok_or_else(|| self.error_from(begin, "nothing follows this `#_`"))?;
             } else {
                 return Ok(trimmed.chars().next());
             }
@@ -73,15 +73,15 @@ impl<'t> Reader<'t> {
     ///
     /// # Errors
     /// Fails if the value is not valid EDN.
-    pub fn value(&mut self) -> Result<Option<Value>, Wrong> {
-        self.value_within(0)
+    pub fn value(&mut self) -> Result<Option<Value>, SyntaxError> {
+        self.value_at_depth(0)
     }
 
     /// Parses the next value as a map, which may have a tag. Returns `None` at the end of the input.
     ///
     /// # Errors
     /// Fails if the value is not valid EDN or not a map.
-    pub fn map(&mut self) -> Result<Option<Entries>, Wrong> {
+    pub fn map(&mut self) -> Result<Option<Entries>, SyntaxError> {
         self.drop_tag(0)?;
         let begin = self.at;
         match self.peek()? {
@@ -89,21 +89,21 @@ impl<'t> Reader<'t> {
             Some('{') => self.entries(begin, 1).map(Some),
             Some(_) => {
                 self.value()?;
-                Err(self.wrong(begin, "expected a map"))
+                Err(self.error_from(begin, "expected a map"))
             }
         }
     }
 
-    fn wrong(&self, begin: usize, message: &str) -> Wrong {
-        Wrong { span: begin..self.at.max(begin), message: message.to_owned() }
+    fn error_from(&self, begin: usize, message: &str) -> SyntaxError {
+        SyntaxError { span: begin..self.at.max(begin), message: message.to_owned() }
     }
 
-    fn value_within(&mut self, depth: usize) -> Result<Option<Value>, Wrong> {
+    fn value_at_depth(&mut self, depth: usize) -> Result<Option<Value>, SyntaxError> {
         if depth > DEPTH_MAX {
-            return Err(self.wrong(self.at, "collections are nested too deeply"));
+            return Err(self.error_from(self.at, "collections are nested too deeply"));
         }
         self.drop_tag(depth)?;
-        let Some(first) = self.peek_within(depth)? else { return Ok(None) };
+        let Some(first) = self.peek_at_depth(depth)? else { return Ok(None) };
         let begin = self.at;
         match first {
             '[' => self.items(begin, ']', depth + 1).map(|items| Some(Value::Array(items))),
@@ -123,44 +123,44 @@ impl<'t> Reader<'t> {
             '\\' => self.character(begin).map(|text| Some(Value::String(text))),
             ']' | ')' | '}' => {
                 self.skip(first);
-                Err(self.wrong(begin, &format!("unmatched `{first}`")))
+                Err(self.error_from(begin, &format!("unmatched `{first}`")))
             }
             _ => self.atom(begin).map(Some),
         }
     }
 
     /// Skips any `#tag` prefixes at the current position.
-    fn drop_tag(&mut self, depth: usize) -> Result<(), Wrong> {
-        while self.peek_within(depth)? == Some('#') && !self.text[self.at..].starts_with("#{") {
+    fn drop_tag(&mut self, depth: usize) -> Result<(), SyntaxError> {
+        while self.peek_at_depth(depth)? == Some('#') && !self.text[self.at..].starts_with("#{") {
             let begin = self.at;
             self.skip('#');
             if self.word().is_empty() {
-                return Err(self.wrong(begin, "a tag has no name"));
+                return Err(self.error_from(begin, "a tag has no name"));
             }
         }
         Ok(())
     }
 
-    fn items(&mut self, begin: usize, close: char, depth: usize) -> Result<Vec<Value>, Wrong> {
+    fn items(&mut self, begin: usize, close: char, depth: usize) -> Result<Vec<Value>, SyntaxError> {
         let mut items = Vec::new();
         self.at += 1;
         loop {
-            match self.peek_within(depth)? {
+            match self.peek_at_depth(depth)? {
                 Some(next) if next == close => {
                     self.skip(next);
                     return Ok(items);
                 }
-                Some(_) => items.extend(self.value_within(depth)?),
+                Some(_) => items.extend(self.value_at_depth(depth)?),
                 None => return Err(self.unclosed(begin)),
             }
         }
     }
 
-    fn entries(&mut self, begin: usize, depth: usize) -> Result<Entries, Wrong> {
+    fn entries(&mut self, begin: usize, depth: usize) -> Result<Entries, SyntaxError> {
         let mut entries = Entries::new();
         self.at += 1;
         loop {
-            match self.peek_within(depth)? {
+            match self.peek_at_depth(depth)? {
                 None => return Err(self.unclosed(begin)),
                 Some('}') => {
                     self.skip('}');
@@ -169,14 +169,14 @@ impl<'t> Reader<'t> {
                 Some(_) => {}
             }
             let key_begin = self.at;
-            let Some(key) = self.value_within(depth)? else { return Err(self.unclosed(begin)) };
-            match self.peek_within(depth)? {
+            let Some(key) = self.value_at_depth(depth)? else { return Err(self.unclosed(begin)) };
+            match self.peek_at_depth(depth)? {
                 None => return Err(self.unclosed(begin)),
-                Some('}') => return Err(self.wrong(key_begin, "this key has no value")),
+                Some('}') => return Err(self.error_from(key_begin, "this key has no value")),
                 Some(_) => {}
             }
             let value_begin = self.at;
-            let Some(value) = self.value_within(depth)? else { return Err(self.unclosed(begin)) };
+            let Some(value) = self.value_at_depth(depth)? else { return Err(self.unclosed(begin)) };
             let key = match key {
                 Value::String(text) => text,
                 other => other.to_string(),
@@ -185,11 +185,11 @@ impl<'t> Reader<'t> {
         }
     }
 
-    fn unclosed(&self, begin: usize) -> Wrong {
-        Wrong { span: begin..begin + 1, message: "this is never closed".to_owned() }
+    fn unclosed(&self, begin: usize) -> SyntaxError {
+        SyntaxError { span: begin..begin + 1, message: "this is never closed".to_owned() }
     }
 
-    fn string(&mut self, begin: usize) -> Result<String, Wrong> {
+    fn string(&mut self, begin: usize) -> Result<String, SyntaxError> {
         let mut text = String::new();
         self.skip('"');
         let mut characters = self.text[self.at..].char_indices();
@@ -218,7 +218,7 @@ impl<'t> Reader<'t> {
                     };
                     let Some(plain) = plain else {
                         let span = self.at + offset..self.at + offset + 1;
-                        return Err(Wrong { span, message: "invalid escape sequence".to_owned() });
+                        return Err(SyntaxError { span, message: "invalid escape sequence".to_owned() });
                     };
                     text.push(plain);
                 }
@@ -226,14 +226,14 @@ impl<'t> Reader<'t> {
             }
         }
         self.at = self.text.len();
-        Err(Wrong { span: begin..begin + 1, message: "this string is never closed".to_owned() })
+        Err(SyntaxError { span: begin..begin + 1, message: "this string is never closed".to_owned() })
     }
 
-    fn character(&mut self, begin: usize) -> Result<String, Wrong> {
+    fn character(&mut self, begin: usize) -> Result<String, SyntaxError> {
         self.skip('\\');
         // The first character after the backslash is taken literally, even if it is a delimiter.
         let Some(first) = self.text[self.at..].chars().next() else {
-            return Err(self.wrong(begin, "expected a character after the backslash"));
+            return Err(self.error_from(begin, "expected a character after the backslash"));
         };
         let name_begin = self.at;
         self.skip(first);
@@ -247,7 +247,7 @@ impl<'t> Reader<'t> {
             _ if name.chars().count() == 1 => Some(first),
             _ => name.strip_prefix('u').and_then(hexadecimal).and_then(char::from_u32),
         };
-        named.map(String::from).ok_or_else(|| self.wrong(begin, "unknown character name"))
+        named.map(String::from).ok_or_else(|| self.error_from(begin, "unknown character name"))
     }
 
     /// Consumes and returns the longest run of characters allowed in a number, keyword or symbol.
@@ -258,7 +258,7 @@ impl<'t> Reader<'t> {
         &rest[..end]
     }
 
-    fn atom(&mut self, begin: usize) -> Result<Value, Wrong> {
+    fn atom(&mut self, begin: usize) -> Result<Value, SyntaxError> {
         let word = self.word();
         let plain = match word {
             "nil" => return Ok(Value::Null),
@@ -267,7 +267,7 @@ impl<'t> Reader<'t> {
             _ => word.strip_prefix(':').unwrap_or(word),
         };
         if plain.is_empty() {
-            return Err(self.wrong(begin, "a keyword has no name"));
+            return Err(self.error_from(begin, "a keyword has no name"));
         }
         let numeric = word.strip_prefix(['-', '+']).unwrap_or(word).starts_with(|c: char| c.is_ascii_digit());
         if !numeric {
@@ -279,14 +279,14 @@ impl<'t> Reader<'t> {
         }
         let float = digits.strip_suffix('M').unwrap_or(digits).parse::<f64>().ok();
         // Ratios and integers that exceed 64 bits are kept as strings.
-        let beyond = word.chars().all(|c| c.is_ascii_digit() || "+-/N".contains(c));
-        if !beyond && !numbers::is_exact(digits.strip_suffix('M').unwrap_or(digits)) {
-            return Err(self.wrong(begin, numbers::INEXACT));
+        let keep_as_text = word.chars().all(|c| c.is_ascii_digit() || "+-/N".contains(c));
+        if !keep_as_text && !numbers::is_exact(digits.strip_suffix('M').unwrap_or(digits)) {
+            return Err(self.error_from(begin, numbers::INEXACT));
         }
-        match float.filter(|_| !beyond).and_then(Number::from_f64) {
+        match float.filter(|_| !keep_as_text).and_then(Number::from_f64) {
             Some(number) => Ok(Value::Number(number)),
-            None if beyond => Ok(Value::String(word.to_owned())),
-            None => Err(self.wrong(begin, "invalid number")),
+            None if keep_as_text => Ok(Value::String(word.to_owned())),
+            None => Err(self.error_from(begin, "invalid number")),
         }
     }
 }

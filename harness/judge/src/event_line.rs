@@ -7,7 +7,7 @@ use ferret_text::problem::suggestion;
 use serde_json::Value;
 
 use super::{
-    edn::{Reader, Wrong},
+    edn::{Reader, SyntaxError},
     events::{Event, Events, Kind},
     history::{Format, History},
     micro_operations::is_transaction,
@@ -15,7 +15,7 @@ use super::{
     model::Verb,
 };
 
-pub(super) struct Parts {
+pub(super) struct EventFields {
     pub process: String,
     pub kind: Kind,
     pub verb: Verb,
@@ -26,7 +26,7 @@ pub(super) struct Parts {
 
 /// Returns whether a line contains an event type, such as `:ok`, that does not follow a keyword. This excludes nemesis
 /// events (`:nemesis :info`) and checker results (`{:type :ok …}`).
-pub(super) fn looks_like_one(line: &str) -> bool {
+pub(super) fn looks_like_event(line: &str) -> bool {
     let words: Vec<&str> = line.split_whitespace().take(WORDS_MAX).collect();
     words.iter().enumerate().any(|(at, word)| {
         let is_kind = word.strip_prefix(':').is_some_and(|name| Kind::from_name(name).is_ok());
@@ -39,7 +39,7 @@ pub(super) fn looks_like_one(line: &str) -> bool {
 const WORDS_MAX: usize = 40;
 
 /// Returns whether a line starts with a process, an event type and an operation, as lines of `history.txt` do.
-pub(super) fn is_one(line: &str) -> bool {
+pub(super) fn is_event(line: &str) -> bool {
     let mut words = line.split_whitespace();
     let process = words.next().is_some_and(|word| word.starts_with(':') || word.parse::<u64>().is_ok());
     let kind = words.next().and_then(|word| word.strip_prefix(':')).is_some_and(|name| Kind::from_name(name).is_ok());
@@ -51,7 +51,7 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
     let mut events = Events::default();
     let mut offset = 0;
     for (line, number) in text.split_inclusive('\n').zip(1..) {
-        if mistakes.are_enough() {
+        if mistakes.is_full() {
             break;
         }
         let span = offset + (line.len() - line.trim_start().len())..offset + line.trim_end().len();
@@ -60,7 +60,7 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
             continue;
         }
         match parse(&text[span.clone()]) {
-            Ok(Some(Parts { process, kind, verb, value, .. })) => {
+            Ok(Some(EventFields { process, kind, verb, value, .. })) => {
                 events
                     .add(Event { process, kind, verb, value, key: None, refused: false, span, line: number }, mistakes);
             }
@@ -69,8 +69,13 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
                 let help = "use a number for a client process, and a keyword such as :nemesis for any other";
                 mistakes.add(span, "this line is not an event: its process is not a number", "invalid process", help);
             }
-            Err((wrong, help)) => {
-                mistakes.add(span.start + wrong.span.start..span.start + wrong.span.end, wrong.message, "here", &help);
+            Err((syntax_error, help)) => {
+                mistakes.add(
+                    span.start + syntax_error.span.start..span.start + syntax_error.span.end,
+                    syntax_error.message,
+                    "here",
+                    &help,
+                );
             }
         }
     }
@@ -78,14 +83,15 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
 }
 
 /// Parses one event line. Returns `None` if the event is not from a client. An error includes a help text.
-pub(super) fn parse(text: &str) -> Result<Option<Parts>, (Wrong, String)> {
+pub(super) fn parse(text: &str) -> Result<Option<EventFields>, (SyntaxError, String)> {
     let mut reader = Reader::new(text);
     let example = || "an event looks like this: 0 :invoke :write 3".to_owned();
-    let mut next = |what: &str| -> Result<(Value, Range<usize>), (Wrong, String)> {
-        let missing = |at: usize| (Wrong { span: at..at, message: format!("the {what} is missing") }, example());
-        reader.peek().map_err(|wrong| (wrong, example()))?;
+    let mut next = |what: &str| -> Result<(Value, Range<usize>), (SyntaxError, String)> {
+        let missing = |at: usize| (SyntaxError { span: at..at, message: format!("the {what} is missing") }, example());
+        reader.peek().map_err(|syntax_error| (syntax_error, example()))?;
         let begin = reader.position();
-        let value = reader.value().map_err(|wrong| (wrong, example()))?.ok_or_else(|| missing(text.len()))?;
+        let value =
+            reader.value().map_err(|syntax_error| (syntax_error, example()))?.ok_or_else(|| missing(text.len()))?;
         Ok((value, begin..reader.position()))
     };
     let (process, _) = next("process")?;
@@ -99,11 +105,11 @@ pub(super) fn parse(text: &str) -> Result<Option<Parts>, (Wrong, String)> {
     let error = next("error").ok().map(|(error, _)| error);
     let name = kind.as_str().unwrap_or_default();
     let kind = Kind::from_name(name)
-        .map_err(|help| (Wrong { span: kind_at, message: format!("`{name}` is not an event type") }, help))?;
+        .map_err(|help| (SyntaxError { span: kind_at, message: format!("`{name}` is not an event type") }, help))?;
     let name = verb.as_str().unwrap_or_default();
     let verb = Verb::from_name(name).or(is_transaction(&value).then_some(Verb::Txn)).ok_or_else(|| {
         let message = format!("`{name}` is not a known operation");
-        (Wrong { span: verb_at, message }, suggestion(name, &Verb::ALL.map(Verb::name)))
+        (SyntaxError { span: verb_at, message }, suggestion(name, &Verb::ALL.map(Verb::name)))
     })?;
-    Ok(Some(Parts { process: process.to_string(), kind, verb, value, error }))
+    Ok(Some(EventFields { process: process.to_string(), kind, verb, value, error }))
 }

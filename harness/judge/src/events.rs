@@ -10,8 +10,8 @@ use ferret_text::problem::suggestion;
 use serde_json::Value;
 
 use super::{
-    history::{Format, History, Names, Operation, Outcome, plain},
-    micro_operations::{is_transaction, name_transactions},
+    history::{Format, History, Names, Operation, Outcome, value_to_name},
+    micro_operations::{is_transaction, mark_transactions},
     mistakes::Mistakes,
     model::Verb,
 };
@@ -58,32 +58,32 @@ pub(super) struct Events {
     processes: Names,
     keys: Names,
     /// The index of the operation in progress, for each process.
-    under_way: BTreeMap<u32, usize>,
+    pending: BTreeMap<u32, usize>,
     count: u64,
     /// Detects keyed values: every invocation's value must fit `[key value]`, and at least one must do so
     /// unambiguously.
-    pairs: Pairs,
+    pairs: KeyedValueDetector,
     /// The number of lines and events skipped because they are not client events.
     pub skipped: usize,
 }
 
 #[derive(Default)]
-struct Pairs {
-    broken: bool,
-    clear: bool,
+struct KeyedValueDetector {
+    ruled_out: bool,
+    confirmed: bool,
 }
 
 impl Events {
     pub fn add(&mut self, event: Event, mistakes: &mut Mistakes) {
         let Event { process, kind, verb, value, key, refused, span, line } = event;
         let process_name = process;
-        let process = self.processes.number(&process_name);
+        let process = self.processes.intern(&process_name);
         let at = self.count;
         self.count += 1;
         if kind == Kind::Invoke {
-            self.pairs.see(verb, &value);
-            let key = key.map(|key| self.keys.number(&plain(&key)));
-            if let Some(&other) = self.under_way.get(&process) {
+            self.pairs.observe(verb, &value);
+            let key = key.map(|key| self.keys.intern(&value_to_name(&key)));
+            if let Some(&other) = self.pending.get(&process) {
                 let line = self.operations[other].lines.0;
                 let message =
                     format!("process {process_name} is still busy with the operation it invoked at line {line}");
@@ -91,7 +91,7 @@ impl Events {
                 mistakes.add(span, message, "invoked too early", help);
                 return;
             }
-            self.under_way.insert(process, self.operations.len());
+            self.pending.insert(process, self.operations.len());
             self.operations.push(Operation {
                 process,
                 key,
@@ -106,7 +106,7 @@ impl Events {
             });
             return;
         }
-        let Some(index) = self.under_way.remove(&process) else {
+        let Some(index) = self.pending.remove(&process) else {
             let message = format!("process {process_name} completes an operation that it has not invoked");
             mistakes.add(span, message, "no matching invocation", "is the beginning of the history missing?");
             return;
@@ -138,15 +138,15 @@ impl Events {
     }
 
     pub fn finish(mut self, format: Format) -> History {
-        if self.pairs.clear && !self.pairs.broken {
+        if self.pairs.confirmed && !self.pairs.ruled_out {
             for operation in &mut self.operations {
                 let Value::Array(pair) = &mut operation.value else { continue };
                 let value = if pair.len() == 3 { pair.split_off(1).into() } else { pair.pop().unwrap_or_default() };
-                operation.key = pair.pop().map(|key| self.keys.number(&plain(&key)));
+                operation.key = pair.pop().map(|key| self.keys.intern(&value_to_name(&key)));
                 operation.value = value;
             }
         }
-        name_transactions(&mut self.operations);
+        mark_transactions(&mut self.operations);
         History {
             format,
             operations: self.operations,
@@ -159,19 +159,19 @@ impl Events {
     }
 }
 
-impl Pairs {
+impl KeyedValueDetector {
     /// Records whether an invocation's value has the `[key value]` form of `jepsen.independent`. The value of a
     /// compare-and-set is already a pair, so its keyed form is `[key [from to]]` or `[key from to]`.
-    fn see(&mut self, verb: Verb, value: &Value) {
+    fn observe(&mut self, verb: Verb, value: &Value) {
         match (verb, value.as_array().map(Vec::as_slice)) {
-            (Verb::Cas, Some([_, Value::Array(inner)])) if inner.len() == 2 => self.clear = true,
+            (Verb::Cas, Some([_, Value::Array(inner)])) if inner.len() == 2 => self.confirmed = true,
             (Verb::Cas, Some([_, _, _])) => {}
-            (Verb::Cas, _) => self.broken = true,
-            _ if is_transaction(value) => self.broken = true,
-            (_, Some([_, inner])) if inner.is_null() || is_transaction(inner) => self.clear = true,
-            (Verb::Txn, _) => self.broken = true,
+            (Verb::Cas, _) => self.ruled_out = true,
+            _ if is_transaction(value) => self.ruled_out = true,
+            (_, Some([_, inner])) if inner.is_null() || is_transaction(inner) => self.confirmed = true,
+            (Verb::Txn, _) => self.ruled_out = true,
             (_, Some([_, _])) => {}
-            _ => self.broken = true,
+            _ => self.ruled_out = true,
         }
     }
 }

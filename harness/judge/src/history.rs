@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{
     edn, jsonl,
     model::{ModelKind, Verb},
-    shortened::shortened,
+    truncate::shortened,
 };
 
 /// Operations of concurrent processes on one or more objects.
@@ -109,13 +109,13 @@ impl Format {
 impl History {
     /// Returns the model to check against: `requested`, else the model declared in the history, else the simplest model
     /// that supports its operations.
-    pub fn model(&self, asked: Option<ModelKind>) -> ModelKind {
+    pub fn model(&self, requested: Option<ModelKind>) -> ModelKind {
         // Jepsen checks histories with the Knossos mutex, which does not track its holder.
         let as_knossos = |model| match model {
             ModelKind::Mutex if self.format.nil_is_unknown() => ModelKind::UnownedMutex,
             model => model,
         };
-        asked.map(as_knossos).or(self.model).unwrap_or_else(|| ModelKind::infer(&self.operations, self.format))
+        requested.map(as_knossos).or(self.model).unwrap_or_else(|| ModelKind::infer(&self.operations, self.format))
     }
 
     /// Returns index pairs `(later, earlier)` where a process started an operation while its earlier operation was
@@ -150,9 +150,9 @@ impl History {
         let operation = &self.operations[index];
         let (name, value) = (operation.verb.name(), &operation.value);
         let mut text = match (operation.verb, operation.outcome) {
-            (verb, Outcome::Unknown | Outcome::Failed) if verb.returns() => name.to_owned(),
+            (verb, Outcome::Unknown | Outcome::Failed) if verb.has_result() => name.to_owned(),
             (Verb::Dequeue, _) if value.is_null() => format!("{name} → empty"),
-            (verb, _) if verb.returns() => format!("{name} → {}", shortened(&value.to_string())),
+            (verb, _) if verb.has_result() => format!("{name} → {}", shortened(&value.to_string())),
             (Verb::Acquire | Verb::Release | Verb::Delete, _) => name.to_owned(),
             (Verb::Cas, outcome) => {
                 let (from, to) = (&value[0], &value[1]);
@@ -225,7 +225,7 @@ pub(super) struct Names {
 }
 
 impl Names {
-    pub fn number(&mut self, name: &str) -> u32 {
+    pub fn intern(&mut self, name: &str) -> u32 {
         if let Some(&number) = self.numbers.get(name) {
             return number;
         }
@@ -237,7 +237,7 @@ impl Names {
 }
 
 /// Converts a JSON value to a name. Strings are returned without quotes.
-pub(super) fn plain(value: &Value) -> String {
+pub(super) fn value_to_name(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         other => other.to_string(),

@@ -13,7 +13,7 @@ use ferret_text::problem::suggestion;
 use serde_json::Value;
 
 use super::{
-    edn::{Entries, Reader, Wrong},
+    edn::{Entries, Reader, SyntaxError},
     events::{Event, Events, Kind},
     history::{Format, History},
     micro_operations::is_transaction,
@@ -24,13 +24,18 @@ use super::{
 pub(super) fn read(text: &str, format: Format, mistakes: &mut Mistakes) -> History {
     let mut events = Events::default();
     let mut reader = Reader::new(text);
-    if let Err(Wrong { span, message }) = read_maps(text, &mut reader, &mut events, mistakes) {
+    if let Err(SyntaxError { span, message }) = read_maps(text, &mut reader, &mut events, mistakes) {
         mistakes.add(span, message, "here", "a history is a sequence of maps, such as {:type :invoke, :f :read, …}");
     }
     events.finish(format)
 }
 
-fn read_maps(text: &str, reader: &mut Reader<'_>, events: &mut Events, mistakes: &mut Mistakes) -> Result<(), Wrong> {
+fn read_maps(
+    text: &str,
+    reader: &mut Reader<'_>,
+    events: &mut Events,
+    mistakes: &mut Mistakes,
+) -> Result<(), SyntaxError> {
     let opened = match reader.peek()? {
         Some(open @ ('[' | '(')) => {
             reader.skip(open);
@@ -39,11 +44,11 @@ fn read_maps(text: &str, reader: &mut Reader<'_>, events: &mut Events, mistakes:
         _ => None,
     };
     let (mut line, mut counted) = (1, 0);
-    while !mistakes.are_enough() {
+    while !mistakes.is_full() {
         match (reader.peek()?, opened) {
             (None, None) => break,
             (None, Some((open, _))) => {
-                return Err(Wrong { span: open..open + 1, message: "this is never closed".to_owned() });
+                return Err(SyntaxError { span: open..open + 1, message: "this is never closed".to_owned() });
             }
             (Some(next), Some((_, close))) if next == close => {
                 reader.skip(next);
@@ -52,7 +57,7 @@ fn read_maps(text: &str, reader: &mut Reader<'_>, events: &mut Events, mistakes:
                     Some(more) => {
                         let at = reader.position();
                         let message = "unexpected text after the end of the history".to_owned();
-                        return Err(Wrong { span: at..at + more.len_utf8(), message });
+                        return Err(SyntaxError { span: at..at + more.len_utf8(), message });
                     }
                 }
             }
@@ -66,7 +71,7 @@ fn read_maps(text: &str, reader: &mut Reader<'_>, events: &mut Events, mistakes:
         match event(text, entries, span.clone(), line, Syntax::Edn) {
             Ok(Some(event)) => events.add(event, mistakes),
             Ok(None) => events.skipped += 1,
-            Err(Mistake { at, message, label, help }) => {
+            Err(EventError { at, message, label, help }) => {
                 let at = at.map_or(span, |at| at);
                 mistakes.add(at, message, label, &help);
             }
@@ -75,7 +80,7 @@ fn read_maps(text: &str, reader: &mut Reader<'_>, events: &mut Events, mistakes:
     Ok(())
 }
 
-pub(super) struct Mistake {
+pub(super) struct EventError {
     /// The byte range of the error, or `None` for the whole event.
     pub at: Option<Range<usize>>,
     pub message: String,
@@ -123,7 +128,7 @@ pub(super) fn event(
     span: Range<usize>,
     line: u32,
     syntax: Syntax,
-) -> Result<Option<Event>, Mistake> {
+) -> Result<Option<Event>, EventError> {
     let (mut process, mut kind, mut verb, mut value, mut key) = (None, None, None, None, None);
     for (name, given, at) in entries {
         match name.as_str() {
@@ -135,7 +140,7 @@ pub(super) fn event(
             _ => {}
         }
     }
-    let missing = |name: &str, example: &str| Mistake {
+    let missing = |name: &str, example: &str| EventError {
         at: None,
         message: format!("an event has no {}", syntax.field(name, "").trim_end_matches([':', ' '])),
         label: "in this map",
@@ -146,7 +151,7 @@ pub(super) fn event(
         Ok(Some(process)) => process,
         Ok(None) => return Ok(None),
         Err(()) => {
-            return Err(Mistake {
+            return Err(EventError {
                 at: Some(process_at),
                 message: "the :process of an event is not a number".to_owned(),
                 label: "invalid process",
@@ -157,25 +162,25 @@ pub(super) fn event(
     let (kind, kind_at) = kind.ok_or_else(|| missing("type", ":invoke"))?;
     let (verb, verb_at) = verb.ok_or_else(|| missing("f", ":read"))?;
     let word = |value: &Value| value.as_str().unwrap_or_default().trim_start_matches(':').to_owned();
-    let kind = Kind::from_name(&word(&kind)).map_err(|help| Mistake {
+    let kind = Kind::from_name(&word(&kind)).map_err(|help| EventError {
         at: Some(kind_at),
         message: format!("an event has an unknown {}", syntax.field("type", "").trim_end_matches([':', ' '])),
         label: "unknown type",
         help,
     })?;
     let is_transaction = value.as_ref().is_some_and(is_transaction);
-    let verb = Verb::from_name(&word(&verb)).or(is_transaction.then_some(Verb::Txn)).ok_or_else(|| Mistake {
+    let verb = Verb::from_name(&word(&verb)).or(is_transaction.then_some(Verb::Txn)).ok_or_else(|| EventError {
         at: Some(verb_at),
         message: format!("an event has an unknown {}", syntax.field("f", "").trim_end_matches([':', ' '])),
         label: "unknown operation",
         help: suggestion(&word(&verb), &Verb::ALL.map(Verb::name)),
     })?;
     // A completed read must have a value, with nil for an empty result. The invocation of a read needs no value.
-    if kind == Kind::Ok && verb.returns() && value.is_none() {
+    if kind == Kind::Ok && verb.has_result() && value.is_none() {
         let nothing = if syntax == Syntax::Edn { "nil, for an empty result" } else { "null, for an empty result" };
         return Err(missing("value", nothing));
     }
-    if kind == Kind::Invoke && verb.takes() && value.is_none() {
+    if kind == Kind::Invoke && verb.has_argument() && value.is_none() {
         return Err(missing("value", "1"));
     }
     let value = value.unwrap_or(Value::Null);

@@ -11,7 +11,7 @@ use super::{
     events::Events,
     history::{Format, History},
     jepsen,
-    jepsen::{Mistake, Syntax},
+    jepsen::{EventError, Syntax},
     jsonl::field,
     mistakes::Mistakes,
     numbers,
@@ -35,7 +35,7 @@ fn read_objects(text: &str, events: &mut Events, mistakes: &mut Mistakes) -> Res
     let is_array = text[begin..].starts_with('[');
     let mut at = begin + usize::from(is_array);
     let (mut line, mut counted) = (1, 0);
-    while !mistakes.are_enough() {
+    while !mistakes.is_full() {
         at = skip(at, if is_array { ',' } else { ' ' });
         match text[at..].chars().next() {
             None if is_array => return Err((begin..begin + 1, "this is never closed".to_owned())),
@@ -68,7 +68,7 @@ fn read_objects(text: &str, events: &mut Events, mistakes: &mut Mistakes) -> Res
         match event(text, object, span.clone(), line) {
             Ok(Some(event)) => events.add(event, mistakes),
             Ok(None) => events.skipped += 1,
-            Err(Mistake { at, message, label, help }) => mistakes.add(at.unwrap_or(span), message, label, &help),
+            Err(EventError { at, message, label, help }) => mistakes.add(at.unwrap_or(span), message, label, &help),
         }
     }
     Ok(())
@@ -80,7 +80,7 @@ fn event(
     object: Map<String, Value>,
     span: Range<usize>,
     line: u32,
-) -> Result<Option<super::events::Event>, Mistake> {
+) -> Result<Option<super::events::Event>, EventError> {
     let place = |name: &str| {
         let value = field(&text[span.clone()], name).map(|(_, value)| value);
         value.map_or(span.clone(), |value| span.start + value.start..span.start + value.end)
@@ -90,14 +90,14 @@ fn event(
             if numbers::inexact(&text[place(name)]).is_some() {
                 let message = format!("`{name}`: {}", numbers::INEXACT);
                 let help = numbers::INEXACT_HELP.to_owned();
-                return Err(Mistake { at: Some(place(name)), message, label: "it would be rounded", help });
+                return Err(EventError { at: Some(place(name)), message, label: "it would be rounded", help });
             }
         }
     }
     let entries: Entries = object
         .into_iter()
         .map(|(name, mut value)| {
-            numbers::unify(&mut value);
+            numbers::normalize(&mut value);
             let at = place(&name);
             (name, value, at)
         })

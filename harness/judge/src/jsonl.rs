@@ -7,8 +7,8 @@ use serde::{Deserialize, Deserializer, de::IgnoredAny};
 use serde_json::Value;
 
 use super::{
-    history::{Format, History, Names, Operation, Outcome, plain},
-    micro_operations::name_transactions,
+    history::{Format, History, Names, Operation, Outcome, value_to_name},
+    micro_operations::mark_transactions,
     mistakes::Mistakes,
     model::{ModelKind, Verb},
     numbers,
@@ -60,7 +60,7 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
     let (mut processes, mut keys) = (Names::default(), Keys::default());
     let mut offset = 0;
     for (line, number) in text.split_inclusive('\n').zip(1..) {
-        if mistakes.are_enough() {
+        if mistakes.is_full() {
             break;
         }
         let span = offset..offset + line.trim_end().len();
@@ -70,21 +70,21 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
         }
         match operation(line, span.clone(), number, &mut history, &mut processes, &mut keys) {
             Ok(operation) => history.operations.push(operation),
-            Err(Mistake { at, message, label, help }) => {
+            Err(LineError { at, message, label, help }) => {
                 let at = at.map_or(span.clone(), |at| span.start + at.start..span.start + at.end);
                 mistakes.add(at, message, label, &help);
             }
         }
     }
     for span in keys.missing.into_iter().filter(|_| !keys.names.names.is_empty()) {
-        if mistakes.are_enough() {
+        if mistakes.is_full() {
             break;
         }
         let help = "give its key, or \"key\": null if it has none";
         mistakes.add(span, "this line has no `key`, and others have one", "missing key", help);
     }
     (history.processes, history.keys) = (processes.names, keys.names.names);
-    name_transactions(&mut history.operations);
+    mark_transactions(&mut history.operations);
     history
 }
 
@@ -96,7 +96,7 @@ struct Keys {
     missing: Vec<Range<usize>>,
 }
 
-struct Mistake {
+struct LineError {
     /// The byte range of the error within the line, or `None` for the whole line.
     at: Option<Range<usize>>,
     message: String,
@@ -111,11 +111,11 @@ fn operation(
     history: &mut History,
     processes: &mut Names,
     keys: &mut Keys,
-) -> Result<Operation, Mistake> {
+) -> Result<Operation, LineError> {
     check_numbers(text)?;
     let mut line: Line<'_> = serde_json::from_str(text).map_err(|error| diagnose(text, &error))?;
-    line.key.iter_mut().chain(&mut line.value).for_each(numbers::unify);
-    let at_value = |name: &str, message: String, label: &str, help: String| Mistake {
+    line.key.iter_mut().chain(&mut line.value).for_each(numbers::normalize);
+    let at_value = |name: &str, message: String, label: &str, help: String| LineError {
         at: field(text, name).map(|(_, value)| value),
         message,
         label: label.to_owned(),
@@ -163,13 +163,13 @@ fn operation(
         let message = format!("an operation ends at {end}, before it starts at {}", line.start);
         return Err(at_value("end", message, "too early", "do start and end use the same unit?".to_owned()));
     }
-    let told = match outcome {
-        Outcome::Ok => verb.takes() || verb.returns(),
-        Outcome::Unknown => verb.takes(),
+    let needs_value = match outcome {
+        Outcome::Ok => verb.has_argument() || verb.has_result(),
+        Outcome::Unknown => verb.has_argument(),
         Outcome::Failed => false,
     };
-    if told && line.value.is_none() {
-        let (message, help) = if verb.returns() {
+    if needs_value && line.value.is_none() {
+        let (message, help) = if verb.has_result() {
             (format!("a `{}` that is ok has no value", verb.name()), "add the result, or \"value\": null for nothing")
         } else {
             (format!("a `{}` has no value", verb.name()), "add the argument, or \"value\": null for nothing")
@@ -179,9 +179,9 @@ fn operation(
     if line.key.is_none() {
         keys.missing.push(span.clone());
     }
-    let key = line.key.filter(|key| !key.is_null()).map(|key| keys.names.number(&plain(&key)));
+    let key = line.key.filter(|key| !key.is_null()).map(|key| keys.names.intern(&value_to_name(&key)));
     Ok(Operation {
-        process: processes.number(&plain(&line.process)),
+        process: processes.intern(&value_to_name(&line.process)),
         key,
         verb,
         value: line.value.unwrap_or_default(),
@@ -195,12 +195,12 @@ fn operation(
 }
 
 /// Rejects numbers that would be rounded, because two different numbers could then compare equal.
-fn check_numbers(text: &str) -> Result<(), Mistake> {
+fn check_numbers(text: &str) -> Result<(), LineError> {
     if numbers::inexact(text).is_some() {
         for (name, at) in ["process", "key", "value"].into_iter().filter_map(|name| Some((name, field(text, name)?.1)))
         {
             if let Some(number) = numbers::inexact(&text[at.clone()]) {
-                return Err(Mistake {
+                return Err(LineError {
                     at: Some(at.start + number.start..at.start + number.end),
                     message: format!("`{name}`: {}", numbers::INEXACT),
                     label: "it would be rounded".to_owned(),
@@ -213,8 +213,8 @@ fn check_numbers(text: &str) -> Result<(), Mistake> {
 }
 
 /// Converts a serde error to a user-facing error that names the field instead of the Rust type.
-fn diagnose(text: &str, error: &serde_json::Error) -> Mistake {
-    let plain = |at: Option<Range<usize>>, message: String, label: &str, help: String| Mistake {
+fn diagnose(text: &str, error: &serde_json::Error) -> LineError {
+    let line_error = |at: Option<Range<usize>>, message: String, label: &str, help: String| LineError {
         at,
         message,
         label: label.to_owned(),
@@ -228,32 +228,37 @@ fn diagnose(text: &str, error: &serde_json::Error) -> Mistake {
         let width = line[at..].chars().next().map_or(0, char::len_utf8);
         if line.starts_with('[') {
             let help = "take them out of their array: jq -c '.[]' FILE | ferret judge -".to_owned();
-            return plain(Some(0..1), "expected one operation per line, found an array".to_owned(), "here", help);
+            return line_error(Some(0..1), "expected one operation per line, found an array".to_owned(), "here", help);
         }
-        return plain(Some(at..at + width), "this line is not a JSON object".to_owned(), "here", example());
+        return line_error(Some(at..at + width), "this line is not a JSON object".to_owned(), "here", example());
     };
     if let Some(name) = object.keys().find(|name| !FIELDS.contains(&name.as_str())) {
         let at = field(text, name).map(|(key, _)| key);
-        return plain(at, format!("unknown field `{name}`"), "unknown field", suggestion(name, &FIELDS));
+        return line_error(at, format!("unknown field `{name}`"), "unknown field", suggestion(name, &FIELDS));
     }
     if let Some(name) =
         ["process", "operation", "start", "outcome"].into_iter().find(|name| !object.contains_key(*name))
     {
-        return plain(None, format!("an operation has no `{name}`"), "in this line", example());
+        return line_error(None, format!("an operation has no `{name}`"), "in this line", example());
     }
     let at = |name: &str| field(text, name).map(|(_, value)| value);
     for name in ["start", "end"] {
         if object.get(name).is_some_and(|value| !value.is_null() && !value.is_u64()) {
             let help = "use a non-negative integer in any unit, such as nanoseconds since the start".to_owned();
-            return plain(at(name), format!("`{name}` is not a valid time"), "expected a non-negative integer", help);
+            return line_error(
+                at(name),
+                format!("`{name}` is not a valid time"),
+                "expected a non-negative integer",
+                help,
+            );
         }
     }
     for name in ["kind", "operation", "outcome"] {
         if object.get(name).is_some_and(|value| !value.is_string()) {
-            return plain(at(name), format!("`{name}` is not a string"), "not in quotes", example());
+            return line_error(at(name), format!("`{name}` is not a string"), "not in quotes", example());
         }
     }
-    plain(None, error.to_string(), "in this line", example())
+    line_error(None, error.to_string(), "in this line", example())
 }
 
 /// Returns the byte ranges of a field's key and value in the text of a JSON object, or `None` if there is no such

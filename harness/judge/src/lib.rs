@@ -4,16 +4,16 @@
 //! into a [`History`]. [`judge`] partitions the history into objects and checks each. Queues, registers and sets with
 //! distinct values use a sweep, lists use a dependency graph, and all other objects use a backtracking search.
 
-mod agenda;
 mod cell;
 mod counter;
 mod decide;
 mod detect;
 mod drain;
 mod edn;
+mod event_index;
 mod event_line;
 mod events;
-mod explained;
+mod finding;
 mod history;
 mod jepsen;
 mod jepsen_json;
@@ -29,22 +29,22 @@ mod porcupine;
 mod prefix;
 mod queue;
 mod search;
-mod seen;
 mod set;
-mod shortened;
-mod tell;
+mod suggest;
 #[cfg(test)]
 mod tests;
 mod text;
+mod truncate;
 mod unordered;
 mod values;
+mod visited;
 mod zones;
 
 use std::sync::atomic::AtomicBool;
 
-use decide::{Decision, Judging};
+use decide::{Checker, Decision};
 pub use detect::detect;
-pub use edn::{Reader as EdnReader, Wrong as EdnWrong};
+pub use edn::{Reader as EdnReader, SyntaxError as EdnWrong};
 use ferret_text::problem::Problem;
 pub use history::{Format, History, Operation, Outcome};
 use mistakes::Mistakes;
@@ -154,13 +154,13 @@ pub fn judge(
     stop: &AtomicBool,
 ) -> Result<Judgement, Vec<Problem>> {
     let model = history.model(options.model);
-    let nothing = model.initial(history.format);
-    let initial = options.initial.as_ref().unwrap_or(&nothing);
+    let default_initial = model.initial(history.format);
+    let initial = options.initial.as_ref().unwrap_or(&default_initial);
     let nil_is_unknown = history.format.nil_is_unknown() && options.initial != Some(Value::Null);
     let limits = Limits { budget: options.budget, stop };
     let mut mistakes = Mistakes::default();
     for (kind, at) in history.other_kinds.iter().filter(|_| options.model.is_none()) {
-        if mistakes.are_enough() {
+        if mistakes.is_full() {
             break;
         }
         let message = format!("this is a {}, the lines before are about a {}", kind.name(), model.name());
@@ -171,7 +171,7 @@ pub fn judge(
     // because publishers do not wait for confirms and the queue model ignores processes.
     if history.format == Format::Jsonl && !model.is_queue() {
         for (index, other) in history.overlaps() {
-            if mistakes.are_enough() {
+            if mistakes.is_full() {
                 break;
             }
             let operation = &history.operations[index];
@@ -185,8 +185,8 @@ pub fn judge(
     if !mistakes.is_empty() {
         return Err(mistakes.into_problems(path, text));
     }
-    let judging = Judging { history, text, model, initial, nil_is_unknown, limits };
-    let decisions = judging.decide(&mut mistakes);
+    let checker = Checker { history, text, model, initial, nil_is_unknown, limits };
+    let decisions = checker.decide(&mut mistakes);
     if !mistakes.is_empty() {
         return Err(mistakes.into_problems(path, text));
     }
@@ -197,7 +197,7 @@ pub fn judge(
         checked: decisions.iter().map(|(_, checked, _)| checked).sum(),
         unknown,
         objects: decisions.len(),
-        nil_reads: judging.nil_reads(),
+        nil_reads: checker.nil_reads(),
         violated: Vec::new(),
         undecided: Vec::new(),
         explanation: None,
@@ -206,7 +206,7 @@ pub fn judge(
     };
     if judgement.checked == 0 {
         judgement.verdict = Verdict::Vacuous;
-    } else if !judging.anything_came_back() {
+    } else if !checker.has_observations() {
         judgement.raise(Verdict::Vacuous, "no operation returned a result that could be checked".to_owned());
     }
     for (name, _, decision) in decisions {
@@ -232,7 +232,7 @@ pub fn judge(
         }
     }
     if judgement.verdict == Verdict::Violated
-        && let Some(option) = explained::by_option(&judging, &judgement.offending)
+        && let Some(option) = suggest::passing_option(&checker, &judgement.offending)
         && let Some(explanation) = &mut judgement.explanation
     {
         *explanation += &format!("; with {option} the history holds");

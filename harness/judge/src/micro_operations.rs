@@ -22,10 +22,10 @@ pub(super) struct MicroOperation<'v> {
     pub value: &'v Value,
     /// Whether this is a Knossos-style `:read`, where nil means an unknown result. In an Elle-style `:r`, nil means
     /// that the key had no value.
-    pub of_knossos: bool,
+    pub knossos_style: bool,
 }
 
-pub(super) const SHAPE: &str =
+pub(super) const SYNTAX_HELP: &str =
     r#"a transaction is a list of ["r", key, value], ["w", key, value] and ["append", key, value]"#;
 
 fn parse_one(value: &Value) -> Option<MicroOperation<'_>> {
@@ -41,7 +41,7 @@ fn parse_one(value: &Value) -> Option<MicroOperation<'_>> {
         "append" => Kind::Append,
         _ => return None,
     };
-    Some(MicroOperation { kind, key, value, of_knossos: name == "read" })
+    Some(MicroOperation { kind, key, value, knossos_style: name == "read" })
 }
 
 /// Returns the micro-operations of a transaction, or `None` if `value` is not a transaction. `null` is an empty
@@ -73,22 +73,22 @@ pub(super) fn writes(value: &Value) -> bool {
 /// Returns whether `value` is a transaction that contains a read. If `nil_is_unknown` is set, Knossos-style reads of
 /// nil do not count.
 pub(super) fn reads(value: &Value, nil_is_unknown: bool) -> bool {
-    let says = |one: &MicroOperation<'_>| !(nil_is_unknown && one.of_knossos && one.value.is_null());
-    parse(value).is_some_and(|all| all.iter().any(|one| one.kind == Kind::Read && says(one)))
+    let has_result = |one: &MicroOperation<'_>| !(nil_is_unknown && one.knossos_style && one.value.is_null());
+    parse(value).is_some_and(|all| all.iter().any(|one| one.kind == Kind::Read && has_result(one)))
 }
 
 /// Changes the verb to `txn` for reads, writes and appends whose value is a transaction. Other operations keep their
 /// verb, so a mixed history is rejected.
-pub(super) fn name_transactions(operations: &mut [Operation]) {
+pub(super) fn mark_transactions(operations: &mut [Operation]) {
     let reads_or_writes = |operation: &Operation| matches!(operation.verb, Verb::Read | Verb::Write | Verb::Append);
-    let is_one = |operation: &Operation| reads_or_writes(operation) && is_transaction(&operation.value);
+    let is_txn = |operation: &Operation| reads_or_writes(operation) && is_transaction(&operation.value);
     // Skip histories with `add` operations, because set elements can look like micro-operations.
-    if !operations.iter().any(is_one) || operations.iter().any(|operation| operation.verb == Verb::Add) {
+    if !operations.iter().any(is_txn) || operations.iter().any(|operation| operation.verb == Verb::Add) {
         return;
     }
     for operation in operations {
         let is_nothing = operation.value.is_null() || operation.value.as_array().is_some_and(Vec::is_empty);
-        if is_one(operation) || (reads_or_writes(operation) && is_nothing) {
+        if is_txn(operation) || (reads_or_writes(operation) && is_nothing) {
             operation.verb = Verb::Txn;
         }
     }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use ferret_text::problem::{Problem, Problems};
 
-use super::shortened::{Excerpt, excerpt, shortened};
+use super::truncate::{Excerpt, excerpt, shortened};
 
 /// Parsing stops after this many errors, because further errors are probably similar.
 const MISTAKES_MAX: usize = 10;
@@ -30,7 +30,7 @@ impl Mistakes {
         self.found.push(Mistake { span, message, label, help });
     }
 
-    pub fn are_enough(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.found.len() >= MISTAKES_MAX
     }
 
@@ -42,7 +42,7 @@ impl Mistakes {
     pub fn into_problems(self, path: &str, text: &str) -> Vec<Problem> {
         let mut found = self.found;
         found.sort_by_key(|mistake| (mistake.span.start, mistake.span.len()));
-        let in_short = |Mistake { span, mut message, label, help }| {
+        let to_problems = |Mistake { span, mut message, label, help }| {
             let Excerpt { text, span, column } = excerpt(text, &span);
             if let Some(column) = column {
                 message += &format!(" (at column {column} of its line)");
@@ -51,6 +51,6 @@ impl Mistakes {
             problems.add(&span, message, label, help);
             problems.into_sorted()
         };
-        found.into_iter().flat_map(in_short).collect()
+        found.into_iter().flat_map(to_problems).collect()
     }
 }

@@ -190,12 +190,12 @@ impl Verb {
     }
 
     /// Returns whether the operation's value is its argument.
-    pub(super) fn takes(self) -> bool {
+    pub(super) fn has_argument(self) -> bool {
         matches!(self, Self::Write | Self::Cas | Self::Put | Self::Append | Self::Enqueue | Self::Add | Self::Txn)
     }
 
     /// Returns whether the operation's value is its result.
-    pub(super) fn returns(self) -> bool {
+    pub(super) fn has_result(self) -> bool {
         matches!(self, Self::Read | Self::Get | Self::Dequeue | Self::Drain)
     }
 }

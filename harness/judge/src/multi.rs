@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::{
-    history::{Names, plain},
+    history::{Names, value_to_name},
     micro_operations,
-    micro_operations::{Kind, MicroOperation, SHAPE},
+    micro_operations::{Kind, MicroOperation, SYNTAX_HELP},
     search::{Object, mix},
-    shortened::shortened,
+    truncate::shortened,
     values::Values,
 };
 
@@ -95,7 +95,7 @@ impl Object for Registers<'_> {
         if shown.is_empty() { "nothing has been written".to_owned() } else { shortened(&shown.join(", ")) }
     }
 
-    fn only_looks(action: &Action) -> bool {
+    fn is_read_only(action: &Action) -> bool {
         action.iter().all(|access| matches!(access, Access::Read { .. }))
     }
 }
@@ -110,12 +110,12 @@ pub(super) fn accesses(
     values: &mut Values,
 ) -> Result<Action, &'static str> {
     let mut action = Action::new();
-    for MicroOperation { kind, key, value, of_knossos } in micro_operations::parse(value).ok_or(SHAPE)? {
-        let key = keys.number(&plain(key));
+    for MicroOperation { kind, key, value, knossos_style } in micro_operations::parse(value).ok_or(SYNTAX_HELP)? {
+        let key = keys.intern(&value_to_name(key));
         match kind {
-            Kind::Read if !known || (nil_is_unknown && of_knossos && value.is_null()) => {}
-            Kind::Read => action.push(Access::Read { key, value: values.number(value) }),
-            Kind::Write => action.push(Access::Write { key, value: values.number(value) }),
+            Kind::Read if !known || (nil_is_unknown && knossos_style && value.is_null()) => {}
+            Kind::Read => action.push(Access::Read { key, value: values.intern(value) }),
+            Kind::Write => action.push(Access::Write { key, value: values.intern(value) }),
             Kind::Append => return Err("registers do not support append: use --model list-append"),
         }
     }

@@ -11,7 +11,7 @@ pub(super) enum Action {
 }
 
 /// The process id used for all operations on an unowned lock.
-pub(super) const ANYBODY: u32 = u32::MAX;
+pub(super) const ANY_PROCESS: u32 = u32::MAX;
 
 pub(super) struct Mutex<'n> {
     pub holder: Option<u32>,
@@ -43,13 +43,13 @@ impl Object for Mutex<'_> {
 
     fn describe(&self) -> String {
         match self.holder {
-            Some(ANYBODY) => "the lock is held".to_owned(),
+            Some(ANY_PROCESS) => "the lock is held".to_owned(),
             Some(holder) => format!("process {} holds the lock", self.names[holder as usize]),
             None => "the lock is free".to_owned(),
         }
     }
 
-    fn only_looks(_: &Action) -> bool {
+    fn is_read_only(_: &Action) -> bool {
         false
     }
 }

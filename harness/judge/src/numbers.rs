@@ -9,7 +9,7 @@ pub(super) const INEXACT_HELP: &str =
     "write it as text, in quotes: only 64-bit integers and numbers that round-trip through a double are exact";
 
 /// Converts whole floats to integers, recursively. JSON has one number type, so `1.0` must equal `1`.
-pub(super) fn unify(value: &mut Value) {
+pub(super) fn normalize(value: &mut Value) {
     /// 2^53: an `f64` represents every integer up to this value exactly.
     const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
     match value {
@@ -19,8 +19,8 @@ pub(super) fn unify(value: &mut Value) {
                 *value = Value::from(whole as i64);
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(unify),
-        Value::Object(fields) => fields.values_mut().for_each(unify),
+        Value::Array(items) => items.iter_mut().for_each(normalize),
+        Value::Object(fields) => fields.values_mut().for_each(normalize),
         _ => {}
     }
 }

@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, ops::Range};
 
 use super::{
     event_line,
-    event_line::{Parts, looks_like_one},
+    event_line::{EventFields, looks_like_event},
     events::{Event, Events, Kind},
     history::{Format, History},
     jepsen,
@@ -27,10 +27,10 @@ const EXAMPLE: &str = "an operation looks like this: INFO  jepsen.util - 0 :invo
 
 /// Matches the start of a checker's report, such as `Not linearizable. Linearizable prefix was:`. The report repeats
 /// operations.
-const REPORT: &str = "inearizable";
+const REPORT_MARKER: &str = "inearizable";
 
 /// Returns the message of a log line, if the line is from one of the loggers that print operations.
-fn logged(line: &str) -> Option<&str> {
+fn log_message(line: &str) -> Option<&str> {
     // `jepsen.util$fn` in a stack trace and `jepsen.util.Lock` in the test's options are not the logger.
     let mut rests = LOGGERS.iter().filter_map(|logger| line.split_once(logger)).map(|(_, rest)| rest);
     let rest = rests.find(|rest| !rest.starts_with(['$', '.', '/']))?;
@@ -40,18 +40,18 @@ fn logged(line: &str) -> Option<&str> {
 /// Whether a line is an event written by the logger, as opposed to a string or a comment that quotes one.
 pub(super) fn is_logged_event(line: &str) -> bool {
     let is_quoted = |rest: &str| line[..line.len() - rest.len()].contains('"') || line.trim_start().starts_with(';');
-    logged(line).is_some_and(|rest| event_line::is_one(rest) && !is_quoted(rest))
+    log_message(line).is_some_and(|rest| event_line::is_event(rest) && !is_quoted(rest))
 }
 
 /// Returns whether `line` is from a Jepsen log.
 pub(super) fn is_log_line(line: &str) -> bool {
-    !line.trim_start().starts_with(['{', '[', '(', '"']) && logged(line).is_some() || is_logged_event(line)
+    !line.trim_start().starts_with(['{', '[', '(', '"']) && log_message(line).is_some() || is_logged_event(line)
 }
 
 /// A line that looks like an operation but is not from the logger that prints operations.
 struct Stray {
     span: Range<usize>,
-    parts: Option<Parts>,
+    parts: Option<EventFields>,
 }
 
 pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
@@ -62,15 +62,15 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
     let mut strays: Vec<Stray> = Vec::new();
     let (mut offset, mut is_report) = (0, false);
     for (line, number) in text.split_inclusive('\n').zip(1..) {
-        if mistakes.are_enough() {
+        if mistakes.is_full() {
             break;
         }
         let begin = offset;
         offset += line.len();
-        let Some(rest) = logged(line) else {
-            is_report |= line.contains(REPORT);
+        let Some(rest) = log_message(line) else {
+            is_report |= line.contains(REPORT_MARKER);
             let span = begin + (line.len() - line.trim_start().len())..begin + line.trim_end().len();
-            if looks_like_one(line) && !is_report {
+            if looks_like_event(line) && !is_report {
                 let parts = event_line::parse(&text[span.clone()]).ok().flatten();
                 strays.push(Stray { span, parts });
             } else if !span.is_empty() {
@@ -83,11 +83,11 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
         let span = begin..begin + rest.len();
         match event_line::parse(rest) {
             Ok(Some(parts)) => {
-                let refused = is_refusal(&parts);
-                let Parts { process, kind, verb, value, .. } = parts;
+                let refused = is_cas_mismatch(&parts);
+                let EventFields { process, kind, verb, value, .. } = parts;
                 events.add(Event { process, kind, verb, value, key: None, refused, span, line: number }, mistakes);
             }
-            Ok(None) if looks_like_one(line) => {
+            Ok(None) if looks_like_event(line) => {
                 let help = "use a number for a client process, and a keyword such as :nemesis for any other";
                 mistakes.add(
                     span,
@@ -97,16 +97,16 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
                 );
             }
             Ok(None) => events.skipped += 1,
-            Err((wrong, help)) => {
-                let at = begin + wrong.span.start..begin + wrong.span.end;
-                mistakes.add(at, wrong.message, "here", &help);
+            Err((syntax_error, help)) => {
+                let at = begin + syntax_error.span.start..begin + syntax_error.span.end;
+                mistakes.add(at, syntax_error.message, "here", &help);
             }
         }
     }
     let repeats = strays.len();
     let mut history = events.finish(Format::Porcupine);
-    for span in unknown(strays, &history) {
-        if mistakes.are_enough() {
+    for span in unmatched_strays(strays, &history) {
+        if mistakes.is_full() {
             break;
         }
         let message = format!("this looks like an operation, but is not from the logger `{}`", LOGGERS[0]);
@@ -118,7 +118,7 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
 
 /// Returns whether a compare-and-set failed because it observed a different value. A timeout instead reports its error
 /// in place of the two values or after them.
-fn is_refusal(Parts { kind, verb, value, error, .. }: &Parts) -> bool {
+fn is_cas_mismatch(EventFields { kind, verb, value, error, .. }: &EventFields) -> bool {
     let has_values = value.as_array().is_some_and(|pair| pair.len() == 2);
     let mismatch = |error: &serde_json::Value| error.to_string().contains("mismatch");
     *kind == Kind::Fail && *verb == Verb::Cas && has_values && error.as_ref().is_none_or(mismatch)
@@ -126,7 +126,7 @@ fn is_refusal(Parts { kind, verb, value, error, .. }: &Parts) -> bool {
 
 /// Returns the stray lines that do not repeat an operation of the history. Checkers print invocations with their
 /// results filled in.
-fn unknown(strays: Vec<Stray>, history: &History) -> Vec<Range<usize>> {
+fn unmatched_strays(strays: Vec<Stray>, history: &History) -> Vec<Range<usize>> {
     if strays.is_empty() {
         return Vec::new();
     }
@@ -137,7 +137,7 @@ fn unknown(strays: Vec<Stray>, history: &History) -> Vec<Range<usize>> {
             (process, operation.verb, operation.value.to_string())
         })
         .collect();
-    let is_known = |Parts { process, kind, verb, value, .. }: &Parts| {
+    let is_known = |EventFields { process, kind, verb, value, .. }: &EventFields| {
         let any = || {
             history
                 .operations

@@ -22,7 +22,7 @@ use super::{
     drain,
     drain::Drain,
     history::{Operation, Outcome},
-    search::{Object, Placed, mix},
+    search::{Object, TimedAction, mix},
 };
 
 /// An operation on a queue. Values are interned ids.
@@ -32,21 +32,21 @@ pub(super) enum Action {
     /// A dequeue that returned this value, or `None` if the queue was empty.
     Dequeue(Option<u32>),
     /// A dequeue with an unknown result. It removes a value if the queue is not empty.
-    Blind,
+    UnknownDequeue,
 }
 
 #[derive(Default)]
 pub(super) struct Queue {
     /// All values ever enqueued, in order.
-    entered: Vec<u32>,
+    enqueued: Vec<u32>,
     /// The number of values dequeued so far, which is the index of the queue's head.
-    left: usize,
+    head_index: usize,
     fingerprint: u128,
 }
 
 impl Queue {
     fn toggle(&mut self, position: usize) {
-        self.fingerprint ^= mix(position as u64, u64::from(self.entered[position]));
+        self.fingerprint ^= mix(position as u64, u64::from(self.enqueued[position]));
     }
 }
 
@@ -56,19 +56,19 @@ impl Object for Queue {
     type Undo = bool;
 
     fn apply(&mut self, action: &Action) -> Option<bool> {
-        let head = self.entered.get(self.left).copied();
+        let head = self.enqueued.get(self.head_index).copied();
         match *action {
             Action::Enqueue(value) => {
-                self.entered.push(value);
-                self.toggle(self.entered.len() - 1);
+                self.enqueued.push(value);
+                self.toggle(self.enqueued.len() - 1);
                 return Some(false);
             }
             Action::Dequeue(value) if value != head => return None,
-            Action::Dequeue(_) | Action::Blind => {}
+            Action::Dequeue(_) | Action::UnknownDequeue => {}
         }
         if head.is_some() {
-            self.toggle(self.left);
-            self.left += 1;
+            self.toggle(self.head_index);
+            self.head_index += 1;
         }
         Some(head.is_some())
     }
@@ -76,14 +76,14 @@ impl Object for Queue {
     fn undo(&mut self, action: &Action, taken: bool) {
         match action {
             Action::Enqueue(_) => {
-                self.toggle(self.entered.len() - 1);
-                self.entered.pop();
+                self.toggle(self.enqueued.len() - 1);
+                self.enqueued.pop();
             }
-            Action::Dequeue(_) | Action::Blind if taken => {
-                self.left -= 1;
-                self.toggle(self.left);
+            Action::Dequeue(_) | Action::UnknownDequeue if taken => {
+                self.head_index -= 1;
+                self.toggle(self.head_index);
             }
-            Action::Dequeue(_) | Action::Blind => {}
+            Action::Dequeue(_) | Action::UnknownDequeue => {}
         }
     }
 
@@ -92,14 +92,14 @@ impl Object for Queue {
     }
 
     fn describe(&self) -> String {
-        match self.entered.len() - self.left {
+        match self.enqueued.len() - self.head_index {
             0 => "the queue is empty".to_owned(),
             1 => "the queue holds one value".to_owned(),
             count => format!("the queue holds {count} values"),
         }
     }
 
-    fn only_looks(action: &Action) -> bool {
+    fn is_read_only(action: &Action) -> bool {
         matches!(action, Action::Dequeue(None))
     }
 }
@@ -119,7 +119,7 @@ pub(super) fn drained(operation: &Operation) -> Result<&[Value], &'static str> {
 }
 
 /// The result of the FIFO sweep.
-pub(super) enum Swept {
+pub(super) enum SweepResult {
     Linearizable,
     /// The history is not linearizable. `sources` maps each index in `pattern` to an operation of the history.
     Violated {
@@ -132,11 +132,11 @@ pub(super) enum Swept {
 
 /// Checks a queue history without a search. The result is inconclusive if the values are not distinct, and may be so in
 /// other cases.
-pub(super) fn sweep(operations: &[Placed<Action>]) -> Swept {
+pub(super) fn sweep(operations: &[TimedAction<Action>]) -> SweepResult {
     // The end time of the first dequeue of each value.
     let mut dequeued: BTreeMap<u32, u64> = BTreeMap::new();
     let mut enqueued: BTreeMap<u32, u32> = BTreeMap::new();
-    let mut blind: Vec<u64> = Vec::new();
+    let mut unknown_starts: Vec<u64> = Vec::new();
     for operation in operations {
         match operation.action {
             Action::Enqueue(value) => *enqueued.entry(value).or_default() += 1,
@@ -145,11 +145,11 @@ pub(super) fn sweep(operations: &[Placed<Action>]) -> Swept {
                 dequeued.entry(value).and_modify(|first| *first = end.min(*first)).or_insert(end);
             }
             Action::Dequeue(None) => {}
-            Action::Blind => blind.push(operation.start),
+            Action::UnknownDequeue => unknown_starts.push(operation.start),
         }
     }
     if enqueued.values().any(|&times| times > 1) {
-        return Swept::Undecided;
+        return SweepResult::Undecided;
     }
     let mut intervals = Vec::with_capacity(operations.len());
     let mut sources = Vec::with_capacity(operations.len());
@@ -170,7 +170,7 @@ pub(super) fn sweep(operations: &[Placed<Action>]) -> Swept {
                 (fifo::Operation::Remove(u64::from(value)), operation.end.unwrap_or(u64::MAX))
             }
             Action::Dequeue(None) => (fifo::Operation::Empty, operation.end.unwrap_or(u64::MAX)),
-            Action::Blind => continue,
+            Action::UnknownDequeue => continue,
         };
         let index = intervals.len();
         match drains.last_mut().filter(|_| step_of == Some(operation.source)) {
@@ -183,14 +183,14 @@ pub(super) fn sweep(operations: &[Placed<Action>]) -> Swept {
     }
     drains.retain(|steps| steps.len() > 1);
     let pattern = match drain::check(&intervals, &drains) {
-        Some(fifo::Verdict::Linearizable) => return Swept::Linearizable,
+        Some(fifo::Verdict::Linearizable) => return SweepResult::Linearizable,
         Some(fifo::Verdict::Violated(pattern)) => Some(pattern),
         None => None,
     };
-    blind.sort_unstable();
+    unknown_starts.sort_unstable();
     remaining.sort_unstable();
-    let (Some(&earliest), false) = (blind.first(), remaining.is_empty()) else {
-        return pattern.map_or(Swept::Undecided, |pattern| Swept::Violated { pattern, sources });
+    let (Some(&earliest), false) = (unknown_starts.first(), remaining.is_empty()) else {
+        return pattern.map_or(SweepResult::Undecided, |pattern| SweepResult::Violated { pattern, sources });
     };
     let certain = intervals.len();
     let mut taken = |count: usize, begin: &dyn Fn(usize) -> u64| {
@@ -203,26 +203,26 @@ pub(super) fn sweep(operations: &[Placed<Action>]) -> Swept {
     };
     if let Some(fifo::Verdict::Violated(pattern)) = taken(remaining.len(), &|_| earliest) {
         sources.extend(remaining.iter().map(|&(.., source)| source));
-        return Swept::Violated { pattern, sources };
+        return SweepResult::Violated { pattern, sources };
     }
-    let first = blind.len().min(remaining.len());
-    match taken(first, &|index| blind[index]) {
-        Some(fifo::Verdict::Linearizable) => Swept::Linearizable,
-        Some(fifo::Verdict::Violated(_)) | None => Swept::Undecided,
+    let first = unknown_starts.len().min(remaining.len());
+    match taken(first, &|index| unknown_starts[index]) {
+        Some(fifo::Verdict::Linearizable) => SweepResult::Linearizable,
+        Some(fifo::Verdict::Violated(_)) | None => SweepResult::Undecided,
     }
 }
 
 /// Removes enqueues with an unknown outcome whose value was never dequeued. They cannot affect the verdict.
-pub(super) fn leave_out_unseen(operations: &mut Vec<Placed<Action>>) {
+pub(super) fn remove_unobserved(operations: &mut Vec<TimedAction<Action>>) {
     let seen: BTreeSet<u32> = operations
         .iter()
         .filter_map(|operation| match operation.action {
             Action::Dequeue(value) => value,
-            Action::Enqueue(_) | Action::Blind => None,
+            Action::Enqueue(_) | Action::UnknownDequeue => None,
         })
         .collect();
     operations.retain(|operation| match operation.action {
         Action::Enqueue(value) => operation.end.is_some() || seen.contains(&value),
-        Action::Dequeue(_) | Action::Blind => true,
+        Action::Dequeue(_) | Action::UnknownDequeue => true,
     });
 }

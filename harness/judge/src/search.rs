@@ -25,22 +25,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    agenda::{Agenda, Chain, NONE},
+    event_index::{EventIndex, LinkedLists, NONE},
     prefix,
-    seen::Seen,
+    visited::VisitedSet,
 };
 
 /// Search steps per operation that do not count against the budget, so that long but easy histories always finish.
 const FREE_STEPS_PER_OPERATION: u64 = 100;
 
 /// The number of search steps between checks of the stop flag.
-const STEPS_BETWEEN_LOOKS: u64 = 4096;
+const STOP_CHECK_INTERVAL: u64 = 4096;
 
 /// Maximum number of operations with the same action to scan for one that must be linearized first.
-const ALIKE_MAX: usize = 64;
+const SAME_ACTION_SCAN_MAX: usize = 64;
 
 /// Maximum number of events to scan ahead for the next read and for operations that may overwrite its value.
-const AHEAD_MAX: usize = 1000;
+const LOOKAHEAD_MAX: usize = 1000;
 
 /// A sequential model that a history is checked against.
 pub(super) trait Object {
@@ -61,7 +61,7 @@ pub(super) trait Object {
     fn describe(&self) -> String;
 
     /// Returns whether `action` leaves every possible state unchanged.
-    fn only_looks(action: &Self::Action) -> bool;
+    fn is_read_only(action: &Self::Action) -> bool;
 
     /// Whether the model implements [`Self::overwrites`] and [`Self::can_grow_into`], which the search uses for
     /// pruning.
@@ -80,7 +80,7 @@ pub(super) trait Object {
 
 /// An action to linearize, with its time interval. Times are in any unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Placed<A> {
+pub(super) struct TimedAction<A> {
     pub action: A,
     pub start: u64,
     /// The end time, or `None` if the outcome is unknown.
@@ -96,7 +96,7 @@ pub(super) enum Outcome {
     /// `stuck` cannot be linearized. `order` is a linearization of the operations that ended before it.
     Violated { stuck: usize, order: Vec<usize> },
     /// The budget ran out. `stuck` is the operation that blocked the search at the farthest point reached.
-    Spent { stuck: Option<usize> },
+    BudgetExhausted { stuck: Option<usize> },
     /// The user interrupted the search.
     Stopped,
 }
@@ -112,38 +112,40 @@ pub(super) struct Limits<'a> {
 /// Searches for a linearization of `operations`, which need not be sorted. `initial` creates the model in its initial
 /// state.
 pub(super) fn search<O: Object>(
-    operations: &[Placed<O::Action>],
+    operations: &[TimedAction<O::Action>],
     initial: impl Fn() -> O,
     limits: &Limits<'_>,
 ) -> Outcome {
-    let agenda = Agenda::new(operations);
-    let mut whole = Search::new(operations, &agenda, initial(), limits);
+    let event_index = EventIndex::new(operations);
+    let mut whole = Search::new(operations, &event_index, initial(), limits);
     match whole.run(u32::MAX) {
-        Found::Order => Outcome::Linearizable { order: whole.order() },
-        Found::Stopped => Outcome::Stopped,
-        Found::Spent => Outcome::Spent { stuck: whole.farthest.map(|(_, stuck)| stuck as usize) },
+        SearchResult::Order => Outcome::Linearizable { order: whole.order() },
+        SearchResult::Stopped => Outcome::Stopped,
+        SearchResult::BudgetExhausted => {
+            Outcome::BudgetExhausted { stuck: whole.farthest.map(|(_, stuck)| stuck as usize) }
+        }
         // Look-ahead pruning can stop the search before the offending operation, so locate it by binary search.
-        Found::Nothing if O::GROWS => {
+        SearchResult::NoOrder if O::GROWS => {
             drop(whole);
-            let order = |part: &[Placed<O::Action>]| {
-                let agenda = Agenda::new(part);
-                let mut search = Search::new(part, &agenda, initial(), limits);
+            let order = |part: &[TimedAction<O::Action>]| {
+                let event_index = EventIndex::new(part);
+                let mut search = Search::new(part, &event_index, initial(), limits);
                 // Treat an exhausted budget as a pass. The violation is then reported at a later completion, which is
                 // still correct.
-                (!matches!(search.run(u32::MAX), Found::Nothing)).then(|| search.order())
+                (!matches!(search.run(u32::MAX), SearchResult::NoOrder)).then(|| search.order())
             };
-            let violated = prefix::violated(operations, order);
+            let violated = prefix::locate_violation(operations, order);
             if limits.stop.load(Ordering::Relaxed) { Outcome::Stopped } else { violated }
         }
-        Found::Nothing => {
+        SearchResult::NoOrder => {
             let (position, stuck) = whole.farthest.expect("a failed search was blocked by an end event");
             // Free the cache of visited configurations.
             drop(whole);
             // The search got past every earlier completion, so repeating it up to this position finds a linearization
             // of the prefix.
-            let mut prefix = Search::new(operations, &agenda, initial(), limits);
+            let mut prefix = Search::new(operations, &event_index, initial(), limits);
             match prefix.run(position) {
-                Found::Stopped => Outcome::Stopped,
+                SearchResult::Stopped => Outcome::Stopped,
                 _ => Outcome::Violated { stuck: stuck as usize, order: prefix.order() },
             }
         }
@@ -151,7 +153,7 @@ pub(super) fn search<O: Object>(
 }
 
 /// A salt that distinguishes fingerprints of operations from fingerprints of states.
-const SET: u64 = u64::MAX;
+const OPERATION_SALT: u64 = u64::MAX;
 
 /// Hashes two numbers into a 128-bit fingerprint.
 pub(super) fn mix(a: u64, b: u64) -> u128 {
@@ -171,71 +173,79 @@ enum Cursor {
     Open(u32),
 }
 
-enum Found {
+enum SearchResult {
     Order,
-    Nothing,
-    Spent,
+    NoOrder,
+    BudgetExhausted,
     Stopped,
 }
 
 struct Search<'a, O: Object> {
-    operations: &'a [Placed<O::Action>],
-    agenda: &'a Agenda,
+    operations: &'a [TimedAction<O::Action>],
+    event_index: &'a EventIndex,
     object: O,
     limits: &'a Limits<'a>,
     /// The start and end events of completed operations that are not linearized yet.
-    required: Chain,
+    required: LinkedLists,
     /// The start events of operations with an unknown outcome that are not linearized yet.
-    open: Chain,
+    open: LinkedLists,
     /// The completed operations that are not linearized yet, grouped by action.
-    alikes: Chain,
+    action_groups: LinkedLists,
     placed: Vec<(u32, O::Undo)>,
     is_placed: Vec<bool>,
     /// The fingerprint of the set of linearized operations.
     fingerprint: u128,
-    seen: Seen,
+    visited: VisitedSet,
     /// The position and operation of the latest end event that blocked the search.
     farthest: Option<(u32, u32)>,
 }
 
 impl<'a, O: Object> Search<'a, O> {
-    fn new(operations: &'a [Placed<O::Action>], agenda: &'a Agenda, object: O, limits: &'a Limits<'a>) -> Self {
+    fn new(
+        operations: &'a [TimedAction<O::Action>],
+        event_index: &'a EventIndex,
+        object: O,
+        limits: &'a Limits<'a>,
+    ) -> Self {
         let members = |open: bool| {
-            let events = agenda.events.iter().zip(0_u32..);
+            let events = event_index.events.iter().zip(0_u32..);
             events
                 .filter(move |((operation, _), _)| operations[*operation as usize].end.is_none() == open)
                 .map(|(_, position)| position)
         };
         Self {
             operations,
-            agenda,
+            event_index,
             object,
             limits,
-            required: Chain::new(agenda.events.len(), [members(false)].into_iter()),
-            open: Chain::new(agenda.events.len(), [members(true)].into_iter()),
-            alikes: Chain::new(operations.len(), agenda.alikes.iter().map(|list| list.iter().copied())),
+            required: LinkedLists::new(event_index.events.len(), [members(false)].into_iter()),
+            open: LinkedLists::new(event_index.events.len(), [members(true)].into_iter()),
+            action_groups: LinkedLists::new(
+                operations.len(),
+                event_index.action_groups.iter().map(|list| list.iter().copied()),
+            ),
             placed: Vec::new(),
             is_placed: vec![false; operations.len()],
             fingerprint: 0,
-            seen: Seen::default(),
+            visited: VisitedSet::default(),
             farthest: None,
         }
     }
 
     /// Searches until all operations that end before the event at `horizon` are linearized.
-    fn run(&mut self, horizon: u32) -> Found {
+    fn run(&mut self, horizon: u32) -> SearchResult {
         let allowed = self.limits.budget.saturating_add(FREE_STEPS_PER_OPERATION * self.operations.len() as u64);
         let mut steps = 0_u64;
         let mut cursor = Cursor::Required(self.required.first());
         loop {
             let (Cursor::Required(at) | Cursor::Open(at)) = cursor;
-            let turn_back = match cursor {
-                Cursor::Required(NONE) => return Found::Order,
+            let must_backtrack = match cursor {
+                Cursor::Required(NONE) => return SearchResult::Order,
                 Cursor::Required(_) => {
-                    let (operation, starts) = self.agenda.events[at as usize];
+                    let (operation, starts) = self.event_index.events[at as usize];
                     if !starts {
                         if at >= horizon {
-                            return Found::Order;
+                            return SearchResult::Order;
                         }
                         if self.farthest.is_none_or(|(farthest, _)| farthest < at) {
                             self.farthest = Some((at, operation));
@@ -249,33 +259,36 @@ impl<'a, O: Object> Search<'a, O> {
                 // An operation cannot be next if it starts after the end of an operation that is not linearized yet.
                 Cursor::Open(_) => at > self.barrier(),
             };
-            if turn_back {
+            if must_backtrack {
                 let last = loop {
-                    let Some(last) = self.take_back() else { return Found::Nothing };
-                    let Placed { action, end, .. } = &self.operations[last as usize];
-                    if end.is_none() || !O::only_looks(action) {
+                    let Some(last) = self.backtrack() else { return SearchResult::NoOrder };
+                    let TimedAction { action, end, .. } = &self.operations[last as usize];
+                    if end.is_none() || !O::is_read_only(action) {
                         break last;
                     }
                 };
-                cursor = self.after(last);
+                cursor = self.next_candidate(last);
                 continue;
             }
             steps += 1;
             if steps > allowed {
-                return Found::Spent;
+                return SearchResult::BudgetExhausted;
             }
-            if steps.is_multiple_of(STEPS_BETWEEN_LOOKS) && self.limits.stop.load(Ordering::Relaxed) {
-                return Found::Stopped;
+            if steps.is_multiple_of(STOP_CHECK_INTERVAL) && self.limits.stop.load(Ordering::Relaxed) {
+                return SearchResult::Stopped;
             }
-            let operation = self.agenda.events[at as usize].0;
-            cursor =
-                if self.place(operation) { Cursor::Required(self.required.first()) } else { self.after(operation) };
+            let operation = self.event_index.events[at as usize].0;
+            cursor = if self.place(operation) {
+                Cursor::Required(self.required.first())
+            } else {
+                self.next_candidate(operation)
+            };
         }
     }
 
     /// Returns the next candidate after `operation`, which must not be linearized at present.
-    fn after(&self, operation: u32) -> Cursor {
-        let start = self.agenda.starts[operation as usize] as usize;
+    fn next_candidate(&self, operation: u32) -> Cursor {
+        let start = self.event_index.starts[operation as usize] as usize;
         if self.operations[operation as usize].end.is_none() {
             Cursor::Open(self.open.next[start])
         } else {
@@ -286,7 +299,7 @@ impl<'a, O: Object> Search<'a, O> {
     /// Returns the position of the earliest end event among the operations not linearized yet.
     fn barrier(&self) -> u32 {
         let mut at = self.required.first();
-        while at != NONE && self.agenda.events[at as usize].1 {
+        while at != NONE && self.event_index.events[at as usize].1 {
             at = self.required.next[at as usize];
         }
         at
@@ -296,16 +309,16 @@ impl<'a, O: Object> Search<'a, O> {
     /// whether it did.
     fn place(&mut self, operation: u32) -> bool {
         let index = operation as usize;
-        let Placed { action, end, .. } = &self.operations[index];
-        let first = self.agenda.before[index];
+        let TimedAction { action, end, .. } = &self.operations[index];
+        let first = self.event_index.before[index];
         if first != NONE && !self.is_placed[first as usize] {
             return false;
         }
         let before = if end.is_none() { Some(self.object.fingerprint()) } else { None };
         let Some(undo) = self.object.apply(action) else { return false };
         let state = self.object.fingerprint();
-        let set = self.fingerprint ^ mix(u64::from(operation), SET);
-        if before == Some(state) || self.another_goes_first(operation) || !self.seen.insert(set ^ state) {
+        let set = self.fingerprint ^ mix(u64::from(operation), OPERATION_SALT);
+        if before == Some(state) || self.has_earlier_equivalent(operation) || !self.visited.insert(set ^ state) {
             self.object.undo(action, undo);
             return false;
         }
@@ -313,58 +326,58 @@ impl<'a, O: Object> Search<'a, O> {
         self.is_placed[index] = true;
         self.placed.push((operation, undo));
         if end.is_none() {
-            self.open.take(self.agenda.starts[index]);
+            self.open.unlink(self.event_index.starts[index]);
         } else {
-            self.required.take(self.agenda.starts[index]);
-            self.required.take(self.agenda.ends[index]);
-            if self.agenda.alike[index] != NONE {
-                self.alikes.take(operation);
+            self.required.unlink(self.event_index.starts[index]);
+            self.required.unlink(self.event_index.ends[index]);
+            if self.event_index.action_group[index] != NONE {
+                self.action_groups.unlink(operation);
             }
         }
-        if O::GROWS && !self.may_go_on() {
-            self.take_back();
+        if O::GROWS && !self.next_read_is_reachable() {
+            self.backtrack();
             return false;
         }
         true
     }
 
     /// Returns whether another operation with the same action can be linearized now and ends earlier.
-    fn another_goes_first(&self, operation: u32) -> bool {
-        let list = self.agenda.alike[operation as usize];
+    fn has_earlier_equivalent(&self, operation: u32) -> bool {
+        let list = self.event_index.action_group[operation as usize];
         if list == NONE {
             return false;
         }
         let barrier = self.barrier();
-        let mut other = self.alikes.first_of(list);
-        for _ in 0..ALIKE_MAX {
+        let mut other = self.action_groups.first_of(list);
+        for _ in 0..SAME_ACTION_SCAN_MAX {
             if other == NONE || other == operation {
                 return false;
             }
-            if self.agenda.starts[other as usize] < barrier {
+            if self.event_index.starts[other as usize] < barrier {
                 return true;
             }
-            other = self.alikes.next[other as usize];
+            other = self.action_groups.next[other as usize];
         }
         false
     }
 
     /// Returns whether the result of the next completed read may still be reachable. If no overwriting operation starts
     /// before that read ends, the current state must be able to grow into the result.
-    fn may_go_on(&self) -> bool {
+    fn next_read_is_reachable(&self) -> bool {
         let overwrites = |position: u32| {
-            let (operation, starts) = self.agenda.events[position as usize];
+            let (operation, starts) = self.event_index.events[position as usize];
             starts && O::overwrites(&self.operations[operation as usize].action)
         };
         let mut at = self.required.first();
-        for _ in 0..AHEAD_MAX {
+        for _ in 0..LOOKAHEAD_MAX {
             if at == NONE || overwrites(at) {
                 return true;
             }
-            let (operation, starts) = self.agenda.events[at as usize];
+            let (operation, starts) = self.event_index.events[at as usize];
             let action = &self.operations[operation as usize].action;
-            if !starts && O::only_looks(action) {
+            if !starts && O::is_read_only(action) {
                 let mut open = self.open.first();
-                for _ in 0..AHEAD_MAX {
+                for _ in 0..LOOKAHEAD_MAX {
                     if open == NONE || open > at {
                         return self.object.can_grow_into(action);
                     }
@@ -380,21 +393,21 @@ impl<'a, O: Object> Search<'a, O> {
         true
     }
 
-    fn take_back(&mut self) -> Option<u32> {
+    fn backtrack(&mut self) -> Option<u32> {
         let (operation, undo) = self.placed.pop()?;
         let index = operation as usize;
-        let Placed { action, end, .. } = &self.operations[index];
+        let TimedAction { action, end, .. } = &self.operations[index];
         self.object.undo(action, undo);
-        self.fingerprint ^= mix(u64::from(operation), SET);
+        self.fingerprint ^= mix(u64::from(operation), OPERATION_SALT);
         self.is_placed[index] = false;
         if end.is_none() {
-            self.open.put_back(self.agenda.starts[index]);
+            self.open.relink(self.event_index.starts[index]);
         } else {
-            if self.agenda.alike[index] != NONE {
-                self.alikes.put_back(operation);
+            if self.event_index.action_group[index] != NONE {
+                self.action_groups.relink(operation);
             }
-            self.required.put_back(self.agenda.ends[index]);
-            self.required.put_back(self.agenda.starts[index]);
+            self.required.relink(self.event_index.ends[index]);
+            self.required.relink(self.event_index.starts[index]);
         }
         Some(operation)
     }

@@ -12,8 +12,8 @@ use std::{
 use super::{
     history::{Operation, Outcome},
     model::Verb,
-    search::Placed,
-    shortened::shortened,
+    search::TimedAction,
+    truncate::shortened,
     values::Values,
 };
 
@@ -29,11 +29,11 @@ pub(super) enum Action {
 /// is not a list.
 pub(super) fn action(operation: &Operation, values: &mut Values) -> Result<Option<Action>, &'static str> {
     match operation.verb {
-        Verb::Add => Ok(Some(Action::Add(values.number(&operation.value)))),
+        Verb::Add => Ok(Some(Action::Add(values.intern(&operation.value)))),
         _ if operation.outcome != Outcome::Ok => Ok(None),
         _ => {
             let elements = operation.value.as_array().ok_or("a read of a set returns a list of its elements")?;
-            let mut elements: Vec<u32> = elements.iter().map(|element| values.number(element)).collect();
+            let mut elements: Vec<u32> = elements.iter().map(|element| values.intern(element)).collect();
             elements.sort_unstable();
             Ok(Some(Action::Read(elements.into())))
         }
@@ -42,7 +42,7 @@ pub(super) fn action(operation: &Operation, values: &mut Values) -> Result<Optio
 
 /// Returns a linearization as operation indices, if one exists. It includes all completed operations, and the additions
 /// with an unknown outcome that a read observed.
-pub(super) fn order(operations: &[Placed<Action>]) -> Option<Vec<usize>> {
+pub(super) fn order(operations: &[TimedAction<Action>]) -> Option<Vec<usize>> {
     let mut reads: Vec<(&[u32], usize)> = Vec::new();
     // The additions of each element, sorted by start time.
     let mut additions: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
@@ -83,14 +83,18 @@ pub(super) fn order(operations: &[Placed<Action>]) -> Option<Vec<usize>> {
     // An addition with an unknown outcome need not have taken effect.
     again.retain(|(_, index)| operations[*index].end.is_some());
     stages.sort_unstable();
-    in_time(operations, &stages, &again)
+    schedule(operations, &stages, &again)
 }
 
 /// Schedules each operation as early as possible after all earlier stages, and returns the resulting order. Returns
 /// `None` if an operation would take effect after its end.
-fn in_time(operations: &[Placed<Action>], stages: &[(usize, usize)], again: &[(usize, usize)]) -> Option<Vec<usize>> {
+fn schedule(
+    operations: &[TimedAction<Action>],
+    stages: &[(usize, usize)],
+    again: &[(usize, usize)],
+) -> Option<Vec<usize>> {
     let place = |index: usize, earliest: u64| {
-        let Placed { start, end, .. } = operations[index];
+        let TimedAction { start, end, .. } = operations[index];
         let at = start.max(earliest);
         end.is_none_or(|end| at <= end.max(start)).then_some(at)
     };
@@ -117,7 +121,7 @@ fn in_time(operations: &[Placed<Action>], stages: &[(usize, usize)], again: &[(u
 
 /// Describes the set after the operations in `order`, and how the result of the read `stuck` differs from it.
 pub(super) fn describe(
-    operations: &[Placed<Action>],
+    operations: &[TimedAction<Action>],
     order: &[usize],
     stuck: Option<usize>,
     values: &Values,
@@ -134,12 +138,12 @@ pub(super) fn describe(
     let Some(Action::Read(elements)) = stuck.map(|stuck| &operations[stuck].action) else { return count };
     let name = |element: u32| shortened(&values.value(element).to_string());
     let missing = held.iter().find(|element| elements.binary_search(element).is_err());
-    let strange = elements.iter().find(|element| !held.contains(element));
+    let unexpected = elements.iter().find(|element| !held.contains(element));
     let twice = elements.windows(2).find(|pair| pair[0] == pair[1]).map(|pair| pair[0]);
-    match (twice, missing, strange) {
+    match (twice, missing, unexpected) {
         (Some(twice), ..) => format!("{count}; this read has {} twice", name(twice)),
         (_, Some(&missing), _) => format!("{count}, of which this read lacks {}", name(missing)),
-        (_, _, Some(&strange)) => format!("{count}, and not {}, which this read has", name(strange)),
+        (_, _, Some(&unexpected)) => format!("{count}, and not {}, which this read has", name(unexpected)),
         _ => count,
     }
 }

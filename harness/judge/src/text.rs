@@ -10,60 +10,60 @@ use std::{borrow::Cow, collections::BTreeMap, ops::Range};
 use super::{
     cell::Action,
     search::{Object, mix},
-    shortened::shortened,
+    truncate::shortened,
     values::Values,
 };
 
 /// The strings that were read or that a compare-and-set expected. They are sorted, so strings with a common prefix are
 /// adjacent.
-pub(super) struct Seen<'v> {
+pub(super) struct ObservedTexts<'v> {
     texts: Vec<Cow<'v, str>>,
     /// The prefix representation of each value that an action refers to.
-    beginnings: BTreeMap<u32, Beginning>,
+    prefixes: BTreeMap<u32, Prefix>,
     values: &'v Values,
 }
 
 /// A string represented as the first `length` bytes of a range of observed strings. The range is empty if no observed
 /// string has this prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Beginning {
-    of: Range<usize>,
+pub(super) struct Prefix {
+    range: Range<usize>,
     length: usize,
 }
 
-impl<'v> Seen<'v> {
+impl<'v> ObservedTexts<'v> {
     pub fn new(initial: u32, actions: impl Iterator<Item = Action> + Clone, values: &'v Values) -> Self {
-        let looked_for = actions.clone().filter_map(|action| match action {
+        let observed = actions.clone().filter_map(|action| match action {
             Action::Read(value) | Action::Cas { from: value, .. } => Some(values.text(value)),
             Action::Write(_) | Action::Append(_) => None,
         });
-        let mut texts: Vec<Cow<'v, str>> = looked_for.collect();
+        let mut texts: Vec<Cow<'v, str>> = observed.collect();
         texts.sort_unstable();
         texts.dedup();
-        let mut seen = Self { texts, beginnings: BTreeMap::new(), values };
+        let mut seen = Self { texts, prefixes: BTreeMap::new(), values };
         let named = actions.flat_map(|action| match action {
             Action::Read(value) | Action::Write(value) => [Some(value), None],
             Action::Cas { from, to, .. } => [Some(from), Some(to)],
             Action::Append(_) => [None, None],
         });
         for value in named.flatten().chain([initial]) {
-            if !seen.beginnings.contains_key(&value) {
-                let beginning = seen.longer(&Beginning { of: 0..seen.texts.len(), length: 0 }, &values.text(value));
-                seen.beginnings.insert(value, beginning);
+            if !seen.prefixes.contains_key(&value) {
+                let prefix = seen.extend(&Prefix { range: 0..seen.texts.len(), length: 0 }, &values.text(value));
+                seen.prefixes.insert(value, prefix);
             }
         }
         seen
     }
 
     /// Returns `prefix` with `piece` appended.
-    fn longer(&self, beginning: &Beginning, piece: &str) -> Beginning {
-        let Beginning { of, length } = beginning;
+    fn extend(&self, prefix: &Prefix, piece: &str) -> Prefix {
+        let Prefix { range, length } = prefix;
         let until = length + piece.len();
         let next = |text: &Cow<'v, str>| text.as_bytes()[*length..text.len().min(until)].cmp(piece.as_bytes());
-        let texts = &self.texts[of.clone()];
-        let start = of.start + texts.partition_point(|text| next(text).is_lt());
-        let end = of.start + texts.partition_point(|text| next(text).is_le());
-        Beginning { of: start..end, length: until }
+        let texts = &self.texts[range.clone()];
+        let start = range.start + texts.partition_point(|text| next(text).is_lt());
+        let end = range.start + texts.partition_point(|text| next(text).is_le());
+        Prefix { range: start..end, length: until }
     }
 }
 
@@ -72,20 +72,20 @@ pub(super) struct Text<'v> {
     written: u32,
     /// The ids of the values appended since the last write.
     appended: Vec<u32>,
-    is: Beginning,
-    seen: &'v Seen<'v>,
+    is: Prefix,
+    seen: &'v ObservedTexts<'v>,
 }
 
 /// The data needed to revert an action.
 pub(super) enum Undo {
     Nothing,
-    Appended(Beginning),
-    Overwritten { written: u32, appended: Vec<u32>, was: Beginning },
+    Appended(Prefix),
+    Overwritten { written: u32, appended: Vec<u32>, was: Prefix },
 }
 
 impl<'v> Text<'v> {
-    pub fn new(initial: u32, seen: &'v Seen<'v>) -> Self {
-        Self { written: initial, appended: Vec::new(), is: seen.beginnings[&initial].clone(), seen }
+    pub fn new(initial: u32, seen: &'v ObservedTexts<'v>) -> Self {
+        Self { written: initial, appended: Vec::new(), is: seen.prefixes[&initial].clone(), seen }
     }
 
     /// Returns whether the current value equals `value`, which must be a value that a read or compare-and-set observed.
@@ -94,14 +94,14 @@ impl<'v> Text<'v> {
             return self.written == value;
         }
         // The result of an append is always a string.
-        self.seen.values.value(value).is_string() && self.seen.beginnings[&value] == self.is
+        self.seen.values.value(value).is_string() && self.seen.prefixes[&value] == self.is
     }
 
     fn overwrite(&mut self, value: u32) -> Undo {
         Undo::Overwritten {
             written: std::mem::replace(&mut self.written, value),
             appended: std::mem::take(&mut self.appended),
-            was: std::mem::replace(&mut self.is, self.seen.beginnings[&value].clone()),
+            was: std::mem::replace(&mut self.is, self.seen.prefixes[&value].clone()),
         }
     }
 }
@@ -118,7 +118,7 @@ impl Object for Text<'_> {
             Action::Write(value) => Some(self.overwrite(value)),
             Action::Append(piece) => {
                 self.appended.push(piece);
-                let longer = self.seen.longer(&self.is, &self.seen.values.text(piece));
+                let longer = self.seen.extend(&self.is, &self.seen.values.text(piece));
                 Some(Undo::Appended(std::mem::replace(&mut self.is, longer)))
             }
             Action::Cas { from, to, done } => match self.is(from) {
@@ -143,14 +143,14 @@ impl Object for Text<'_> {
     }
 
     fn fingerprint(&self) -> u128 {
-        let Beginning { of, length } = &self.is;
-        if of.is_empty() {
+        let Prefix { range, length } = &self.is;
+        if range.is_empty() {
             mix(u64::MAX, 0)
         } else if self.appended.is_empty() && !self.seen.values.value(self.written).is_string() {
             // The number 1 and the string "1" are different states until something is appended.
             mix(u64::from(self.written), u64::MAX)
         } else {
-            mix(of.start as u64, *length as u64)
+            mix(range.start as u64, *length as u64)
         }
     }
 
@@ -164,8 +164,8 @@ impl Object for Text<'_> {
         format!("its value is {}", shortened(&serde_json::Value::from(text).to_string()))
     }
 
-    fn only_looks(action: &Action) -> bool {
-        action.only_looks()
+    fn is_read_only(action: &Action) -> bool {
+        action.is_read_only()
     }
 
     fn overwrites(action: &Action) -> bool {
@@ -175,8 +175,8 @@ impl Object for Text<'_> {
     fn can_grow_into(&self, action: &Action) -> bool {
         match *action {
             Action::Read(value) => {
-                let Beginning { of, length } = &self.seen.beginnings[&value];
-                of.start >= self.is.of.start && of.start < self.is.of.end && *length >= self.is.length
+                let Prefix { range, length } = &self.seen.prefixes[&value];
+                range.start >= self.is.range.start && range.start < self.is.range.end && *length >= self.is.length
             }
             _ => true,
         }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use super::{
     queue::Action,
-    search::{Object, Placed, mix},
+    search::{Object, TimedAction, mix},
 };
 
 /// Salts that distinguish the fingerprint of a value from the fingerprint of the count of unknown dequeues.
-const VALUE: u64 = 1;
-const BLIND: u64 = 2;
+const VALUE_SALT: u64 = 1;
+const UNKNOWN_DEQUEUE_SALT: u64 = 2;
 
 #[derive(Default)]
 pub(super) struct Bag {
@@ -19,20 +19,20 @@ pub(super) struct Bag {
     total: u64,
     /// The number of dequeues with an unknown result. The values that they removed stay in `held` until a dequeue finds
     /// the queue empty.
-    blind: u64,
+    unknown_dequeues: u64,
     fingerprint: u128,
 }
 
 impl Bag {
-    fn change(&mut self, value: u32, more: bool) {
+    fn change(&mut self, value: u32, add: bool) {
         let count = self.held.entry(value).or_default();
-        *count = if more { *count + 1 } else { *count - 1 };
+        *count = if add { *count + 1 } else { *count - 1 };
         if *count == 0 {
             self.held.remove(&value);
         }
-        let copy = mix(u64::from(value), VALUE);
-        self.total = if more { self.total + 1 } else { self.total - 1 };
-        self.fingerprint = if more { self.fingerprint.wrapping_add(copy) } else { self.fingerprint.wrapping_sub(copy) };
+        let copy = mix(u64::from(value), VALUE_SALT);
+        self.total = if add { self.total + 1 } else { self.total - 1 };
+        self.fingerprint = if add { self.fingerprint.wrapping_add(copy) } else { self.fingerprint.wrapping_sub(copy) };
     }
 }
 
@@ -45,14 +45,14 @@ impl Object for Bag {
         match *action {
             Action::Enqueue(value) => self.change(value, true),
             Action::Dequeue(Some(value)) if self.held.contains_key(&value) => self.change(value, false),
-            Action::Dequeue(None) if self.total <= self.blind => {
-                self.blind -= self.total;
+            Action::Dequeue(None) if self.total <= self.unknown_dequeues => {
+                self.unknown_dequeues -= self.total;
                 self.total = 0;
                 self.fingerprint = 0;
                 return Some(std::mem::take(&mut self.held));
             }
             Action::Dequeue(_) => return None,
-            Action::Blind => self.blind += 1,
+            Action::UnknownDequeue => self.unknown_dequeues += 1,
         }
         Some(BTreeMap::new())
     }
@@ -65,14 +65,14 @@ impl Object for Bag {
                 for (value, count) in taken {
                     (0..count).for_each(|_| self.change(value, true));
                 }
-                self.blind += self.total;
+                self.unknown_dequeues += self.total;
             }
-            Action::Blind => self.blind -= 1,
+            Action::UnknownDequeue => self.unknown_dequeues -= 1,
         }
     }
 
     fn fingerprint(&self) -> u128 {
-        self.fingerprint ^ mix(self.blind, BLIND)
+        self.fingerprint ^ mix(self.unknown_dequeues, UNKNOWN_DEQUEUE_SALT)
     }
 
     fn describe(&self) -> String {
@@ -83,18 +83,18 @@ impl Object for Bag {
         }
     }
 
-    fn only_looks(_: &Action) -> bool {
+    fn is_read_only(_: &Action) -> bool {
         false
     }
 }
 
 /// Splits the operations into independent groups, one per value. Returns a single group if any dequeue found the queue
 /// empty, because that result depends on all values.
-pub(super) fn apart(operations: Vec<Placed<Action>>) -> Vec<Vec<Placed<Action>>> {
+pub(super) fn partition_by_value(operations: Vec<TimedAction<Action>>) -> Vec<Vec<TimedAction<Action>>> {
     if operations.iter().any(|operation| operation.action == Action::Dequeue(None)) {
         return vec![operations];
     }
-    let mut by_value: BTreeMap<u32, Vec<Placed<Action>>> = BTreeMap::new();
+    let mut by_value: BTreeMap<u32, Vec<TimedAction<Action>>> = BTreeMap::new();
     for operation in operations {
         if let Action::Enqueue(value) | Action::Dequeue(Some(value)) = operation.action {
             by_value.entry(value).or_default().push(operation);

@@ -13,7 +13,7 @@ pub(super) struct Values {
 }
 
 impl Values {
-    pub fn number(&mut self, value: &Value) -> u32 {
+    pub fn intern(&mut self, value: &Value) -> u32 {
         let next = self.values.len() as u32;
         let number = match value.as_i64() {
             Some(integer) => *self.integers.entry(integer).or_insert(next),

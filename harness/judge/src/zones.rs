@@ -12,16 +12,16 @@
 
 use std::collections::BTreeMap;
 
-use super::{cell::Action, search::Placed};
+use super::{cell::Action, search::TimedAction};
 
-pub(super) enum Swept {
+pub(super) enum SweepResult {
     /// A linearization: the indices of the completed operations, and of operations with an unknown outcome whose effect
     /// was observed.
     Order(Vec<usize>),
     /// The history is not linearizable.
-    Refuted,
+    Violated,
     /// The zone algorithm does not apply, because of a value written twice, a failed compare-and-set or an append.
-    OutOfReach,
+    NotApplicable,
 }
 
 /// A timestamp with a tie-breaker. At equal times, the beginning of the history comes first, then starts, then ends.
@@ -29,17 +29,17 @@ type Instant = (u64, u8);
 
 const BEGINNING: Instant = (0, 0);
 
-fn start<A>(operation: &Placed<A>) -> Instant {
+fn start<A>(operation: &TimedAction<A>) -> Instant {
     (operation.start, 1)
 }
 
-fn end<A>(operation: &Placed<A>) -> Instant {
+fn end<A>(operation: &TimedAction<A>) -> Instant {
     (operation.end.map_or(u64::MAX, |end| end.max(operation.start)), 2)
 }
 
 /// The operations on one value.
 #[derive(Default)]
-struct Turn {
+struct ValueOps {
     /// The operation that wrote the value. `None` for the initial value.
     writer: Option<usize>,
     readers: Vec<usize>,
@@ -48,14 +48,14 @@ struct Turn {
 }
 
 /// Looks for a linearization of the operations on a register that starts with the value `initial`.
-pub(super) fn sweep(operations: &[Placed<Action>], initial: u32) -> Swept {
-    let mut turns = match turns(operations, initial) {
-        Ok(turns) => turns,
+pub(super) fn sweep(operations: &[TimedAction<Action>], initial: u32) -> SweepResult {
+    let mut by_value = match group_by_value(operations, initial) {
+        Ok(by_value) => by_value,
         Err(why) => return why,
     };
-    let heads: Vec<u32> = turns
+    let heads: Vec<u32> = by_value
         .iter()
-        .filter(|(value, turn)| match turn.writer.map(|writer| operations[writer].action) {
+        .filter(|(value, value_ops)| match value_ops.writer.map(|writer| operations[writer].action) {
             Some(Action::Cas { .. }) => false,
             Some(_) => true,
             None => **value == initial,
@@ -64,50 +64,54 @@ pub(super) fn sweep(operations: &[Placed<Action>], initial: u32) -> Swept {
         .collect();
     let mut zones = Vec::with_capacity(heads.len());
     for head in heads {
-        match zone(operations, &mut turns, head, initial) {
+        match take_zone(operations, &mut by_value, head, initial) {
             Some(zone) => zones.push(zone),
-            None => return Swept::Refuted,
+            None => return SweepResult::Violated,
         }
     }
     // Any remaining value was never written, or is part of a cycle of compare-and-sets in which none can come first.
-    if turns.is_empty() { in_order(zones).map_or(Swept::Refuted, Swept::Order) } else { Swept::Refuted }
+    if by_value.is_empty() {
+        order_zones(zones).map_or(SweepResult::Violated, SweepResult::Order)
+    } else {
+        SweepResult::Violated
+    }
 }
 
 /// Groups the operations by value. Returns `Err` with the final result if zones do not apply or a violation is already
 /// evident.
-fn turns(operations: &[Placed<Action>], initial: u32) -> Result<BTreeMap<u32, Turn>, Swept> {
-    let mut turns: BTreeMap<u32, Turn> = BTreeMap::from([(initial, Turn::default())]);
+fn group_by_value(operations: &[TimedAction<Action>], initial: u32) -> Result<BTreeMap<u32, ValueOps>, SweepResult> {
+    let mut by_value: BTreeMap<u32, ValueOps> = BTreeMap::from([(initial, ValueOps::default())]);
     let mut open: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
     let mut seen: Vec<u32> = Vec::new();
-    let write = |turns: &mut BTreeMap<u32, Turn>, value: u32, index: usize| {
-        let turn = turns.entry(value).or_default();
-        let is_first = value != initial && turn.writer.replace(index).is_none();
-        if is_first { Ok(()) } else { Err(Swept::OutOfReach) }
+    let write = |by_value: &mut BTreeMap<u32, ValueOps>, value: u32, index: usize| {
+        let value_ops = by_value.entry(value).or_default();
+        let is_first = value != initial && value_ops.writer.replace(index).is_none();
+        if is_first { Ok(()) } else { Err(SweepResult::NotApplicable) }
     };
-    let replace = |turns: &mut BTreeMap<u32, Turn>, from: u32, to: u32| {
+    let replace = |by_value: &mut BTreeMap<u32, ValueOps>, from: u32, to: u32| {
         // A value that was written once cannot be replaced by two compare-and-sets.
-        if turns.entry(from).or_default().next.replace(to).is_none() { Ok(()) } else { Err(Swept::Refuted) }
+        if by_value.entry(from).or_default().next.replace(to).is_none() { Ok(()) } else { Err(SweepResult::Violated) }
     };
     // Defer reporting a violation until all written values are known to be distinct.
     let mut refuted = false;
     for (index, operation) in operations.iter().enumerate() {
         let is_open = operation.end.is_none();
         match operation.action {
-            Action::Append(_) => return Err(Swept::OutOfReach),
-            Action::Cas { done: Some(false), .. } if !is_open => return Err(Swept::OutOfReach),
+            Action::Append(_) => return Err(SweepResult::NotApplicable),
+            Action::Cas { done: Some(false), .. } if !is_open => return Err(SweepResult::NotApplicable),
             Action::Cas { done: Some(false), .. } => {}
             Action::Read(_) if is_open => {}
             Action::Read(value) => {
-                turns.entry(value).or_default().readers.push(index);
+                by_value.entry(value).or_default().readers.push(index);
                 seen.push(value);
             }
             Action::Write(value) | Action::Cas { to: value, .. } if is_open => {
                 open.entry(value).or_default().push(index);
             }
-            Action::Write(value) => write(&mut turns, value, index)?,
+            Action::Write(value) => write(&mut by_value, value, index)?,
             Action::Cas { from, to, .. } => {
-                write(&mut turns, to, index)?;
-                refuted |= replace(&mut turns, from, to).is_err();
+                write(&mut by_value, to, index)?;
+                refuted |= replace(&mut by_value, from, to).is_err();
                 seen.push(from);
             }
         }
@@ -116,14 +120,14 @@ fn turns(operations: &[Placed<Action>], initial: u32) -> Result<BTreeMap<u32, Tu
     // compare-and-set that took effect also observed its `from` value.
     while let Some(value) = seen.pop() {
         for index in open.remove(&value).into_iter().flatten() {
-            write(&mut turns, value, index)?;
+            write(&mut by_value, value, index)?;
             if let Action::Cas { from, to, .. } = operations[index].action {
-                refuted |= replace(&mut turns, from, to).is_err();
+                refuted |= replace(&mut by_value, from, to).is_err();
                 seen.push(from);
             }
         }
     }
-    if refuted { Err(Swept::Refuted) } else { Ok(turns) }
+    if refuted { Err(SweepResult::Violated) } else { Ok(by_value) }
 }
 
 /// The operations on one chain of values linked by compare-and-sets, in order.
@@ -141,14 +145,19 @@ impl Zone {
 
 /// Removes the chain of values that starts at `head` from `by_value` and returns its zone. Returns `None` if the
 /// chain's order contradicts real time.
-fn zone(operations: &[Placed<Action>], turns: &mut BTreeMap<u32, Turn>, head: u32, initial: u32) -> Option<Zone> {
+fn take_zone(
+    operations: &[TimedAction<Action>],
+    by_value: &mut BTreeMap<u32, ValueOps>,
+    head: u32,
+    initial: u32,
+) -> Option<Zone> {
     let mut zone = Zone { first_end: (u64::MAX, 2), last_start: BEGINNING, order: Vec::new() };
     if head == initial {
         zone.first_end = BEGINNING;
     }
     let mut value = Some(head);
-    while let Some(turn) = value.and_then(|value| turns.remove(&value)) {
-        for stage in [turn.writer.as_slice(), &turn.readers] {
+    while let Some(value_ops) = value.and_then(|value| by_value.remove(&value)) {
+        for stage in [value_ops.writer.as_slice(), &value_ops.readers] {
             let before = zone.last_start;
             for &index in stage {
                 let operation = &operations[index];
@@ -161,13 +170,13 @@ fn zone(operations: &[Placed<Action>], turns: &mut BTreeMap<u32, Turn>, head: u3
                 zone.order.push(index);
             }
         }
-        value = turn.next;
+        value = value_ops.next;
     }
     Some(zone)
 }
 
 /// Orders the zones and returns the resulting linearization. Returns `None` if two zones must overlap.
-fn in_order(zones: Vec<Zone>) -> Option<Vec<usize>> {
+fn order_zones(zones: Vec<Zone>) -> Option<Vec<usize>> {
     let (mut forward, backward): (Vec<Zone>, Vec<Zone>) = zones.into_iter().partition(Zone::is_forward);
     forward.sort_unstable_by_key(|zone| zone.first_end);
     if forward.windows(2).any(|pair| pair[1].first_end < pair[0].last_start) {

@@ -17,27 +17,27 @@ const REALTIME: c_int = 0;
 const MONOTONIC: c_int = 1;
 const SECOND: i64 = 1_000_000_000;
 /// The longest `epoll_wait` timeout while the clocks are frozen, in milliseconds.
-const FROZEN_LOOK: c_int = 1000;
+const FROZEN_TIMEOUT_MS: c_int = 1000;
 
 /// The injected offset and drift of the node's clocks.
-struct Wrong {
+struct Skew {
     since: i64,
     ahead: i64,
-    gain: i64,
+    drift_ppm: i64,
     wall_ahead: i64,
-    wall_stands: i64,
+    wall_frozen_at: i64,
 }
 
-impl Wrong {
+impl Skew {
     /// Reads a consistent snapshot from the shared page. Retries while Ferret is updating the values (a seqlock).
     fn read() -> Self {
         loop {
-            let turn = page()[Word::ClocksTurn as usize].load(Acquire);
-            let [since, ahead, gain, wall_ahead, wall_stands] =
+            let sequence = page()[Word::ClocksTurn as usize].load(Acquire);
+            let [since, ahead, drift_ppm, wall_ahead, wall_frozen_at] =
                 [Word::Since, Word::Ahead, Word::Gain, Word::WallAhead, Word::WallStands].map(|word| get(word) as i64);
             fence(Acquire);
-            if turn.is_multiple_of(2) && get(Word::ClocksTurn) == turn {
-                return Self { since, ahead, gain, wall_ahead, wall_stands };
+            if sequence.is_multiple_of(2) && get(Word::ClocksTurn) == sequence {
+                return Self { since, ahead, drift_ppm, wall_ahead, wall_frozen_at };
             }
             std::hint::spin_loop();
         }
@@ -52,13 +52,13 @@ fn true_time(clock: c_int, out: *mut Time) -> c_int {
 
 /// Returns the monotonic time in nanoseconds, unaffected by clock faults.
 pub fn now() -> u64 {
-    let mut now = Time { seconds: 0, parts: 0 };
+    let mut now = Time { seconds: 0, fraction: 0 };
     true_time(MONOTONIC, &raw mut now);
-    (now.seconds * SECOND + now.parts) as u64
+    (now.seconds * SECOND + now.fraction) as u64
 }
 
 /// Applies the injected skew to `time`, a real reading of `clock` in nanoseconds.
-fn shown(clock: c_int, time: i64) -> i64 {
+fn apply_skew(clock: c_int, time: i64) -> i64 {
     let is_wall = match clock {
         // 5 is `CLOCK_REALTIME_COARSE`, and 11 is `CLOCK_TAI`.
         REALTIME | 5 | 11 => true,
@@ -67,32 +67,32 @@ fn shown(clock: c_int, time: i64) -> i64 {
         // CPU-time clocks are not skewed.
         _ => return time,
     };
-    let wrong = Wrong::read();
-    let passed = now() as i64 - wrong.since;
-    let ahead = wrong.ahead + (i128::from(passed) * i128::from(wrong.gain) / i128::from(MILLION)) as i64;
-    let shown = match is_wall {
-        true if wrong.wall_stands != 0 => wrong.wall_stands,
-        true => time + ahead + wrong.wall_ahead,
+    let skew = Skew::read();
+    let passed = now() as i64 - skew.since;
+    let ahead = skew.ahead + (i128::from(passed) * i128::from(skew.drift_ppm) / i128::from(MILLION)) as i64;
+    let skewed = match is_wall {
+        true if skew.wall_frozen_at != 0 => skew.wall_frozen_at,
+        true => time + ahead + skew.wall_ahead,
         false => time + ahead,
     };
-    if shown != time {
+    if skewed != time {
         count(Word::Misread);
     }
-    shown
+    skewed
 }
 
 /// # Safety
 /// As `clock_gettime(2)`: `out` is valid for writing.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut Time) -> c_int {
-    let told = true_time(clock, out);
-    if told == 0 && get(Word::Clocks) != 0 {
+    let status = true_time(clock, out);
+    if status == 0 && get(Word::Clocks) != 0 {
         // SAFETY: the caller guarantees that `out` is valid, and the call above initialized it.
         let time = unsafe { &mut *out };
-        let shown = shown(clock, time.seconds * SECOND + time.parts);
-        *time = Time { seconds: shown.div_euclid(SECOND), parts: shown.rem_euclid(SECOND) };
+        let skewed = apply_skew(clock, time.seconds * SECOND + time.fraction);
+        *time = Time { seconds: skewed.div_euclid(SECOND), fraction: skewed.rem_euclid(SECOND) };
     }
-    told
+    status
 }
 
 /// # Safety
@@ -101,21 +101,21 @@ pub unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut Time) -> c_int {
 pub unsafe extern "C" fn gettimeofday(out: *mut Time, zone: *mut c_void) -> c_int {
     let real = original!(c"gettimeofday", fn(*mut Time, *mut c_void) -> c_int);
     // SAFETY: the same contract as the intercepted function.
-    let told = unsafe { real(out, zone) };
-    if told == 0 && !out.is_null() && get(Word::Clocks) != 0 {
+    let status = unsafe { real(out, zone) };
+    if status == 0 && !out.is_null() && get(Word::Clocks) != 0 {
         // SAFETY: the caller guarantees that `out` is valid, and the call above initialized it.
         let time = unsafe { &mut *out };
-        let shown = shown(REALTIME, time.seconds * SECOND + time.parts * 1000);
-        *time = Time { seconds: shown.div_euclid(SECOND), parts: shown.rem_euclid(SECOND) / 1000 };
+        let skewed = apply_skew(REALTIME, time.seconds * SECOND + time.fraction * 1000);
+        *time = Time { seconds: skewed.div_euclid(SECOND), fraction: skewed.rem_euclid(SECOND) / 1000 };
     }
-    told
+    status
 }
 
 /// # Safety
 /// As `time(2)`: `out` is null or valid for writing.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn time(out: *mut c_long) -> c_long {
-    let mut now = Time { seconds: 0, parts: 0 };
+    let mut now = Time { seconds: 0, fraction: 0 };
     // SAFETY: the pointer refers to a local variable.
     unsafe { clock_gettime(REALTIME, &raw mut now) };
     if !out.is_null() {
@@ -126,12 +126,12 @@ pub unsafe extern "C" fn time(out: *mut c_long) -> c_long {
 }
 
 /// Converts a timeout on the drifting clock to real time. Both are in milliseconds.
-fn true_wait(wait: c_int) -> c_int {
+fn real_timeout(wait: c_int) -> c_int {
     if wait <= 0 || get(Word::Clocks) == 0 {
         return wait;
     }
-    match MILLION + Wrong::read().gain {
-        ..=0 => wait.clamp(1, FROZEN_LOOK),
+    match MILLION + Skew::read().drift_ppm {
+        ..=0 => wait.clamp(1, FROZEN_TIMEOUT_MS),
         rate => (i64::from(wait) * MILLION / rate).clamp(1, c_int::MAX.into()) as c_int,
     }
 }
@@ -148,8 +148,8 @@ fn after_wake(events: c_int) -> c_int {
 /// # Safety
 /// As `epoll_wait(2)`.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn epoll_wait(poll: c_int, events: *mut c_void, room: c_int, wait: c_int) -> c_int {
+pub unsafe extern "C" fn epoll_wait(poll: c_int, events: *mut c_void, max_events: c_int, wait: c_int) -> c_int {
     let real = original!(c"epoll_wait", fn(c_int, *mut c_void, c_int, c_int) -> c_int);
     // SAFETY: the same contract as the intercepted function.
-    after_wake(unsafe { real(poll, events, room, true_wait(wait)) })
+    after_wake(unsafe { real(poll, events, max_events, real_timeout(wait)) })
 }

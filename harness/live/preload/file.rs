@@ -13,7 +13,7 @@ use crate::{
     fail, journal, original,
     page::{FAILS_READS, FAILS_SYNCS, FAILS_WRITES, Word, entry},
     real::pause,
-    shared::{count, data, get, wait_while},
+    shared::{count, data_dir, get, wait_while},
 };
 
 const EIO: c_int = 5;
@@ -21,7 +21,7 @@ const ENOSPC: c_int = 28;
 
 /// The C library's `struct iovec`.
 #[repr(C)]
-pub struct Piece {
+pub struct IoVec {
     start: *const c_void,
     bytes: usize,
 }
@@ -33,22 +33,22 @@ unsafe extern "C" {
 /// Calls `then` with the path of an open file, if the file is in the node's data directory.
 ///
 /// Does not allocate before that check, because a signal handler may be writing to a pipe.
-pub fn stored<T>(file: c_int, then: impl FnOnce(&Path) -> T) -> Option<T> {
+pub fn with_data_path<T>(file: c_int, then: impl FnOnce(&Path) -> T) -> Option<T> {
     let (mut link, mut path) = ([0; 32], [0; 4096]);
     write!(&mut link[..], "/proc/self/fd/{file}").ok()?;
     // SAFETY: `link` is NUL-terminated, and the length passed is the size of `path`.
     let bytes = unsafe { readlink(link.as_ptr().cast(), path.as_mut_ptr(), path.len()) };
     let path = Path::new(OsStr::from_bytes(&path[..usize::try_from(bytes).ok()?]));
     // This includes the data directory itself, and unlinked files, which a power loss can bring back.
-    path.starts_with(data()?).then(|| then(path))
+    path.starts_with(data_dir()?).then(|| then(path))
 }
 
-fn is_stored(file: c_int) -> bool {
-    stored(file, |_| ()).is_some()
+fn is_data_file(file: c_int) -> bool {
+    with_data_path(file, |_| ()).is_some()
 }
 
-fn failing(what: u64, code: c_int) -> Result<(), c_int> {
-    if get(Word::Fails) & what == 0 {
+fn inject_error(operation: u64, code: c_int) -> Result<(), c_int> {
+    if get(Word::Fails) & operation == 0 {
         return Ok(());
     }
     count(Word::Failed);
@@ -56,11 +56,11 @@ fn failing(what: u64, code: c_int) -> Result<(), c_int> {
 }
 
 fn before_read(file: c_int) -> Result<(), c_int> {
-    if get(Word::Files) == 0 || !is_stored(file) {
+    if get(Word::Files) == 0 || !is_data_file(file) {
         return Ok(());
     }
     wait_while(Word::Stall, 2);
-    failing(FAILS_READS, EIO)
+    inject_error(FAILS_READS, EIO)
 }
 
 /// Applies disk faults to a write and journals the write. If `at` is `None`, the file's current offset is used.
@@ -70,38 +70,38 @@ fn before_write(file: c_int, at: Option<i64>, bytes: usize) -> Result<(), c_int>
     }
     let write = |path: &Path| {
         wait_while(Word::Stall, 2);
-        failing(FAILS_WRITES, ENOSPC)?;
+        inject_error(FAILS_WRITES, ENOSPC)?;
         journal::will_write(file, path, at, bytes);
         Ok(())
     };
-    stored(file, write).unwrap_or(Ok(()))
+    with_data_path(file, write).unwrap_or(Ok(()))
 }
 
 fn sync(file: c_int, kind: u64, real: unsafe extern "C" fn(c_int) -> c_int) -> c_int {
     // SAFETY: the same contract as the intercepted function.
     let sync = || unsafe { real(file) };
-    if get(Word::Files) == 0 || !is_stored(file) {
+    if get(Word::Files) == 0 || !is_data_file(file) {
         return sync();
     }
     wait_while(Word::Stall, 1);
-    let (least, most) = (get(Word::SlowMin), get(Word::SlowMax));
-    if most > 0 {
+    let (min, max) = (get(Word::SlowMin), get(Word::SlowMax));
+    if max > 0 {
         count(Word::Slowed);
-        pause(Duration::from_nanos(least + any() % (most - least + 1)));
+        pause(Duration::from_nanos(min + next_random() % (max - min + 1)));
     }
-    if let Err(code) = failing(FAILS_SYNCS, EIO) {
+    if let Err(code) = inject_error(FAILS_SYNCS, EIO) {
         return fail(code);
     }
     let written = journal::length();
     let synced = sync();
     if synced == 0 {
-        journal::is_synced(file, written, kind);
+        journal::record_sync(file, written, kind);
     }
     synced
 }
 
 /// Returns a pseudo-random number. The run's seed is not used, because live runs are not deterministic.
-fn any() -> u64 {
+fn next_random() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0x9e37_79b9_7f4a_7c15);
     let next = LAST.load(Relaxed).wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
     LAST.store(next, Relaxed);
@@ -127,23 +127,23 @@ macro_rules! stands_in {
 
 stands_in! { before_read:
     read = c"read" (to: *mut c_void, bytes: usize) asks ();
-    readv = c"readv" (to: *const Piece, pieces: c_int) asks ();
+    readv = c"readv" (to: *const IoVec, pieces: c_int) asks ();
     pread = c"pread" (to: *mut c_void, bytes: usize, at: i64) asks ();
     pread64 = c"pread64" (to: *mut c_void, bytes: usize, at: i64) asks ();
-    preadv = c"preadv" (to: *const Piece, pieces: c_int, at: i64) asks ();
-    preadv64 = c"preadv64" (to: *const Piece, pieces: c_int, at: i64) asks ();
+    preadv = c"preadv" (to: *const IoVec, pieces: c_int, at: i64) asks ();
+    preadv64 = c"preadv64" (to: *const IoVec, pieces: c_int, at: i64) asks ();
 }
 
 stands_in! { before_write:
     write = c"write" (from: *const c_void, bytes: usize) asks (None, bytes);
-    writev = c"writev" (from: *const Piece, pieces: c_int) asks (None, total(from, pieces));
+    writev = c"writev" (from: *const IoVec, pieces: c_int) asks (None, total(from, pieces));
     pwrite = c"pwrite" (from: *const c_void, bytes: usize, at: i64) asks (Some(at), bytes);
     pwrite64 = c"pwrite64" (from: *const c_void, bytes: usize, at: i64) asks (Some(at), bytes);
-    pwritev = c"pwritev" (from: *const Piece, pieces: c_int, at: i64) asks (Some(at), total(from, pieces));
-    pwritev64 = c"pwritev64" (from: *const Piece, pieces: c_int, at: i64) asks (Some(at), total(from, pieces));
+    pwritev = c"pwritev" (from: *const IoVec, pieces: c_int, at: i64) asks (Some(at), total(from, pieces));
+    pwritev64 = c"pwritev64" (from: *const IoVec, pieces: c_int, at: i64) asks (Some(at), total(from, pieces));
 }
 
-fn total(from: *const Piece, pieces: c_int) -> usize {
+fn total(from: *const IoVec, pieces: c_int) -> usize {
     // SAFETY: the caller guarantees that `from` points to `pieces` elements.
     (0..pieces.max(0) as usize).map(|at| unsafe { &*from.add(at) }.bytes).sum()
 }
@@ -166,7 +166,7 @@ pub unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
 /// As the C library's function of this name.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn close(file: c_int) -> c_int {
-    stored(file, |_| journal::will_close(file));
+    with_data_path(file, |_| journal::will_close(file));
     let real = original!(c"close", fn(c_int) -> c_int);
     // SAFETY: the same contract as the intercepted function.
     unsafe { real(file) }

@@ -17,7 +17,7 @@ use std::{
 use crate::{
     clock, original,
     page::{COMMIT_INTERVAL_NS, FIELDS, REMOVED, UNSYNCED, entry},
-    shared::text,
+    shared::env_path,
 };
 
 const SEEK_CUR: c_int = 1;
@@ -56,43 +56,43 @@ impl Drop for Lock {
 
 /// The journal's size in bytes.
 pub fn length() -> u64 {
-    text(UNSYNCED).and_then(|path| path.metadata().ok()).map_or(0, |known| known.len())
+    env_path(UNSYNCED).and_then(|path| path.metadata().ok()).map_or(0, |metadata| metadata.len())
 }
 
 /// Journals the data that a write is about to overwrite. If `at` is `None`, the file's current offset is used.
 pub fn will_write(file: c_int, path: &Path, at: Option<i64>, bytes: usize) {
-    let Some(known) = known(file) else { return };
+    let Some(metadata) = file_metadata(file) else { return };
     // SAFETY: the file is open.
     let flags = unsafe { fcntl(file, F_GETFL) };
     if flags & O_DSYNC != 0 {
-        return is_synced(file, length(), entry::SYNC);
+        return record_sync(file, length(), entry::SYNC);
     }
     let at = match at {
-        _ if flags & O_APPEND != 0 => known.len(),
+        _ if flags & O_APPEND != 0 => metadata.len(),
         Some(at) => at.max(0) as u64,
         // SAFETY: the file is open.
         None => unsafe { lseek(file, 0, SEEK_CUR) }.max(0) as u64,
     };
-    let old = read(file, at, (at + bytes as u64).min(known.len()).saturating_sub(at) as usize);
-    add([entry::WRITE, known.ino(), at, bytes as u64, known.len()], path, &old);
+    let old = read(file, at, (at + bytes as u64).min(metadata.len()).saturating_sub(at) as usize);
+    add([entry::WRITE, metadata.ino(), at, bytes as u64, metadata.len()], path, &old);
 }
 
 pub fn will_truncate(file: c_int, path: &Path, length: i64) {
-    let (Some(known), Ok(length)) = (known(file), u64::try_from(length)) else { return };
-    let bytes = known.len().saturating_sub(length) as usize;
+    let (Some(metadata), Ok(length)) = (file_metadata(file), u64::try_from(length)) else { return };
+    let bytes = metadata.len().saturating_sub(length) as usize;
     let old = read(file, length, bytes);
     if old.len() < bytes {
-        is_synced(file, self::length(), entry::SYNC);
-    } else if length != known.len() {
-        add([entry::TRUNCATE, known.ino(), length, 0, known.len()], path, &old);
+        record_sync(file, self::length(), entry::SYNC);
+    } else if length != metadata.len() {
+        add([entry::TRUNCATE, metadata.ino(), length, 0, metadata.len()], path, &old);
     }
 }
 
 pub fn will_close(file: c_int) {
     // SAFETY: the file is open.
     let is_writable = unsafe { fcntl(file, F_GETFL) } & O_ACCMODE != 0;
-    if is_writable && let Some(known) = known(file).filter(|known| known.len() > 0) {
-        add([entry::CLOSE, known.ino(), 0, 0, 0], Path::new(""), &[]);
+    if is_writable && let Some(metadata) = file_metadata(file).filter(|metadata| metadata.len() > 0) {
+        add([entry::CLOSE, metadata.ino(), 0, 0, 0], Path::new(""), &[]);
     }
 }
 
@@ -117,11 +117,11 @@ pub fn will_rename(from: &Path, to: &Path) {
 }
 
 /// Records a completed sync of this `kind`. `written` is the journal's size when the sync began.
-pub fn is_synced(file: c_int, written: u64, kind: u64) {
-    if let Some(known) = known(file) {
+pub fn record_sync(file: c_int, written: u64, kind: u64) {
+    if let Some(metadata) = file_metadata(file) {
         // A directory or an empty file has only metadata to sync.
-        let kind = if known.is_file() && known.len() > 0 { kind } else { entry::SYNC };
-        add([kind, known.ino(), written, 0, 0], Path::new(""), &[]);
+        let kind = if metadata.is_file() && metadata.len() > 0 { kind } else { entry::SYNC };
+        add([kind, metadata.ino(), written, 0, 0], Path::new(""), &[]);
     }
 }
 
@@ -133,18 +133,18 @@ pub fn commit() {
 /// Preserves a file that is about to lose its name. Returns its inode and the number of the backup, both 0 if there is
 /// no such file, or `None` if the backup failed.
 fn back_up(path: &Path) -> Option<[u64; 2]> {
-    let Ok(known) = fs::symlink_metadata(path) else { return Some([0, 0]) };
-    let (directory, now) = (text(UNSYNCED)?.with_extension(REMOVED), clock::now());
+    let Ok(metadata) = fs::symlink_metadata(path) else { return Some([0, 0]) };
+    let (directory, now) = (env_path(UNSYNCED)?.with_extension(REMOVED), clock::now());
     fs::create_dir_all(&directory).ok()?;
     prune(&directory, now);
     let backup = directory.join(now.to_string());
-    if known.is_dir() {
+    if metadata.is_dir() {
         // Only an empty directory can be removed or replaced.
-        fs::create_dir(&backup).and_then(|()| fs::set_permissions(&backup, known.permissions())).ok()?;
+        fs::create_dir(&backup).and_then(|()| fs::set_permissions(&backup, metadata.permissions())).ok()?;
     } else {
         fs::hard_link(path, &backup).ok()?;
     }
-    Some([known.ino(), now])
+    Some([metadata.ino(), now])
 }
 
 /// Frees the disk space of backups that are too old to be restored.
@@ -164,7 +164,7 @@ fn prune(directory: &Path, now: u64) {
 }
 
 fn open() -> Option<File> {
-    OpenOptions::new().append(true).create(true).open(text(UNSYNCED)?).ok()
+    OpenOptions::new().append(true).create(true).open(env_path(UNSYNCED)?).ok()
 }
 
 /// Appends an entry with a single write, so that entries of different threads do not interleave.
@@ -180,7 +180,7 @@ fn add(fields: [u64; FIELDS - 3], path: &Path, payload: &[u8]) {
     }
 }
 
-fn known(file: c_int) -> Option<Metadata> {
+fn file_metadata(file: c_int) -> Option<Metadata> {
     // SAFETY: the descriptor is open, and `ManuallyDrop` keeps it from being closed.
     ManuallyDrop::new(unsafe { File::from_raw_fd(file) }).metadata().ok()
 }

@@ -49,7 +49,7 @@ unsafe extern "C" {
 pub struct Time {
     seconds: c_long,
     /// Nanoseconds in a `timespec`, microseconds in a `timeval`.
-    parts: c_long,
+    fraction: c_long,
 }
 
 /// Sets `errno` to `code` and returns -1.

@@ -11,11 +11,11 @@ use std::{
 };
 
 use crate::{
-    file::stored,
+    file::with_data_path,
     journal::{self, Lock},
     original,
     page::UNSYNCED,
-    shared::{data, text},
+    shared::{data_dir, env_path},
 };
 
 const AT_FDCWD: c_int = -100;
@@ -30,13 +30,13 @@ fn resolve(directory: c_int, name: Name) -> Option<PathBuf> {
     // SAFETY: the intercepted function takes a C string.
     let name = (!name.is_null()).then(|| unsafe { CStr::from_ptr(name) })?.to_bytes();
     // Skip the journal itself, which is opened for every entry.
-    if name == text(UNSYNCED)?.as_os_str().as_bytes() {
+    if name == env_path(UNSYNCED)?.as_os_str().as_bytes() {
         return None;
     }
     let base = if directory == AT_FDCWD { ".".to_owned() } else { format!("/proc/self/fd/{directory}") };
     let path = Path::new(&base).join(OsStr::from_bytes(name));
     let parent = path.parent()?.canonicalize().ok()?;
-    parent.starts_with(data()?).then_some(parent.join(path.file_name()?))
+    parent.starts_with(data_dir()?).then_some(parent.join(path.file_name()?))
 }
 
 fn before_open(directory: c_int, name: Name, flags: c_int) -> Option<Lock> {
@@ -79,14 +79,14 @@ fn before_truncate(name: Name, length: i64) -> Option<Lock> {
 }
 
 fn before_ftruncate(file: c_int, length: i64) -> Option<Lock> {
-    stored(file, |path| Lock::take().inspect(|_| journal::will_truncate(file, path, length)))?
+    with_data_path(file, |path| Lock::take().inspect(|_| journal::will_truncate(file, path, length)))?
 }
 
 /// Journals a truncation. Returns `None` unless `path` is a regular file of the node, because opening a FIFO would
 /// block.
 fn will_truncate(path: &Path, length: i64) -> Option<()> {
     let file = path.is_file().then(|| File::open(path))?.ok()?;
-    stored(file.as_raw_fd(), |path| journal::will_truncate(file.as_raw_fd(), path, length))
+    with_data_path(file.as_raw_fd(), |path| journal::will_truncate(file.as_raw_fd(), path, length))
 }
 
 /// Defines functions that journal a change and then call the C library, both under the journal's lock.

@@ -19,11 +19,11 @@ use crate::{
 pub type Page = [AtomicU64; WORDS];
 
 /// The fallback for a process without a shared page. It enables no faults.
-static NOTHING: Page = [const { AtomicU64::new(0) }; WORDS];
+static EMPTY_PAGE: Page = [const { AtomicU64::new(0) }; WORDS];
 static FOUND: AtomicPtr<Page> = AtomicPtr::new(ptr::null_mut());
 
 /// How often a stalled operation checks whether the stall has ended.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 unsafe extern "C" {
     fn getenv(name: *const c_char) -> *const c_char;
@@ -36,11 +36,11 @@ pub fn page() -> &'static Page {
     // SAFETY: the pointer is null or was stored by `map_page`, whose result lives until the process exits.
     match unsafe { found.as_ref() } {
         Some(page) => page,
-        None => find(),
+        None => map_page(),
     }
 }
 
-fn find() -> &'static Page {
+fn map_page() -> &'static Page {
     const READ_WRITE: c_int = 2;
     const CLOSE_ON_EXEC: c_int = 0o2_000_000;
     const MAY_READ_WRITE: c_int = 3;
@@ -55,7 +55,7 @@ fn find() -> &'static Page {
             mapped = mmap(ptr::null_mut(), size_of::<Page>(), MAY_READ_WRITE, SHARED, file, 0);
             close(file);
         }
-        if mapped.is_null() || mapped as isize == -1 { &NOTHING } else { &*mapped.cast::<Page>() }
+        if mapped.is_null() || mapped as isize == -1 { &EMPTY_PAGE } else { &*mapped.cast::<Page>() }
     };
     FOUND.store(ptr::from_ref(page).cast_mut(), Relaxed);
     page
@@ -68,15 +68,15 @@ fn variable(name: &str) -> *const c_char {
     unsafe { getenv(text.as_ptr().cast()) }
 }
 
-pub fn text(name: &str) -> Option<&'static Path> {
+pub fn env_path(name: &str) -> Option<&'static Path> {
     let value = variable(name);
     // SAFETY: the value is a C string in the environment. Nodes do not modify Ferret's variables.
     (!value.is_null()).then(|| Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(value) }.to_bytes())))
 }
 
 /// Returns the node's data directory. Disk faults apply only to files below it.
-pub fn data() -> Option<&'static Path> {
-    text(DATA)
+pub fn data_dir() -> Option<&'static Path> {
+    env_path(DATA)
 }
 
 pub fn get(word: Word) -> u64 {
@@ -93,6 +93,6 @@ pub fn wait_while(word: Word, least: u64) {
         count(Word::Held);
     }
     while get(word) >= least {
-        pause(LOOK);
+        pause(POLL_INTERVAL);
     }
 }

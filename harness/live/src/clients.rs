@@ -10,51 +10,51 @@ use std::{
     time::Duration,
 };
 
-use ferret_run::{Venue, faults::Conducts};
-use ferret_scenario::ClientTrouble;
+use ferret_run::{ClientHost, faults::PublisherControls};
+use ferret_scenario::ClientFault;
 use ferret_sim::{LocalBoxFuture, MachineId};
 use tokio::task::AbortHandle;
 use warren::platform::real::RealPlatform;
 use warren_platform::NodeId;
 
 use super::{
-    existing::Door,
+    existing::NodeEndpoint,
+    proxy::{CLIENTS, NetworkProxy},
     real::{sleep, spawn},
-    wires::{CLIENTS, Wires},
 };
 
 /// The offset added to client ids where they share an id space with nodes.
-const FIRST: u64 = 1 << 32;
+const CLIENT_ID_OFFSET: u64 = 1 << 32;
 
-fn party(client: u32) -> NodeId {
-    NodeId(FIRST + u64::from(client))
+fn client_node_id(client: u32) -> NodeId {
+    NodeId(CLIENT_ID_OFFSET + u64::from(client))
 }
 
 struct Client {
     /// Creates the client's future, at the start and after each crash.
     boot: Box<dyn Fn() -> LocalBoxFuture<'static, ()>>,
     task: AbortHandle,
-    pace: Rc<Pace>,
+    poll_delay: Rc<PollDelay>,
 }
 
 /// The delay that a slow-client fault adds to each poll of a client.
 #[derive(Default)]
-struct Pace {
+struct PollDelay {
     delay: Cell<Duration>,
     delayed: Cell<u64>,
 }
 
-impl Pace {
+impl PollDelay {
     /// Runs the client, and sleeps for the current delay before each poll.
-    async fn keep(&self, mut client: LocalBoxFuture<'static, ()>) {
-        let mut rest: Option<LocalBoxFuture<'static, ()>> = None;
+    async fn run(&self, mut client: LocalBoxFuture<'static, ()>) {
+        let mut timer: Option<LocalBoxFuture<'static, ()>> = None;
         poll_fn(|context| {
-            if !self.delay.get().is_zero() || rest.is_some() {
-                let rest = rest.get_or_insert_with(|| Box::pin(sleep(self.delay.get())));
-                ready!(rest.as_mut().poll(context));
+            if !self.delay.get().is_zero() || timer.is_some() {
+                let timer = timer.get_or_insert_with(|| Box::pin(sleep(self.delay.get())));
+                ready!(timer.as_mut().poll(context));
                 self.delayed.set(self.delayed.get() + 1);
             }
-            rest = None;
+            timer = None;
             client.as_mut().poll(context)
         })
         .await;
@@ -63,9 +63,9 @@ impl Pace {
 
 pub struct Clients {
     platform: RealPlatform,
-    wires: Wires,
+    proxy: NetworkProxy,
     /// The AMQP address and credentials of each node.
-    doors: Rc<BTreeMap<NodeId, Door>>,
+    endpoints: Rc<BTreeMap<NodeId, NodeEndpoint>>,
     clients: RefCell<Vec<Client>>,
     /// The number of client crashes so far. `reset` counts connection resets.
     crashed: Cell<u64>,
@@ -73,37 +73,39 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn new(platform: RealPlatform, wires: Wires, doors: BTreeMap<NodeId, Door>) -> Self {
+    pub fn new(platform: RealPlatform, proxy: NetworkProxy, endpoints: BTreeMap<NodeId, NodeEndpoint>) -> Self {
         let (clients, crashed, reset) = (RefCell::default(), Cell::default(), Cell::default());
-        Self { platform, wires, doors: Rc::new(doors), clients, crashed, reset }
+        Self { platform, proxy, endpoints: Rc::new(endpoints), clients, crashed, reset }
     }
 }
 
-impl Venue for Clients {
+impl ClientHost for Clients {
     type Platform = RealPlatform;
 
     fn add(&self, _name: &str, boot: impl Fn(RealPlatform) -> LocalBoxFuture<'static, ()> + 'static) -> MachineId {
-        let (platform, pace) = (self.platform.clone(), Rc::<Pace>::default());
-        let own = Rc::clone(&pace);
+        let (platform, poll_delay) = (self.platform.clone(), Rc::<PollDelay>::default());
+        let own = Rc::clone(&poll_delay);
         let boot = Box::new(move || -> LocalBoxFuture<'static, ()> {
-            let (client, pace) = (boot(platform.clone()), Rc::clone(&own));
-            Box::pin(async move { pace.keep(client).await })
+            let (client, poll_delay) = (boot(platform.clone()), Rc::clone(&own));
+            Box::pin(async move { poll_delay.run(client).await })
         });
         let mut clients = self.clients.borrow_mut();
-        clients.push(Client { task: spawn(boot()), boot, pace });
+        clients.push(Client { task: spawn(boot()), boot, poll_delay });
         MachineId(clients.len() as u32 - 1)
     }
 
     fn client_addresses(&self, client: u32) -> Rc<dyn Fn(NodeId) -> String> {
-        let (wires, doors, known) = (self.wires.clone(), Rc::clone(&self.doors), RefCell::new(BTreeMap::new()));
+        let (proxy, endpoints, known) = (self.proxy.clone(), Rc::clone(&self.endpoints), RefCell::new(BTreeMap::new()));
         Rc::new(move |node| {
-            let Some(door) = doors.get(&node) else { return String::new() };
+            let Some(endpoint) = endpoints.get(&node) else { return String::new() };
             let mut known = known.borrow_mut();
-            let laid = known.entry(node).or_insert_with(|| {
+            let address = known.entry(node).or_insert_with(|| {
                 // If no port can be opened, the address is empty and the client sees a connection failure.
-                wires.lay_for(party(client), (CLIENTS, node), door.address.clone()).unwrap_or_default()
+                proxy
+                    .open_link_for(client_node_id(client), (CLIENTS, node), endpoint.address.clone())
+                    .unwrap_or_default()
             });
-            door.url(laid)
+            endpoint.url(address)
         })
     }
 
@@ -112,14 +114,14 @@ impl Venue for Clients {
 }
 
 /// The scenario's clients by group name, and the controls for publisher misbehaviour.
-pub struct Cast {
+pub struct ClientGroups {
     pub clients: Rc<Clients>,
     pub groups: BTreeMap<String, Vec<MachineId>>,
-    pub conducts: Conducts,
+    pub conducts: PublisherControls,
 }
 
-impl Cast {
-    fn each(&self, group: &str, mut act: impl FnMut(MachineId, &mut Client)) {
+impl ClientGroups {
+    fn for_each_client(&self, group: &str, mut act: impl FnMut(MachineId, &mut Client)) {
         let mut clients = self.clients.clients.borrow_mut();
         for machine in self.groups.get(group).into_iter().flatten() {
             act(*machine, &mut clients[machine.0 as usize]);
@@ -127,21 +129,21 @@ impl Cast {
     }
 
     /// Starts a client fault on every client of `group`, or ends the fault if `begins` is false.
-    pub fn trouble(&self, group: &str, trouble: &ClientTrouble, begins: bool) {
-        self.each(group, |machine, client| match trouble {
-            ClientTrouble::Slow { poll } => client.pace.delay.set(if begins { *poll } else { Duration::ZERO }),
-            ClientTrouble::Crash if begins => {
+    pub fn set_fault(&self, group: &str, fault: &ClientFault, begins: bool) {
+        self.for_each_client(group, |machine, client| match fault {
+            ClientFault::Slow { poll } => client.poll_delay.delay.set(if begins { *poll } else { Duration::ZERO }),
+            ClientFault::Crash if begins => {
                 client.task.abort();
                 self.clients.crashed.set(self.clients.crashed.get() + 1);
             }
-            ClientTrouble::Crash => client.task = spawn((client.boot)()),
-            ClientTrouble::Churn { .. } => {}
-            ClientTrouble::ChannelClose { how, every } => {
+            ClientFault::Crash => client.task = spawn((client.boot)()),
+            ClientFault::Churn { .. } => {}
+            ClientFault::ChannelClose { how, every } => {
                 if let Some(conduct) = self.conducts.get(&machine) {
                     conduct.end_channels(begins.then_some((*how, *every)));
                 }
             }
-            ClientTrouble::IgnoreFlow => {
+            ClientFault::IgnoreFlow => {
                 if let Some(conduct) = self.conducts.get(&machine) {
                     conduct.ignore_flow(begins);
                 }
@@ -151,8 +153,8 @@ impl Cast {
 
     /// Resets all connections of the group.
     pub fn reset(&self, group: &str) {
-        let Clients { wires, reset, .. } = &*self.clients;
-        self.each(group, |machine, _| reset.set(reset.get() + wires.reset(party(machine.0))));
+        let Clients { proxy, reset, .. } = &*self.clients;
+        self.for_each_client(group, |machine, _| reset.set(reset.get() + proxy.reset(client_node_id(machine.0))));
     }
 
     /// How many connections were reset so far.
@@ -161,21 +163,21 @@ impl Cast {
     }
 
     /// Returns how often this kind of client fault has taken effect so far.
-    pub fn felt(&self, group: &str, trouble: &ClientTrouble) -> u64 {
-        let mut felt = 0;
-        self.each(group, |machine, client| {
+    pub fn effect_count(&self, group: &str, fault: &ClientFault) -> u64 {
+        let mut count = 0;
+        self.for_each_client(group, |machine, client| {
             let conduct = self.conducts.get(&machine);
-            felt += match trouble {
-                ClientTrouble::Slow { .. } => client.pace.delayed.get(),
-                ClientTrouble::Crash | ClientTrouble::Churn { .. } => 0,
-                ClientTrouble::ChannelClose { .. } => conduct.map_or(0, |conduct| conduct.channels_ended()),
-                ClientTrouble::IgnoreFlow => conduct.map_or(0, |conduct| conduct.forced()),
+            count += match fault {
+                ClientFault::Slow { .. } => client.poll_delay.delayed.get(),
+                ClientFault::Crash | ClientFault::Churn { .. } => 0,
+                ClientFault::ChannelClose { .. } => conduct.map_or(0, |conduct| conduct.channels_ended()),
+                ClientFault::IgnoreFlow => conduct.map_or(0, |conduct| conduct.forced()),
             }
         });
-        match trouble {
-            ClientTrouble::Crash => self.clients.crashed.get(),
-            ClientTrouble::Churn { .. } => self.resets(),
-            _ => felt,
+        match fault {
+            ClientFault::Crash => self.clients.crashed.get(),
+            ClientFault::Churn { .. } => self.resets(),
+            _ => count,
         }
     }
 }

@@ -18,15 +18,15 @@ use warren_platform::NodeId;
 
 use super::{
     LiveError,
-    existing::{Commands, Order},
-    ground::STEP,
+    backend::POLL_INTERVAL,
+    existing::{Commands, NodeAction},
     http_api::HttpApi,
     machine,
     machine::Machine,
     management::Management,
+    proxy::{CLIENTS, NetworkProxy},
     readiness::{Probe, log_tail},
     real::{now, sleep, spawn},
-    wires::{CLIENTS, Wires},
 };
 
 /// The command line, environment and data directory of a node that Ferret starts.
@@ -39,14 +39,14 @@ pub struct Launch {
 }
 
 enum Host {
-    Ours {
+    Managed {
         launch: Launch,
         running: Option<Child>,
         /// Controls the node's disk and clock faults. `None` if the preload library is not in use.
         machine: Option<Box<Machine>>,
     },
     /// A node that was already running. Ferret can control it only through the user's shell commands.
-    Theirs { is_up: bool, is_paused: bool },
+    External { is_up: bool, is_paused: bool },
 }
 
 /// The nodes of one run, and the proxy between them.
@@ -60,10 +60,10 @@ pub struct Cluster {
     clients: BTreeMap<NodeId, String>,
     /// The proxy address at which clients reach each node.
     pub entrances: BTreeMap<NodeId, String>,
-    pub wires: Wires,
+    pub wires: NetworkProxy,
     commands: Commands,
     /// The user's shell commands that are still running.
-    orders: Vec<(Order, Child)>,
+    pending_commands: Vec<(NodeAction, Child)>,
     pub(super) management: Management,
     /// The APIs that must respond before their nodes count as up.
     pub(super) node_apis: BTreeMap<NodeId, HttpApi>,
@@ -73,15 +73,15 @@ pub struct Cluster {
 
 impl Cluster {
     /// Creates a cluster without nodes. Node logs go to `folder`.
-    pub fn new(folder: &Path, wires: Wires) -> Self {
+    pub fn new(folder: &Path, proxy: NetworkProxy) -> Self {
         Self {
             folder: folder.to_owned(),
             hosts: BTreeMap::new(),
             clients: BTreeMap::new(),
             entrances: BTreeMap::new(),
-            wires,
+            wires: proxy,
             commands: Commands::default(),
-            orders: Vec::new(),
+            pending_commands: Vec::new(),
             management: Management::Http(Vec::new()),
             node_apis: BTreeMap::new(),
             boots: BTreeMap::new(),
@@ -91,26 +91,26 @@ impl Cluster {
     /// Adds a node for Ferret to start. `clients` is the node's AMQP address.
     pub fn add(&mut self, node: NodeId, mut launch: Launch, clients: String) -> Result<(), LiveError> {
         let mut machine = None;
-        if self.wires.can_be_cut() && machine::is_within_reach() {
+        if self.wires.is_enabled() && machine::is_preload_available() {
             let new = Machine::new(&launch.data)
                 .map_err(LiveError::io("create the in-memory files for the preload library"))?;
             launch.variables.extend(new.variables());
             machine = Some(Box::new(new));
         }
-        self.hosts.insert(node, Host::Ours { launch, running: None, machine });
-        self.open_entrance(node, clients)
+        self.hosts.insert(node, Host::Managed { launch, running: None, machine });
+        self.open_client_link(node, clients)
     }
 
     /// Adds an external node that is already running.
     pub fn add_running(&mut self, node: NodeId, clients: String) -> Result<(), LiveError> {
-        self.hosts.insert(node, Host::Theirs { is_up: true, is_paused: false });
-        self.open_entrance(node, clients)
+        self.hosts.insert(node, Host::External { is_up: true, is_paused: false });
+        self.open_client_link(node, clients)
     }
 
     /// Sets the executable for the nodes that are started from now on.
-    pub fn run_from_now_on(&mut self, program: &Path) {
+    pub fn set_program(&mut self, program: &Path) {
         for host in self.hosts.values_mut() {
-            if let Host::Ours { launch, .. } = host {
+            if let Host::Managed { launch, .. } = host {
                 program.clone_into(&mut launch.program);
             }
         }
@@ -119,7 +119,7 @@ impl Cluster {
     /// Sets an environment variable for the nodes that are started from now on.
     pub(super) fn set_variable(&mut self, name: &'static str, value: &str) {
         for host in self.hosts.values_mut() {
-            if let Host::Ours { launch, .. } = host {
+            if let Host::Managed { launch, .. } = host {
                 launch.variables.retain(|(other, _)| *other != name);
                 launch.variables.push((name, value.to_owned()));
             }
@@ -127,13 +127,13 @@ impl Cluster {
     }
 
     /// Sets the shell commands that kill, start, pause and resume external nodes.
-    pub fn obey(&mut self, commands: Commands) {
+    pub fn set_commands(&mut self, commands: Commands) {
         self.commands = commands;
     }
 
-    fn open_entrance(&mut self, node: NodeId, clients: String) -> Result<(), LiveError> {
-        let entrance = self.wires.lay(CLIENTS, node, clients.clone()).map_err(LiveError::io("open a port"))?;
-        self.entrances.insert(node, entrance);
+    fn open_client_link(&mut self, node: NodeId, clients: String) -> Result<(), LiveError> {
+        let address = self.wires.open_link(CLIENTS, node, clients.clone()).map_err(LiveError::io("open a port"))?;
+        self.entrances.insert(node, address);
         self.clients.insert(node, clients);
         Ok(())
     }
@@ -162,7 +162,7 @@ impl Cluster {
                         logs: self.logs_with_tail(node),
                     });
                 }
-                sleep(STEP).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
@@ -186,7 +186,7 @@ impl Cluster {
         let probe = self.probe(node);
         let task = spawn(async move {
             while !probe.is_serving().await {
-                sleep(STEP).await;
+                sleep(POLL_INTERVAL).await;
             }
             on_serving();
         });
@@ -206,29 +206,29 @@ impl Cluster {
 
     /// The nodes that Ferret has started and that have no process now.
     pub(super) fn without_process(&self) -> impl Iterator<Item = NodeId> {
-        self.hosts.iter().filter(|(_, host)| matches!(host, Host::Ours { running: None, .. })).map(|(node, _)| *node)
+        self.hosts.iter().filter(|(_, host)| matches!(host, Host::Managed { running: None, .. })).map(|(node, _)| *node)
     }
 
     /// Returns the total resident memory, in bytes, of the nodes that Ferret started and their child processes.
     pub fn memory(&self) -> u64 {
-        self.sizes().into_iter().flatten().map(|(memory, _)| memory).sum()
+        self.resource_usage().into_iter().flatten().map(|(memory, _)| memory).sum()
     }
 
     /// Returns the resident memory in bytes and the data directory of each node, ordered by id. The entry of an
     /// external node is `None`.
-    pub fn sizes(&self) -> Vec<Option<(u64, &Path)>> {
+    pub fn resource_usage(&self) -> Vec<Option<(u64, &Path)>> {
         let mut groups: BTreeMap<u32, u64> = BTreeMap::new();
         for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
-            if let Some(group) = group_of(&process.path()) {
+            if let Some(group) = process_group_of(&process.path()) {
                 *groups.entry(group).or_default() += memory_of(&process.path()).unwrap_or(0);
             }
         }
         let sizes = self.hosts.values().map(|host| match host {
-            Host::Ours { launch, running, .. } => {
+            Host::Managed { launch, running, .. } => {
                 let memory = running.as_ref().and_then(|child| groups.get(&child.id()));
                 Some((memory.copied().unwrap_or(0), &*launch.data))
             }
-            Host::Theirs { .. } => None,
+            Host::External { .. } => None,
         });
         sizes.collect()
     }
@@ -237,13 +237,13 @@ impl Cluster {
     pub fn start_node(&mut self, node: NodeId) -> Result<bool, LiveError> {
         let log = self.log(node);
         match self.hosts.get_mut(&node) {
-            Some(Host::Ours { launch, running: running @ None, .. }) => {
+            Some(Host::Managed { launch, running: running @ None, .. }) => {
                 *running = Some(launch.start(&log)?);
                 Ok(true)
             }
-            Some(Host::Theirs { is_up: is_up @ false, .. }) => {
+            Some(Host::External { is_up: is_up @ false, .. }) => {
                 *is_up = true;
-                self.order(Order::Start(node))?;
+                self.spawn_command(NodeAction::Start(node))?;
                 Ok(true)
             }
             _ => Ok(false),
@@ -254,10 +254,10 @@ impl Cluster {
     /// running.
     pub fn kill(&mut self, node: NodeId) -> Result<bool, LiveError> {
         match self.hosts.get_mut(&node) {
-            Some(Host::Ours { running, .. }) => Ok(running.take().map(end).is_some()),
-            Some(Host::Theirs { is_up: is_up @ true, .. }) => {
+            Some(Host::Managed { running, .. }) => Ok(running.take().map(kill_and_wait).is_some()),
+            Some(Host::External { is_up: is_up @ true, .. }) => {
                 *is_up = false;
-                self.order(Order::Kill(node))?;
+                self.spawn_command(NodeAction::Kill(node))?;
                 Ok(true)
             }
             _ => Ok(false),
@@ -265,29 +265,29 @@ impl Cluster {
     }
 
     /// Sends SIGTERM to the node for a graceful shutdown. Returns false if the node is not running.
-    pub fn tell_to_stop(&self, node: NodeId) -> Result<bool, LiveError> {
-        let Some(Host::Ours { running: Some(child), .. }) = self.hosts.get(&node) else { return Ok(false) };
+    pub fn terminate(&self, node: NodeId) -> Result<bool, LiveError> {
+        let Some(Host::Managed { running: Some(child), .. }) = self.hosts.get(&node) else { return Ok(false) };
         let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
         Ok(pid.is_some_and(|pid| kill_process(pid, Signal::TERM).is_ok()))
     }
 
     /// Deletes the node's data directory. The node must not be running.
     pub fn wipe(&self, node: NodeId) -> Result<(), LiveError> {
-        let Some(Host::Ours { launch, .. }) = self.hosts.get(&node) else { return Ok(()) };
+        let Some(Host::Managed { launch, .. }) = self.hosts.get(&node) else { return Ok(()) };
         fs::remove_dir_all(&launch.data).map_err(LiveError::io(format!("empty {}", launch.data.display())))
     }
 
     /// Pauses the node's process (SIGSTOP), or resumes it (SIGCONT) if `paused` is false.
-    pub fn pause(&mut self, node: NodeId, held: bool) -> Result<bool, LiveError> {
+    pub fn pause(&mut self, node: NodeId, paused: bool) -> Result<bool, LiveError> {
         match self.hosts.get_mut(&node) {
-            Some(Host::Ours { running: Some(child), .. }) => {
-                let signal = if held { Signal::STOP } else { Signal::CONT };
+            Some(Host::Managed { running: Some(child), .. }) => {
+                let signal = if paused { Signal::STOP } else { Signal::CONT };
                 let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
                 Ok(pid.is_some_and(|pid| kill_process(pid, signal).is_ok()))
             }
-            Some(Host::Theirs { is_up: true, is_paused }) if *is_paused != held => {
-                *is_paused = held;
-                self.order(if held { Order::Pause(node) } else { Order::Resume(node) })?;
+            Some(Host::External { is_up: true, is_paused }) if *is_paused != paused => {
+                *is_paused = paused;
+                self.spawn_command(if paused { NodeAction::Pause(node) } else { NodeAction::Resume(node) })?;
                 Ok(true)
             }
             _ => Ok(false),
@@ -297,16 +297,16 @@ impl Cluster {
     /// Returns the control for the node's disk and clock faults, if the node supports them.
     pub fn machine(&mut self, node: NodeId) -> Option<&mut Machine> {
         match self.hosts.get_mut(&node) {
-            Some(Host::Ours { machine, .. }) => machine.as_deref_mut(),
+            Some(Host::Managed { machine, .. }) => machine.as_deref_mut(),
             _ => None,
         }
     }
 
     /// Spawns the user's shell command for this action, without waiting for it to finish.
-    fn order(&mut self, order: Order) -> Result<(), LiveError> {
-        if let Some(mut command) = self.commands.of(order) {
+    fn spawn_command(&mut self, action: NodeAction) -> Result<(), LiveError> {
+        if let Some(mut command) = self.commands.of(action) {
             let child = command.spawn().map_err(LiveError::io("start a shell"))?;
-            self.orders.push((order, child));
+            self.pending_commands.push((action, child));
         }
         Ok(())
     }
@@ -317,10 +317,10 @@ impl Cluster {
     /// Fails if one of the user's shell commands has failed.
     pub fn exited(&mut self) -> Result<Vec<NodeId>, LiveError> {
         let mut failed = None;
-        self.orders.retain_mut(|(order, child)| match child.try_wait() {
+        self.pending_commands.retain_mut(|(action, child)| match child.try_wait() {
             Ok(Some(status)) => {
                 if !status.success() {
-                    failed = Some(LiveError::Order { order: order.to_string(), status });
+                    failed = Some(LiveError::Order { order: action.to_string(), status });
                 }
                 false
             }
@@ -331,7 +331,7 @@ impl Cluster {
         }
         let mut exited = Vec::new();
         for (node, host) in &mut self.hosts {
-            if let Host::Ours { running: running @ Some(_), .. } = host
+            if let Host::Managed { running: running @ Some(_), .. } = host
                 && running.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(Some(_))))
             {
                 *running = None;
@@ -365,7 +365,7 @@ impl Launch {
 }
 
 /// Returns the process group id from a `/proc/PID` directory, or `None` if the process has exited.
-fn group_of(process: &Path) -> Option<u32> {
+fn process_group_of(process: &Path) -> Option<u32> {
     // The command name in parentheses can contain any character. The fields after it are state, parent and process
     // group.
     let stat = fs::read_to_string(process.join("stat")).ok()?;
@@ -378,7 +378,7 @@ fn memory_of(process: &Path) -> Option<u64> {
     Some(resident.trim().trim_end_matches("kB").trim().parse::<u64>().ok()? * 1024)
 }
 
-fn end(mut child: Child) {
+fn kill_and_wait(mut child: Child) {
     // The process may have exited already.
     let _ = child.kill();
     let _ = child.wait();
@@ -386,20 +386,20 @@ fn end(mut child: Child) {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for (_, mut child) in self.orders.drain(..) {
+        for (_, mut child) in self.pending_commands.drain(..) {
             let _ = child.wait();
         }
         for (&node, host) in &mut self.hosts {
-            let order = match host {
-                Host::Ours { running, .. } => {
-                    running.take().into_iter().for_each(end);
+            let action = match host {
+                Host::Managed { running, .. } => {
+                    running.take().into_iter().for_each(kill_and_wait);
                     continue;
                 }
-                Host::Theirs { is_up: false, .. } => Order::Start(node),
-                Host::Theirs { is_paused: true, .. } => Order::Resume(node),
-                Host::Theirs { .. } => continue,
+                Host::External { is_up: false, .. } => NodeAction::Start(node),
+                Host::External { is_paused: true, .. } => NodeAction::Resume(node),
+                Host::External { .. } => continue,
             };
-            if let Some(mut command) = self.commands.of(order) {
+            if let Some(mut command) = self.commands.of(action) {
                 // If the command fails, the user sees the reason on its standard error.
                 let _ = command.status();
             }
@@ -414,18 +414,18 @@ pub async fn free_ports(count: usize) -> Result<Vec<String>, LiveError> {
     const FIRST: u32 = 10_000;
     const COUNT: u32 = 20_000;
     let begin = std::process::id().wrapping_mul(64) % COUNT;
-    let mut held = Vec::new();
+    let mut listeners = Vec::new();
     for offset in 0..COUNT {
-        if held.len() == count {
+        if listeners.len() == count {
             break;
         }
         let port = FIRST + (begin + offset) % COUNT;
         // Skip ports that are in use.
-        held.extend(TcpListener::bind(format!("127.0.0.1:{port}")).await.ok());
+        listeners.extend(TcpListener::bind(format!("127.0.0.1:{port}")).await.ok());
     }
-    if held.len() < count {
+    if listeners.len() < count {
         return Err(LiveError::io("find a free port")(io::ErrorKind::AddrInUse.into()));
     }
     let address = |listener: &TcpListener| listener.local_addr().map(|address| address.to_string());
-    held.iter().map(address).collect::<Result<_, _>>().map_err(LiveError::io("open a port"))
+    listeners.iter().map(address).collect::<Result<_, _>>().map_err(LiveError::io("open a port"))
 }

@@ -8,15 +8,16 @@ use std::{
 };
 
 use amq_protocol::uri::{AMQPScheme, AMQPUri};
-use ferret_workload::native::host_in;
+use ferret_workload::native::url_host;
 use warren_platform::NodeId;
 
 use super::{
-    LiveError, cluster::Cluster, http_api::HttpApi, management::Management, passwords::mask_passwords, wires::Wires,
+    LiveError, cluster::Cluster, http_api::HttpApi, management::Management, passwords::mask_passwords,
+    proxy::NetworkProxy,
 };
 
 /// The environment variable that passes the node's number to the user's shell command.
-const NODE: &str = "NODE";
+const NODE_VARIABLE: &str = "NODE";
 
 const INVALID_URL: &str = "this is not an AMQP URL: write amqp://USER:PASSWORD@HOST:PORT/VHOST, and percent-encode \
                            any of / ? # , @ in the password and the virtual host";
@@ -33,14 +34,14 @@ pub struct Commands {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum NodeAction {
     Kill(NodeId),
     Start(NodeId),
     Pause(NodeId),
     Resume(NodeId),
 }
 
-impl fmt::Display for Order {
+impl fmt::Display for NodeAction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kill(node) => write!(f, "kill {node}"),
@@ -53,41 +54,41 @@ impl fmt::Display for Order {
 
 impl Commands {
     /// Returns the shell command for this action, or `None` if the user gave none.
-    pub fn of(&self, order: Order) -> Option<Command> {
-        let (text, node) = match order {
-            Order::Kill(node) => (&self.kill, node),
-            Order::Start(node) => (&self.start, node),
-            Order::Pause(node) => (&self.pause, node),
-            Order::Resume(node) => (&self.resume, node),
+    pub fn of(&self, action: NodeAction) -> Option<Command> {
+        let (text, node) = match action {
+            NodeAction::Kill(node) => (&self.kill, node),
+            NodeAction::Start(node) => (&self.start, node),
+            NodeAction::Pause(node) => (&self.pause, node),
+            NodeAction::Resume(node) => (&self.resume, node),
         };
         let text = text.as_ref()?;
         let mut command = Command::new("sh");
-        command.args(["-c", text]).env(NODE, node.0.to_string()).stdin(Stdio::null()).stdout(Stdio::null());
+        command.args(["-c", text]).env(NODE_VARIABLE, node.0.to_string()).stdin(Stdio::null()).stdout(Stdio::null());
         Some(command)
     }
 }
 
 /// The address, credentials and virtual host of a node, parsed from its AMQP URL.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Door {
+pub struct NodeEndpoint {
     /// Host and port.
     pub address: String,
     /// The parts of the URL before the host and after the port.
-    around: (String, String),
+    url_parts: (String, String),
     api: Option<HttpApi>,
 }
 
-impl Door {
+impl NodeEndpoint {
     /// Returns an endpoint with the `guest` login. Its URL has no trailing `/`, because client libraries interpret that
     /// differently.
     pub fn open(address: &str) -> Self {
-        Self { address: address.to_owned(), around: ("amqp://guest:guest@".to_owned(), String::new()), api: None }
+        Self { address: address.to_owned(), url_parts: ("amqp://guest:guest@".to_owned(), String::new()), api: None }
     }
 
     /// Returns the endpoint's URL with the host and port replaced by `address`.
     pub fn url(&self, address: &str) -> String {
-        let (before, behind) = &self.around;
-        format!("{before}{address}{behind}")
+        let (prefix, suffix) = &self.url_parts;
+        format!("{prefix}{address}{suffix}")
     }
 
     /// Returns the URL with its password masked, for logs and reports.
@@ -101,13 +102,13 @@ impl Door {
     }
 }
 
-impl fmt::Debug for Door {
+impl fmt::Debug for NodeEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.shown())
     }
 }
 
-impl std::str::FromStr for Door {
+impl std::str::FromStr for NodeEndpoint {
     type Err = String;
 
     fn from_str(url: &str) -> Result<Self, String> {
@@ -120,25 +121,26 @@ impl std::str::FromStr for Door {
             );
         }
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-        let (authority, behind) = rest.find(['/', '?']).map_or((rest, ""), |at| rest.split_at(at));
+        let (authority, suffix) = rest.find(['/', '?']).map_or((rest, ""), |at| rest.split_at(at));
         // An unencoded `/`, `?` or `#` in a password would make a part of it the address, which is printed.
-        if authority.contains('#') || behind.contains('@') && authority.contains(':') && !authority.contains('@') {
+        if authority.contains('#') || suffix.contains('@') && authority.contains(':') && !authority.contains('@') {
             return Err(INVALID_URL.to_owned());
         }
         let login = authority.rsplit_once('@').map_or("guest:guest", |(login, _)| login);
-        let address = format!("{}:{}", host_in(url, &uri), uri.authority.port);
-        Ok(Self { address, around: (format!("amqp://{login}@"), behind.to_owned()), api: None })
+        let address = format!("{}:{}", url_host(url, &uri), uri.authority.port);
+        Ok(Self { address, url_parts: (format!("amqp://{login}@"), suffix.to_owned()), api: None })
     }
 }
 
 /// Builds a [`Cluster`] from nodes that are already running, and opens a proxy link to each.
-pub async fn join(folder: &Path, doors: &[Door], commands: &Commands) -> Result<Cluster, LiveError> {
-    let mut cluster = Cluster::new(folder, Wires::default());
-    for (node, door) in (1..).map(NodeId).zip(doors) {
-        cluster.add_running(node, door.address.clone())?;
+pub async fn join(folder: &Path, endpoints: &[NodeEndpoint], commands: &Commands) -> Result<Cluster, LiveError> {
+    let mut cluster = Cluster::new(folder, NetworkProxy::default());
+    for (node, endpoint) in (1..).map(NodeId).zip(endpoints) {
+        cluster.add_running(node, endpoint.address.clone())?;
     }
-    cluster.management = Management::Http(doors.iter().find_map(|door| door.api.clone()).into_iter().collect());
-    cluster.obey(commands.clone());
+    cluster.management =
+        Management::Http(endpoints.iter().find_map(|endpoint| endpoint.api.clone()).into_iter().collect());
+    cluster.set_commands(commands.clone());
     Ok(cluster)
 }
 
@@ -147,19 +149,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_login_and_its_virtual_host_go_with_the_address() {
-        let door: Door = "amqp://shop:a%40b@rabbit1:5673/orders?heartbeat=5".parse().expect("it is a URL");
-        assert_eq!(door.address, "rabbit1:5673");
-        assert_eq!(door.url("127.0.0.1:9"), "amqp://shop:a%40b@127.0.0.1:9/orders?heartbeat=5");
-        assert_eq!(door.shown(), "amqp://shop:PASSWORD@rabbit1:5673/orders?heartbeat=5");
-        let bare: Door = "amqp://rabbit1".parse().expect("it is a URL");
+    fn replacing_the_address_keeps_the_login_and_virtual_host() {
+        let endpoint: NodeEndpoint = "amqp://shop:a%40b@rabbit1:5673/orders?heartbeat=5".parse().expect("it is a URL");
+        assert_eq!(endpoint.address, "rabbit1:5673");
+        assert_eq!(endpoint.url("127.0.0.1:9"), "amqp://shop:a%40b@127.0.0.1:9/orders?heartbeat=5");
+        assert_eq!(endpoint.shown(), "amqp://shop:PASSWORD@rabbit1:5673/orders?heartbeat=5");
+        let bare: NodeEndpoint = "amqp://rabbit1".parse().expect("it is a URL");
         assert_eq!((bare.address.as_str(), bare.url("x:1").as_str()), ("rabbit1:5672", "amqp://guest:guest@x:1"));
-        let six: Door = "amqp://[2001:db8::7]/orders".parse().expect("it is a URL");
+        let ipv6: NodeEndpoint = "amqp://[2001:db8::7]/orders".parse().expect("it is a URL");
         assert_eq!(
-            (six.address.as_str(), six.url("x:1").as_str()),
+            (ipv6.address.as_str(), ipv6.url("x:1").as_str()),
             ("[2001:db8::7]:5672", "amqp://guest:guest@x:1/orders")
         );
-        assert!("amqps://rabbit1".parse::<Door>().is_err_and(|why| why.contains("TLS")));
-        assert!("rabbit1:5672".parse::<Door>().is_err());
+        assert!("amqps://rabbit1".parse::<NodeEndpoint>().is_err_and(|why| why.contains("TLS")));
+        assert!("rabbit1:5672".parse::<NodeEndpoint>().is_err());
     }
 }

@@ -13,54 +13,54 @@ use ferret_history::{ClusterView, EventKind, Nanos, NodeDown, Victim, nanos, rec
 use ferret_reports::FaultRecord;
 use ferret_run::{
     engine::{BegunStep, Leaders, Roster, Scheduler},
-    faults::{effect, wording, wording::Named},
+    faults::{description, description::ResolvedTargets, effect},
 };
 use ferret_scenario::{Action, Scenario};
 use warren_platform::NodeId;
 
-use super::{LiveError, clients::Cast, cluster::Cluster, deeds, deeds::Deed, wires::Way};
+use super::{LiveError, clients::ClientGroups, cluster::Cluster, fault_ops, fault_ops::FaultOp, proxy::LinkDirection};
 
 /// How long a step waits for the scenario's queue before it falls back to a queue that the application declared.
-const OWN_NAME_WAIT: Duration = Duration::from_secs(1);
+const QUEUE_FALLBACK_DELAY: Duration = Duration::from_secs(1);
 
 /// A node is killed this long after SIGTERM.
-const STOP_PATIENCE: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A fault that has started and not yet ended.
-struct Active {
+struct ActiveFault {
     fault: u32,
-    action: Action<Named>,
+    action: Action<ResolvedTargets>,
     ends: Option<Nanos>,
     /// The remaining operations with their due times, earliest first.
-    due: Vec<(Nanos, Deed)>,
+    due: Vec<(Nanos, FaultOp)>,
     /// The operations that undo the fault's current changes. They run when the fault ends.
-    undo: Vec<Deed>,
+    undo: Vec<FaultOp>,
     /// The links that the fault affects. `held_before` is their count of delayed transfers when the fault started.
-    ways: Vec<Way>,
+    links: Vec<LinkDirection>,
     held_before: u64,
     /// The targets' count of operations affected by this kind of fault, taken when the fault started.
-    felt_before: u64,
+    hits_before: u64,
     /// Descriptions of the fault's effects so far.
-    done: Vec<String>,
+    effects: Vec<String>,
 }
 
-pub struct Timeline {
+pub struct FaultInjector {
     pub scheduler: Scheduler,
     recorder: Rc<Recorder>,
     view: Rc<RefCell<ClusterView>>,
-    active: Vec<Active>,
+    active: Vec<ActiveFault>,
     /// The number of faults that keep each node down.
     down: BTreeMap<NodeId, u32>,
     /// Nodes that are shutting down gracefully, each with the deadline at which it is killed.
     stopping: BTreeMap<NodeId, Nanos>,
     /// Powered-off nodes, each with the links that stay cut until it restarts.
-    dark: BTreeMap<NodeId, Vec<Way>>,
+    powered_off: BTreeMap<NodeId, Vec<LinkDirection>>,
     /// The built-in clients. `None` if an application replaces them.
-    pub cast: Option<Cast>,
+    pub clients: Option<ClientGroups>,
     seed: u64,
     /// Whether every fault counts as affecting all nodes. False for Warren, which guarantees service on nodes that the
     /// fault does not target.
-    harms_all: bool,
+    affects_all_nodes: bool,
     /// Nodes whose last process exited before it served clients.
     failed_boots: BTreeSet<NodeId>,
     /// When rolling restarts were last paced, and for how long they have waited in total.
@@ -68,17 +68,17 @@ pub struct Timeline {
     delay: Duration,
 }
 
-impl Timeline {
+impl FaultInjector {
     pub fn new(
         scenario: Rc<Scenario>,
         recorder: Rc<Recorder>,
         view: Rc<RefCell<ClusterView>>,
         seed: u64,
-        harms_all: bool,
+        affects_all_nodes: bool,
     ) -> Self {
         let drawn = scenario.draw(seed);
         let scheduler = Scheduler::new(scenario, recorder.clone(), view.clone(), Leaders::Polled, drawn);
-        let (active, down, stopping, dark) = (Vec::new(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let (active, down, stopping, powered_off) = (Vec::new(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Self {
             scheduler,
             recorder,
@@ -86,10 +86,10 @@ impl Timeline {
             active,
             down,
             stopping,
-            dark,
-            cast: None,
+            powered_off,
+            clients: None,
             seed,
-            harms_all,
+            affects_all_nodes,
             failed_boots: BTreeSet::new(),
             paced_at: Nanos::default(),
             delay: Duration::ZERO,
@@ -99,23 +99,24 @@ impl Timeline {
     /// Ends expired faults, and runs the operations and steps that are due.
     pub fn act(&mut self, cluster: &mut Cluster) -> Result<(), LiveError> {
         let now = self.recorder.now();
-        while let Some(over) = self.active.iter().position(|active| active.ends.is_some_and(|ends| ends <= now)) {
-            self.end(over, cluster)?;
+        while let Some(expired) = self.active.iter().position(|active| active.ends.is_some_and(|ends| ends <= now)) {
+            self.end(expired, cluster)?;
         }
         self.pace_rolling_restarts(now, cluster);
         for index in 0..self.active.len() {
             while self.active[index].due.first().is_some_and(|(at, _)| *at <= now) {
-                let (_, deed) = self.active[index].due.remove(0);
-                let takes_time = matches!(deed, Deed::Start(_) | Deed::Stop(_));
-                self.do_it(index, deed, cluster)?;
+                let (_, op) = self.active[index].due.remove(0);
+                let takes_time = matches!(op, FaultOp::Start(_) | FaultOp::Stop(_));
+                self.execute(index, op, cluster)?;
                 // A rolling restart may have to wait for the node before it continues.
                 if takes_time {
                     break;
                 }
             }
         }
-        while let Some(spent) = self.active.iter().position(|active| active.due.is_empty() && active.undo.is_empty()) {
-            self.end(spent, cluster)?;
+        while let Some(finished) = self.active.iter().position(|active| active.due.is_empty() && active.undo.is_empty())
+        {
+            self.end(finished, cluster)?;
         }
         self.scheduler.poll_triggers();
         while let Some(due) = self.scheduler.next_due() {
@@ -124,7 +125,7 @@ impl Timeline {
             let step = self.scheduler.begin_step(due, &Roster { members, running });
             self.inject(step, cluster)?;
         }
-        if self.cast.is_none() && self.scheduler.overdue() > Some(OWN_NAME_WAIT) {
+        if self.clients.is_none() && self.scheduler.overdue() > Some(QUEUE_FALLBACK_DELAY) {
             self.scheduler.adopt_declared_queue();
         }
         Ok(())
@@ -150,13 +151,13 @@ impl Timeline {
 
     /// Ends a step that has no effect because its target nodes are down. Returns the reason if the step is over and had
     /// no effect.
-    pub fn end_idle(&mut self, number: u32, cluster: &mut Cluster) -> Result<Option<String>, LiveError> {
+    pub fn end_if_ineffective(&mut self, number: u32, cluster: &mut Cluster) -> Result<Option<String>, LiveError> {
         if let Some(position) = self.active.iter().position(|active| active.fault == number) {
-            let Active { action, done, .. } = &self.active[position];
-            let nodes = wording::touched(action);
+            let ActiveFault { action, effects, .. } = &self.active[position];
+            let nodes = description::target_nodes(action);
             let takes_down = matches!(action, Action::Kill { .. } | Action::PowerLoss { .. });
             let are_down = !nodes.is_empty() && nodes.iter().all(|node| self.is_down(*node));
-            if !done.is_empty() || !(takes_down || are_down) {
+            if !effects.is_empty() || !(takes_down || are_down) {
                 return Ok(None);
             }
             self.end(position, cluster)?;
@@ -176,145 +177,157 @@ impl Timeline {
     fn inject(&mut self, step: BegunStep, cluster: &mut Cluster) -> Result<(), LiveError> {
         let BegunStep { fault, action, began, lasts, ends, .. } = step;
         let nodes = cluster.nodes();
-        if self.harms_all {
+        if self.affects_all_nodes {
             for &node in &nodes {
                 self.recorder.record(EventKind::FaultHits { fault, victim: Victim::Node(node) });
             }
         }
-        let mut done = Vec::new();
+        let mut effects = Vec::new();
         match &action {
             Action::Heal => {
                 let others = self.active.len();
                 self.heal(cluster)?;
-                done.push(format!("ended {others} fault{}", if others == 1 { "" } else { "s" }));
+                effects.push(format!("ended {others} fault{}", if others == 1 { "" } else { "s" }));
             }
             Action::Restart { node } => {
                 for node in &node.nodes {
                     self.down.remove(node);
                     for active in &mut self.active {
-                        active.undo.retain(|deed| *deed != Deed::Start(*node));
+                        active.undo.retain(|op| *op != FaultOp::Start(*node));
                     }
                     if self.start(*node, cluster)? {
-                        done.push(format!("started {node}"));
+                        effects.push(format!("started {node}"));
                     }
                 }
             }
             _ => {}
         }
-        let deeds = deeds::deeds(&action, lasts, &nodes);
-        let due = deeds.into_iter().map(|(after, deed)| (Nanos(began.0 + nanos(after)), deed)).collect();
-        let ways = deeds::ways(&action, &nodes);
-        let (held_before, felt_before) = (cluster.wires.held(&ways), self.felt(&action, cluster));
-        self.active.push(Active { fault, action, ends, due, undo: Vec::new(), ways, held_before, felt_before, done });
+        let ops = fault_ops::plan(&action, lasts, &nodes);
+        let due = ops.into_iter().map(|(after, op)| (Nanos(began.0 + nanos(after)), op)).collect();
+        let links = fault_ops::affected_links(&action, &nodes);
+        let (held_before, hits_before) = (cluster.wires.delay_count(&links), self.hits(&action, cluster));
+        self.active.push(ActiveFault {
+            fault,
+            action,
+            ends,
+            due,
+            undo: Vec::new(),
+            links,
+            held_before,
+            hits_before,
+            effects,
+        });
         Ok(())
     }
 
     /// Returns how many operations of the action's targets this kind of fault has affected so far.
-    fn felt(&self, action: &Action<Named>, cluster: &mut Cluster) -> u64 {
-        if let (Action::Client { client, trouble }, Some(cast)) = (action, &self.cast) {
-            return cast.felt(client, trouble);
+    fn hits(&self, action: &Action<ResolvedTargets>, cluster: &mut Cluster) -> u64 {
+        if let (Action::Client { client, trouble }, Some(clients)) = (action, &self.clients) {
+            return clients.effect_count(client, trouble);
         }
-        let Some((node, ailment)) = deeds::ailment(action) else { return 0 };
-        node.nodes.iter().filter_map(|node| Some(cluster.machine(*node)?.felt(&ailment))).sum()
+        let Some((node, ailment)) = fault_ops::machine_fault(action) else { return 0 };
+        node.nodes.iter().filter_map(|node| Some(cluster.machine(*node)?.effect_count(&ailment))).sum()
     }
 
-    fn do_it(&mut self, active: usize, deed: Deed, cluster: &mut Cluster) -> Result<(), LiveError> {
-        let (mut undo, mut done) = (None, None);
-        match &deed {
-            Deed::Worsen(ways, weather) => {
-                cluster.wires.worsen(ways, self.active[active].fault, weather);
-                undo = Some(Deed::Clear(ways.clone()));
+    fn execute(&mut self, active: usize, op: FaultOp, cluster: &mut Cluster) -> Result<(), LiveError> {
+        let (mut undo, mut effects) = (None, None);
+        match &op {
+            FaultOp::ImpairLinks(links, impairment) => {
+                cluster.wires.impair(links, self.active[active].fault, impairment);
+                undo = Some(FaultOp::ClearImpairment(links.clone()));
             }
-            Deed::Clear(ways) => cluster.wires.clear(ways, self.active[active].fault),
-            Deed::Cut(ways) => {
-                cluster.wires.cut(ways);
-                undo = Some(Deed::Join(ways.clone()));
+            FaultOp::ClearImpairment(links) => cluster.wires.clear_impairment(links, self.active[active].fault),
+            FaultOp::Cut(links) => {
+                cluster.wires.cut(links);
+                undo = Some(FaultOp::Reconnect(links.clone()));
             }
-            Deed::Join(ways) => cluster.wires.join(ways),
-            Deed::Kill(node) => {
-                undo = Some(Deed::Start(*node));
+            FaultOp::Reconnect(links) => cluster.wires.heal(links),
+            FaultOp::Kill(node) => {
+                undo = Some(FaultOp::Start(*node));
                 let killed = self.take_down(*node, NodeDown::Killed, cluster)?;
-                done = killed.then(|| format!("killed the process of {node}"));
+                effects = killed.then(|| format!("killed the process of {node}"));
             }
-            Deed::LosePower(node) => {
-                undo = Some(Deed::Start(*node));
-                let ways = deeds::around(&[*node], &cluster.nodes());
-                cluster.wires.cut(&ways);
-                if let Some(before) = self.dark.insert(*node, ways) {
-                    cluster.wires.join(&before);
+            FaultOp::LosePower(node) => {
+                undo = Some(FaultOp::Start(*node));
+                let links = fault_ops::boundary_links(&[*node], &cluster.nodes());
+                cluster.wires.cut(&links);
+                if let Some(before) = self.powered_off.insert(*node, links) {
+                    cluster.wires.heal(&before);
                 }
                 let killed = self.take_down(*node, NodeDown::PowerLost, cluster)?;
                 if let Some(machine) = cluster.machine(*node) {
                     let taken = machine.lose_unsynced(self.seed ^ self.recorder.now().0);
                     let lost = taken.map_err(LiveError::io(format!("discard the unsynced writes of {node}")))?;
-                    done = killed.then(|| format!("ended the process of {node} and lost {lost} unsynced bytes"));
+                    effects = killed.then(|| format!("ended the process of {node} and lost {lost} unsynced bytes"));
                 }
             }
-            Deed::Ail(node, ailment) => {
+            FaultOp::Inject(node, machine_fault) => {
                 if let Some(machine) = cluster.machine(*node) {
-                    machine.ail(ailment.clone()).map_err(LiveError::io(format!("inject a fault into {node}")))?;
-                    undo = Some(Deed::Cure(*node, ailment.clone()));
-                    if ailment.slows() {
+                    machine
+                        .inject(machine_fault.clone())
+                        .map_err(LiveError::io(format!("inject a fault into {node}")))?;
+                    undo = Some(FaultOp::Remove(*node, machine_fault.clone()));
+                    if machine_fault.slows() {
                         self.recorder.record(EventKind::Slowed { node: *node });
                     }
                 }
             }
-            Deed::Cure(node, ailment) => {
+            FaultOp::Remove(node, machine_fault) => {
                 if let Some(machine) = cluster.machine(*node) {
-                    machine.cure(ailment).map_err(LiveError::io(format!("remove a fault from {node}")))?;
-                    if ailment.slows() && !machine.is_slowed() {
+                    machine.heal(machine_fault).map_err(LiveError::io(format!("remove a fault from {node}")))?;
+                    if machine_fault.slows() && !machine.is_slowed() {
                         self.recorder.record(EventKind::UpToSpeed { node: *node });
                     }
                 }
             }
-            Deed::Rot(node, bits) => {
+            FaultOp::FlipBits(node, bits) => {
                 if let Some(machine) = cluster.machine(*node) {
-                    let flipped = machine.rot(*bits, self.seed ^ self.recorder.now().0);
+                    let flipped = machine.flip_bits(*bits, self.seed ^ self.recorder.now().0);
                     let flipped = flipped.map_err(LiveError::io(format!("change the files of {node}")))?;
                     self.recorder.record(EventKind::SyncedDataLost { node: *node });
-                    done = (flipped > 0).then(|| format!("flipped {flipped} bits on the disk of {node}"));
+                    effects = (flipped > 0).then(|| format!("flipped {flipped} bits on the disk of {node}"));
                 }
             }
-            Deed::ResetClients(group) => {
-                if let Some(cast) = &self.cast {
-                    let before = cast.resets();
-                    cast.reset(group);
-                    let streams = cast.resets() - before;
-                    done = (streams > 0).then(|| format!("reset {streams} connections of {group}"));
+            FaultOp::ResetClients(group) => {
+                if let Some(clients) = &self.clients {
+                    let before = clients.resets();
+                    clients.reset(group);
+                    let streams = clients.resets() - before;
+                    effects = (streams > 0).then(|| format!("reset {streams} connections of {group}"));
                 }
             }
-            Deed::Churn(group, every) => {
-                if let Some(cast) = &self.cast {
-                    cast.reset(group);
+            FaultOp::Churn(group, every) => {
+                if let Some(clients) = &self.clients {
+                    clients.reset(group);
                 }
                 let next = Nanos(self.recorder.now().0 + nanos(*every));
-                self.active[active].due.push((next, deed.clone()));
+                self.active[active].due.push((next, op.clone()));
             }
-            Deed::Trouble(group, trouble) => {
-                if let Some(cast) = &self.cast {
-                    cast.trouble(group, trouble, true);
-                    undo = Some(Deed::Relieve(group.clone(), trouble.clone()));
+            FaultOp::InjectClientFault(group, trouble) => {
+                if let Some(clients) = &self.clients {
+                    clients.set_fault(group, trouble, true);
+                    undo = Some(FaultOp::RemoveClientFault(group.clone(), trouble.clone()));
                 }
             }
-            Deed::Relieve(group, trouble) => {
-                if let Some(cast) = &self.cast {
-                    cast.trouble(group, trouble, false);
+            FaultOp::RemoveClientFault(group, trouble) => {
+                if let Some(clients) = &self.clients {
+                    clients.set_fault(group, trouble, false);
                 }
             }
-            Deed::Stop(node) => {
+            FaultOp::Stop(node) => {
                 *self.down.entry(*node).or_default() += 1;
-                undo = Some(Deed::Start(*node));
-                if cluster.tell_to_stop(*node)? {
-                    self.stopping.insert(*node, Nanos(self.recorder.now().0 + nanos(STOP_PATIENCE)));
-                    done = Some(format!("asked the process of {node} to stop"));
+                undo = Some(FaultOp::Start(*node));
+                if cluster.terminate(*node)? {
+                    self.stopping.insert(*node, Nanos(self.recorder.now().0 + nanos(STOP_TIMEOUT)));
+                    effects = Some(format!("asked the process of {node} to stop"));
                 }
             }
-            Deed::Wipe(node) => {
+            FaultOp::Wipe(node) => {
                 cluster.wipe(*node)?;
                 self.recorder.record(EventKind::SyncedDataLost { node: *node });
-                done = Some(format!("emptied the folder of {node}"));
+                effects = Some(format!("emptied the folder of {node}"));
             }
-            Deed::Start(node) => {
+            FaultOp::Start(node) => {
                 let held = self.down.get_mut(node).map_or(0, |count| {
                     *count = count.saturating_sub(1);
                     *count
@@ -323,58 +336,59 @@ impl Timeline {
                     self.start(*node, cluster)?;
                 }
             }
-            Deed::Pause(node) => {
+            FaultOp::Pause(node) => {
                 if cluster.pause(*node, true)? {
                     self.recorder.record(EventKind::Slowed { node: *node });
-                    undo = Some(Deed::Resume(*node));
-                    done = Some(format!("paused the process of {node}"));
+                    undo = Some(FaultOp::Resume(*node));
+                    effects = Some(format!("paused the process of {node}"));
                 }
             }
-            Deed::Resume(node) => {
+            FaultOp::Resume(node) => {
                 if cluster.pause(*node, false)? {
                     self.recorder.record(EventKind::UpToSpeed { node: *node });
                 }
             }
-            Deed::Reset(node) => {
+            FaultOp::Reset(node) => {
                 let streams = cluster.wires.reset(*node);
-                done = (streams > 0).then(|| format!("reset {streams} connections of {node}"));
+                effects = (streams > 0).then(|| format!("reset {streams} connections of {node}"));
             }
         }
         let active = &mut self.active[active];
-        active.undo.retain(|other| *other != deed);
+        active.undo.retain(|other| *other != op);
         active.undo.extend(undo);
-        active.done.extend(done);
+        active.effects.extend(effects);
         Ok(())
     }
 
     /// Kills the node's process. Returns whether it was running.
     fn take_down(&mut self, node: NodeId, how: NodeDown, cluster: &mut Cluster) -> Result<bool, LiveError> {
         *self.down.entry(node).or_default() += 1;
-        let ran = cluster.kill(node)?;
-        if ran {
+        let was_running = cluster.kill(node)?;
+        if was_running {
             self.record_down(node, how, cluster);
         }
-        Ok(ran)
+        Ok(was_running)
     }
 
     fn end(&mut self, position: usize, cluster: &mut Cluster) -> Result<(), LiveError> {
         self.active[position].due.clear();
-        while let Some(deed) = self.active[position].undo.pop() {
-            self.do_it(position, deed, cluster)?;
+        while let Some(op) = self.active[position].undo.pop() {
+            self.execute(position, op, cluster)?;
         }
-        let Active { fault, action, ways, held_before, felt_before, mut done, .. } = self.active.remove(position);
-        let felt = self.felt(&action, cluster) - felt_before;
-        if felt > 0 {
-            let (verb, what) = effect::felt_as(action.kind());
-            done.push(format!("{verb} {felt} {what}{}", if felt == 1 { "" } else { "s" }));
+        let ActiveFault { fault, action, links, held_before, hits_before, mut effects, .. } =
+            self.active.remove(position);
+        let hits = self.hits(&action, cluster) - hits_before;
+        if hits > 0 {
+            let (verb, noun) = effect::hit_label(action.kind());
+            effects.push(format!("{verb} {hits} {noun}{}", if hits == 1 { "" } else { "s" }));
         }
-        let held = cluster.wires.held(&ways) - held_before;
+        let held = cluster.wires.delay_count(&links) - held_before;
         if held > 0 {
-            done.push(format!("delayed traffic {held} time{}", if held == 1 { "" } else { "s" }));
+            effects.push(format!("delayed traffic {held} time{}", if held == 1 { "" } else { "s" }));
         }
         self.scheduler.end_step(fault);
-        let description = if !done.is_empty() {
-            done.join(", ")
+        let description = if !effects.is_empty() {
+            effects.join(", ")
         } else if self.scheduler.record(fault).nodes.is_empty() {
             let view = self.view.borrow();
             let queues: Vec<&str> = view.queues().collect();
@@ -383,9 +397,9 @@ impl Timeline {
                 false => format!("it hit no node: check the queue name. Existing queues: {}", queues.join(", ")),
             }
         } else {
-            effect::nothing(action.kind()).to_owned()
+            effect::no_effect_text(action.kind()).to_owned()
         };
-        self.scheduler.set_effect(fault, !done.is_empty(), description);
+        self.scheduler.set_effect(fault, !effects.is_empty(), description);
         Ok(())
     }
 }

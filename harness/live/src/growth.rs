@@ -7,31 +7,31 @@ use ferret_reports::DiskSample;
 
 use super::cluster::Cluster;
 
-const EVERY_NS: u64 = 1_000_000_000;
+const SAMPLE_INTERVAL_NS: u64 = 1_000_000_000;
 
-pub struct Growth {
+pub struct UsageSampler {
     due: u64,
     samples: Samples,
 }
 
-impl Default for Growth {
+impl Default for UsageSampler {
     fn default() -> Self {
-        Self { due: 0, samples: Samples { every_ns: EVERY_NS, ..Samples::default() } }
+        Self { due: 0, samples: Samples { every_ns: SAMPLE_INTERVAL_NS, ..Samples::default() } }
     }
 }
 
-impl Growth {
+impl UsageSampler {
     /// Takes a sample if one is due.
-    pub fn look(&mut self, cluster: &Cluster, now: Nanos) {
+    pub fn sample_if_due(&mut self, cluster: &Cluster, now: Nanos) {
         if now.0 < self.due {
             return;
         }
-        let sample = now.0 / EVERY_NS;
-        self.due = (sample + 1) * EVERY_NS;
-        let sizes = (0..).zip(cluster.sizes());
+        let sample = now.0 / SAMPLE_INTERVAL_NS;
+        self.due = (sample + 1) * SAMPLE_INTERVAL_NS;
+        let sizes = (0..).zip(cluster.resource_usage());
         self.samples.disks.extend(sizes.filter_map(|(node, size)| {
             let (memory, data) = size?;
-            Some(DiskSample { sample, node, stored: stored_in(data), memory, ..DiskSample::default() })
+            Some(DiskSample { sample, node, stored: disk_usage(data), memory, ..DiskSample::default() })
         }));
     }
 
@@ -41,10 +41,10 @@ impl Growth {
 }
 
 /// Returns the disk space, in bytes, of the files under `path`. Files that disappear during the scan are ignored.
-fn stored_in(path: &Path) -> u64 {
+fn disk_usage(path: &Path) -> u64 {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let bytes = entries.map(|entry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => stored_in(&entry.path()),
+        Ok(metadata) if metadata.is_dir() => disk_usage(&entry.path()),
         // `st_blocks` is always in units of 512 bytes.
         Ok(metadata) => metadata.blocks() * 512,
         Err(_) => 0,

@@ -13,28 +13,29 @@
 //! skipped.
 
 mod app;
+mod backend;
+mod builtin;
+mod capabilities;
 mod clients;
 mod cluster;
-mod deeds;
+mod compat;
+mod disk_faults;
 mod existing;
+mod fault_ops;
 mod faults;
-mod ground;
 mod growth;
+mod host_stalls;
 mod http_api;
 pub mod load;
 mod machine;
 mod management;
 mod passwords;
-mod platter;
-mod possible;
+mod proxy;
 mod queue_names;
 mod rabbitmq;
 mod readiness;
 mod real;
-mod stage;
-mod standstill;
 mod warren;
-mod wires;
 
 use std::{
     cell::RefCell,
@@ -48,15 +49,15 @@ use std::{
 };
 
 pub use app::{App, REPEATS, UNCONFIRMED, VARIABLES, were};
+pub use capabilities::{describe_unsupported, unsupported_steps, unsupported_thresholds};
 pub use cluster::Cluster;
-pub use existing::{Commands, Door};
+pub use existing::{Commands, NodeEndpoint};
 use ferret_history::{ClusterView, History};
 use ferret_reports::{MessageLedger, RunRecord};
 use ferret_scenario::{ClientKind, Scenario};
 pub use http_api::HttpApi;
 pub use management::check_api;
 pub use passwords::{mask_passwords, mask_urls_in};
-pub use possible::{impossible, refused, unmeasured};
 pub use rabbitmq::{installed as rabbitmq_installed, unsupported};
 pub use real::{now, sleep};
 use tokio::task::LocalSet;
@@ -64,19 +65,22 @@ pub use warren::{NodePlan, run_node};
 use warren_platform::NodeId;
 use warren_types::ROOT;
 
+#[doc(hidden)]
+pub use crate::compat::root::*;
+
 /// The shared view of queue leaders and members, as last reported by the nodes.
 type View = Rc<RefCell<ClusterView>>;
 
 /// The interval at which nodes are polled for queue leaders.
-const ASK: Duration = Duration::from_millis(200);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum time for a node to start accepting clients. Startup normally takes seconds, but longer on a busy host.
-const READY_LIMIT: Duration = Duration::from_secs(120);
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The settings of a new cluster that are not in its scenario.
 struct StartOptions<'a> {
     /// Receives the leaders and members of the queues.
     view: &'a View,
-    wires: wires::Wires,
+    wires: proxy::NetworkProxy,
     /// The virtual host to which the scenario's queue names refer.
     vhost: &'a str,
     /// Whether an application replaces the built-in clients.
@@ -102,7 +106,7 @@ impl Program {
         Self { path, older: None }
     }
 
-    fn first(&self) -> &Path {
+    fn initial_path(&self) -> &Path {
         self.older.as_ref().unwrap_or(&self.path)
     }
 }
@@ -115,34 +119,39 @@ pub enum Broker {
     /// RabbitMQ nodes, started from this `rabbitmq-server`.
     RabbitMq(Program),
     /// An existing cluster: one endpoint for each node, and the user's commands for controlling nodes.
-    Existing(Vec<Door>, Commands),
+    Existing(Vec<NodeEndpoint>, Commands),
 }
 
 /// Starts a benchmark cluster of `nodes` nodes that connect directly, without proxies. Data and logs go to `folder`.
 ///
 /// # Errors
 /// Returns an error if the cluster fails to start.
-pub async fn start(broker: &Broker, nodes: u32, folder: &Path) -> Result<(Option<Cluster>, Vec<Door>), LiveError> {
+pub async fn start(
+    broker: &Broker,
+    nodes: u32,
+    folder: &Path,
+) -> Result<(Option<Cluster>, Vec<NodeEndpoint>), LiveError> {
     let text = format!(
         "version = 1\nname = \"load\"\nrun = {{ duration = \"1s\" }}\ncluster = {{ nodes = {nodes} }}\n\
          queues = [{{ name = \"load\" }}]\npublishers = [{{ name = \"load\", queue = \"load\", rate = 1 }}]"
     );
     let scenario = Scenario::parse("load", &text).expect("the benchmark scenario is valid");
     std::fs::create_dir_all(folder).map_err(LiveError::io(format!("write to {}", folder.display())))?;
-    let options = StartOptions { view: &View::default(), wires: wires::Wires::none(), vhost: ROOT, has_app: false };
+    let options =
+        StartOptions { view: &View::default(), wires: proxy::NetworkProxy::disabled(), vhost: ROOT, has_app: false };
     let mut cluster = match broker {
-        Broker::Warren(program) => warren::start(program.first(), folder, &scenario, options).await?,
-        Broker::RabbitMq(server) => rabbitmq::start(server.first(), &scenario, folder, options).await?.0,
-        Broker::Existing(doors, _) => return Ok((None, doors.clone())),
+        Broker::Warren(program) => warren::start(program.initial_path(), folder, &scenario, options).await?,
+        Broker::RabbitMq(server) => rabbitmq::start(server.initial_path(), &scenario, folder, options).await?.0,
+        Broker::Existing(endpoints, _) => return Ok((None, endpoints.clone())),
     };
     let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
-    cluster.ready(&nodes, READY_LIMIT).await?;
-    let doors = cluster.clients().iter().map(|address| Door::open(address)).collect();
-    Ok((Some(cluster), doors))
+    cluster.ready(&nodes, READY_TIMEOUT).await?;
+    let endpoints = cluster.clients().iter().map(|address| NodeEndpoint::open(address)).collect();
+    Ok((Some(cluster), endpoints))
 }
 
 /// The result of a finished live run.
-pub struct Live {
+pub struct LiveOutput {
     pub record: RunRecord,
     pub history: History,
 }
@@ -153,24 +162,24 @@ pub struct Live {
 ///
 /// # Errors
 /// Returns an error if the cluster cannot be started or controlled.
-pub fn play(
+pub fn run_scenario(
     scenario: &Scenario,
     seed: u64,
     (broker, folder): (&Broker, &Path),
     app: Option<&App<'_>>,
     stop: &AtomicBool,
-) -> Result<Live, LiveError> {
-    play_with_ledger(scenario, seed, (broker, folder), app, stop).map(|(live, _)| live)
+) -> Result<LiveOutput, LiveError> {
+    run_with_ledger(scenario, seed, (broker, folder), app, stop).map(|(live, _)| live)
 }
 
 /// Like [`run_scenario`], but also returns the ledger of an application's messages.
-pub fn play_with_ledger(
+pub fn run_with_ledger(
     scenario: &Scenario,
     seed: u64,
     (broker, folder): (&Broker, &Path),
     app: Option<&App<'_>>,
     stop: &AtomicBool,
-) -> Result<(Live, Option<MessageLedger>), LiveError> {
+) -> Result<(LiveOutput, Option<MessageLedger>), LiveError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -181,7 +190,7 @@ pub fn play_with_ledger(
             Some(app) => {
                 app::play(scenario, seed, (broker, folder), app, stop).await.map(|(live, ledger)| (live, Some(ledger)))
             }
-            None => stage::play(scenario, seed, (broker, folder), stop).await.map(|live| (live, None)),
+            None => builtin::execute(scenario, seed, (broker, folder), stop).await.map(|live| (live, None)),
         }
     });
     // Do not block on shutdown: clients may still be waiting for a reply.
@@ -215,11 +224,11 @@ impl LiveError {
 
 /// Returns `scenario` adapted to a live run. It uses the native client, and omits [`unsupported_steps`],
 /// [`unsupported_thresholds`] and the swarm.
-pub fn playable(scenario: &Scenario, broker: &Broker, has_app: bool) -> Scenario {
+pub fn supported_scenario(scenario: &Scenario, broker: &Broker, has_app: bool) -> Scenario {
     let mut scenario = scenario.clone();
-    let left_out: Vec<u32> = impossible(&scenario, broker, has_app).into_iter().map(|step| step.number).collect();
-    scenario.steps.retain(|step| !left_out.contains(&step.number));
-    scenario.expect.thresholds.retain(|threshold| !possible::is_inside(threshold));
+    let skipped: Vec<u32> = unsupported_steps(&scenario, broker, has_app).into_iter().map(|step| step.number).collect();
+    scenario.steps.retain(|step| !skipped.contains(&step.number));
+    scenario.expect.thresholds.retain(|threshold| !capabilities::needs_node_metrics(threshold));
     scenario.swarm = None;
     scenario.run.client = ClientKind::Native;
     if matches!(broker, Broker::Existing(..)) {

@@ -9,14 +9,14 @@ use std::{
     time::Duration,
 };
 
-use ferret_scenario::{DiskError, Spread, StallWhat, Trouble};
+use ferret_scenario::{DiskError, MachineFault, Spread, StallScope};
 use rustix::{
     fs::{MemfdFlags, memfd_create},
     time::{ClockId, clock_gettime},
 };
 
 use self::page::{DATA, FAILS_READS, FAILS_SYNCS, FAILS_WRITES, MILLION, PAGE, UNSYNCED, WORDS, Word};
-use super::platter;
+use super::disk_faults;
 
 #[path = "../preload/page.rs"]
 pub mod page;
@@ -25,26 +25,26 @@ pub mod page;
 static LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/preload.so"));
 
 /// Returns whether this build includes the preload library.
-pub const fn is_within_reach() -> bool {
+pub const fn is_preload_available() -> bool {
     !LIBRARY.is_empty()
 }
 
 /// A disk, CPU or clock fault on a real node.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Ailment {
-    Stall(StallWhat),
+pub enum PreloadFault {
+    Stall(StallScope),
     SlowSyncs(Spread<Duration>),
-    Trouble(Trouble),
+    Trouble(MachineFault),
 }
 
-impl Ailment {
+impl PreloadFault {
     /// Returns the counter for this fault's effects, and the verb and noun that describe them.
-    fn felt(&self) -> (Word, &'static str, &'static str) {
+    fn effect_counter(&self) -> (Word, &'static str, &'static str) {
         match self {
             Self::Stall(_) => (Word::Held, "held", "disk operation"),
             Self::SlowSyncs(_) => (Word::Slowed, "slowed", "sync"),
-            Self::Trouble(Trouble::SlowCpu { .. }) => (Word::Woken, "delayed", "wake-up"),
-            Self::Trouble(Trouble::DiskError(_)) => (Word::Failed, "failed", "disk operation"),
+            Self::Trouble(MachineFault::SlowCpu { .. }) => (Word::Woken, "delayed", "wake-up"),
+            Self::Trouble(MachineFault::DiskError(_)) => (Word::Failed, "failed", "disk operation"),
             Self::Trouble(_) => (Word::Misread, "skewed", "clock reading"),
         }
     }
@@ -52,17 +52,17 @@ impl Ailment {
     /// Describes the fault's effect, or returns `None` if it had none. `before` and `now` are the effect counts at the
     /// fault's start and at present.
     pub fn effect(&self, before: u64, now: u64) -> Option<String> {
-        let (_, verb, what) = self.felt();
+        let (_, verb, noun) = self.effect_counter();
         let count = now.saturating_sub(before);
-        (count > 0).then(|| format!("{verb} {count} {what}{}", if count == 1 { "" } else { "s" }))
+        (count > 0).then(|| format!("{verb} {count} {noun}{}", if count == 1 { "" } else { "s" }))
     }
 
     /// Returns whether the fault slows the node's processing or timers.
     pub fn slows(&self) -> bool {
         match self {
-            Self::Trouble(Trouble::ClockDrift { gain }) => *gain < 0,
+            Self::Trouble(MachineFault::ClockDrift { gain }) => *gain < 0,
             Self::Trouble(trouble) => {
-                matches!(trouble, Trouble::SlowCpu { .. } | Trouble::ClockFreeze { wall_only: false })
+                matches!(trouble, MachineFault::SlowCpu { .. } | MachineFault::ClockFreeze { wall_only: false })
             }
             _ => false,
         }
@@ -76,7 +76,7 @@ struct Clock {
     ahead: i64,
     gain: i64,
     wall_ahead: i64,
-    wall_stands: i64,
+    wall_frozen_at: i64,
 }
 
 pub struct Machine {
@@ -86,7 +86,7 @@ pub struct Machine {
     /// The node's data directory. `unsynced` is the path of the undo journal for its unsynced changes.
     data: PathBuf,
     unsynced: PathBuf,
-    ailments: Vec<Ailment>,
+    faults: Vec<PreloadFault>,
     clock: Clock,
 }
 
@@ -100,42 +100,42 @@ impl Machine {
         let folder = data.parent().unwrap_or(Path::new(".")).canonicalize()?;
         let data = folder.join(data.file_name().unwrap_or_default());
         let unsynced = data.with_extension("unsynced");
-        let mut machine = Self { library, page, data, unsynced, ailments: Vec::new(), clock: Clock::default() };
-        machine.order()?;
+        let mut machine = Self { library, page, data, unsynced, faults: Vec::new(), clock: Clock::default() };
+        machine.write_settings()?;
         Ok(machine)
     }
 
     /// Returns the environment variables that load and configure the library in the node's process.
     pub fn variables(&self) -> Vec<(&'static str, String)> {
-        let own = |file: &fs::File| format!("/proc/{}/fd/{}", process::id(), file.as_raw_fd());
+        let fd_path = |file: &fs::File| format!("/proc/{}/fd/{}", process::id(), file.as_raw_fd());
         let others = env::var("LD_PRELOAD").unwrap_or_default();
         vec![
-            ("LD_PRELOAD", format!("{} {others}", own(&self.library)).trim_end().to_owned()),
-            (PAGE, own(&self.page)),
+            ("LD_PRELOAD", format!("{} {others}", fd_path(&self.library)).trim_end().to_owned()),
+            (PAGE, fd_path(&self.page)),
             (DATA, format!("{}/", self.data.display())),
             (UNSYNCED, self.unsynced.display().to_string()),
         ]
     }
 
-    pub fn ail(&mut self, ailment: Ailment) -> io::Result<()> {
-        self.ailments.push(ailment);
-        self.order()
+    pub fn inject(&mut self, fault: PreloadFault) -> io::Result<()> {
+        self.faults.push(fault);
+        self.write_settings()
     }
 
-    pub fn cure(&mut self, ailment: &Ailment) -> io::Result<()> {
-        if let Some(place) = self.ailments.iter().position(|other| other == ailment) {
-            self.ailments.remove(place);
+    pub fn heal(&mut self, fault: &PreloadFault) -> io::Result<()> {
+        if let Some(index) = self.faults.iter().position(|other| other == fault) {
+            self.faults.remove(index);
         }
-        self.order()
+        self.write_settings()
     }
 
     pub fn is_slowed(&self) -> bool {
-        self.ailments.iter().any(Ailment::slows)
+        self.faults.iter().any(PreloadFault::slows)
     }
 
     /// Returns how many operations this kind of fault has affected so far.
-    pub fn felt(&self, ailment: &Ailment) -> u64 {
-        let (word, ..) = ailment.felt();
+    pub fn effect_count(&self, fault: &PreloadFault) -> u64 {
+        let (word, ..) = fault.effect_counter();
         let mut count = [0; 8];
         // The read is not expected to fail, because `self` keeps the page open.
         let read = self.page.read_exact_at(&mut count, word as u64 * 8);
@@ -145,12 +145,12 @@ impl Machine {
     /// Simulates a power loss by discarding a random part of the unsynced changes. Returns the number of bytes lost.
     /// The node must not be running.
     pub fn lose_unsynced(&self, seed: u64) -> io::Result<u64> {
-        platter::lose_unsynced(&self.unsynced, time(ClockId::Monotonic) as u64, seed)
+        disk_faults::lose_unsynced(&self.unsynced, time(ClockId::Monotonic) as u64, seed)
     }
 
     /// Flips `bits` random bits in the node's files. The number of flips is capped at the files' size in bytes.
-    pub fn rot(&self, bits: u64, seed: u64) -> io::Result<u64> {
-        platter::rot(&self.data, bits, seed)
+    pub fn flip_bits(&self, bits: u64, seed: u64) -> io::Result<u64> {
+        disk_faults::flip_bits(&self.data, bits, seed)
     }
 
     fn write(&self, word: Word, value: i64) -> io::Result<()> {
@@ -158,33 +158,33 @@ impl Machine {
     }
 
     /// Writes the combined settings of all active faults to the shared page.
-    fn order(&mut self) -> io::Result<()> {
+    fn write_settings(&mut self) -> io::Result<()> {
         let (mut stall, mut fails, mut wake, mut slow) = (0, 0, Duration::ZERO, [Duration::ZERO; 2]);
-        let (mut gain, mut stands, mut wall_ahead, mut wall_stands) = (0, false, 0, false);
-        for ailment in &self.ailments {
-            match ailment {
-                Ailment::Stall(StallWhat::Sync) => stall = stall.max(1),
-                Ailment::Stall(StallWhat::All) => stall = 2,
-                Ailment::SlowSyncs(sync) => slow = [slow[0] + sync.min, slow[1] + sync.max],
-                Ailment::Trouble(Trouble::DiskError(error)) => {
+        let (mut gain, mut frozen, mut wall_ahead, mut wall_frozen) = (0, false, 0, false);
+        for fault in &self.faults {
+            match fault {
+                PreloadFault::Stall(StallScope::Sync) => stall = stall.max(1),
+                PreloadFault::Stall(StallScope::All) => stall = 2,
+                PreloadFault::SlowSyncs(sync) => slow = [slow[0] + sync.min, slow[1] + sync.max],
+                PreloadFault::Trouble(MachineFault::DiskError(error)) => {
                     fails |= match error {
                         DiskError::Sync => FAILS_SYNCS,
                         DiskError::Read => FAILS_READS,
                         DiskError::NoSpace => FAILS_WRITES,
                     }
                 }
-                Ailment::Trouble(Trouble::SlowCpu { poll }) => wake += *poll,
-                Ailment::Trouble(Trouble::ClockJump { by_nanos }) => wall_ahead += by_nanos,
-                Ailment::Trouble(Trouble::ClockDrift { gain: more }) => gain += i64::from(*more),
-                Ailment::Trouble(Trouble::ClockFreeze { wall_only: true }) => wall_stands = true,
-                Ailment::Trouble(Trouble::ClockFreeze { wall_only: false }) => stands = true,
+                PreloadFault::Trouble(MachineFault::SlowCpu { poll }) => wake += *poll,
+                PreloadFault::Trouble(MachineFault::ClockJump { by_nanos }) => wall_ahead += by_nanos,
+                PreloadFault::Trouble(MachineFault::ClockDrift { gain: more }) => gain += i64::from(*more),
+                PreloadFault::Trouble(MachineFault::ClockFreeze { wall_only: true }) => wall_frozen = true,
+                PreloadFault::Trouble(MachineFault::ClockFreeze { wall_only: false }) => frozen = true,
                 // These faults change files once, and need no setting in the page.
-                Ailment::Trouble(
-                    Trouble::BitRot { .. }
-                    | Trouble::Misdirect { .. }
-                    | Trouble::LoseFile { .. }
-                    | Trouble::BackUp
-                    | Trouble::Restore,
+                PreloadFault::Trouble(
+                    MachineFault::BitRot { .. }
+                    | MachineFault::Misdirect { .. }
+                    | MachineFault::LoseFile { .. }
+                    | MachineFault::BackUp
+                    | MachineFault::Restore,
                 ) => {}
             }
         }
@@ -197,33 +197,33 @@ impl Machine {
         // Always journal writes, because a power loss can occur at any time.
         self.write(Word::Files, 1)?;
         // A frozen clock is a drift of -100%. Other drifts are clamped just above that.
-        let gain = if stands { -MILLION } else { gain.max(1 - MILLION) };
-        self.turn_clocks(gain, wall_ahead, wall_stands)
+        let gain = if frozen { -MILLION } else { gain.max(1 - MILLION) };
+        self.set_clocks(gain, wall_ahead, wall_frozen)
     }
 
     /// Writes new clock settings to the shared page. Keeps the drift accumulated so far, so that the monotonic clock
     /// never goes backwards.
-    fn turn_clocks(&mut self, gain: i64, wall_ahead: i64, wall_stands: bool) -> io::Result<()> {
+    fn set_clocks(&mut self, gain: i64, wall_ahead: i64, wall_frozen: bool) -> io::Result<()> {
         let (now, wall) = (time(ClockId::Monotonic), time(ClockId::Realtime));
         let clock = &mut self.clock;
         clock.ahead += (i128::from(now - clock.since) * i128::from(clock.gain) / i128::from(MILLION)) as i64;
         (clock.since, clock.gain, clock.wall_ahead) = (now, gain, wall_ahead);
-        clock.wall_stands = match wall_stands {
-            true if clock.wall_stands == 0 => wall + clock.ahead + wall_ahead,
-            true => clock.wall_stands,
+        clock.wall_frozen_at = match wall_frozen {
+            true if clock.wall_frozen_at == 0 => wall + clock.ahead + wall_ahead,
+            true => clock.wall_frozen_at,
             false => 0,
         };
-        let Clock { since, ahead, gain, wall_ahead, wall_stands } = *clock;
-        let turn = since | 1;
-        self.write(Word::ClocksTurn, turn)?;
+        let Clock { since, ahead, gain, wall_ahead, wall_frozen_at: wall_frozen } = *clock;
+        let sequence = since | 1;
+        self.write(Word::ClocksTurn, sequence)?;
         self.write(Word::Since, since)?;
         self.write(Word::Ahead, ahead)?;
         self.write(Word::Gain, gain)?;
         self.write(Word::WallAhead, wall_ahead)?;
-        self.write(Word::WallStands, wall_stands)?;
-        self.write(Word::ClocksTurn, turn + 1)?;
-        let is_wrong = ahead != 0 || gain != 0 || wall_ahead != 0 || wall_stands != 0;
-        self.write(Word::Clocks, is_wrong.into())
+        self.write(Word::WallStands, wall_frozen)?;
+        self.write(Word::ClocksTurn, sequence + 1)?;
+        let is_skewed = ahead != 0 || gain != 0 || wall_ahead != 0 || wall_frozen != 0;
+        self.write(Word::Clocks, is_skewed.into())
     }
 }
 

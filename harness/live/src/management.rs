@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 use warren::{
     operator,
     operator::{Reply, Request},
-    platform::real::RealAsker,
+    platform::real::RealAdminTransport,
 };
 
 use super::{
-    LiveError, READY_LIMIT,
+    LiveError, READY_TIMEOUT,
     http_api::{ApiError, ApiResult, HttpApi, read_response},
     passwords::mask_urls_in,
 };
@@ -51,7 +51,7 @@ impl Management {
         let mut skipped = remove_remote_links(&mut definitions);
         grant_guest_access(&mut definitions);
         let query = if matches!(self, Self::Operator(_)) { "?skip-unsupported=true" } else { "" };
-        let response = self.call(Method::POST, &format!("{PATH}{query}"), definitions.to_string(), READY_LIMIT).await;
+        let response = self.call(Method::POST, &format!("{PATH}{query}"), definitions.to_string(), READY_TIMEOUT).await;
         let response = response.map_err(|error| {
             LiveError::io("load `[cluster] definitions`")(io::Error::other(mask_secrets(&error.to_string(), file)))
         })?;
@@ -65,7 +65,7 @@ impl Management {
         match self {
             Self::Operator(addresses) => {
                 let request = Request::Api { method: method.to_string(), path: path.to_owned(), body: body.into() };
-                match operator::ask(&RealAsker::new(), addresses, &request, timeout).await {
+                match operator::send_request(&RealAdminTransport::new(), addresses, &request, timeout).await {
                     Ok(Reply::Api(status, body)) => read_response(status, &body),
                     Ok(_) => Err(ApiError::Unreachable("the node does not serve the API".to_owned())),
                     Err(error) => Err(ApiError::Unreachable(error.to_string())),

@@ -32,9 +32,9 @@ pub fn spawn(task: impl Future<Output = ()> + 'static) -> AbortHandle {
 }
 
 /// An unlinked file for measuring fsync latency.
-pub struct Scratch(Arc<File>);
+pub struct DiskProbe(Arc<File>);
 
-impl Scratch {
+impl DiskProbe {
     pub fn new(folder: &Path) -> io::Result<Self> {
         let path = folder.join("scratch");
         let file = File::create(&path)?;

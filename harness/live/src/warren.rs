@@ -13,13 +13,13 @@ use warren::{
     node::{Config, Definitions},
     operator,
     operator::{Reply, Request},
-    platform::real::RealAsker,
+    platform::real::RealAdminTransport,
     process, routing,
 };
 use warren_platform::NodeId;
 
 use super::{
-    ASK, LiveError, StartOptions, View,
+    LEADER_POLL_INTERVAL, LiveError, StartOptions, View,
     cluster::{Cluster, Launch, free_ports},
     management::Management,
     queue_names::QueueNames,
@@ -28,7 +28,7 @@ use super::{
 
 /// The environment variable that gives a node the default delivery limit of `warren serve`. It is not a flag, because
 /// older builds would reject an unknown flag.
-const DELIVERY_LIMIT: &str = "FERRET_NODE_DELIVERY_LIMIT";
+const DELIVERY_LIMIT_VARIABLE: &str = "FERRET_NODE_DELIVERY_LIMIT";
 
 /// The configuration of a live Warren node's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub fn run_node(plan: NodePlan) -> Result<(), String> {
     config.cluster_address = plan.cluster;
     config.clients.consumer_timeout = plan.consumer_timeout.unwrap_or(config.clients.consumer_timeout);
     config.clients.contents_max = plan.memory.unwrap_or(config.clients.contents_max);
-    config.clients.delivery_limit = std::env::var(DELIVERY_LIMIT).ok().and_then(|limit| limit.parse().ok());
+    config.clients.delivery_limit = std::env::var(DELIVERY_LIMIT_VARIABLE).ok().and_then(|limit| limit.parse().ok());
     if let Some(file) = plan.definitions {
         let text = std::fs::read(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
         config.definitions = Some(Definitions::read(&text)?);
@@ -88,8 +88,8 @@ pub fn run_node(plan: NodePlan) -> Result<(), String> {
     std::thread::Builder::new()
         .name("parent".to_owned())
         .spawn(|| {
-            let mut word = [0];
-            while let Ok(1..) = std::io::stdin().read(&mut word) {}
+            let mut byte = [0];
+            while let Ok(1..) = std::io::stdin().read(&mut byte) {}
             // Exit without a graceful shutdown. A node recovers from this as from SIGKILL.
             std::process::exit(0);
         })
@@ -109,14 +109,14 @@ pub(super) async fn start(
     let mut port = || free.next().expect("two ports were reserved for each node");
     let ports: BTreeMap<NodeId, [String; 2]> = nodes.iter().map(|node| (*node, [port(), port()])).collect();
     let mut cluster = Cluster::new(folder, wires.clone());
-    for (&node, [clients, meeting]) in &ports {
+    for (&node, [clients, cluster_address]) in &ports {
         let mut peers = BTreeMap::new();
         for (&peer, [_, address]) in &ports {
-            let reached = match peer == node {
+            let peer_address = match peer == node {
                 true => address.clone(),
-                false => wires.lay(node, peer, address.clone()).map_err(LiveError::io("open a port"))?,
+                false => wires.open_link(node, peer, address.clone()).map_err(LiveError::io("open a port"))?,
             };
-            peers.insert(peer, reached);
+            peers.insert(peer, peer_address);
         }
         let data = folder.join(format!("{node}"));
         let mut definitions = None;
@@ -129,32 +129,32 @@ pub(super) async fn start(
         let plan = NodePlan {
             node,
             clients: clients.clone(),
-            cluster: meeting.clone(),
+            cluster: cluster_address.clone(),
             peers,
             data: data.clone(),
             definitions,
             consumer_timeout: Some(scenario.cluster.consumer_timeout).filter(|timeout| *timeout != CONSUMER_TIMEOUT),
             memory: scenario.cluster.memory,
         };
-        let variables = Vec::from_iter(has_app.then(|| (DELIVERY_LIMIT, "20".to_owned())));
+        let variables = Vec::from_iter(has_app.then(|| (DELIVERY_LIMIT_VARIABLE, "20".to_owned())));
         let launch = Launch { program: program.to_owned(), arguments: plan.arguments(), variables, data };
         cluster.add(node, launch, clients.clone())?;
     }
     for node in nodes {
         cluster.start_node(node)?;
     }
-    let addresses: Vec<String> = ports.into_values().map(|[_, meeting]| meeting).collect();
+    let addresses: Vec<String> = ports.into_values().map(|[_, cluster_address]| cluster_address).collect();
     cluster.management = Management::Operator(addresses.clone());
-    watch(view.clone(), QueueNames::new(vhost), addresses);
+    poll_leaders(view.clone(), QueueNames::new(vhost), addresses);
     Ok(cluster)
 }
 
-fn watch(view: View, mut names: QueueNames, desks: Vec<String>) {
+fn poll_leaders(view: View, mut names: QueueNames, addresses: Vec<String>) {
     spawn(async move {
-        let asker = RealAsker::new();
+        let asker = RealAdminTransport::new();
         loop {
-            let told = operator::ask(&asker, &desks, &Request::Members, Duration::from_secs(2)).await;
-            if let Ok(Reply::Members(mut groups)) = told {
+            let reply = operator::send_request(&asker, &addresses, &Request::Members, Duration::from_secs(2)).await;
+            if let Ok(Reply::Members(mut groups)) = reply {
                 // Register all queues first: the view must not compare the terms of two queues with the same name.
                 for (vhost, queue) in groups.iter().filter_map(|group| group.queue.as_deref()).map(routing::split) {
                     names.selects(vhost, queue);
@@ -165,9 +165,9 @@ fn watch(view: View, mut names: QueueNames, desks: Vec<String>) {
                     group.queue = Some(queue.to_owned());
                     names.selects(vhost, queue)
                 });
-                view.borrow_mut().told(&groups);
+                view.borrow_mut().update_from_status(&groups);
             }
-            sleep(ASK).await;
+            sleep(LEADER_POLL_INTERVAL).await;
         }
     });
 }

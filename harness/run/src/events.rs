@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_history::{
-    ChannelId, Delivery, Event, EventKind, Forgotten, History, MessageId, Nanos, Overview, QueueId, Settle,
+    ChannelId, Delivery, Event, EventKind, History, MessageId, Nanos, Overview, PrunedEvents, QueueId, Settle,
 };
-use ferret_reports::{Channel, EventLog, Gaps, Outcome, Publish, Receipt, ReplicaEvent, ReplicaKind, Settled};
+use ferret_reports::{Channel, EventLog, Outcome, PrunedSummary, Publish, Receipt, ReplicaEvent, ReplicaKind, Settled};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use super::measure;
@@ -20,7 +20,7 @@ const COMPARED_MAX: usize = 64;
 
 /// Converts all events of `history` into report rows.
 pub fn event_log(history: &History) -> EventLog {
-    let mut reading = Reading {
+    let mut builder = EventLogBuilder {
         log: EventLog {
             queues: history.queues.clone(),
             groups: vec!["meta".to_owned()],
@@ -31,32 +31,32 @@ pub fn event_log(history: &History) -> EventLog {
         },
         nodes: (0..).zip(&history.nodes).map(|(index, node)| (*node, index)).collect(),
         groups: BTreeMap::from([(GroupId::META, 0)]),
-        ..Reading::default()
+        ..EventLogBuilder::default()
     };
     for event in &history.events {
-        reading.read(event);
+        builder.read(event);
     }
-    number_messages(&mut reading);
+    number_messages(&mut builder);
     let forgotten = &history.forgotten;
     if forgotten.events > 0 {
-        count_forgotten(&mut reading, forgotten);
-        reading.log.gaps = Some(gaps(&reading, forgotten));
+        count_forgotten(&mut builder, forgotten);
+        builder.log.gaps = Some(gaps(&builder, forgotten));
     }
-    reading.log
+    builder.log
 }
 
 #[derive(Default)]
-struct Reading {
+struct EventLogBuilder {
     log: EventLog,
     nodes: BTreeMap<NodeId, u32>,
     groups: BTreeMap<GroupId, u32>,
     published: BTreeMap<MessageId, u32>,
     /// The row of each unsettled delivery, by channel and delivery tag.
-    held: BTreeMap<ChannelId, BTreeMap<u64, usize>>,
+    unsettled: BTreeMap<ChannelId, BTreeMap<u64, usize>>,
     /// How often each node has started. Its channel numbers restart each time.
     starts: BTreeMap<NodeId, u32>,
     /// The node of each channel, and that node's start count when the channel opened.
-    lives: Vec<(NodeId, u32)>,
+    incarnations: Vec<(NodeId, u32)>,
     sent: BTreeMap<BrokerChannel, Vec<Sent>>,
 }
 
@@ -70,18 +70,18 @@ struct Sent {
     number: u64,
 }
 
-impl Reading {
+impl EventLogBuilder {
     fn read(&mut self, Event { at, kind }: &Event) {
         match kind {
             EventKind::ChannelOpened { client, node, .. } => {
                 self.log.channels.push(Channel { client: client.0, node: self.nodes.get(node).copied().unwrap_or(0) });
-                self.lives.push((*node, self.starts.get(node).copied().unwrap_or(0)));
+                self.incarnations.push((*node, self.starts.get(node).copied().unwrap_or(0)));
             }
             EventKind::ChannelLost { channel, .. } => {
-                self.held.remove(channel);
+                self.unsettled.remove(channel);
             }
             EventKind::Publish { message, queue, channel } => {
-                self.published.insert(*message, rows(self.log.publishes.len()));
+                self.published.insert(*message, row_index(self.log.publishes.len()));
                 self.log.publishes.push(Publish {
                     at_ns: at.0,
                     client: message.publisher.0,
@@ -95,7 +95,7 @@ impl Reading {
             }
             EventKind::PublishOutcome { message, outcome } => {
                 if let Some(row) = self.published.get(message) {
-                    self.log.publishes[*row as usize].outcome = Some((measure::in_report(*outcome), at.0));
+                    self.log.publishes[*row as usize].outcome = Some((measure::report_outcome(*outcome), at.0));
                 }
             }
             EventKind::Deliver { channel, queue, delivery } => self.receive(*at, *channel, *queue, delivery, false),
@@ -114,7 +114,7 @@ impl Reading {
     }
 
     fn receive(&mut self, at: Nanos, channel: ChannelId, queue: QueueId, delivery: &Delivery, got: bool) {
-        self.held.entry(channel).or_default().insert(delivery.tag, self.log.receipts.len());
+        self.unsettled.entry(channel).or_default().insert(delivery.tag, self.log.receipts.len());
         self.log.receipts.push(Receipt {
             at_ns: at.0,
             channel: channel.0,
@@ -135,12 +135,12 @@ impl Reading {
             Settle::Nack { requeue: true, multiple } => (Settled::GivenBack, multiple),
             Settle::Nack { requeue: false, multiple } => (Settled::Refused, multiple),
         };
-        let Some(held) = self.held.get_mut(&channel) else { return };
+        let Some(unsettled) = self.unsettled.get_mut(&channel) else { return };
         let settled: Vec<usize> = if multiple {
-            let later = held.split_off(&tag.saturating_add(1));
-            std::mem::replace(held, later).into_values().collect()
+            let later = unsettled.split_off(&tag.saturating_add(1));
+            std::mem::replace(unsettled, later).into_values().collect()
         } else {
-            held.remove(&tag).into_iter().collect()
+            unsettled.remove(&tag).into_iter().collect()
         };
         for receipt in settled {
             self.log.receipts[receipt].settled = Some((how, at.0));
@@ -148,7 +148,7 @@ impl Reading {
     }
 
     fn replica(&mut self, at: Nanos, node: NodeId, group: GroupId, kind: ReplicaKind, what: u64, more: u64) {
-        let next = rows(self.log.groups.len());
+        let next = row_index(self.log.groups.len());
         let group = *self.groups.entry(group).or_insert_with(|| {
             self.log.groups.push(group.to_string());
             next
@@ -161,7 +161,7 @@ impl Reading {
         use ReplicaKind as Kind;
         let (group, kind, what, more) = match *observation {
             Observation::GroupOpened { group, ref queue } => {
-                let next = rows(self.log.groups.len());
+                let next = row_index(self.log.groups.len());
                 let index = *self.groups.entry(group).or_insert(next);
                 if index == next {
                     self.log.groups.push(queue.clone());
@@ -169,8 +169,8 @@ impl Reading {
                 return;
             }
             Observation::Delivered { group, message, channel, tag, .. } => {
-                let life = self.starts.get(&node).copied().unwrap_or(0);
-                self.sent.entry((node, life, channel)).or_default().push(Sent { at, tag, number: message });
+                let incarnation = self.starts.get(&node).copied().unwrap_or(0);
+                self.sent.entry((node, incarnation, channel)).or_default().push(Sent { at, tag, number: message });
                 (group, Kind::Delivered, message, 0)
             }
             Observation::Appended { group, index, term, .. } => (group, Kind::Appended, index.0, term.0),
@@ -216,31 +216,31 @@ impl Reading {
     }
 }
 
-fn gaps(reading: &Reading, forgotten: &Forgotten) -> Gaps {
+fn gaps(builder: &EventLogBuilder, forgotten: &PrunedEvents) -> PrunedSummary {
     let Overview { service, deliveries, depths } = forgotten.overview.clone();
     let retry = |(id, row): (&MessageId, &u32)| Some((*row, forgotten.retry_of(*id)?));
-    Gaps {
+    PrunedSummary {
         until_ns: forgotten.until.0,
         events: forgotten.events,
         objection: forgotten.objection.clone(),
         service,
         deliveries,
-        depths: depths.into_iter().filter_map(|(group, peaks)| Some((*reading.groups.get(&group)?, peaks))).collect(),
-        retried: reading.published.iter().filter_map(retry).collect(),
+        depths: depths.into_iter().filter_map(|(group, peaks)| Some((*builder.groups.get(&group)?, peaks))).collect(),
+        retried: builder.published.iter().filter_map(retry).collect(),
     }
 }
 
 /// Stores in each `Enqueued` row how many messages up to its number were pruned from the history.
-fn count_forgotten(reading: &mut Reading, forgotten: &Forgotten) {
+fn count_forgotten(builder: &mut EventLogBuilder, forgotten: &PrunedEvents) {
     for (group, numbers) in &forgotten.numbers {
-        let Some(&group) = reading.groups.get(group) else { continue };
+        let Some(&group) = builder.groups.get(group) else { continue };
         let mut total = 0;
         let mut spans = Vec::new();
         for span in numbers.iter() {
             spans.push((span, total));
             total += span.end - span.start;
         }
-        let rows = reading.log.replicas.iter_mut();
+        let rows = builder.log.replicas.iter_mut();
         for row in rows.filter(|row| (row.group, row.kind) == (group, ReplicaKind::Enqueued)) {
             let begun = &spans[..spans.partition_point(|(span, _)| span.start <= row.what)];
             row.more = begun.last().map_or(0, |(span, before)| before + span.end.min(row.what + 1) - span.start);
@@ -250,40 +250,40 @@ fn count_forgotten(reading: &mut Reading, forgotten: &Forgotten) {
 
 /// Assigns each delivered message its number in the queue, then infers the numbers of undelivered messages where they
 /// are unambiguous.
-fn number_messages(reading: &mut Reading) {
+fn number_messages(builder: &mut EventLogBuilder) {
     let mut receipts: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
-    for (row, receipt) in reading.log.receipts.iter().enumerate() {
+    for (row, receipt) in builder.log.receipts.iter().enumerate() {
         receipts.entry(receipt.channel).or_default().push(row);
     }
     let mut taken: BTreeSet<BrokerChannel> = BTreeSet::new();
     for (channel, received) in receipts {
-        let Some(&(node, life)) = reading.lives.get(channel as usize) else { continue };
-        let of_this_life = (node, life, 0)..=(node, life, u64::MAX);
-        let best = reading
+        let Some(&(node, incarnation)) = builder.incarnations.get(channel as usize) else { continue };
+        let same_incarnation = (node, incarnation, 0)..=(node, incarnation, u64::MAX);
+        let best = builder
             .sent
-            .range(of_this_life)
+            .range(same_incarnation)
             .filter(|(key, _)| !taken.contains(key))
-            .filter_map(|(key, sent)| Some((delay(&reading.log, &received, sent)?, *key)))
+            .filter_map(|(key, sent)| Some((total_delay(&builder.log, &received, sent)?, *key)))
             .min();
         let Some((_, key)) = best else { continue };
         taken.insert(key);
-        let sent: BTreeMap<u64, u64> = reading.sent[&key].iter().map(|sent| (sent.tag, sent.number)).collect();
+        let sent: BTreeMap<u64, u64> = builder.sent[&key].iter().map(|sent| (sent.tag, sent.number)).collect();
         for row in received {
-            let receipt = &reading.log.receipts[row];
+            let receipt = &builder.log.receipts[row];
             if let (Some(publish), Some(number)) = (receipt.publish, sent.get(&receipt.tag)) {
-                let publish = &mut reading.log.publishes[publish as usize];
+                let publish = &mut builder.log.publishes[publish as usize];
                 if publish.number == 0 {
                     publish.number = *number;
                 }
             }
         }
     }
-    fill_gaps(&mut reading.log);
+    fill_gaps(&mut builder.log);
 }
 
 /// Returns the total time between sending and receiving these deliveries, or `None` if the two lists cannot be of the
 /// same channel.
-fn delay(log: &EventLog, received: &[usize], sent: &[Sent]) -> Option<u64> {
+fn total_delay(log: &EventLog, received: &[usize], sent: &[Sent]) -> Option<u64> {
     let times: BTreeMap<u64, Nanos> = sent.iter().map(|sent| (sent.tag, sent.at)).collect();
     let compared = received.iter().take(COMPARED_MAX).map(|row| &log.receipts[*row]);
     compared.map(|receipt| receipt.at_ns.checked_sub(times.get(&receipt.tag)?.0)).sum()
@@ -300,41 +300,41 @@ fn fill_gaps(log: &mut EventLog) {
         streams.entry((publish.queue, publish.channel)).or_default().push(row);
     }
     for ((queue, _), stream) in streams {
-        let (mut before, mut without) = (0, Vec::new());
-        let end = numbered(log, queue) + 1;
+        let (mut before, mut unnumbered) = (0, Vec::new());
+        let end = last_message_number(log, queue) + 1;
         for row in stream.into_iter().map(Some).chain([None]) {
             let number = row.map_or(end, |row| log.publishes[row].number);
             if let Some(row) = row.filter(|_| number == 0) {
-                without.push(row);
+                unnumbered.push(row);
                 continue;
             }
-            let room = number.saturating_sub(before + 1);
-            if !without.is_empty() && room <= 4 * without.len() as u64 + 64 {
+            let gap = number.saturating_sub(before + 1);
+            if !unnumbered.is_empty() && gap <= 4 * unnumbered.len() as u64 + 64 {
                 let free: Vec<u64> = (before + 1..number).filter(|number| !used.contains(&(queue, *number))).collect();
-                if free.len() != without.len() {
-                    without.retain(|row| matches!(log.publishes[*row].outcome, Some((Outcome::Confirmed, _))));
+                if free.len() != unnumbered.len() {
+                    unnumbered.retain(|row| matches!(log.publishes[*row].outcome, Some((Outcome::Confirmed, _))));
                 }
-                if free.len() == without.len() {
-                    for (row, number) in without.iter().zip(free) {
+                if free.len() == unnumbered.len() {
+                    for (row, number) in unnumbered.iter().zip(free) {
                         log.publishes[*row].number = number;
                     }
                 }
             }
-            without.clear();
+            unnumbered.clear();
             before = number;
         }
     }
 }
 
 /// Returns the highest message number that the queue has assigned.
-fn numbered(log: &EventLog, queue: u32) -> u64 {
+fn last_message_number(log: &EventLog, queue: u32) -> u64 {
     let Some(name) = log.queues.get(queue as usize) else { return 0 };
-    let group = log.groups.iter().skip(1).position(|group| group == name).map(|position| rows(position + 1));
+    let group = log.groups.iter().skip(1).position(|group| group == name).map(|position| row_index(position + 1));
     let of_queue = |event: &&ReplicaEvent| Some(event.group) == group && event.kind == ReplicaKind::Enqueued;
     log.replicas.iter().filter(of_queue).map(|event| event.what).max().unwrap_or(0)
 }
 
-fn rows(count: usize) -> u32 {
+fn row_index(count: usize) -> u32 {
     u32::try_from(count).expect("a history has fewer than 2^32 events")
 }
 
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delivery_tells_a_messages_number_and_a_gap_that_of_its_neighbour() {
+    fn message_numbers_come_from_deliveries_and_from_gaps_between_them() {
         let log = log(vec![
             opened(0, 0),
             opened(1, 1),
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_lost_at_the_beginning_and_at_the_end_has_the_numbers_that_are_left() {
+    fn lost_first_and_last_messages_get_the_unused_numbers() {
         let opened_group = Observation::GroupOpened { group: ORDERS, queue: "orders".into() };
         let enqueued = Observation::Enqueued { group: ORDERS, last: 3 };
         let observed = |observation| EventKind::Observed { node: N1, observation };
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn channels_of_one_node_are_told_apart_by_when_they_received() {
+    fn channels_of_one_node_are_matched_by_delivery_time() {
         let log = log(vec![
             opened(0, 0),
             opened(1, 1),
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ack_of_several_settles_all_up_to_its_tag() {
+    fn a_multiple_ack_settles_all_deliveries_up_to_its_tag() {
         let ack = |tag| EventKind::Settle { channel: ChannelId(1), tag, settle: Settle::Ack { multiple: true } };
         let kinds = vec![opened(0, 0), opened(1, 1), publish(1), received(1, 1, 1), received(1, 1, 2), ack(1)];
         let settled: Vec<bool> = log(kinds).receipts.iter().map(|receipt| receipt.settled.is_some()).collect();

@@ -136,7 +136,7 @@ mod tests {
     use ferret_reports::{RunRecord, Standstill, Verdict};
 
     use super::*;
-    use crate::judged_application;
+    use crate::evaluate_app_run;
 
     fn delivery() -> EventKind {
         let delivery = Delivery { message: None, redelivered: false, delivery_count: None, tag: 1 };
@@ -151,7 +151,7 @@ mod tests {
         let scenario = Scenario::parse_for_application("s", &text).unwrap();
         let events = events.into_iter().map(|kind| Event { at: Nanos(0), kind }).collect();
         let history = History { events, queues: vec!["q".to_owned()], ..History::default() };
-        judged_application(&scenario, 1, history, Vec::new(), (&[], found), false, pauses).0
+        evaluate_app_run(&scenario, 1, history, Vec::new(), (&[], found), false, pauses).0
     }
 
     #[test]

@@ -2,22 +2,23 @@
 //! history.
 
 mod addresses;
+mod backend;
 mod bare;
-mod cast;
-mod clerk;
-mod effort;
+mod client_host;
+mod compat;
+mod cpu_time;
 pub mod engine;
+mod event_sink;
 mod events;
 pub mod faults;
 mod findings;
+mod machines;
 mod measure;
 mod nodes;
 pub mod progress;
 mod samples;
-mod stage;
 mod timeline;
 mod topology;
-mod venue;
 mod verdict;
 
 use std::{
@@ -42,24 +43,26 @@ use warren_platform::Sabotage;
 pub(crate) use warren_types::text::quoted;
 
 pub use self::{
+    backend::{RawRun, rebase_fault_times},
     bare::{Bare, bare},
-    cast::add_clients,
-    effort::thread_cpu,
+    client_host::ClientHost,
+    cpu_time::thread_cpu,
     events::event_log,
-    nodes::{NodePlan, Release, bring_releases, release_of},
-    stage::{Played, count_from},
-    venue::Venue,
+    machines::add_clients,
+    nodes::{NodePlan, Release, register_releases, release_of},
     verdict::{Measured, measured, time as metric_time},
 };
 use self::{
-    clerk::{Clerk, Handover},
-    measure::Figures,
+    event_sink::{BatchSender, EventSink},
+    measure::RunMetrics,
 };
+#[doc(hidden)]
+pub use crate::compat::root::*;
 use crate::progress::{Phase, Progress};
 
 /// The wall-clock timeout for one tick. A tick normally takes microseconds, but takes seconds if it moves hundreds of
 /// megabytes.
-const TICK_PATIENCE: Duration = Duration::from_secs(60);
+const TICK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Command-line options for a run, including overrides of the scenario.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -109,25 +112,25 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
     scenario.sabotage = options.sabotage.or(scenario.sabotage);
     scenario.run.client = options.client.unwrap_or(scenario.run.client);
     let scenario = scenario.drawn_by_swarm(seed);
-    let play = |handover| {
+    let execute = |handover| {
         release_of(&scenario).map_err(SimError::Release)?;
-        play_watched(scenario.clone(), seed, *options, handover, stop, progress)
+        simulate_with_watchdog(scenario.clone(), seed, *options, handover, stop, progress)
     };
-    let (played, clerk, clerk_cpu) = match options.hold {
-        Some(hold) => with_clerk(&scenario, hold, options.spool, play),
-        None => (play(None), None, None),
+    let (raw, sink, sink_cpu) = match options.hold {
+        Some(hold) => with_event_sink(&scenario, hold, options.spool, execute),
+        None => (execute(None), None, None),
     };
-    let clerk = clerk.filter(|_| played.is_ok());
-    let (mut played, cpu) = played.unwrap_or_else(|error| (Played { failure: Some(error), ..Played::default() }, None));
+    let sink = sink.filter(|_| raw.is_ok());
+    let (mut raw, cpu) = raw.unwrap_or_else(|error| (RawRun { failure: Some(error), ..RawRun::default() }, None));
     progress.enter(Phase::Judging);
-    let mut output = match clerk {
-        Some(clerk) => {
-            let (history, figures, spool) = clerk.finish(std::mem::take(&mut played.history));
-            RunOutput { spool, ..judge_with(&scenario, seed, options, Played { history, ..played }, figures) }
+    let mut output = match sink {
+        Some(sink) => {
+            let (history, figures, spool) = sink.finish(std::mem::take(&mut raw.history));
+            RunOutput { spool, ..evaluate_with(&scenario, seed, options, RawRun { history, ..raw }, figures) }
         }
-        None => judge(&scenario, seed, options, played),
+        None => evaluate(&scenario, seed, options, raw),
     };
-    output.cpu = cpu.map(|cpu| cpu + clerk_cpu.unwrap_or_default());
+    output.cpu = cpu.map(|cpu| cpu + sink_cpu.unwrap_or_default());
     output.record.wall_seconds = began.elapsed().as_secs_f64();
     progress.enter(Phase::Done);
     output
@@ -135,84 +138,84 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
 
 /// Calls `execute` while an event sink consumes batches of events on another thread. Returns the result, the sink if it
 /// received any events, and the sink's CPU time.
-fn with_clerk<T>(
+fn with_event_sink<T>(
     scenario: &Scenario,
     hold: usize,
     spool: Option<&Path>,
-    play: impl FnOnce(Option<Handover>) -> Result<T, SimError>,
-) -> (Result<T, SimError>, Option<Clerk>, Option<Duration>) {
-    let (handover, batches) = Handover::new(hold);
+    execute: impl FnOnce(Option<BatchSender>) -> Result<T, SimError>,
+) -> (Result<T, SimError>, Option<EventSink>, Option<Duration>) {
+    let (handover, batches) = BatchSender::new(hold);
     thread::scope(|scope| {
-        let serve = move || (Clerk::serve(&batches, scenario, spool), thread_cpu());
-        let clerk = match thread::Builder::new().name("clerk".to_owned()).spawn_scoped(scope, serve) {
-            Ok(clerk) => clerk,
-            Err(error) => return (Err(ferret_sim::no_thread(error)), None, None),
+        let serve = move || (EventSink::serve(&batches, scenario, spool), thread_cpu());
+        let sink = match thread::Builder::new().name("clerk".to_owned()).spawn_scoped(scope, serve) {
+            Ok(sink) => sink,
+            Err(error) => return (Err(ferret_sim::spawn_error(error)), None, None),
         };
-        let played = play(Some(handover.clone()));
+        let raw = execute(Some(handover.clone()));
         handover.close();
-        let (clerk, cpu) = clerk.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        (played, clerk, cpu)
+        let (sink, cpu) = sink.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        (raw, sink, cpu)
     })
 }
 
 /// Runs the simulation on a thread that is abandoned if a tick times out. That thread cannot borrow from the caller, so
 /// `stop` and `progress` are relayed through shared copies.
-fn play_watched(
+fn simulate_with_watchdog(
     scenario: Scenario,
     seed: u64,
     options: RunOptions,
-    handover: Option<Handover>,
+    handover: Option<BatchSender>,
     stop: &AtomicBool,
     progress: &Progress,
-) -> Result<(Played, Option<Duration>), SimError> {
-    let own = Arc::new((AtomicBool::new(false), Progress::default()));
-    let pass_on = || {
-        own.0.store(stop.load(Ordering::Relaxed), Ordering::Relaxed);
-        progress.set_virtual_time(own.1.virtual_time());
-        progress.enter(own.1.phase());
+) -> Result<(RawRun, Option<Duration>), SimError> {
+    let shared = Arc::new((AtomicBool::new(false), Progress::default()));
+    let relay = || {
+        shared.0.store(stop.load(Ordering::Relaxed), Ordering::Relaxed);
+        progress.set_virtual_time(shared.1.virtual_time());
+        progress.enter(shared.1.phase());
     };
-    let theirs = Arc::clone(&own);
+    let thread_shared = Arc::clone(&shared);
     let simulate = move || {
-        let play = || stage::play(&scenario, seed, &options, handover, &theirs.0, &theirs.1);
+        let play = || backend::execute(&scenario, seed, &options, handover, &thread_shared.0, &thread_shared.1);
         if !options.log {
             return (play(), thread_cpu());
         }
-        let (mut played, log) = ferret_sim::listen(play);
-        played.log = log;
-        let zero = played.load_began;
-        played.log.iter_mut().for_each(|line| line.at = line.at.since(zero));
-        (played, thread_cpu())
+        let (mut raw, log) = ferret_sim::capture_logs(play);
+        raw.log = log;
+        let zero = raw.load_began;
+        raw.log.iter_mut().for_each(|line| line.at = line.at.since(zero));
+        (raw, thread_cpu())
     };
-    pass_on();
-    let played = ferret_sim::run_watched(seed, TICK_PATIENCE, simulate, pass_on);
-    pass_on();
-    played
+    relay();
+    let raw = ferret_sim::run_watched(seed, TICK_TIMEOUT, simulate, relay);
+    relay();
+    raw
 }
 
 /// Checks an externally supplied history as a run of `scenario`, and returns the run record.
-pub fn judged(
+pub fn evaluate_history(
     scenario: &Scenario,
     seed: u64,
     options: &RunOptions,
     history: History,
     faults: Vec<FaultRecord>,
 ) -> RunRecord {
-    let roles = cast::names(scenario).1;
-    judge(scenario, seed, options, Played { history, faults, roles, ..Played::default() }).record
+    let roles = machines::initial_history(scenario).1;
+    evaluate(scenario, seed, options, RawRun { history, faults, roles, ..RawRun::default() }).record
 }
 
 /// Checks the history of a live run, which has no events from inside the nodes. `stopped` is true if the run was
 /// interrupted.
-pub fn judged_from_outside(
+pub fn evaluate_live_run(
     scenario: &Scenario,
     seed: u64,
     history: History,
     faults: Vec<FaultRecord>,
     stopped: bool,
 ) -> (RunRecord, History) {
-    let roles = cast::names(scenario).1;
-    let played = Played { history, faults, roles, stopped, from_outside: true, ..Played::default() };
-    let output = judge(scenario, seed, &RunOptions::default(), played);
+    let roles = machines::initial_history(scenario).1;
+    let raw = RawRun { history, faults, roles, stopped, from_outside: true, ..RawRun::default() };
+    let output = evaluate(scenario, seed, &RunOptions::default(), raw);
     (output.record, output.history)
 }
 
@@ -220,73 +223,80 @@ pub fn judged_from_outside(
 ///
 /// This function checks `invariants`, and adds the caller's own results from `found`. A violation in `found` may become
 /// a warning. An undecided result in `found` makes the run undecided.
-pub fn judged_application(
+pub fn evaluate_app_run(
     scenario: &Scenario,
     seed: u64,
     history: History,
     faults: Vec<FaultRecord>,
-    (owed, found): (&'static [Invariant], Vec<InvariantResult>),
+    (invariants, found): (&'static [Invariant], Vec<InvariantResult>),
     stopped: bool,
     standstills: Vec<Standstill>,
 ) -> (RunRecord, History) {
     let role = |name: &String| timeline::ClientRole { name: name.clone(), role: "application" };
     let roles = history.clients.iter().map(role).collect();
     let from_outside = true;
-    let played = Played { history, faults, roles, stopped, from_outside, owed: Some(owed), found, ..Played::default() };
-    let mut figures = Figures::of(&played.history, &played.roles);
+    let raw =
+        RawRun { history, faults, roles, stopped, from_outside, owed: Some(invariants), found, ..RawRun::default() };
+    let mut figures = RunMetrics::of(&raw.history, &raw.roles);
     figures.timeline.standstills = standstills;
-    let output = judge_with(scenario, seed, &RunOptions::default(), played, figures);
+    let output = evaluate_with(scenario, seed, &RunOptions::default(), raw, figures);
     (output.record, output.history)
 }
 
 /// Returns a history with no events and with the names of the scenario's clients, queues and nodes.
-pub fn names(scenario: &Scenario) -> History {
-    cast::names(scenario).0
+pub fn empty_history(scenario: &Scenario) -> History {
+    machines::initial_history(scenario).0
 }
 
-fn judge(scenario: &Scenario, seed: u64, options: &RunOptions, played: Played) -> RunOutput {
-    let figures = Figures::of(&played.history, &played.roles);
-    judge_with(scenario, seed, options, played, figures)
+fn evaluate(scenario: &Scenario, seed: u64, options: &RunOptions, raw: RawRun) -> RunOutput {
+    let figures = RunMetrics::of(&raw.history, &raw.roles);
+    evaluate_with(scenario, seed, options, raw, figures)
 }
 
-fn judge_with(scenario: &Scenario, seed: u64, options: &RunOptions, played: Played, mut figures: Figures) -> RunOutput {
-    let history = played.history;
+fn evaluate_with(
+    scenario: &Scenario,
+    seed: u64,
+    options: &RunOptions,
+    raw: RawRun,
+    mut figures: RunMetrics,
+) -> RunOutput {
+    let history = raw.history;
     let config = CheckConfig { liveness_bound: scenario.run.liveness };
     let mut record = blank_record(scenario, seed, options);
-    record.trace_hash = format!("{:016x}", played.trace_hash);
-    record.trace_events = played.trace_events;
-    record.faults = played.faults;
-    record.chaos = played.chaos;
+    record.trace_hash = format!("{:016x}", raw.trace_hash);
+    record.trace_events = raw.trace_events;
+    record.faults = raw.faults;
+    record.chaos = raw.chaos;
     record.virtual_seconds = history.events.last().map_or(0.0, |last| last.at.seconds());
     record.messages = std::mem::take(&mut figures.messages);
     record.latency = std::mem::take(&mut figures.latency);
     // Resource usage is not sampled on an existing cluster.
-    let measured = !played.from_outside || !history.samples.disks.is_empty();
+    let measured = !raw.from_outside || !history.samples.disks.is_empty();
     record.growth = measured.then(|| std::mem::take(&mut figures.growth));
     record.timeline = std::mem::take(&mut figures.timeline);
-    let asked = &scenario.expect.invariants | &scenario.expect.violated;
-    let owed = played.owed.map_or_else(|| ferret_check::concerning(&history, &asked), <[_]>::to_vec);
-    record.invariants = ferret_check::check(&history, &config, &owed);
-    let (has_application, first_found) = (played.owed.is_some(), record.invariants.len());
-    let is_undecided = played.found.iter().any(|result| result.verdict == InvariantVerdict::Undecided);
-    record.invariants.extend(played.found);
+    let requested = &scenario.expect.invariants | &scenario.expect.violated;
+    let invariants = raw.owed.map_or_else(|| ferret_check::applicable_invariants(&history, &requested), <[_]>::to_vec);
+    record.invariants = ferret_check::check(&history, &config, &invariants);
+    let (has_application, first_found) = (raw.owed.is_some(), record.invariants.len());
+    let is_undecided = raw.found.iter().any(|result| result.verdict == InvariantVerdict::Undecided);
+    record.invariants.extend(raw.found);
     if !has_application {
         let published = record.messages.published;
         record.invariants.extend(findings::of_builtin_clients(scenario, &history, &figures.discards, published));
     }
     for result in &mut record.invariants {
         // A live run cannot observe node internals, so an invariant with nothing to check is not required.
-        let blind = played.from_outside && result.verdict == InvariantVerdict::Vacuous;
-        result.required = verdict::required(&scenario.expect, &result.name) && !blind;
+        let is_unobservable = raw.from_outside && result.verdict == InvariantVerdict::Vacuous;
+        result.required = verdict::required(&scenario.expect, &result.name) && !is_unobservable;
     }
     findings::apply_severities(scenario, has_application, &mut record.invariants[first_found..]);
-    let (panic, failure) = blame(scenario, &history, played.failure);
+    let (panic, failure) = classify_failure(scenario, &history, raw.failure);
     record.invariants.extend(panic);
     record.thresholds = verdict::thresholds(&scenario.expect, &record, &figures);
     record.thresholds.extend(verdict::standstill(scenario, has_application.then_some(&record.timeline.standstills)));
     record.sometimes = verdict::sometimes(&figures, &scenario.expect.sometimes);
     // A live run cannot observe many of these conditions, so a count of zero does not show that one never occurred.
-    record.sometimes.retain(|result| result.count > 0 || result.required || !played.from_outside);
+    record.sometimes.retain(|result| result.count > 0 || result.required || !raw.from_outside);
     (record.verdict, record.reasons) =
         verdict::verdict(&scenario.expect, &record.invariants, &record.faults, &record.thresholds);
     // This also applies where the scenario expects a violation.
@@ -298,10 +308,10 @@ fn judge_with(scenario: &Scenario, seed: u64, options: &RunOptions, played: Play
         record.verdict = record.verdict.max(Verdict::Vacuous);
         record.reasons.push("nothing was published: there was nothing to lose".into());
     }
-    if played.stopped || failure.is_some() || record.panicked() {
-        (record.verdict, record.reasons) = verdict::of_a_part(&scenario.expect, &record.invariants);
+    if raw.stopped || failure.is_some() || record.panicked() {
+        (record.verdict, record.reasons) = verdict::partial_verdict(&scenario.expect, &record.invariants);
     }
-    if played.stopped {
+    if raw.stopped {
         record.verdict = record.verdict.max(Verdict::Incomplete);
         record.reasons.push("the run was stopped before its end".into());
     }
@@ -309,13 +319,13 @@ fn judge_with(scenario: &Scenario, seed: u64, options: &RunOptions, played: Play
         record.verdict = Verdict::Internal;
         record.reasons.insert(0, format!("the simulation failed: {error}"));
     }
-    let Played { trace, packets, machines, log, .. } = played;
+    let RawRun { trace, packets, machines, log, .. } = raw;
     RunOutput { record, trace, packets, machines, history, spool: None, log, cpu: None }
 }
 
 /// Classifies a simulation failure. A broker panic is returned as an invariant violation. Any other failure is returned
 /// as an error of the harness.
-fn blame(
+fn classify_failure(
     scenario: &Scenario,
     history: &History,
     failure: Option<SimError>,
@@ -351,7 +361,7 @@ fn blame(
 
 /// Returns a minimal run record for tests of reports and messages.
 #[doc(hidden)]
-pub fn some_record() -> RunRecord {
+pub fn sample_record() -> RunRecord {
     let text = "version = 1\nname = \"s\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 1 }\n\
                 queues = [{ name = \"q\" }]\npublishers = [{ name = \"p\", queue = \"q\", rate = 1 }]";
     blank_record(&Scenario::parse("s.toml", text).expect("the scenario is valid"), 1, &RunOptions::default())
@@ -374,7 +384,7 @@ pub fn blank_record(scenario: &Scenario, seed: u64, options: &RunOptions) -> Run
         broker: None,
         trace_hash: String::new(),
         trace_events: 0,
-        replay: replay_line(scenario, seed, options.sabotage, options.client),
+        replay: replay_command(scenario, seed, options.sabotage, options.client),
         verdict: Verdict::Pass,
         reasons: Vec::new(),
         invariants: Vec::new(),
@@ -392,7 +402,12 @@ pub fn blank_record(scenario: &Scenario, seed: u64, options: &RunOptions) -> Run
 }
 
 /// Returns the command that reproduces the run, including command-line overrides of the planted bug and the client.
-pub fn replay_line(scenario: &Scenario, seed: u64, sabotage: Option<Sabotage>, client: Option<ClientKind>) -> String {
+pub fn replay_command(
+    scenario: &Scenario,
+    seed: u64,
+    sabotage: Option<Sabotage>,
+    client: Option<ClientKind>,
+) -> String {
     let swarm = if scenario.swarm.is_some() { " --swarm" } else { "" };
     let program = if scenario.from.is_some() { "ferret-upgrades" } else { "ferret" };
     let mut line = format!("{program} run {}{swarm} --seed {seed}", quoted(&scenario.path));
@@ -412,7 +427,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_of_a_broker_is_a_violation_that_names_it_and_its_task_and_any_other_an_internal_error() {
+    fn a_broker_panic_is_a_violation_and_any_other_panic_is_an_internal_error() {
         let text = r#"
 version = 1
 name = "panic"
@@ -424,8 +439,8 @@ publishers = [{ name = "pub", queue = "orders", rate = 1 }]
         let scenario = Scenario::parse("panic.toml", text).expect("the scenario is valid");
         let failure =
             SimError::Panic { machine: Some("n2".into()), task: "replication", message: "index out of bounds".into() };
-        let played = Played { failure: Some(failure), ..Played::default() };
-        let record = judge(&scenario, 7, &RunOptions::default(), played).record;
+        let raw = RawRun { failure: Some(failure), ..RawRun::default() };
+        let record = evaluate(&scenario, 7, &RunOptions::default(), raw).record;
         assert_eq!(record.verdict, Verdict::Violated);
         assert!(record.panicked());
         let [reason] = &record.reasons[..] else { panic!("the panic must be the only reason: {:?}", record.reasons) };
@@ -435,8 +450,8 @@ publishers = [{ name = "pub", queue = "orders", rate = 1 }]
         // A panic in a client or in the simulator is an internal error of the harness.
         for machine in [Some("pub-1".into()), None] {
             let failure = SimError::Panic { machine, task: "main", message: "index out of bounds".into() };
-            let played = Played { failure: Some(failure), ..Played::default() };
-            assert_eq!(judge(&scenario, 7, &RunOptions::default(), played).record.verdict, Verdict::Internal);
+            let raw = RawRun { failure: Some(failure), ..RawRun::default() };
+            assert_eq!(evaluate(&scenario, 7, &RunOptions::default(), raw).record.verdict, Verdict::Internal);
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, rc::Rc, sync::OnceLock, time::Duration};
 
-use ferret_scenario::{BOUNDLESS, Cluster, Scenario};
+use ferret_scenario::{Cluster, DISK_UNLIMITED, Scenario};
 use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use ferret_workload::policies::definitions;
 use serde_json::{Value as Json, json};
@@ -13,14 +13,14 @@ use warren::{
 };
 use warren_platform::NodeId;
 
-use super::venue::CLIENT_PORT;
+use super::client_host::CLIENT_PORT;
 use crate::addresses::cluster_address;
 
 /// The log segment size. It is small so that short runs roll over and delete segments, and parallel runs use little
 /// memory.
 const SEGMENT_BYTES: u64 = 1 << 20;
 /// The delivery window of a consumer without a prefetch limit. It is small so that short queues exceed it.
-const WINDOW: u32 = 16;
+const DELIVERY_WINDOW: u32 = 16;
 /// The memory cost of password hashing in KiB. The minimum is enough, because simulated passwords need no protection.
 const PASSWORD_MEMORY: u32 = 8;
 
@@ -63,7 +63,7 @@ pub struct NodePlan {
 }
 
 /// Registers the older releases that scenarios can start with. Call it once, before any run. By default there are none.
-pub fn bring_releases(releases: Vec<Release>) {
+pub fn register_releases(releases: Vec<Release>) {
     // Ignore a second call, because the releases from the first call may be in use.
     let _ = RELEASES.set(releases);
 }
@@ -80,8 +80,8 @@ pub fn release_of(scenario: &Scenario) -> Result<Option<Release>, String> {
         let path = &scenario.path;
         match releases {
             [] => format!(
-                "{path}: its cluster begins with Warren {name}, and this program includes only the current release: `cargo run --release \
-                 -p ferret-upgrades --`, used instead of `ferret`, includes older releases"
+                "{path}: its cluster begins with Warren {name}, and this program includes only the current release: \
+                 `cargo run --release -p ferret-upgrades --`, used instead of `ferret`, includes older releases"
             ),
             [..] => {
                 let known: Vec<&str> = releases.iter().map(|release| release.name).collect();
@@ -100,7 +100,7 @@ pub fn add_nodes(world: &World, scenario: &Scenario) -> BTreeMap<NodeId, Machine
         let older = older.filter(|_| founders.contains(&node));
         move |platform: SimPlatform| match older.filter(|_| !platform.is_upgraded()) {
             Some(release) => (release.run)(platform, Rc::clone(&plan)),
-            None => run_today(platform, &plan),
+            None => run_current_release(platform, &plan),
         }
     };
     let add = |node: NodeId| (node, world.add_machine(&node.to_string(), node, boot(node)));
@@ -116,7 +116,7 @@ pub fn add_nodes(world: &World, scenario: &Scenario) -> BTreeMap<NodeId, Machine
 fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
     let Cluster { compact_after, backlog, memory, consumer_timeout, .. } = scenario.cluster;
     let disk_min = match scenario.run.disk.size {
-        BOUNDLESS => 0,
+        DISK_UNLIMITED => 0,
         size => size / 4,
     };
     // A node still writes after it has blocked its publishers, so scale those writes with the disk. The ratios match
@@ -154,7 +154,7 @@ fn definitions_of(plan: &NodePlan) -> Option<Definitions> {
     wanted.then(|| Definitions::read(json.to_string().as_bytes()).expect("the scenario's policies are valid"))
 }
 
-fn run_today(platform: SimPlatform, plan: &NodePlan) -> LocalBoxFuture<'static, ()> {
+fn run_current_release(platform: SimPlatform, plan: &NodePlan) -> LocalBoxFuture<'static, ()> {
     let node = plan.node;
     let mut config = Config::new(node, plan.client_address.clone(), plan.peers.clone());
     config.founders.clone_from(&plan.founders);
@@ -169,7 +169,7 @@ fn run_today(platform: SimPlatform, plan: &NodePlan) -> LocalBoxFuture<'static, 
         // Logs can use four times the compaction threshold, so scale the threshold with the memory limit.
         config.compaction.bytes = config.compaction.bytes.min(memory / 8);
     }
-    config.clients.window = WINDOW;
+    config.clients.window = DELIVERY_WINDOW;
     config.disk_min = plan.disk_min;
     if plan.disk_min > 0 {
         config.page_file_bytes = plan.segment_bytes;
@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_release_that_the_program_lacks_is_refused_and_told_where_it_is() {
+    fn the_error_for_a_missing_release_names_ferret_upgrades() {
         let text = "version = 1\nname = \"s\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 1 }\n\
                     queues = [{ name = \"q\" }]\npublishers = [{ name = \"p\", queue = \"q\", rate = 1 }]";
         let mut scenario = Scenario::parse("up.toml", text).expect("it is valid");

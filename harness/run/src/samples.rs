@@ -11,7 +11,7 @@ use warren::storage::{PAGE_FILE_PREFIX, RESERVE_FILE};
 use warren_platform::NodeId;
 
 /// The sampling interval. 500 ms would hide a short partition, and 10 ms would cover only a packet or two.
-const EVERY_NS: u64 = 50_000_000;
+const SAMPLE_INTERVAL_NS: u64 = 50_000_000;
 
 /// Above this number of rows, samples are merged into longer intervals that keep their sums and peaks.
 const ROWS_MAX: usize = 200_000;
@@ -41,23 +41,23 @@ impl Sampler {
         Self {
             nodes: nodes.values().copied().collect(),
             clients: clients.into_iter().collect(),
-            due: EVERY_NS,
+            due: SAMPLE_INTERVAL_NS,
             disks: vec![DiskCounters::default(); nodes.len()],
             before: vec![(0, 0); nodes.len()],
             links: BTreeMap::new(),
-            samples: Samples { every_ns: EVERY_NS, ..Samples::default() },
+            samples: Samples { every_ns: SAMPLE_INTERVAL_NS, ..Samples::default() },
         }
     }
 
     /// Takes a sample if one is due.
-    pub fn look(&mut self, world: &World, now: Nanos) {
+    pub fn sample_if_due(&mut self, world: &World, now: Nanos) {
         if now.0 < self.due {
             return;
         }
-        let sample = now.0 / EVERY_NS - 1;
-        self.due = (sample + 2) * EVERY_NS;
-        self.make_room();
-        let sample = sample * EVERY_NS / self.samples.every_ns;
+        let sample = now.0 / SAMPLE_INTERVAL_NS - 1;
+        self.due = (sample + 2) * SAMPLE_INTERVAL_NS;
+        self.downsample_if_full();
+        let sample = sample * SAMPLE_INTERVAL_NS / self.samples.every_ns;
         for (node, before) in self.disks.iter_mut().enumerate() {
             let disk = world.disk(self.nodes[node]).counters();
             let now = DiskSample {
@@ -72,8 +72,8 @@ impl Sampler {
             };
             *before = disk;
             let (stored, memory) = self.before[node];
-            let still = DiskSample { sample, node: index(node), stored, memory, ..DiskSample::default() };
-            if now != still {
+            let unchanged = DiskSample { sample, node: index(node), stored, memory, ..DiskSample::default() };
+            if now != unchanged {
                 self.before[node] = (now.stored, now.memory);
                 self.samples.disks.push(now);
             }
@@ -117,7 +117,7 @@ impl Sampler {
     }
 
     pub fn finish(mut self) -> Samples {
-        self.join(1);
+        self.merge(1);
         self.samples
     }
 
@@ -125,24 +125,24 @@ impl Sampler {
         self.samples.disks.len() + self.samples.links.len()
     }
 
-    fn make_room(&mut self) {
+    fn downsample_if_full(&mut self) {
         if self.rows() > ROWS_MAX {
-            self.join(1);
+            self.merge(1);
             while self.rows() > ROWS_MAX / 2 && self.samples.every_ns < self.due {
-                self.join(2);
+                self.merge(2);
             }
         }
     }
 
     /// Multiplies the sampling interval by `factor`, and merges the rows so that each interval has one for each disk
     /// and link.
-    fn join(&mut self, times: u64) {
+    fn merge(&mut self, factor: u64) {
         let Samples { every_ns, disks, links } = &mut self.samples;
-        *every_ns *= times;
-        if *every_ns == EVERY_NS {
+        *every_ns *= factor;
+        if *every_ns == SAMPLE_INTERVAL_NS {
             return;
         }
-        disks.iter_mut().for_each(|disk| disk.sample /= times);
+        disks.iter_mut().for_each(|disk| disk.sample /= factor);
         disks.sort_by_key(|disk| (disk.sample, disk.node));
         disks.dedup_by(|later, disk| {
             let same = (later.sample, later.node) == (disk.sample, disk.node);
@@ -159,7 +159,7 @@ impl Sampler {
             }
             same
         });
-        links.iter_mut().for_each(|link| link.sample /= times);
+        links.iter_mut().for_each(|link| link.sample /= factor);
         links.sort_by_key(|link| (link.sample, link.from, link.to));
         links.dedup_by(|later, link| {
             let same = (later.sample, later.from, later.to) == (link.sample, link.from, link.to);
@@ -192,21 +192,21 @@ mod tests {
     #[test]
     fn a_long_run_has_longer_samples_with_the_same_sums_and_peaks() {
         let mut sampler = Sampler::new(&BTreeMap::new(), []);
-        let looks = ROWS_MAX as u64 * 2;
-        for look in 0..looks {
-            sampler.due = (look + 2) * EVERY_NS;
-            sampler.make_room();
-            let sample = look * EVERY_NS / sampler.samples.every_ns;
-            let stored = if look == 1_234 { 99 } else { 1 };
+        let ticks = ROWS_MAX as u64 * 2;
+        for tick in 0..ticks {
+            sampler.due = (tick + 2) * SAMPLE_INTERVAL_NS;
+            sampler.downsample_if_full();
+            let sample = tick * SAMPLE_INTERVAL_NS / sampler.samples.every_ns;
+            let stored = if tick == 1_234 { 99 } else { 1 };
             sampler.samples.disks.push(DiskSample { sample, syncs: 2, stored, ..DiskSample::default() });
             sampler.samples.links.push(LinkSample { sample, from: 0, to: 1, sent: 3, dropped: 1, delayed: 0 });
             assert!(sampler.rows() <= ROWS_MAX + 2);
         }
         let Samples { every_ns, disks, links } = sampler.finish();
-        assert_eq!(disks.len() as u64, (looks * EVERY_NS).div_ceil(every_ns));
-        assert_eq!(disks.iter().map(|disk| disk.syncs).sum::<u64>(), 2 * looks);
-        assert_eq!(links.iter().map(|link| link.sent + link.dropped).sum::<u64>(), 4 * looks);
+        assert_eq!(disks.len() as u64, (ticks * SAMPLE_INTERVAL_NS).div_ceil(every_ns));
+        assert_eq!(disks.iter().map(|disk| disk.syncs).sum::<u64>(), 2 * ticks);
+        assert_eq!(links.iter().map(|link| link.sent + link.dropped).sum::<u64>(), 4 * ticks);
         let peak = disks.iter().find(|disk| disk.stored == 99).expect("the peak is kept");
-        assert_eq!(peak.sample, 1_234 * EVERY_NS / every_ns);
+        assert_eq!(peak.sample, 1_234 * SAMPLE_INTERVAL_NS / every_ns);
     }
 }

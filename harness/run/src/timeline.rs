@@ -13,7 +13,7 @@ pub struct ClientRole {
     pub role: &'static str,
 }
 
-pub(super) struct Lanes {
+pub(super) struct TimelineBuilder {
     bucket_ns: u64,
     timeline: Timeline,
     groups: BTreeMap<GroupId, String>,
@@ -23,7 +23,7 @@ pub(super) struct Lanes {
     channels: BTreeMap<ChannelId, (ClientId, usize)>,
 }
 
-impl Lanes {
+impl TimelineBuilder {
     /// Creates empty lanes. `bucket_ns` is the bucket length of the latency chart.
     pub(super) fn new(history: &History, roles: &[ClientRole], bucket_ns: u64) -> Self {
         let lane = |role: &ClientRole| ClientLane {
@@ -50,7 +50,7 @@ impl Lanes {
         Timeline { end_ns: end.0, ..self.timeline }
     }
 
-    pub(super) fn see(&mut self, Event { at, kind }: &Event) {
+    pub(super) fn observe(&mut self, Event { at, kind }: &Event) {
         let at = *at;
         match kind {
             EventKind::ChannelOpened { client, channel, node, .. } => {

@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use amq_protocol::types::{AMQPValue, FieldTable};
 use ferret_history::{Change, ClientId, ExchangeId, Publishing, QueueId};
-use ferret_scenario::{Admins, Binding, Exchange, ExchangeKind, Publishers, Request, Scenario, Way};
-use ferret_workload::admin::{BindingSetup, ExchangeSetup, Leads};
+use ferret_scenario::{Admins, Binding, BindingPath, Exchange, ExchangeKind, Publishers, Request, Scenario};
+use ferret_workload::admin::{BindingSetup, BindingTarget, ExchangeSetup};
 use warren::routing::ALTERNATE_EXCHANGE;
 
 /// Returns the routing, TTL and delay of each publisher. Omits publishers that just address a queue by name.
 pub(super) fn publishing(scenario: &Scenario) -> Vec<Publishing> {
     let (mut publishing, mut first) = (Vec::new(), 0);
     for Publishers { count, queue, exchange, routing, expires, delay, .. } in &scenario.publishers {
-        let by_more = |exchange: &usize| scenario.exchanges[*exchange].routes_by_more() || routing.key.is_some();
-        let taken_by = exchange
-            .filter(by_more)
-            .map(|exchange| scenario.taken_by(exchange, &scenario.routing_key(routing, *queue), &routing.headers));
+        let by_more = |exchange: &usize| scenario.exchanges[*exchange].has_custom_routing() || routing.key.is_some();
+        let taken_by = exchange.filter(by_more).map(|exchange| {
+            scenario.matching_bindings(exchange, &scenario.routing_key(routing, *queue), &routing.headers)
+        });
         let (ttl_ms, delay_ms) = (expires.map(millis), delay.map(millis));
         if taken_by.is_some() || ttl_ms.is_some() || delay_ms.is_some() {
             let how = |client| Publishing { client: ClientId(client), taken_by: taken_by.clone(), ttl_ms, delay_ms };
@@ -32,7 +32,7 @@ pub(super) fn millis(time: Duration) -> u64 {
 
 /// Returns the changes that create the initial queues, exchanges and bindings. `only` restricts the queues and bindings
 /// to one queue.
-pub(super) fn beginning(scenario: &Scenario, only: Option<usize>) -> Vec<Change> {
+pub(super) fn initial_topology(scenario: &Scenario, only: Option<usize>) -> Vec<Change> {
     let of = |queue: &usize| only.is_none_or(|only| only == *queue);
     let queues = (0..scenario.queues.len()).filter(of);
     let mut changes: Vec<Change> = queues.map(|queue| Change::DeclareQueue { queue: queue_id(queue) }).collect();
@@ -61,9 +61,9 @@ pub(super) fn exchange_setup(scenario: &Scenario, exchange: &Exchange) -> Exchan
     }
     let binding = |(binding, number): (&Binding, u16)| {
         let leads = match binding.way {
-            Way::Straight => Leads::ToQueue,
-            Way::Exchange(next) => Leads::ToExchange(scenario.exchanges[next].name.clone()),
-            Way::Alternate => Leads::ByDeclaration,
+            BindingPath::Straight => BindingTarget::ToQueue,
+            BindingPath::Exchange(next) => BindingTarget::ToExchange(scenario.exchanges[next].name.clone()),
+            BindingPath::Alternate => BindingTarget::ByDeclaration,
         };
         let (key, arguments) = (binding.key(*kind, &scenario.queues), binding.arguments());
         ((queue_id(binding.queue), number), BindingSetup { key, arguments, leads })

@@ -11,7 +11,7 @@ use ferret_scenario::{
     Comparison, Expect, Invariant, Limit, Metric, Quantile, Scenario, Sometimes, findings::STANDSTILL_MAX,
 };
 
-use super::measure::Figures;
+use super::measure::RunMetrics;
 
 /// Returns the verdict of one run, with its reasons. `sometimes` conditions are judged across all seeds, not here.
 pub fn verdict(
@@ -22,27 +22,27 @@ pub fn verdict(
 ) -> (Verdict, Vec<String>) {
     let mut worst = Verdict::Pass;
     let mut reasons = Vec::new();
-    let mut find = |verdict: Verdict, reason: String| {
+    let mut report = |verdict: Verdict, reason: String| {
         worst = worst.max(verdict);
         reasons.push(reason);
     };
     let expected: BTreeSet<&str> = expect.violated.iter().map(|invariant| invariant.name()).collect();
     let why = |result: &InvariantResult| result.explanation.clone().unwrap_or("no explanation".to_owned());
     for result in violated(invariants).filter(|result| !expected.contains(&*result.name)) {
-        find(Verdict::Violated, result.reason());
+        report(Verdict::Violated, result.reason());
     }
     for result in invariants {
         let name = result.name.as_str();
         match result.verdict {
             InvariantVerdict::Violated => {}
             _ if expected.contains(name) => {
-                find(Verdict::Vacuous, format!("{name} should have been violated, and was not"));
+                report(Verdict::Vacuous, format!("{name} should have been violated, and was not"));
             }
             InvariantVerdict::Undecided if result.required => {
-                find(Verdict::Undecided, format!("{name} is undecided: {}", why(result)));
+                report(Verdict::Undecided, format!("{name} is undecided: {}", why(result)));
             }
             InvariantVerdict::Vacuous if result.required => {
-                find(Verdict::Vacuous, format!("{name} had nothing to check"));
+                report(Verdict::Vacuous, format!("{name} had nothing to check"));
             }
             _ => {}
         }
@@ -51,12 +51,12 @@ pub fn verdict(
         let FaultRecord { step, kind, effect, .. } = fault;
         let place = fault.written_at().map_or_else(String::new, |line| format!(", line {line}"));
         let why = effect.strip_prefix("nothing: ").unwrap_or(effect);
-        find(Verdict::Vacuous, format!("step {step} ({kind}{place}) had no effect: {why}"));
+        report(Verdict::Vacuous, format!("step {step} ({kind}{place}) had no effect: {why}"));
     }
     let effective = faults.iter().filter(|fault| fault.bit).count();
     if (effective as u64) < expect.effective_faults {
         let (all, least) = (faults.len(), expect.effective_faults);
-        find(
+        report(
             Verdict::Vacuous,
             format!("{effective} of {all} faults had an effect; {least} must, or nothing is tested"),
         );
@@ -67,21 +67,21 @@ pub fn verdict(
             Some(measured) => format!("{name} is {measured}, not {limit}"),
             None => format!("{name} was not measured, so it is unknown whether it is {limit}"),
         };
-        find(Verdict::Threshold, told);
+        report(Verdict::Threshold, told);
     }
     (worst, reasons)
 }
 
 /// Returns the verdict of an interrupted run. Only violations count: undecided or vacuous checks, ineffective faults
 /// and thresholds are ignored.
-pub fn of_a_part(expect: &Expect, invariants: &[InvariantResult]) -> (Verdict, Vec<String>) {
+pub fn partial_verdict(expect: &Expect, invariants: &[InvariantResult]) -> (Verdict, Vec<String>) {
     let expect = Expect { effective_faults: 0, ..expect.clone() };
     let violated: Vec<InvariantResult> = violated(invariants).cloned().collect();
     verdict(&expect, &violated, &[], &[])
 }
 
 /// Returns how often each `sometimes` condition occurred, and whether the scenario requires it.
-pub(super) fn sometimes(figures: &Figures, required: &BTreeSet<Sometimes>) -> Vec<SometimesResult> {
+pub(super) fn sometimes(figures: &RunMetrics, required: &BTreeSet<Sometimes>) -> Vec<SometimesResult> {
     let result = |what: &Sometimes| SometimesResult {
         name: what.name().into(),
         required: required.contains(what),
@@ -91,7 +91,7 @@ pub(super) fn sometimes(figures: &Figures, required: &BTreeSet<Sometimes>) -> Ve
 }
 
 /// Compares each of the scenario's thresholds with the measured value.
-pub(super) fn thresholds(expect: &Expect, record: &RunRecord, figures: &Figures) -> Vec<ThresholdResult> {
+pub(super) fn thresholds(expect: &Expect, record: &RunRecord, figures: &RunMetrics) -> Vec<ThresholdResult> {
     let unwatched = &figures.unwatched;
     let judge = |threshold: &ferret_scenario::Threshold| {
         let (measured, held) = match (threshold.metric, threshold.limit) {
@@ -154,21 +154,21 @@ impl Measured {
 /// Returns a metric's value from a run's record, or `None` if there was nothing to measure.
 pub fn measured(metric: Metric, record: &RunRecord) -> Option<Measured> {
     let (latency, growth) = (&record.latency, record.growth.as_ref());
-    let told = |amount: u64, text: String| Some(Measured { amount, text });
+    let value = |amount: u64, text: String| Some(Measured { amount, text });
     match metric {
         Metric::DiskMax => {
             let Growth { disk_max_bytes: bytes, disk_max_node: node, .. } = growth?;
-            return told(*bytes, format!("{} (node {node})", size(*bytes)));
+            return value(*bytes, format!("{} (node {node})", size(*bytes)));
         }
         Metric::MemoryMax => {
             let growth = growth?;
             let bytes = growth.memory_max_bytes?;
-            return told(bytes, format!("{} (node {})", size(bytes), growth.memory_max_node));
+            return value(bytes, format!("{} (node {})", size(bytes), growth.memory_max_node));
         }
         Metric::QueueDepthMax => {
             let Growth { queue_depth_max: depth, queue_depth_max_queue: queue, .. } = growth?;
             let messages = if *depth == 1 { "message" } else { "messages" };
-            return told(*depth, format!("{} {messages} (queue {queue})", grouped(*depth)));
+            return value(*depth, format!("{} {messages} (queue {queue})", grouped(*depth)));
         }
         _ => {}
     }
@@ -177,7 +177,7 @@ pub fn measured(metric: Metric, record: &RunRecord) -> Option<Measured> {
     {
         let queue = latency.unended_queue.as_deref().unwrap_or("?");
         let length = Duration::from_nanos(length);
-        return told(
+        return value(
             u64::MAX,
             format!("unknown, as there had been no service for {length:.1?} when the load ended (queue {queue})"),
         );
@@ -191,9 +191,9 @@ pub fn measured(metric: Metric, record: &RunRecord) -> Option<Measured> {
     };
     let queue = queue.map(|queue| format!(" (queue {queue})")).unwrap_or_default();
     if metric == Metric::RecoveryMax && latency.not_recovered {
-        told(u64::MAX, format!("not recovered when the load ended, after {length:.1?}{queue}"))
+        value(u64::MAX, format!("not recovered when the load ended, after {length:.1?}{queue}"))
     } else {
-        told(nanos, format!("{length:.1?}{queue}"))
+        value(nanos, format!("{length:.1?}{queue}"))
     }
 }
 

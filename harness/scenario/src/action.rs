@@ -25,7 +25,7 @@ pub enum Action<N> {
     /// Disk operations do not return until the step ends.
     DiskStall {
         node: N,
-        what: StallWhat,
+        what: StallScope,
     },
     /// Adds a random delay from the range `sync` to each fsync.
     DiskSlow {
@@ -48,7 +48,7 @@ pub enum Action<N> {
     Weather {
         from: N,
         to: N,
-        weather: Weather,
+        weather: LinkFault,
     },
     /// Silently drops all traffic to and from these nodes, including client traffic.
     BlackHole {
@@ -75,12 +75,12 @@ pub enum Action<N> {
     /// Injects a CPU, disk or clock fault into the node's machine.
     Trouble {
         node: N,
-        trouble: Trouble,
+        trouble: MachineFault,
     },
     /// Injects a fault into every client of the named group.
     Client {
         client: String,
-        trouble: ClientTrouble,
+        trouble: ClientFault,
     },
     /// An operator asks the cluster to change its members, or a queue's leader or voters.
     Operate {
@@ -127,7 +127,7 @@ impl AdminAction {
 
 /// An impairment of the datagrams on a network link.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Weather {
+pub enum LinkFault {
     /// Extra latency, chosen at random from this range for each datagram.
     Latency(Spread<Duration>),
     /// The probability (0 to 1) that a datagram is dropped, in addition to the baseline loss.
@@ -147,7 +147,7 @@ pub enum Weather {
 
 /// A CPU, disk or clock fault on a node's machine.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Trouble {
+pub enum MachineFault {
     /// Each poll of a task occupies the CPU for the duration `poll`.
     SlowCpu {
         poll: Duration,
@@ -183,7 +183,7 @@ pub enum Trouble {
     Restore,
 }
 
-impl Trouble {
+impl MachineFault {
     /// Returns whether this fault destroys synced data.
     pub(crate) fn loses_data(&self) -> bool {
         matches!(self, Self::BitRot { .. } | Self::Misdirect { .. } | Self::LoseFile { .. } | Self::Restore)
@@ -201,7 +201,7 @@ pub enum DiskError {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum ClientTrouble {
+pub enum ClientFault {
     /// Each poll of the client occupies its CPU for the duration `poll`, so the client reads and settles late.
     Slow { poll: Duration },
     /// Kills the client processes without an AMQP close handshake. They restart when the step ends.
@@ -265,7 +265,7 @@ pub enum Reset<N> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StallWhat {
+pub enum StallScope {
     /// Only fsyncs stall.
     Sync,
     /// Reads, writes and fsyncs stall.
@@ -275,16 +275,16 @@ pub enum StallWhat {
 impl<N> Action<N> {
     /// Returns whether this action requires the native client.
     pub fn is_native_only(&self) -> bool {
-        use ClientTrouble::{ChannelClose, Crash, IgnoreFlow};
+        use ClientFault::{ChannelClose, Crash, IgnoreFlow};
         matches!(self, Self::Client { trouble: Crash | ChannelClose { .. } | IgnoreFlow, .. })
     }
 
     /// Returns whether this action also affects a node that is down, because it starts the node or acts on its stored
     /// data.
-    pub fn is_for_the_down(&self) -> bool {
+    pub fn applies_to_down_nodes(&self) -> bool {
         match self {
             Self::Restart { .. } | Self::Wipe { .. } => true,
-            Self::Trouble { trouble, .. } => trouble.loses_data() || *trouble == Trouble::BackUp,
+            Self::Trouble { trouble, .. } => trouble.loses_data() || *trouble == MachineFault::BackUp,
             _ => false,
         }
     }
@@ -303,33 +303,33 @@ impl<N> Action<N> {
             Self::Heal => "heal",
             Self::Restart { .. } => "restart",
             Self::Weather { weather, .. } => match weather {
-                Weather::Latency(_) => "latency",
-                Weather::Loss(_) => "loss",
-                Weather::Duplicate(_) => "duplicate",
-                Weather::Reorder { .. } => "reorder",
-                Weather::Bandwidth { .. } => "bandwidth",
+                LinkFault::Latency(_) => "latency",
+                LinkFault::Loss(_) => "loss",
+                LinkFault::Duplicate(_) => "duplicate",
+                LinkFault::Reorder { .. } => "reorder",
+                LinkFault::Bandwidth { .. } => "bandwidth",
             },
             Self::BlackHole { .. } => "black-hole",
             Self::Flap { .. } => "flap",
             Self::RollingRestart { .. } => "rolling-restart",
             Self::Wipe { .. } => "wipe",
             Self::Trouble { trouble, .. } => match trouble {
-                Trouble::SlowCpu { .. } => "slow-cpu",
-                Trouble::DiskError(_) => "disk-error",
-                Trouble::BitRot { .. } => "bit-rot",
-                Trouble::Misdirect { .. } => "misdirect",
-                Trouble::ClockJump { .. } => "clock-jump",
-                Trouble::ClockDrift { .. } => "clock-drift",
-                Trouble::ClockFreeze { .. } => "clock-freeze",
-                Trouble::LoseFile { .. } => "lose-file",
-                Trouble::BackUp => "back-up",
-                Trouble::Restore => "restore",
+                MachineFault::SlowCpu { .. } => "slow-cpu",
+                MachineFault::DiskError(_) => "disk-error",
+                MachineFault::BitRot { .. } => "bit-rot",
+                MachineFault::Misdirect { .. } => "misdirect",
+                MachineFault::ClockJump { .. } => "clock-jump",
+                MachineFault::ClockDrift { .. } => "clock-drift",
+                MachineFault::ClockFreeze { .. } => "clock-freeze",
+                MachineFault::LoseFile { .. } => "lose-file",
+                MachineFault::BackUp => "back-up",
+                MachineFault::Restore => "restore",
             },
-            Self::Client { trouble: ClientTrouble::Slow { .. }, .. } => "slow-consumer",
-            Self::Client { trouble: ClientTrouble::Crash, .. } => "client-crash",
-            Self::Client { trouble: ClientTrouble::Churn { .. }, .. } => "churn",
-            Self::Client { trouble: ClientTrouble::ChannelClose { .. }, .. } => "channel-close",
-            Self::Client { trouble: ClientTrouble::IgnoreFlow, .. } => "ignore-flow",
+            Self::Client { trouble: ClientFault::Slow { .. }, .. } => "slow-consumer",
+            Self::Client { trouble: ClientFault::Crash, .. } => "client-crash",
+            Self::Client { trouble: ClientFault::Churn { .. }, .. } => "churn",
+            Self::Client { trouble: ClientFault::ChannelClose { .. }, .. } => "channel-close",
+            Self::Client { trouble: ClientFault::IgnoreFlow, .. } => "ignore-flow",
             Self::Operate { admin_action: AdminAction::TransferLeader { .. }, .. } => "transfer-leader",
             Self::Operate { admin_action: AdminAction::Grow { .. }, .. } => "grow",
             Self::Operate { admin_action: AdminAction::Shrink { .. }, .. } => "shrink",

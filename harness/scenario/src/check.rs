@@ -10,16 +10,16 @@ use ferret_text::problem::{Problem, Problems};
 use warren_platform::Sabotage;
 
 use super::{
-    AckMode, BACKLOG, BOUNDLESS, CONSUMER_TIMEOUT, ClientKind, Cluster, Consumers, DISK_MIN, DiskSpeed, Exchange,
+    AckMode, BACKLOG, CONSUMER_TIMEOUT, ClientKind, Cluster, Consumers, DISK_MIN, DISK_UNLIMITED, DiskSpeed, Exchange,
     Expect, Getters, Invariant, Metric, NAME_BYTES_MAX, Net, Placement, Publishers, Queue, QueueKind, Repro, Run,
     SECTOR, SPARES_MAX, Scenario, Seeds, Sometimes, Spread, Target, Threshold,
     file::{ConsumersTable, ExpectTable, File, GettersTable, PublishersTable, QueueTable, ReproTable, RunTable},
     findings::{LIKE_STANDSTILL, STANDSTILL_MAX},
     required, schema, shape,
-    steps::Steps,
-    target::Roles,
+    steps::StepChecker,
+    target::TargetScope,
     text,
-    text::Wrong,
+    text::ValueError,
     values::{At, Field, Name, SizeText},
 };
 use crate::BODY_BYTES_MIN;
@@ -91,12 +91,12 @@ impl Checker<'_> {
         }
         let name = self.name(&file.name, "a scenario");
         let run = self.run(&file.run);
-        self.unread(&file.cluster);
+        self.check_definitions_expanded(&file.cluster);
         let nodes = file.cluster.nodes.or(3).clamp(1, 7);
         let spares = file.cluster.spares.or(0).clamp(0, SPARES_MAX);
         let queues = self.queues(&file.queues, nodes);
         let queue_names: Vec<&str> = queues.iter().map(|queue| queue.name.as_str()).collect();
-        let roles = Roles { queues: &queues, nodes, spares };
+        let roles = TargetScope { queues: &queues, nodes, spares };
         let exchanges = self.exchanges(&file, &queue_names);
         let publishers: Vec<Publishers> = file
             .publishers
@@ -109,9 +109,9 @@ impl Checker<'_> {
         let admins =
             file.admins.iter().map(|table| self.admins(&table.value, &queue_names, &exchanges, roles)).collect();
         let subscribers = file.subscribers.iter().map(|table| self.subscribers(&table.value, roles)).collect();
-        self.locks_are_alone(&file);
+        self.check_lock_queues(&file);
         let clients = self.client_names(&file);
-        let mut steps = Steps {
+        let mut steps = StepChecker {
             problems: self.problems,
             text: self.text,
             roles,
@@ -137,7 +137,7 @@ impl Checker<'_> {
                 compact_after: file.cluster.compact_after.or(4096),
                 backlog: file.cluster.backlog.size(&mut self.problems, Some(BACKLOG)).unwrap_or(BACKLOG),
                 memory: self.memory(&file.cluster.memory),
-                consumer_timeout: self.time(
+                consumer_timeout: self.duration(
                     &file.cluster.consumer_timeout,
                     Spread::exactly(CONSUMER_TIMEOUT),
                     (Duration::ZERO, Duration::from_secs(86_400)),
@@ -158,11 +158,11 @@ impl Checker<'_> {
             expect: Expect::default(),
             repro: file.repro.0.map(|at| repro(at.value)),
         };
-        self.letters(&file.queues, &mut scenario, file.cluster.defined_by.0.is_some());
+        self.resolve_dead_letters(&file.queues, &mut scenario, file.cluster.defined_by.0.is_some());
         scenario.expect = self.expect(&file.expect, &scenario);
-        self.ways(&file.publishers, &scenario);
-        self.left_alone(&file.admins, &scenario);
-        self.swarm_draws(&file.swarm, &scenario);
+        self.check_publisher_routes(&file.publishers, &scenario);
+        self.check_admin_targets(&file.admins, &scenario);
+        self.check_swarm(&file.swarm, &scenario);
         scenario
     }
 
@@ -170,38 +170,38 @@ impl Checker<'_> {
         let seconds = |count| Spread::exactly(Duration::from_secs(count));
         let millis = |min, max| Spread { min: Duration::from_millis(min), max: Duration::from_millis(max) };
         let duration =
-            self.time(&table.duration, seconds(60), (Duration::from_millis(100), Duration::from_secs(86_400)));
-        let tick = self.time(&table.tick, millis(1, 1), (Duration::from_micros(100), Duration::from_millis(100)));
+            self.duration(&table.duration, seconds(60), (Duration::from_millis(100), Duration::from_secs(86_400)));
+        let tick = self.duration(&table.tick, millis(1, 1), (Duration::from_micros(100), Duration::from_millis(100)));
         let long = (Duration::from_millis(100), Duration::from_secs(3_600));
-        let weather = (Duration::ZERO, Duration::from_secs(60));
+        let latency_bounds = (Duration::ZERO, Duration::from_secs(60));
         let seeds = match &table.seeds {
             Field(Some(seeds)) => Seeds { from: seeds.value.from.or(1), count: seeds.value.count.or(1) },
             Field(None) => Seeds { from: 1, count: 1 },
         };
         Run {
             duration,
-            drain: self.time(&table.drain, seconds(20), long),
+            drain: self.duration(&table.drain, seconds(20), long),
             seeds,
             tick,
             client: named(&table.client, ClientKind::from_name).unwrap_or(ClientKind::Native),
             net: Net {
-                latency: self.times(&table.net.latency, millis(1, 5), weather),
+                latency: self.duration_range(&table.net.latency, millis(1, 5), latency_bounds),
                 loss: table.net.loss.or(0.0),
                 duplicate: table.net.duplicate.or(0.0),
             },
             disk: DiskSpeed {
-                sync: self.times(&table.disk.sync, millis(1, 3), weather),
+                sync: self.duration_range(&table.disk.sync, millis(1, 3), latency_bounds),
                 sector: self.sector(&table.disk.sector),
                 size: self.disk_size(&table.disk.size),
             },
             chaos: table.chaos.or(0.0),
-            liveness: self.time(&table.liveness, seconds(15), long),
-            publish_timeout: self.time(&table.publish_timeout, seconds(10), long),
+            liveness: self.duration(&table.liveness, seconds(15), long),
+            publish_timeout: self.duration(&table.publish_timeout, seconds(10), long),
         }
     }
 
     fn disk_size(&mut self, field: &Field<SizeText>) -> u64 {
-        let size = field.size(&mut self.problems, Some(BOUNDLESS)).unwrap_or(BOUNDLESS);
+        let size = field.size(&mut self.problems, Some(DISK_UNLIMITED)).unwrap_or(DISK_UNLIMITED);
         if let Field(Some(at)) = field
             && size < DISK_MIN
         {
@@ -242,8 +242,8 @@ impl Checker<'_> {
         let mut seen = BTreeMap::new();
         let mut queues = Vec::new();
         for At { value: table, .. } in tables {
-            let name = self.name_there(&table.name, "a queue");
-            self.unique(&mut seen, &table.name, "queue");
+            let name = self.amqp_name(&table.name, "a queue");
+            self.check_unique(&mut seen, &table.name, "queue");
             let group_size = table.group_size.or(nodes.min(3));
             if group_size > nodes
                 && let Field(Some(at)) = &table.group_size
@@ -263,7 +263,7 @@ impl Checker<'_> {
         let mut seen = BTreeMap::new();
         let mut exchanges = Vec::new();
         for At { value: table, .. } in &file.exchanges {
-            self.unique(&mut seen, &table.name, "exchange");
+            self.check_unique(&mut seen, &table.name, "exchange");
             let exchange = self.exchange(table, queues, &exchanges);
             exchanges.push(exchange);
         }
@@ -275,7 +275,7 @@ impl Checker<'_> {
         table: &PublishersTable,
         queues: &[&str],
         exchanges: &[Exchange],
-        roles: Roles<'_>,
+        roles: TargetScope<'_>,
     ) -> Publishers {
         let hour = Duration::from_secs(3_600);
         Publishers {
@@ -284,8 +284,8 @@ impl Checker<'_> {
             queue: self.queue(&table.queue, queues),
             exchange: self.exchange_named(&table.exchange, exchanges),
             routing: self.routing(table),
-            expires: self.within(&table.expires, (Duration::from_millis(10), hour)),
-            delay: self.within(&table.delay, (Duration::from_millis(1), hour)),
+            expires: self.optional_duration(&table.expires, (Duration::from_millis(10), hour)),
+            delay: self.optional_duration(&table.delay, (Duration::from_millis(1), hour)),
             properties: table.properties.or(false),
             priority: u8::try_from(table.priority.or(0)).unwrap_or(u8::MAX),
             channels: table.channels.or(1),
@@ -299,14 +299,14 @@ impl Checker<'_> {
             body: self.body(table),
             in_flight: table.in_flight.or(100),
             retry: table.retry.or(true),
-            start: self.until(&table.start),
-            ramp: self.until(&table.ramp),
-            until: self.until(&table.until),
+            start: self.load_offset(&table.start),
+            ramp: self.load_offset(&table.ramp),
+            until: self.load_offset(&table.until),
             node: self.placement(&table.node, roles),
         }
     }
 
-    fn consumers(&mut self, table: &ConsumersTable, queues: &[&str], roles: Roles<'_>) -> Consumers {
+    fn consumers(&mut self, table: &ConsumersTable, queues: &[&str], roles: TargetScope<'_>) -> Consumers {
         let ack = ack_mode(&table.ack);
         let requeue = table.requeue.or(0.0);
         if ack == AckMode::Auto
@@ -318,7 +318,7 @@ impl Checker<'_> {
         }
         for (field, key) in [(&table.reject, "reject"), (&table.poison, "poison")] {
             if let (AckMode::Auto, Field(Some(at))) = (ack, field) {
-                self.acks_by_hand(&at.span, key);
+                self.report_needs_manual_ack(&at.span, key);
             }
         }
         let longest = (Duration::ZERO, Duration::from_secs(3_600));
@@ -331,19 +331,19 @@ impl Checker<'_> {
             declare: table.declare.or(true),
             ack,
             prefetch: u16::try_from(table.prefetch.or(50)).unwrap_or(u16::MAX),
-            work: self.times(&table.work, Spread::exactly(Duration::ZERO), longest),
+            work: self.duration_range(&table.work, Spread::exactly(Duration::ZERO), longest),
             requeue,
             reject: table.reject.or(0.0),
             poison: self.poison(table, limited),
-            until: self.until(&table.until),
+            until: self.load_offset(&table.until),
             channels: table.channels.or(1),
-            also: self.also(table, ack, queues),
-            habits: self.habits(table, ack, queues),
+            also: self.additional_queues(table, ack, queues),
+            habits: self.consumer_behavior(table, ack, queues),
             node: self.placement(&table.node, roles),
         }
     }
 
-    fn getters(&mut self, table: &GettersTable, queues: &[&str], roles: Roles<'_>) -> Getters {
+    fn getters(&mut self, table: &GettersTable, queues: &[&str], roles: TargetScope<'_>) -> Getters {
         Getters {
             name: self.name(&table.name, "a group of clients"),
             count: table.count.or(1),
@@ -351,7 +351,7 @@ impl Checker<'_> {
             declare: table.declare.or(true),
             rate: self.rate(&table.rate),
             ack: ack_mode(&table.ack),
-            until: self.until(&table.until),
+            until: self.load_offset(&table.until),
             node: self.placement(&table.node, roles),
         }
     }
@@ -369,7 +369,7 @@ impl Checker<'_> {
         let mut clients = 0;
         for field in publishers.chain(consumers).chain(getters).chain(lockers).chain(subscribers).chain(admins) {
             clients += 1;
-            self.unique(&mut seen, field, "group of clients");
+            self.check_unique(&mut seen, field, "group of clients");
             names.extend(field.0.as_ref().map(|at| at.value.clone()));
         }
         if clients == 0 && self.needs_clients {
@@ -389,7 +389,7 @@ impl Checker<'_> {
         let invariants = match &table.invariants {
             Field(Some(list)) if !all(list) => named,
             // An invariant listed next to `all` is required even if the scenario does not exercise it.
-            _ => &(&required::checkable(scenario) - &violated) | &named,
+            _ => &(&required::exercised_invariants(scenario) - &violated) | &named,
         };
         for at in &table.violated {
             if Invariant::from_name(&at.value.text).is_some_and(|violated| invariants.contains(&violated)) {
@@ -421,41 +421,41 @@ impl Checker<'_> {
                 Ok((comparison, limit)) => {
                     thresholds.push(Threshold { metric, comparison, limit, text: at.value.trim().to_owned() });
                 }
-                Err(wrong) => self.wrong(&at.span, &format!("`{name}` has no valid limit"), wrong),
+                Err(error) => self.report_invalid(&at.span, &format!("`{name}` has no valid limit"), error),
             }
         }
         thresholds
     }
 
-    pub(super) fn name(&mut self, field: &Field<String>, of: &str) -> String {
+    pub(super) fn name(&mut self, field: &Field<String>, kind: &str) -> String {
         let Field(Some(at)) = field else { return String::new() };
         let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         let node_like = at.value.strip_prefix('n').is_some_and(|rest| rest.parse::<u64>().is_ok());
         // The name is also used as a directory name.
         let good = (1..=NAME_BYTES_MAX).contains(&at.value.len()) && !at.value.starts_with('.');
         if !good || !at.value.chars().all(allowed) {
-            let message = format!("`{}` is not a valid name for {of}", at.value);
+            let message = format!("`{}` is not a valid name for {kind}", at.value);
             let label = format!("1 to {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`, not beginning with `.`");
             self.problems.add(&at.span, message, label, None);
         } else if node_like {
-            let message = format!("`{}` is not a valid name for {of}", at.value);
+            let message = format!("`{}` is not a valid name for {kind}", at.value);
             self.problems.add(&at.span, message, "reserved for nodes", Some("choose another name".into()));
         }
         at.value.clone()
     }
 
     /// Validates a queue or exchange name. It is only used over AMQP, so almost any text is allowed.
-    pub(super) fn name_there(&mut self, field: &Field<String>, of: &str) -> String {
+    pub(super) fn amqp_name(&mut self, field: &Field<String>, kind: &str) -> String {
         let Field(Some(at)) = field else { return String::new() };
         if !(1..=NAME_BYTES_MAX).contains(&at.value.len()) || at.value.contains(char::is_control) {
-            let message = format!("`{}` is not a valid name for {of}", at.value);
+            let message = format!("`{}` is not a valid name for {kind}", at.value);
             let label = format!("1 to {NAME_BYTES_MAX} bytes, without control characters");
             self.problems.add(&at.span, message, label, None);
         }
         at.value.clone()
     }
 
-    fn unique(&mut self, seen: &mut BTreeMap<String, u32>, field: &Field<String>, what: &str) {
+    fn check_unique(&mut self, seen: &mut BTreeMap<String, u32>, field: &Field<String>, what: &str) {
         let Field(Some(at)) = field else { return };
         let line = line_of(self.text, at.span.start);
         if let Some(first) = seen.insert(at.value.clone(), line) {
@@ -500,14 +500,14 @@ impl Checker<'_> {
                 self.problems.add(&at.span, "`body` is out of range", label, Some(help));
                 Spread::exactly(128)
             }
-            Err(wrong) => {
-                self.wrong(&at.span, "invalid size", wrong);
+            Err(error) => {
+                self.report_invalid(&at.span, "invalid size", error);
                 Spread::exactly(128)
             }
         }
     }
 
-    pub(super) fn placement(&mut self, field: &Field<super::values::TargetText>, roles: Roles<'_>) -> Placement {
+    pub(super) fn placement(&mut self, field: &Field<super::values::TargetText>, roles: TargetScope<'_>) -> Placement {
         match field {
             Field(None) => Placement::Spread,
             Field(Some(at)) if at.value.0 == "spread" => Placement::Spread,
@@ -515,7 +515,7 @@ impl Checker<'_> {
         }
     }
 
-    fn time<T: AsRef<str>>(
+    fn duration<T: AsRef<str>>(
         &mut self,
         field: &Field<T>,
         default: Spread<Duration>,
@@ -524,17 +524,17 @@ impl Checker<'_> {
         let Field(Some(at)) = field else { return default.min };
         match text::duration(at.value.as_ref()) {
             Ok(duration) => {
-                self.bounded(&at.span, Spread::exactly(duration), bounds);
+                self.check_bounds(&at.span, Spread::exactly(duration), bounds);
                 duration
             }
-            Err(wrong) => {
-                self.wrong(&at.span, "invalid duration", wrong);
+            Err(error) => {
+                self.report_invalid(&at.span, "invalid duration", error);
                 default.min
             }
         }
     }
 
-    pub(super) fn times<T: AsRef<str>>(
+    pub(super) fn duration_range<T: AsRef<str>>(
         &mut self,
         field: &Field<T>,
         default: Spread<Duration>,
@@ -543,25 +543,25 @@ impl Checker<'_> {
         let Field(Some(at)) = field else { return default };
         match text::duration_range(at.value.as_ref()) {
             Ok(spread) => {
-                self.bounded(&at.span, spread, bounds);
+                self.check_bounds(&at.span, spread, bounds);
                 spread
             }
-            Err(wrong) => {
-                self.wrong(&at.span, "invalid duration", wrong);
+            Err(error) => {
+                self.report_invalid(&at.span, "invalid duration", error);
                 default
             }
         }
     }
 
-    fn bounded(&mut self, span: &Range<usize>, spread: Spread<Duration>, (least, most): (Duration, Duration)) {
-        if spread.min < least || spread.max > most {
-            let label = format!("must be between {least:?} and {most:?}");
+    fn check_bounds(&mut self, span: &Range<usize>, spread: Spread<Duration>, (min, max): (Duration, Duration)) {
+        if spread.min < min || spread.max > max {
+            let label = format!("must be between {min:?} and {max:?}");
             self.problems.add(span, "this duration is out of range", label, None);
         }
     }
 
-    fn wrong(&mut self, span: &Range<usize>, message: &str, wrong: Wrong) {
-        self.problems.add(span, message, wrong.what, Some(wrong.help));
+    fn report_invalid(&mut self, span: &Range<usize>, message: &str, error: ValueError) {
+        self.problems.add(span, message, error.label, Some(error.help));
     }
 }
 

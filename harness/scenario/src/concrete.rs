@@ -14,7 +14,7 @@ impl Scenario {
     /// Returns a copy that runs only `seed`, with the step times and targets that occurred in `history`. Steps that
     /// never started are omitted.
     pub fn concrete(&self, seed: u64, history: &History) -> Self {
-        let begun = begun(self, history);
+        let starts = step_starts(self, history);
         let first = history.events.iter().find(|event| matches!(event.kind, EventKind::Publish { .. }));
         // Timestamps count from the start of the load. In older histories, the load started one tick after the first
         // publish.
@@ -24,11 +24,11 @@ impl Scenario {
         let mut concrete = self.clone();
         concrete.steps.clear();
         for (fault, drawn) in self.draw(seed).into_iter().enumerate() {
-            let Some(Begun { at, leaders, members }) = begun.get(&fault).cloned() else { continue };
+            let Some(StepStart { at, leaders, members }) = starts.get(&fault).cloned() else { continue };
             let written = &self.steps[drawn.step];
             let members = |queue: usize| members[queue].clone();
             // A random follower becomes a fixed node, so the step will no longer wait for a leader to be elected.
-            let mut waits_no_more = written.trigger.is_some();
+            let mut drops_wait = written.trigger.is_some();
             let mut drawn_from = Vec::new();
             let _ = written.action.map(|targets| drawn_from.push(targets.clone()));
             let mut drawn_from = drawn_from.into_iter();
@@ -51,7 +51,7 @@ impl Scenario {
                     match one {
                         super::DrawnTarget::Leader(_) | super::DrawnTarget::Followers(_) => {}
                         super::DrawnTarget::OneFollower { .. } | super::DrawnTarget::OneLearner { .. } => {
-                            waits_no_more = true;
+                            drops_wait = true;
                             targets.extend(nodes.into_iter().map(Target::Node));
                         }
                         super::DrawnTarget::Node(_) => {
@@ -66,7 +66,7 @@ impl Scenario {
                 targets
             });
             let since = Duration::from_nanos(at.0.saturating_sub(origin.0));
-            let waited = written.trigger.is_some() || (waits_no_more && since > drawn.at + self.run.tick * 2);
+            let waited = written.trigger.is_some() || (drops_wait && since > drawn.at + self.run.tick * 2);
             concrete.steps.push(Step {
                 at: Spread::exactly(if waited { since } else { drawn.at }),
                 lasts: drawn.lasts.map(Spread::exactly),
@@ -84,7 +84,7 @@ impl Scenario {
 
 /// The start time of a step, and each queue's leader and members at that time.
 #[derive(Clone)]
-struct Begun {
+struct StepStart {
     at: Nanos,
     leaders: Vec<Option<NodeId>>,
     /// The voters and the learners of each queue.
@@ -92,9 +92,9 @@ struct Begun {
 }
 
 /// Returns the start of each fault, keyed by fault number. Faults that never started are omitted.
-fn begun(scenario: &Scenario, history: &History) -> BTreeMap<usize, Begun> {
+fn step_starts(scenario: &Scenario, history: &History) -> BTreeMap<usize, StepStart> {
     let mut view = ClusterView::default();
-    let mut begun = BTreeMap::new();
+    let mut starts = BTreeMap::new();
     for Event { at, kind } in &history.events {
         match kind {
             EventKind::Observed { node, observation } => view.observe(*node, observation),
@@ -104,10 +104,10 @@ fn begun(scenario: &Scenario, history: &History) -> BTreeMap<usize, Begun> {
                 let all = || [scenario.cluster.node_ids().collect(), Vec::new()];
                 let members = |queue: &super::Queue| view.members(&queue.name).unwrap_or_else(all);
                 let members = scenario.queues.iter().map(members).collect();
-                begun.insert(*fault as usize, Begun { at: *at, leaders, members });
+                starts.insert(*fault as usize, StepStart { at: *at, leaders, members });
             }
             _ => {}
         }
     }
-    begun
+    starts
 }

@@ -5,11 +5,11 @@
 //! built-in clients. The original text keeps its line numbers.
 
 mod broker;
-mod outline;
-mod plan;
+mod convert;
+mod routes;
 mod source;
+mod starter;
 mod tables;
-mod ways;
 
 use std::{
     collections::BTreeSet,
@@ -19,8 +19,8 @@ use std::{
     time::Duration,
 };
 
-use broker::{Broker, Mentions};
-pub use outline::scenario_for;
+use broker::{Mentions, VhostDefinitions};
+pub use starter::scenario_for;
 use tables::{Table, Tables};
 use toml::{
     Spanned,
@@ -31,10 +31,10 @@ use super::{Problem, Problems, text::duration};
 
 const KEY: &str = "definitions";
 /// The key that replaces `definitions` once the definitions are expanded into the scenario text.
-const DONE: &str = "defined-by";
+const EXPANDED_KEY: &str = "defined-by";
 
 /// The scenario tables that can refer to queues and exchanges.
-const NAMING: [&str; 10] = [
+const REFERRING_TABLES: [&str; 10] = [
     "queues",
     "exchanges",
     "publishers",
@@ -48,10 +48,10 @@ const NAMING: [&str; 10] = [
 ];
 
 /// The scenario tables that define built-in clients.
-const CLIENTS: [&str; 6] = ["publishers", "consumers", "getters", "lockers", "subscribers", "admins"];
+const CLIENT_TABLES: [&str; 6] = ["publishers", "consumers", "getters", "lockers", "subscribers", "admins"];
 
 /// The scenario settings that affect how definitions are converted.
-struct Setting {
+struct RunSettings {
     nodes: u64,
     /// How long the load lasts.
     load: Duration,
@@ -61,7 +61,7 @@ struct Setting {
 ///
 /// # Errors
 /// Fails if the file is unreadable or uses a feature that scenarios do not support.
-pub fn written_out(
+pub fn expand_definitions(
     path: &str,
     text: String,
     read: impl Fn(&Path) -> io::Result<String>,
@@ -70,7 +70,7 @@ pub fn written_out(
     let Ok(document) = DeTable::parse(&text) else { return Ok(text) };
     let document = document.get_ref();
     let cluster = document.get("cluster").and_then(|cluster| cluster.get_ref().as_table());
-    let Some(named) = named_in(document) else { return Ok(text) };
+    let Some(named) = definitions_path(document) else { return Ok(text) };
     let Some(name) = named.get_ref().as_str() else { return Ok(text) };
     let refused = |label: String, help: Option<&str>| {
         let mut problems = Problems::new(path, &text);
@@ -82,7 +82,7 @@ pub fn written_out(
         .map_err(|error| refused(error.to_string(), Some("the path is relative to the scenario's folder")))?;
     let vhost = cluster.and_then(|cluster| cluster.get("vhost")).and_then(|vhost| vhost.get_ref().as_str());
     let mentions = mentions(document);
-    let setting = Setting {
+    let setting = RunSettings {
         nodes: cluster.and_then(|it| it.get("nodes")?.get_ref().as_integer()?.as_str().parse().ok()).unwrap_or(3),
         load: document
             .get("run")
@@ -90,8 +90,8 @@ pub fn written_out(
             .unwrap_or_default(),
     };
     // An application gets the whole file, so a scenario without clients need not be able to express it.
-    let for_application = !CLIENTS.iter().any(|table| document.contains_key(*table));
-    let tables = match Broker::read(&json, vhost, &mentions) {
+    let for_application = !CLIENT_TABLES.iter().any(|table| document.contains_key(*table));
+    let tables = match VhostDefinitions::read(&json, vhost, &mentions) {
         Ok(broker) => match broker.tables(&mentions, &setting) {
             tables if for_application && !tables.problems.is_empty() => broker.queue_names(&mentions),
             tables => tables,
@@ -110,13 +110,13 @@ pub fn written_out(
     let Tables { queues, exchanges, .. } = tables;
     let mut changes: Vec<(Range<usize>, String)> = Vec::new();
     if let Some(at) = text[..named.span().start].rfind(KEY) {
-        changes.push((at..at + KEY.len(), DONE.to_owned()));
+        changes.push((at..at + KEY.len(), EXPANDED_KEY.to_owned()));
     }
     let mut end = format!("\n# From {}:\n", name.replace(char::is_control, " "));
     for (list, tables) in [("queues", queues), ("exchanges", exchanges)] {
-        match document.get(list).and_then(|value| inline(&text, value)) {
+        match document.get(list).and_then(|value| inline_append_position(&text, value)) {
             Some((at, separator)) => {
-                let items: Vec<String> = tables.iter().map(Table::inline).collect();
+                let items: Vec<String> = tables.iter().map(Table::to_inline).collect();
                 let separator = if items.is_empty() { "" } else { separator };
                 changes.push((at..at, format!("{separator}{}", items.join(", "))));
             }
@@ -138,37 +138,38 @@ pub fn written_out(
 ///
 /// # Errors
 /// Returns the errors of [`expand_definitions`] and `parse`.
-pub fn parse_written_out<T>(
+pub fn parse_with_definitions<T>(
     path: &str,
     text: String,
     read: impl Fn(&Path) -> io::Result<String>,
     parse: impl Fn(&str, &str) -> Result<T, Vec<Problem>>,
 ) -> Result<T, Vec<Problem>> {
-    let written = written_out(path, text.clone(), read)?;
+    let written = expand_definitions(path, text.clone(), read)?;
     parse(path, &written).map_err(|problems| {
-        let Some(named) = DeTable::parse(&text).ok().and_then(|it| Some(named_in(it.get_ref())?.span())) else {
+        let Some(named) = DeTable::parse(&text).ok().and_then(|it| Some(definitions_path(it.get_ref())?.span())) else {
             return problems;
         };
         let own_lines = text.lines().count();
-        let (mut own, taken): (Vec<_>, Vec<_>) = problems.into_iter().partition(|problem| problem.line() <= own_lines);
-        let mut told = Problems::new(path, &text);
-        for problem in taken {
+        let (mut own, generated): (Vec<_>, Vec<_>) =
+            problems.into_iter().partition(|problem| problem.line() <= own_lines);
+        let mut relocated = Problems::new(path, &text);
+        for problem in generated {
             let line = written.lines().nth(problem.line() - 1).unwrap_or_default();
-            told.add(&named, &problem.message, format!("{}: imported as `{line}`", problem.label()), problem.help);
+            relocated.add(&named, &problem.message, format!("{}: imported as `{line}`", problem.label()), problem.help);
         }
-        own.extend(told.into_sorted());
+        own.extend(relocated.into_sorted());
         own
     })
 }
 
 /// Returns the value of `[cluster] definitions`.
-fn named_in<'a, 'b>(document: &'a DeTable<'b>) -> Option<&'a Spanned<DeValue<'b>>> {
+fn definitions_path<'a, 'b>(document: &'a DeTable<'b>) -> Option<&'a Spanned<DeValue<'b>>> {
     document.get("cluster")?.get_ref().as_table()?.get(KEY)
 }
 
 /// Returns the offset at which to append to an inline array, and the separator to insert first. Returns `None` for any
 /// other value.
-fn inline(text: &str, value: &Spanned<DeValue<'_>>) -> Option<(usize, &'static str)> {
+fn inline_append_position(text: &str, value: &Spanned<DeValue<'_>>) -> Option<(usize, &'static str)> {
     let items = value.get_ref().as_array()?;
     let written = &text[value.span()];
     if !written.starts_with('[') || written.starts_with("[[") || !written.ends_with(']') {
@@ -183,25 +184,25 @@ fn inline(text: &str, value: &Spanned<DeValue<'_>>) -> Option<(usize, &'static s
 }
 
 /// The keys whose values are exchange names.
-const OF_EXCHANGES: [&str; 3] = ["exchange", "alternate", "dead-letter-exchange"];
+const EXCHANGE_KEYS: [&str; 3] = ["exchange", "alternate", "dead-letter-exchange"];
 
 /// Collects the strings that may refer to queues and exchanges, and the names that the scenario defines itself.
 fn mentions(document: &DeTable<'_>) -> Mentions {
-    let (queues, exchanges) = (names(document, "queues"), names(document, "exchanges"));
+    let (queues, exchanges) = (defined_names(document, "queues"), defined_names(document, "exchanges"));
     let mut mentions = Mentions { queues, exchanges, ..Mentions::default() };
-    let naming = NAMING.iter().filter_map(|name| Some((*name, document.get(*name)?.get_ref())));
-    let mut left: Vec<(&str, &DeValue<'_>)> = naming.collect();
-    while let Some((key, value)) = left.pop() {
+    let naming = REFERRING_TABLES.iter().filter_map(|name| Some((*name, document.get(*name)?.get_ref())));
+    let mut pending: Vec<(&str, &DeValue<'_>)> = naming.collect();
+    while let Some((key, value)) = pending.pop() {
         match value {
-            DeValue::String(text) if OF_EXCHANGES.contains(&key) => {
-                _ = mentions.of_exchanges.insert(text.to_string());
+            DeValue::String(text) if EXCHANGE_KEYS.contains(&key) => {
+                _ = mentions.exchange_refs.insert(text.to_string());
             }
             // A `name` key defines a client, queue or exchange. It is not a reference.
             DeValue::String(_) if key == "name" => {}
             DeValue::String(text) => drop(mentions.texts.insert(text.to_string())),
-            DeValue::Array(items) => left.extend(items.iter().map(|item| (key, item.get_ref()))),
+            DeValue::Array(items) => pending.extend(items.iter().map(|item| (key, item.get_ref()))),
             DeValue::Table(table) => {
-                left.extend(table.iter().map(|(key, value)| (key.get_ref().as_ref(), value.get_ref())));
+                pending.extend(table.iter().map(|(key, value)| (key.get_ref().as_ref(), value.get_ref())));
             }
             _ => {}
         }
@@ -210,7 +211,7 @@ fn mentions(document: &DeTable<'_>) -> Mentions {
 }
 
 /// Returns the `name` of each table in the array `list`.
-fn names(document: &DeTable<'_>, list: &str) -> BTreeSet<String> {
+fn defined_names(document: &DeTable<'_>, list: &str) -> BTreeSet<String> {
     let items = document.get(list).and_then(|list| list.get_ref().as_array());
     let names = items.into_iter().flat_map(|items| items.iter());
     names.filter_map(|item| Some(item.get_ref().as_table()?.get("name")?.get_ref().as_str()?.to_owned())).collect()

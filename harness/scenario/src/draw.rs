@@ -206,7 +206,7 @@ steps = [
     }
 
     #[test]
-    fn one_seed_draws_one_timeline() {
+    fn the_same_seed_draws_the_same_timeline() {
         let scenario = scenario();
         for seed in 0..50 {
             assert_eq!(scenario.draw(seed), scenario.draw(seed));
@@ -227,7 +227,7 @@ steps = [
     }
 
     #[test]
-    fn a_repeated_step_is_drawn_as_often_as_it_is_done_each_time_anew() {
+    fn each_repetition_of_a_step_is_drawn_independently() {
         let text = |begins: &str| TEXT.replace(r#"at = "10s""#, begins);
         let times = |begins: &str, seed| -> Vec<Duration> {
             let drawn = Scenario::parse("drawn.toml", &text(begins)).expect("the scenario is valid").draw(seed);

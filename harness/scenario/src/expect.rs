@@ -212,7 +212,7 @@ mod tests {
     use crate::Scenario;
 
     #[test]
-    fn the_invariant_of_delivery_counts_is_also_found_by_the_name_of_their_limit() {
+    fn delivery_limit_is_an_alias_of_the_delivery_count_invariant() {
         let text = r#"
 version = 1
 name = "limit"

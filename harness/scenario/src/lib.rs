@@ -9,14 +9,16 @@
 
 mod action;
 mod check;
+mod compat;
 mod concrete;
+mod consumer_behavior;
+mod dead_letters;
 mod definitions;
 mod draw;
 mod expect;
+mod fault_steps;
 mod file;
 pub mod findings;
-mod habits;
-mod letters;
 mod lockers;
 mod model;
 mod operator;
@@ -34,44 +36,46 @@ mod target;
 mod text;
 mod topology;
 mod trigger;
-mod trouble;
 mod values;
 mod write;
 
 use std::path::Path;
 
 pub use action::{
-    Action, AdminAction, ChannelEnd, ClientTrouble, DiskError, Partition, Reset, StallWhat, Trouble, Weather,
+    Action, AdminAction, ChannelEnd, ClientFault, DiskError, LinkFault, MachineFault, Partition, Reset, StallScope,
 };
 pub use check::line_of;
-pub use definitions::{parse_written_out, scenario_for, written_out};
+pub use consumer_behavior::{ConsumerBehavior, DisconnectMode, OnCancel};
+pub use definitions::{expand_definitions, parse_with_definitions, scenario_for};
 pub use draw::{DrawnStep, DrawnTarget, resolve};
 pub use expect::{Comparison, Expect, Limit, Metric, Quantile, Sometimes, Threshold};
 pub use ferret_check::Invariant;
-pub use ferret_text::problem::{Problem, is_no_scenario};
+pub use ferret_text::problem::{Problem, is_unrelated_file};
 pub(crate) use ferret_text::problem::{Problems, suggestion};
-pub use habits::{Habits, Leave, OnCancel};
 pub use model::{
-    AckMode, Admins, BACKLOG, BOUNDLESS, CONSUMER_TIMEOUT, ClientKind, Cluster, Consumers, DISK_MIN, DiskSpeed,
-    Getters, Lockers, NAME_BYTES_MAX, Net, Placement, Publishers, Queue, QueueKind, Request, Run, SECTOR, SPARES_MAX,
-    Scenario, Seeds, Spread, Step, Take,
+    AckMode, AcquireMode, Admins, BACKLOG, CONSUMER_TIMEOUT, ClientKind, Cluster, Consumers, DISK_MIN, DISK_UNLIMITED,
+    DiskSpeed, Getters, Lockers, NAME_BYTES_MAX, Net, Placement, Publishers, Queue, QueueKind, Request, Run, SECTOR,
+    SPARES_MAX, Scenario, Seeds, Spread, Step,
 };
 pub use repro::{PANIC, Repro};
 pub use required::skews_clocks;
-pub use routes::{Binding, Exchange, ExchangeKind, Routing, Way, binding_matches};
+pub use routes::{Binding, BindingPath, Exchange, ExchangeKind, Routing, binding_matches};
 pub use subscribers::Subscribers;
 pub use swarm::{Kind as SwarmKind, Swarm};
 pub use target::Target;
-pub use text::{budget, bytes_of, limit};
-pub use trigger::{HAPPENINGS, Happening, Repeat, Tally, Trigger};
+pub use text::{budget, limit, parse_size};
+pub use trigger::{MessageCounter, Repeat, TRIGGER_EVENTS, Trigger, TriggerEvent};
 pub use values::{At, Field, Name, names};
+
+#[doc(hidden)]
+pub use crate::compat::root::*;
 
 /// Parses a duration in scenario syntax, such as `5s` or `1.5ms`.
 ///
 /// # Errors
 /// Returns an error message and a help text.
 pub fn duration(text: &str) -> Result<std::time::Duration, (String, String)> {
-    text::duration(text).map_err(|wrong| (wrong.what, wrong.help))
+    text::duration(text).map_err(|error| (error.label, error.help))
 }
 
 /// The JSON schema of scenario files.

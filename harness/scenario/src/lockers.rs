@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
-    Lockers, Scenario, Spread, Take,
+    AcquireMode, Lockers, Scenario, Spread,
     check::{Checker, line_of, named},
     file::{File, LockersTable},
-    target::Roles,
+    target::TargetScope,
     values::Field,
 };
 
@@ -18,11 +18,12 @@ impl Scenario {
 }
 
 impl Checker<'_> {
-    pub(super) fn lockers(&mut self, table: &LockersTable, queues: &[&str], roles: Roles<'_>) -> Lockers {
+    pub(super) fn lockers(&mut self, table: &LockersTable, queues: &[&str], roles: TargetScope<'_>) -> Lockers {
         let millis = |min, max| Spread { min: Duration::from_millis(min), max: Duration::from_millis(max) };
         let hour = Duration::from_secs(3_600);
-        let take = named(&table.take, |name| Some(if name == "consume" { Take::Consume } else { Take::Get }));
-        if take == Some(Take::Consume)
+        let take =
+            named(&table.take, |name| Some(if name == "consume" { AcquireMode::Consume } else { AcquireMode::Get }));
+        if take == Some(AcquireMode::Consume)
             && let Field(Some(at)) = &table.retry
         {
             let help = "write `take = \"get\"`, or leave `retry` out".to_owned();
@@ -37,16 +38,16 @@ impl Checker<'_> {
             name: self.name(&table.name, "a group of clients"),
             count: table.count.or(3),
             queue: self.queue(&table.queue, queues),
-            take: take.unwrap_or(Take::Get),
-            hold: self.times(&table.hold, millis(100, 500), (Duration::ZERO, hour)),
+            take: take.unwrap_or(AcquireMode::Get),
+            hold: self.duration_range(&table.hold, millis(100, 500), (Duration::ZERO, hour)),
             // Without a delay between gets, one locker would starve the others.
-            retry: self.times(&table.retry, millis(50, 200), (Duration::from_millis(1), hour)),
+            retry: self.duration_range(&table.retry, millis(50, 200), (Duration::from_millis(1), hour)),
             node: self.placement(&table.node, roles),
         }
     }
 
     /// Reports other clients that use a lock queue. They would break the lock by adding or removing messages.
-    pub(super) fn locks_are_alone(&mut self, file: &File) {
+    pub(super) fn check_lock_queues(&mut self, file: &File) {
         let lockers = file.lockers.iter().filter_map(|table| table.value.queue.0.as_ref());
         let locks: Vec<_> = lockers.collect();
         let publishers = file.publishers.iter().map(|table| &table.value.queue);

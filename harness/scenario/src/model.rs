@@ -7,7 +7,7 @@ use std::{ops::Range, time::Duration};
 use ferret_history::QueueRules;
 use warren_platform::{NodeId, Sabotage};
 
-use super::{Action, Exchange, Expect, Habits, Repeat, Repro, Routing, Swarm, Target, Trigger};
+use super::{Action, ConsumerBehavior, Exchange, Expect, Repeat, Repro, Routing, Swarm, Target, Trigger};
 
 /// A scenario, ready to be run with any seed.
 #[derive(Clone, Debug, PartialEq)]
@@ -132,7 +132,7 @@ pub struct DiskSpeed {
 }
 
 /// The default disk capacity, which no run can fill.
-pub const BOUNDLESS: u64 = u64::MAX;
+pub const DISK_UNLIMITED: u64 = u64::MAX;
 
 /// The minimum disk capacity in bytes: enough for a node's initial files, plus a margin.
 pub const DISK_MIN: u64 = 16 << 20;
@@ -314,7 +314,7 @@ pub struct Consumers {
     /// Additional queues that each channel consumes from, as indices into [`Scenario::queues`]. The channel's consumers
     /// then share one `prefetch` limit.
     pub also: Vec<usize>,
-    pub habits: Habits,
+    pub habits: ConsumerBehavior,
     pub node: Placement,
 }
 
@@ -417,7 +417,7 @@ pub struct Lockers {
     pub count: u32,
     /// The lock queue, as an index into [`Scenario::queues`]. Only lockers use it.
     pub queue: usize,
-    pub take: Take,
+    pub take: AcquireMode,
     /// How long a client holds the lock.
     pub hold: Spread<Duration>,
     /// The delay between attempts to acquire the lock with `basic.get`.
@@ -427,7 +427,7 @@ pub struct Lockers {
 
 /// How a locker receives the message that represents the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Take {
+pub enum AcquireMode {
     /// Polls with `basic.get` until the message is available.
     Get,
     /// Subscribes with a prefetch of 1.

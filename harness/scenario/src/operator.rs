@@ -6,13 +6,13 @@ use warren_platform::NodeId;
 use super::{
     Action, AdminAction, Target,
     step_table::StepTable,
-    steps::Steps,
+    steps::StepChecker,
     values::{At, Field, TargetText},
 };
 
-impl Steps<'_> {
+impl StepChecker<'_> {
     /// Parses an action that changes the cluster's members, or a queue's leader or voters.
-    pub(super) fn operator(&mut self, table: &StepTable) -> Option<Action<Vec<Target>>> {
+    pub(super) fn operator_action(&mut self, table: &StepTable) -> Option<Action<Vec<Target>>> {
         if let Field(Some(at)) = &table.add_member {
             let node = at.value.node.0.as_ref().and_then(|node| self.spare(node))?;
             return Some(Action::Operate { node: vec![node], admin_action: AdminAction::AddMember });

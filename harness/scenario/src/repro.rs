@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comments_and_blank_lines_are_no_edit_and_everything_else_is() {
+    fn the_hash_ignores_comments_and_blank_lines_but_not_values() {
         let written = "# Violates it.\n\nname = \"a\"\n[repro]\ntrace = \"1\"\ntext-hash = \"2\"\n";
         let hash = Repro::hash_of(written);
         for same in [

@@ -4,26 +4,26 @@ use std::collections::BTreeSet;
 
 use ferret_history::QueueRules;
 
-use super::{AckMode, Action, Invariant, Publishers, Scenario, Take, Trouble};
+use super::{AckMode, AcquireMode, Action, Invariant, MachineFault, Publishers, Scenario};
 
 /// Returns the invariants that this scenario exercises, so that they cannot hold vacuously.
-pub(super) fn checkable(scenario: &Scenario) -> BTreeSet<Invariant> {
+pub(super) fn exercised_invariants(scenario: &Scenario) -> BTreeSet<Invariant> {
     let locks = !scenario.lockers.is_empty();
     let publishes = locks || !scenario.publishers.is_empty();
     let confirms = locks || scenario.publishers.iter().any(|publishers| publishers.confirms);
     let manual = || scenario.consumers.iter().filter(|consumers| consumers.ack == AckMode::Manual);
     let requeues = publishes && manual().any(|consumers| consumers.requeue > 0.0);
-    let consuming_lockers = scenario.lockers.iter().any(|lockers| lockers.take == Take::Consume);
+    let consuming_lockers = scenario.lockers.iter().any(|lockers| lockers.take == AcquireMode::Consume);
     let prefetch = consuming_lockers || publishes && manual().any(|consumers| consumers.prefetch > 0);
     // Checking durability needs a restart, which a `may-miss` step does not guarantee. A node that lost synced data is
     // exempt from the check, or never restarts.
     let takes_down = |action: &Action<_>| matches!(action, Action::Kill { .. } | Action::PowerLoss { .. });
-    let takes_data = |action: &Action<_>| {
+    let destroys_data = |action: &Action<_>| {
         matches!(action, Action::Wipe { .. })
             || matches!(action, Action::Trouble { trouble, .. } if trouble.loses_data())
     };
     let restarts = scenario.steps.iter().any(|step| !step.may_miss && takes_down(&step.action))
-        && !scenario.steps.iter().any(|step| takes_data(&step.action));
+        && !scenario.steps.iter().any(|step| destroys_data(&step.action));
     let replicas = scenario.cluster.nodes > 1;
     // Consider only queues that clients publish to. A dead-letter queue may stay empty.
     let used = scenario.published_to();
@@ -83,8 +83,11 @@ pub(super) fn checkable(scenario: &Scenario) -> BTreeSet<Invariant> {
 
 /// Returns whether any step injects a clock fault. Such faults affect when messages expire.
 pub fn skews_clocks(scenario: &Scenario) -> bool {
-    let skews = |trouble: &Trouble| {
-        matches!(trouble, Trouble::ClockJump { .. } | Trouble::ClockDrift { .. } | Trouble::ClockFreeze { .. })
+    let skews = |trouble: &MachineFault| {
+        matches!(
+            trouble,
+            MachineFault::ClockJump { .. } | MachineFault::ClockDrift { .. } | MachineFault::ClockFreeze { .. }
+        )
     };
     scenario.steps.iter().any(|step| matches!(&step.action, Action::Trouble { trouble, .. } if skews(trouble)))
 }
@@ -107,17 +110,20 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_owes_what_was_promised_unless_the_disk_may_have_lost_it() {
+    fn a_restart_requires_durability_unless_a_fault_destroys_data() {
         let kill = r#"{ at = "100ms", kill = { node = "n1" }, for = "100ms" }"#;
         let rot = r#"{ at = "50ms", bit-rot = { node = "n1", bits = 3 } }"#;
-        let asks = |timeline: &str| required_with(timeline, r#"["all"]"#).contains(&Invariant::Durability);
-        assert!(asks(kill) && !asks(rot) && !asks(&format!("{rot}, {kill}")));
+        let requires_durability =
+            |timeline: &str| required_with(timeline, r#"["all"]"#).contains(&Invariant::Durability);
+        assert!(
+            requires_durability(kill) && !requires_durability(rot) && !requires_durability(&format!("{rot}, {kill}"))
+        );
         let named = required_with(&format!("{rot}, {kill}"), r#"["all", "durability"]"#);
         assert!(named.contains(&Invariant::Durability));
     }
 
     #[test]
-    fn who_names_an_invariant_beside_all_means_it() {
+    fn an_invariant_listed_next_to_all_is_required() {
         let all = required(r#"["all"]"#);
         assert!(all.contains(&Invariant::Liveness) && !all.contains(&Invariant::Lock));
         let named: BTreeSet<Invariant> = &all | &BTreeSet::from([Invariant::Lock]);

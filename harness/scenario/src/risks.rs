@@ -30,7 +30,7 @@ impl Scenario {
             let Some(next) = rules.dead_letters.map(|next| next.0 as usize) else {
                 return match &rules.letter_exchange {
                     None => Some(format!("`{name}` has no dead-letter queue. Set `dead-letters` on it")),
-                    Some(_) if self.fans_out_letters_safely(path[path.len() - 1]) => None,
+                    Some(_) if self.retains_all_dead_letters(path[path.len() - 1]) => None,
                     Some(exchange) => Some(format!(
                         "`{exchange}` does not route every dead letter of `{name}` to a queue that keeps it. Bind such \
                          a queue"

@@ -34,12 +34,12 @@ pub struct Binding {
     pub wanted: Routing,
     /// Whether one matching header is enough (`x-match = any`).
     pub any: bool,
-    pub way: Way,
+    pub way: BindingPath,
 }
 
 /// How a binding reaches its queue: directly or through another exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum BindingPath {
     Straight,
     /// Through a bound exchange, given as the index of an earlier entry of [`Scenario::exchanges`].
     Exchange(usize),
@@ -69,7 +69,7 @@ impl Routing {
 impl Binding {
     /// Creates a binding to `queue` whose key is the queue's name.
     pub fn of(queue: usize) -> Self {
-        Self { queue, wanted: Routing::default(), any: false, way: Way::Straight }
+        Self { queue, wanted: Routing::default(), any: false, way: BindingPath::Straight }
     }
 
     /// Returns the binding key. It is empty for a fanout exchange, as in most applications.
@@ -89,7 +89,13 @@ impl Binding {
         table
     }
 
-    fn takes(&self, kind: ExchangeKind, queues: &[Queue], key: &str, headers: &BTreeMap<String, String>) -> bool {
+    fn matches_message(
+        &self,
+        kind: ExchangeKind,
+        queues: &[Queue],
+        key: &str,
+        headers: &BTreeMap<String, String>,
+    ) -> bool {
         let hits = self.wanted.headers.iter().map(|(name, value)| headers.get(name) == Some(value));
         let pattern = if kind == ExchangeKind::Headers { String::new() } else { self.key(kind, queues) };
         binding_matches(kind, &pattern, key, self.any, hits)
@@ -147,7 +153,7 @@ impl Exchange {
 
     /// Returns whether routing involves patterns, headers, custom keys or other exchanges, rather than only queue
     /// names.
-    pub fn routes_by_more(&self) -> bool {
+    pub fn has_custom_routing(&self) -> bool {
         matches!(self.kind, ExchangeKind::Topic | ExchangeKind::Headers)
             || self.bindings.iter().any(|binding| *binding != Binding::of(binding.queue))
     }
@@ -156,49 +162,54 @@ impl Exchange {
 impl Scenario {
     /// Returns the bindings of `exchange` that match a message. Each is identified by its queue and its index among
     /// that queue's bindings.
-    pub fn taken_by(&self, exchange: usize, key: &str, headers: &BTreeMap<String, String>) -> Vec<(QueueId, u16)> {
+    pub fn matching_bindings(
+        &self,
+        exchange: usize,
+        key: &str,
+        headers: &BTreeMap<String, String>,
+    ) -> Vec<(QueueId, u16)> {
         let exchange = &self.exchanges[exchange];
         // Caches the queues that the message reaches through each downstream exchange.
-        let mut behind: BTreeMap<usize, BTreeSet<QueueId>> = BTreeMap::new();
-        let mut leads = |next: usize, queue: QueueId| {
-            let taken = || self.taken_by(next, key, headers).into_iter().map(|(to, _)| to).collect();
-            behind.entry(next).or_insert_with(taken).contains(&queue)
+        let mut downstream: BTreeMap<usize, BTreeSet<QueueId>> = BTreeMap::new();
+        let mut reaches = |next: usize, queue: QueueId| {
+            let matched = || self.matching_bindings(next, key, headers).into_iter().map(|(to, _)| to).collect();
+            downstream.entry(next).or_insert_with(matched).contains(&queue)
         };
-        let (mut is_taken, mut taken, mut otherwise) = (false, Vec::new(), Vec::new());
+        let (mut is_matched, mut matched, mut alternates) = (false, Vec::new(), Vec::new());
         for (binding, number) in exchange.numbered() {
             let here = (QueueId(binding.queue as u32), number);
-            if binding.way == Way::Alternate {
-                otherwise.push(here);
-            } else if binding.takes(exchange.kind, &self.queues, key, headers) {
-                is_taken = true;
+            if binding.way == BindingPath::Alternate {
+                alternates.push(here);
+            } else if binding.matches_message(exchange.kind, &self.queues, key, headers) {
+                is_matched = true;
                 let arrives = match binding.way {
-                    Way::Exchange(next) => leads(next, here.0),
+                    BindingPath::Exchange(next) => reaches(next, here.0),
                     _ => true,
                 };
-                taken.extend(arrives.then_some(here));
+                matched.extend(arrives.then_some(here));
             }
         }
         match exchange.alternate {
-            Some(next) if !is_taken => {
-                otherwise.retain(|(queue, _)| leads(next, *queue));
-                otherwise
+            Some(next) if !is_matched => {
+                alternates.retain(|(queue, _)| reaches(next, *queue));
+                alternates
             }
-            _ => taken,
+            _ => matched,
         }
     }
 
     /// Returns an exchange that would divert the messages for `queue` to its alternate exchange if the queue were
     /// deleted.
-    pub fn straying(&self, queue: usize) -> Option<&Exchange> {
-        let leads = |binding: &Binding| binding.queue == queue && binding.way != Way::Alternate;
-        self.exchanges.iter().find(|exchange| exchange.alternate.is_some() && exchange.bindings.iter().any(leads))
+    pub fn exchange_with_alternate_for(&self, queue: usize) -> Option<&Exchange> {
+        let reaches = |binding: &Binding| binding.queue == queue && binding.way != BindingPath::Alternate;
+        self.exchanges.iter().find(|exchange| exchange.alternate.is_some() && exchange.bindings.iter().any(reaches))
     }
 
     /// Returns whether the exchange receives messages from another exchange, or dead letters from a queue.
     pub fn is_sent_to(&self, exchange: usize) -> bool {
         let name = &self.exchanges[exchange].name;
         let from = |other: &Exchange| {
-            let bound = other.bindings.iter().any(|binding| binding.way == Way::Exchange(exchange));
+            let bound = other.bindings.iter().any(|binding| binding.way == BindingPath::Exchange(exchange));
             bound || other.alternate == Some(exchange)
         };
         self.exchanges.iter().any(from)
@@ -216,8 +227,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_takes_words_one_by_one_or_any_number_of_them() {
-        for (pattern, key, taken) in [
+    fn topic_wildcards_match_one_word_or_any_number() {
+        for (pattern, key, matched) in [
             ("orders.*.new", "orders.eu.new", true),
             ("orders.*.new", "orders.new", false),
             ("orders.#", "orders", true),
@@ -232,12 +243,12 @@ mod tests {
             ("orders", "orders.eu", false),
             ("*.*", "orders.", true),
         ] {
-            assert_eq!(matches(pattern, key), taken, "{pattern} and {key}");
+            assert_eq!(matches(pattern, key), matched, "{pattern} and {key}");
         }
     }
 
     #[test]
-    fn messages_go_on_through_exchanges_and_to_the_alternate_one_if_nothing_takes_them() {
+    fn messages_follow_exchange_bindings_and_fall_back_to_the_alternate() {
         let text = r##"
             version = 1
             name = "ways"
@@ -256,8 +267,8 @@ mod tests {
         "##;
         let scenario = Scenario::parse("ways.toml", text).expect("the scenario is valid");
         let to = |key: &str| {
-            let taken = scenario.taken_by(3, key, &BTreeMap::new());
-            taken.iter().map(|(queue, _)| scenario.queues[queue.0 as usize].name.as_str()).collect::<Vec<_>>()
+            let matched = scenario.matching_bindings(3, key, &BTreeMap::new());
+            matched.iter().map(|(queue, _)| scenario.queues[queue.0 as usize].name.as_str()).collect::<Vec<_>>()
         };
         assert_eq!(to("order.eu"), ["eu"]);
         assert_eq!(to("order.all"), ["all", "rest"]);
@@ -267,14 +278,14 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_wanted_all_or_any() {
+    fn header_bindings_match_all_or_any() {
         let headers = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
             pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
         };
         let wanted = Routing { key: None, headers: headers(&[("region", "eu"), ("kind", "new")]) };
         let of = |any, sent: &[(&str, &str)]| {
-            let binding = Binding { queue: 0, wanted: wanted.clone(), any, way: Way::Straight };
-            binding.takes(ExchangeKind::Headers, &[], "", &headers(sent))
+            let binding = Binding { queue: 0, wanted: wanted.clone(), any, way: BindingPath::Straight };
+            binding.matches_message(ExchangeKind::Headers, &[], "", &headers(sent))
         };
         assert!(of(true, &[("region", "eu")]) && !of(false, &[("region", "eu")]));
         assert!(of(false, &[("region", "eu"), ("kind", "new"), ("more", "1")]));

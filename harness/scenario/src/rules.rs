@@ -15,7 +15,7 @@ impl Checker<'_> {
     /// Parses a queue's arguments. `dead_letters` is filled in later, once all queues are known.
     pub(super) fn rules(&mut self, table: &QueueTable) -> QueueRules {
         let bounds = (Duration::from_millis(10), Duration::from_secs(3_600));
-        let ttl = table.ttl.0.is_some().then(|| self.times(&table.ttl, Spread::exactly(bounds.0), bounds).min);
+        let ttl = table.ttl.0.is_some().then(|| self.duration_range(&table.ttl, Spread::exactly(bounds.0), bounds).min);
         let bytes_max = table.max_length_bytes.size(&mut self.problems, None);
         if let (Field(Some(at)), None, None) = (&table.overflow, &table.max_length.0, &table.max_length_bytes.0) {
             let help = "add `max-length = 100`, or leave `overflow` out".to_owned();
@@ -67,7 +67,7 @@ impl Checker<'_> {
         table.poison.or(0.0)
     }
 
-    pub(super) fn acks_by_hand(&mut self, span: &Range<usize>, key: &str) {
+    pub(super) fn report_needs_manual_ack(&mut self, span: &Range<usize>, key: &str) {
         let help = format!("write `ack = \"manual\"`, or leave `{key}` out");
         self.problems.add(span, "rejecting messages requires manual acks", "the ack mode is auto", Some(help));
     }
@@ -95,7 +95,7 @@ impl Scenario {
                 let _ = writeln!(out, "{key} = {value}");
             }
         };
-        line("ttl", ttl_ms.map(|ttl| format!("\"{}\"", super::write::length(Duration::from_millis(ttl)))));
+        line("ttl", ttl_ms.map(|ttl| format!("\"{}\"", super::write::format_duration(Duration::from_millis(ttl)))));
         line("max-length", length_max.map(|most| most.to_string()));
         line("max-length-bytes", bytes_max.map(|most| format!("\"{most}B\"")));
         line("overflow", rules.overflow().map(super::write::quoted));

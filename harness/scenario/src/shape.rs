@@ -49,15 +49,15 @@ pub fn read<T: DeserializeOwned>(
 
 /// Validates `table` against the root `schema` and removes invalid entries.
 fn check(schema: &Value, table: &mut DeTable<'_>, problems: &mut Problems) {
-    let shape = Shape { root: schema };
-    shape.table(schema, table, &(0..0), "the file", problems);
+    let shape = SchemaValidator { root: schema };
+    shape.check_table(schema, table, &(0..0), "the file", problems);
 }
 
-struct Shape<'s> {
+struct SchemaValidator<'s> {
     root: &'s Value,
 }
 
-impl<'s> Shape<'s> {
+impl<'s> SchemaValidator<'s> {
     /// Follows `$ref`.
     fn resolve(&self, schema: &'s Value) -> &'s Value {
         let mut schema = schema;
@@ -67,7 +67,7 @@ impl<'s> Shape<'s> {
         schema
     }
 
-    fn table(
+    fn check_table(
         &self,
         schema: &'s Value,
         table: &mut DeTable<'_>,
@@ -79,7 +79,7 @@ impl<'s> Shape<'s> {
         let properties = schema.get("properties").and_then(Value::as_object).unwrap_or(&empty);
         let known: Vec<&str> = properties.keys().map(String::as_str).collect();
         // The schema for the values of user-defined keys, if the table allows such keys.
-        let chosen = schema.get("additionalProperties").filter(|schema| schema.is_object());
+        let additional = schema.get("additionalProperties").filter(|schema| schema.is_object());
         for required in schema.get("required").and_then(Value::as_array).into_iter().flatten() {
             let required = required.as_str().expect("required keys are strings");
             if !table.contains_key(required) {
@@ -95,60 +95,67 @@ impl<'s> Shape<'s> {
                 );
             }
         }
-        let unknown = |key: &&Spanned<Cow<'_, str>>| chosen.is_none() && !properties.contains_key::<str>(key.get_ref());
+        let unknown =
+            |key: &&Spanned<Cow<'_, str>>| additional.is_none() && !properties.contains_key::<str>(key.get_ref());
         for key in table.keys().filter(unknown) {
             let name: &str = key.get_ref();
-            let help = in_other_words(name).map_or_else(|| suggestion(name, &known), str::to_owned);
+            let help = help_for_amqp_term(name).map_or_else(|| suggestion(name, &known), str::to_owned);
             problems.add(&key.span(), format!("unknown key `{name}`"), format!("not a key of {what}"), Some(help));
         }
         let all = std::mem::take(table);
-        let fitting = all.into_iter().filter_map(|(key, mut value)| {
+        let valid = all.into_iter().filter_map(|(key, mut value)| {
             let name: &str = key.get_ref();
-            let schema = properties.get(name).or(chosen);
-            let fits = schema.is_some_and(|schema| self.value(schema, &mut value, name, problems));
+            let schema = properties.get(name).or(additional);
+            let fits = schema.is_some_and(|schema| self.check_value(schema, &mut value, name, problems));
             fits.then_some((key, value))
         });
-        *table = fitting.collect();
+        *table = valid.collect();
     }
 
     /// Validates a value. Returns `false` if it must be removed from the document.
-    fn value(&self, schema: &'s Value, value: &mut Spanned<DeValue<'_>>, name: &str, problems: &mut Problems) -> bool {
+    fn check_value(
+        &self,
+        schema: &'s Value,
+        value: &mut Spanned<DeValue<'_>>,
+        name: &str,
+        problems: &mut Problems,
+    ) -> bool {
         let span = value.span();
         let mut resolved = self.resolve(schema);
         if let Some(alternatives) = resolved.get("anyOf").and_then(Value::as_array) {
-            let fits = alternatives.iter().map(|one| self.resolve(one)).find(|one| type_fits(one, value.get_ref()));
+            let fits = alternatives.iter().map(|one| self.resolve(one)).find(|one| type_matches(one, value.get_ref()));
             let Some(fit) = fits else {
                 self.wrong_type(resolved, value.get_ref(), &span, name, problems);
                 return false;
             };
             resolved = fit;
         }
-        if !type_fits(resolved, value.get_ref()) {
+        if !type_matches(resolved, value.get_ref()) {
             self.wrong_type(resolved, value.get_ref(), &span, name, problems);
             return false;
         }
         match value.get_mut() {
             DeValue::Table(table) => {
                 let what = format!("`{name}`");
-                self.table(resolved, table, &span, &what, problems);
+                self.check_table(resolved, table, &span, &what, problems);
                 true
             }
             DeValue::Array(items) => {
-                self.array(resolved, items, &span, name, problems);
+                self.check_array(resolved, items, &span, name, problems);
                 true
             }
-            DeValue::String(text) => one_of(resolved, text, &span, problems),
+            DeValue::String(text) => check_enum(resolved, text, &span, problems),
             // Range limits can appear next to a `$ref` or in the referenced schema.
             DeValue::Integer(number) => {
                 let number = i64::from_str_radix(number.as_str(), number.radix()).ok().map(|number| number as f64);
-                in_range(schema, number, &span, name, problems)
+                check_range(schema, number, &span, name, problems)
             }
-            DeValue::Float(number) => in_range(schema, number.as_str().parse().ok(), &span, name, problems),
+            DeValue::Float(number) => check_range(schema, number.as_str().parse().ok(), &span, name, problems),
             DeValue::Boolean(_) | DeValue::Datetime(_) => true,
         }
     }
 
-    fn array(
+    fn check_array(
         &self,
         schema: &'s Value,
         items: &mut DeArray<'_>,
@@ -161,9 +168,9 @@ impl<'s> Shape<'s> {
         }
         let Some(schema) = schema.get("items") else { return };
         let all = std::mem::replace(items, std::iter::empty().collect());
-        let fitting =
-            all.into_iter().filter_map(|mut item| self.value(schema, &mut item, name, problems).then_some(item));
-        *items = fitting.collect();
+        let valid =
+            all.into_iter().filter_map(|mut item| self.check_value(schema, &mut item, name, problems).then_some(item));
+        *items = valid.collect();
     }
 
     fn wrong_type(
@@ -232,7 +239,7 @@ impl<'s> Shape<'s> {
 }
 
 /// Returns a hint with the scenario equivalent of an AMQP or RabbitMQ option name.
-fn in_other_words(name: &str) -> Option<&'static str> {
+fn help_for_amqp_term(name: &str) -> Option<&'static str> {
     let help = match name.to_lowercase().replace('_', "-").trim_start_matches("x-") {
         "routing-key" => "did you mean `key`?",
         "message-ttl" => "did you mean `ttl`?",
@@ -261,7 +268,7 @@ fn article(noun: &str) -> String {
     format!("{} {noun}", if vowel { "an" } else { "a" })
 }
 
-fn type_fits(schema: &Value, value: &DeValue<'_>) -> bool {
+fn type_matches(schema: &Value, value: &DeValue<'_>) -> bool {
     let wanted = schema.get("type").and_then(Value::as_str);
     match value {
         DeValue::String(_) => wanted == Some("string"),
@@ -274,7 +281,7 @@ fn type_fits(schema: &Value, value: &DeValue<'_>) -> bool {
     }
 }
 
-fn one_of(schema: &Value, text: &str, span: &Range<usize>, problems: &mut Problems) -> bool {
+fn check_enum(schema: &Value, text: &str, span: &Range<usize>, problems: &mut Problems) -> bool {
     let Some(names) = schema.get("enum").and_then(Value::as_array) else { return true };
     let names: Vec<&str> = names.iter().filter_map(Value::as_str).collect();
     if names.contains(&text) {
@@ -286,7 +293,7 @@ fn one_of(schema: &Value, text: &str, span: &Range<usize>, problems: &mut Proble
     false
 }
 
-fn in_range(schema: &Value, number: Option<f64>, span: &Range<usize>, name: &str, problems: &mut Problems) -> bool {
+fn check_range(schema: &Value, number: Option<f64>, span: &Range<usize>, name: &str, problems: &mut Problems) -> bool {
     let bound = |key: &str| schema.get(key).and_then(Value::as_f64);
     let (least, most) = (bound("minimum"), bound("maximum"));
     let fits = number.is_some_and(|number| {

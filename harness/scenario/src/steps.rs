@@ -6,12 +6,12 @@ use ferret_text::problem::{Problems, suggestion};
 use warren_platform::NodeId;
 
 use super::{
-    Action, AdminAction, Partition, Publishers, Reset, Run, Spread, StallWhat, Step, Target, Trouble,
+    Action, AdminAction, MachineFault, Partition, Publishers, Reset, Run, Spread, StallScope, Step, Target,
     check::line_of,
     step_table::{OneWayTable, PartitionTable, ResetTable, StepTable},
-    target::Roles,
+    target::TargetScope,
     text,
-    trigger::Begins,
+    trigger::StepSchedule,
     values::{At, DurationRangeText, Field, OneOrMany},
 };
 
@@ -21,10 +21,10 @@ const ACTIONS: &str = "partition, one-way, kill, power-loss, disk-stall, disk-sl
     slow-consumer, client-crash, churn, channel-close, ignore-flow, transfer-leader, grow, shrink, add-member, remove-member";
 
 /// Checks steps against the rest of the scenario.
-pub(super) struct Steps<'a> {
+pub(super) struct StepChecker<'a> {
     pub(super) problems: &'a mut Problems,
     pub(super) text: &'a str,
-    pub(super) roles: Roles<'a>,
+    pub(super) roles: TargetScope<'a>,
     /// Names of the groups of clients.
     pub(super) clients: &'a [String],
     pub(super) publishers: &'a [Publishers],
@@ -33,12 +33,12 @@ pub(super) struct Steps<'a> {
     pub(super) joining: BTreeSet<NodeId>,
 }
 
-impl Steps<'_> {
+impl StepChecker<'_> {
     pub(super) fn check(&mut self, tables: &[At<StepTable>]) -> Vec<Step> {
         let mut steps: Vec<Step> = Vec::new();
         for (position, table) in tables.iter().enumerate() {
             if let Some(step) = self.step(position, table) {
-                self.restarts_something(&step, &steps);
+                self.check_restart(&step, &steps);
                 steps.push(step);
             }
         }
@@ -47,7 +47,7 @@ impl Steps<'_> {
 
     fn step(&mut self, position: usize, at: &At<StepTable>) -> Option<Step> {
         let table = &at.value;
-        let begins = self.begins(at);
+        let begins = self.schedule(at);
         let lasts = self.range(&table.lasts);
         if let (Some(lasts), Field(Some(field))) = (lasts, &table.lasts)
             && lasts.max == Duration::ZERO
@@ -69,7 +69,7 @@ impl Steps<'_> {
                     | Action::RollingRestart { .. }
                     | Action::Operate { .. }
                     | Action::Trouble {
-                        trouble: Trouble::BitRot { .. } | Trouble::LoseFile { .. } | Trouble::BackUp,
+                        trouble: MachineFault::BitRot { .. } | MachineFault::LoseFile { .. } | MachineFault::BackUp,
                         ..
                     }
             )
@@ -77,7 +77,7 @@ impl Steps<'_> {
             let message = format!("`{}` does not accept `for`", action.kind());
             self.problems.add(&field.span, message, "this action ends by itself", Some("leave `for` out".into()));
         }
-        let Begins { at: begins, trigger, repeat } = begins?;
+        let StepSchedule { at: begins, trigger, repeat } = begins?;
         Some(Step {
             number: u32::try_from(position + 1).expect("the step number fits in u32"),
             line: line_of(self.text, at.span.start),
@@ -223,7 +223,7 @@ impl Steps<'_> {
         }
         if let Field(Some(at)) = disk_stall {
             let all = at.value.what.0.as_ref().is_some_and(|what| what.value.text == "all");
-            let what = if all { StallWhat::All } else { StallWhat::Sync };
+            let what = if all { StallScope::All } else { StallScope::Sync };
             return self.targets(&at.value.node).map(|node| Action::DiskStall { node, what });
         }
         if let Field(Some(at)) = disk_slow {
@@ -242,10 +242,10 @@ impl Steps<'_> {
         if span(heal).is_some() {
             return Some(Action::Heal);
         }
-        self.network(&at.value)
-            .or_else(|| self.machine(&at.value))
-            .or_else(|| self.client(&at.value))
-            .or_else(|| self.operator(&at.value))
+        self.network_action(&at.value)
+            .or_else(|| self.machine_action(&at.value))
+            .or_else(|| self.client_action(&at.value))
+            .or_else(|| self.operator_action(&at.value))
     }
 
     fn partition(&mut self, at: &At<PartitionTable>) -> Option<Partition<Vec<Target>>> {
@@ -274,19 +274,24 @@ impl Steps<'_> {
                     self.problems.add(&halves.span, "a partition needs at least two parts", "too few", Some(help));
                 }
                 let parts: Vec<Vec<Target>> = parts.into_iter().collect::<Option<_>>()?;
-                self.disjoint(&parts, &halves.span);
+                self.check_disjoint(&parts, &halves.span);
                 Some(Partition::Halves(parts))
             }
             (isolate, _) => {
                 let both = isolate.is_some() || other;
-                self.one_key_of(both, &at.span, "a partition", "`isolate`, `halves`, `bridge` or `ring`");
+                self.report_not_exactly_one_key(
+                    both,
+                    &at.span,
+                    "a partition",
+                    "`isolate`, `halves`, `bridge` or `ring`",
+                );
                 None
             }
         }
     }
 
     /// Reports a target that appears in two parts of a partition.
-    fn disjoint(&mut self, parts: &[Vec<Target>], span: &Range<usize>) {
+    fn check_disjoint(&mut self, parts: &[Vec<Target>], span: &Range<usize>) {
         let drawn = |target: &Target| matches!(target, Target::Any | Target::OneFollower(_));
         for (index, part) in parts.iter().enumerate() {
             let elsewhere = parts[index + 1..].iter().flatten();
@@ -320,7 +325,7 @@ impl Steps<'_> {
             (None, Some(client)) => Some(Reset::Client(self.group(client)?)),
             (node, _) => {
                 let both = node.is_some();
-                self.one_key_of(both, &at.span, "a reset", "`node` or `client`");
+                self.report_not_exactly_one_key(both, &at.span, "a reset", "`node` or `client`");
                 None
             }
         }
@@ -353,7 +358,7 @@ impl Steps<'_> {
         None
     }
 
-    pub(super) fn one_key_of(&mut self, both: bool, span: &Range<usize>, what: &str, keys: &str) {
+    pub(super) fn report_not_exactly_one_key(&mut self, both: bool, span: &Range<usize>, what: &str, keys: &str) {
         if both {
             let help = "write one step for each".to_owned();
             self.problems.add(span, format!("{what} needs exactly one of {keys}"), "more than one is set", Some(help));
@@ -362,7 +367,7 @@ impl Steps<'_> {
         }
     }
 
-    fn restarts_something(&mut self, step: &Step, before: &[Step]) {
+    fn check_restart(&mut self, step: &Step, before: &[Step]) {
         let takes_down = |earlier: &Step| {
             // Disk faults count too, because they can make a node exit.
             matches!(
@@ -371,7 +376,7 @@ impl Steps<'_> {
                     | Action::PowerLoss { .. }
                     | Action::Wipe { .. }
                     | Action::Operate { admin_action: AdminAction::RemoveMember, .. }
-                    | Action::Trouble { trouble: Trouble::DiskError(_), .. }
+                    | Action::Trouble { trouble: MachineFault::DiskError(_), .. }
             ) || matches!(&earlier.action, Action::Trouble { trouble, .. } if trouble.loses_data())
         };
         if matches!(step.action, Action::Restart { .. }) && !before.iter().any(takes_down) {
@@ -400,8 +405,8 @@ impl Steps<'_> {
         let at = field.0.as_ref()?;
         match text::duration_range(&at.value.0) {
             Ok(spread) => Some(spread),
-            Err(wrong) => {
-                self.problems.add(&at.span, "invalid duration", wrong.what, Some(wrong.help));
+            Err(error) => {
+                self.problems.add(&at.span, "invalid duration", error.label, Some(error.help));
                 None
             }
         }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::{
     Placement, Scenario, Spread,
     check::Checker,
-    target::Roles,
+    target::TargetScope,
     values::{At, DurationRangeText, Field, Name, TargetText, names},
     write::{line, list, quoted, times},
 };
@@ -51,14 +51,14 @@ pub(super) struct SubscribersTable {
 }
 
 impl Checker<'_> {
-    pub(super) fn subscribers(&mut self, table: &SubscribersTable, roles: Roles<'_>) -> Subscribers {
+    pub(super) fn subscribers(&mut self, table: &SubscribersTable, roles: TargetScope<'_>) -> Subscribers {
         let kinds: Vec<Kind> = table.kinds.iter().filter_map(|at| Kind::from_name(&at.value.text)).collect();
         let stay = Spread { min: Duration::from_millis(500), max: Duration::from_secs(4) };
         Subscribers {
             name: self.name(&table.name, "a group of clients"),
             count: table.count.or(1),
             kinds: if kinds.is_empty() { Kind::ALL.to_vec() } else { kinds },
-            stay: self.times(&table.stay, stay, (Duration::from_millis(10), Duration::from_secs(3_600))),
+            stay: self.duration_range(&table.stay, stay, (Duration::from_millis(10), Duration::from_secs(3_600))),
             rate: table.rate.or(20.0),
             node: self.placement(&table.node, roles),
         }

@@ -30,23 +30,23 @@ pub enum Target {
 }
 
 /// The targets that take a queue name, as in `leader:Q`.
-const OF_QUEUE: [&str; 4] = ["leader", "followers", "one-follower", "one-learner"];
+const QUEUE_ROLES: [&str; 4] = ["leader", "followers", "one-follower", "one-learner"];
 /// The targets that take no argument.
-const ALONE: [&str; 5] = ["majority", "minority", "all", "any", "spare"];
+const KEYWORDS: [&str; 5] = ["majority", "minority", "all", "any", "spare"];
 
 /// The queues and nodes that targets can refer to in a scenario.
 #[derive(Clone, Copy)]
-pub(super) struct Roles<'a> {
+pub(super) struct TargetScope<'a> {
     pub(super) queues: &'a [Queue],
     pub(super) nodes: u64,
     pub(super) spares: u64,
 }
 
-impl Roles<'_> {
+impl TargetScope<'_> {
     /// Parses a target. Reports a problem and returns `None` if it is invalid.
     pub(super) fn target(&self, text: &str, span: &Range<usize>, problems: &mut Problems) -> Option<Target> {
         if let Some((role, queue)) = text.split_once(':') {
-            return self.of_queue(text, role, queue, span, problems);
+            return self.queue_role(text, role, queue, span, problems);
         }
         if let Some(number) = text.strip_prefix('n').and_then(|number| number.parse::<u64>().ok()) {
             if (1..=self.nodes + self.spares).contains(&number) {
@@ -80,7 +80,7 @@ impl Roles<'_> {
         }
     }
 
-    fn of_queue(
+    fn queue_role(
         &self,
         text: &str,
         role: &str,
@@ -88,7 +88,7 @@ impl Roles<'_> {
         span: &Range<usize>,
         problems: &mut Problems,
     ) -> Option<Target> {
-        if !OF_QUEUE.contains(&role) {
+        if !QUEUE_ROLES.contains(&role) {
             problems.add(span, format!("unknown target `{text}`"), "not a target", Some(self.help(text)));
             return None;
         }
@@ -118,13 +118,14 @@ impl Roles<'_> {
 
     fn help(&self, text: &str) -> String {
         let queues = self.queues.iter().map(|queue| queue.name.as_str());
-        let of_queue: Vec<String> = queues.flat_map(|queue| OF_QUEUE.map(|role| format!("{role}:{queue}"))).collect();
+        let of_queue: Vec<String> =
+            queues.flat_map(|queue| QUEUE_ROLES.map(|role| format!("{role}:{queue}"))).collect();
         let nodes: Vec<String> = (1..=self.nodes).map(|number| format!("n{number}")).collect();
-        let known = of_queue.iter().chain(&nodes).map(String::as_str).chain(ALONE);
+        let known = of_queue.iter().chain(&nodes).map(String::as_str).chain(KEYWORDS);
         match closest(text, known) {
             Some(name) => format!("did you mean `{name}`?"),
             // The text may be a role without its `:QUEUE` suffix.
-            None => match (closest(text, OF_QUEUE), self.queues.first()) {
+            None => match (closest(text, QUEUE_ROLES), self.queues.first()) {
                 (Some(role), Some(queue)) => format!("did you mean `{role}:{}`?", queue.name),
                 _ => "targets are leader:Q, followers:Q, one-follower:Q, one-learner:Q, majority, minority, all, any, \
                       spare, n1"

@@ -8,15 +8,15 @@ use super::{Comparison, Limit, Metric, Spread};
 
 /// The error for a string that cannot be parsed as a value.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Wrong {
+pub struct ValueError {
     /// The text shown under the highlighted source span.
-    pub what: String,
+    pub label: String,
     pub help: String,
 }
 
-impl Wrong {
-    fn new(what: impl Into<String>, help: impl Into<String>) -> Self {
-        Self { what: what.into(), help: help.into() }
+impl ValueError {
+    fn new(label: impl Into<String>, help: impl Into<String>) -> Self {
+        Self { label: label.into(), help: help.into() }
     }
 }
 
@@ -38,45 +38,45 @@ const SIZE_UNITS: [(&str, &[&str], u64); 4] = [
 ];
 
 /// Parses a duration such as `5s` or `1.5ms`. The maximum is one year.
-pub(crate) fn duration(text: &str) -> Result<Duration, Wrong> {
+pub(crate) fn duration(text: &str) -> Result<Duration, ValueError> {
     let nanos = quantity(text, "duration", "5s", &TIME_UNITS, "ns, us, ms, s, min, h")?;
     if nanos > 365.0 * 24.0 * 3_600e9 {
-        return Err(Wrong::new("more than a year", "write a shorter duration"));
+        return Err(ValueError::new("more than a year", "write a shorter duration"));
     }
     Ok(Duration::from_nanos(nanos.round() as u64))
 }
 
 /// Parses a wall-clock time budget such as `90s`, `10m` or `1h`. Unlike [`duration`], it accepts `m` for minutes.
-pub fn budget(text: &str) -> Result<Duration, Wrong> {
+pub fn budget(text: &str) -> Result<Duration, ValueError> {
     let minutes = text.strip_suffix('m').filter(|number| number.parse::<f64>().is_ok());
     duration(&minutes.map_or(text.to_owned(), |minutes| format!("{minutes}min")))
 }
 
 /// Parses a duration or a range, such as `5s` or `1ms..15ms`.
-pub(super) fn duration_range(text: &str) -> Result<Spread<Duration>, Wrong> {
+pub(super) fn duration_range(text: &str) -> Result<Spread<Duration>, ValueError> {
     range(text, duration)
 }
 
 /// Parses a size or a range, such as `1KiB` or `64B..4KiB`, into bytes.
-pub(super) fn size_range(text: &str) -> Result<Spread<u64>, Wrong> {
+pub(super) fn size_range(text: &str) -> Result<Spread<u64>, ValueError> {
     range(text, bytes)
 }
 
 /// Parses a size such as `1KiB` into bytes. The error is a single line that includes the help text.
-pub fn bytes_of(text: &str) -> Result<u64, String> {
-    bytes(text).map_err(|wrong| format!("{}: {}", wrong.what, wrong.help))
+pub fn parse_size(text: &str) -> Result<u64, String> {
+    bytes(text).map_err(|error| format!("{}: {}", error.label, error.help))
 }
 
-fn bytes(text: &str) -> Result<u64, Wrong> {
+fn bytes(text: &str) -> Result<u64, ValueError> {
     let bytes = quantity(text, "size", "1KiB", &SIZE_UNITS, "B, KiB, MiB, GiB")?;
     if bytes.fract() != 0.0 {
-        return Err(Wrong::new("not a whole number of bytes", "write a whole number, such as `512B`"));
+        return Err(ValueError::new("not a whole number of bytes", "write a whole number, such as `512B`"));
     }
     Ok(bytes as u64)
 }
 
 /// Parses a limit for `metric`, such as `< 400ms`, or `> 100` for a throughput.
-pub fn limit(metric: Metric, text: &str) -> Result<(Comparison, Limit), Wrong> {
+pub fn limit(metric: Metric, text: &str) -> Result<(Comparison, Limit), ValueError> {
     let operators = [
         ("<=", Comparison::LessOrEqual),
         (">=", Comparison::GreaterOrEqual),
@@ -86,47 +86,56 @@ pub fn limit(metric: Metric, text: &str) -> Result<(Comparison, Limit), Wrong> {
     let example = metric.example();
     let found = operators.iter().find_map(|(sign, comparison)| Some((text.trim().strip_prefix(sign)?, *comparison)));
     let Some((value, comparison)) = found else {
-        return Err(Wrong::new("a limit begins with <, <=, > or >=", format!("write `\"{example}\"`")));
+        return Err(ValueError::new("a limit begins with <, <=, > or >=", format!("write `\"{example}\"`")));
     };
     let value = value.trim();
-    let wrong = |what: &str| Wrong::new(what, format!("write `\"{example}\"`"));
+    let error = |what: &str| ValueError::new(what, format!("write `\"{example}\"`"));
     let limit = match metric {
         Metric::ThroughputMin => match value.parse::<f64>() {
             Ok(number) if number.is_finite() && number >= 0.0 => Limit::PerSecond(number),
-            _ => return Err(wrong("expected messages per second, a plain number")),
+            _ => return Err(error("expected messages per second, a plain number")),
         },
         Metric::DiskMax | Metric::MemoryMax => Limit::Bytes(bytes(value)?),
         Metric::QueueDepthMax => {
             let number = value.strip_suffix("messages").unwrap_or(value).trim_end();
-            Limit::Messages(number.parse().map_err(|_| wrong("expected a number of messages"))?)
+            Limit::Messages(number.parse().map_err(|_| error("expected a number of messages"))?)
         }
         _ => Limit::Time(duration(value)?),
     };
     Ok((comparison, limit))
 }
 
-fn range<T: Copy + PartialOrd>(text: &str, one: impl Fn(&str) -> Result<T, Wrong>) -> Result<Spread<T>, Wrong> {
+fn range<T: Copy + PartialOrd>(
+    text: &str,
+    parse: impl Fn(&str) -> Result<T, ValueError>,
+) -> Result<Spread<T>, ValueError> {
     let Some((min, max)) = text.split_once("..") else {
-        return one(text).map(Spread::exactly);
+        return parse(text).map(Spread::exactly);
     };
     // Accept `..=` as a synonym of `..`.
-    let spread = Spread { min: one(min.trim())?, max: one(max.trim_start_matches('=').trim())? };
+    let spread = Spread { min: parse(min.trim())?, max: parse(max.trim_start_matches('=').trim())? };
     if spread.min > spread.max {
         let help = format!("write `\"{}..{}\"`", max.trim(), min.trim());
-        return Err(Wrong::new("the range ends before it begins", help));
+        return Err(ValueError::new("the range ends before it begins", help));
     }
     Ok(spread)
 }
 
 /// Parses a number with a unit and converts it to the smallest unit.
-fn quantity(text: &str, what: &str, example: &str, units: &[(&str, &[&str], u64)], known: &str) -> Result<f64, Wrong> {
+fn quantity(
+    text: &str,
+    what: &str,
+    example: &str,
+    units: &[(&str, &[&str], u64)],
+    known: &str,
+) -> Result<f64, ValueError> {
     let end = text.find(|c: char| !(c.is_ascii_digit() || c == '.')).unwrap_or(text.len());
     let (digits, unit) = text.split_at(end);
     if digits.is_empty() && unit.trim_start().starts_with('-') {
-        return Err(Wrong::new(format!("a {what} cannot be negative"), format!("write `\"{example}\"`")));
+        return Err(ValueError::new(format!("a {what} cannot be negative"), format!("write `\"{example}\"`")));
     }
     let Ok(number) = digits.parse::<f64>() else {
-        return Err(Wrong::new(
+        return Err(ValueError::new(
             format!("a {what} is a number and a unit ({known})"),
             format!("write it like `\"{example}\"`"),
         ));
@@ -136,19 +145,25 @@ fn quantity(text: &str, what: &str, example: &str, units: &[(&str, &[&str], u64)
     }
     let spelled = unit.trim().to_lowercase();
     if spelled.is_empty() && what == "size" && number == 0.0 {
-        return Err(Wrong::new("a size must be above 0 and have a unit", format!("write it like `\"{example}\"`")));
+        return Err(ValueError::new(
+            "a size must be above 0 and have a unit",
+            format!("write it like `\"{example}\"`"),
+        ));
     }
     if spelled.is_empty() {
         let (small, large) = if what == "duration" { ("ms", "s") } else { ("B", "KiB") };
-        return Err(Wrong::new("the unit is missing", format!("write `\"{digits}{large}\"` or `\"{digits}{small}\"`")));
+        return Err(ValueError::new(
+            "the unit is missing",
+            format!("write `\"{digits}{large}\"` or `\"{digits}{small}\"`"),
+        ));
     }
     let meant = units.iter().find(|(name, others, _)| spelled == name.to_lowercase() || others.contains(&&*spelled));
     match meant {
-        Some((name, _, _)) => Err(Wrong::new(
+        Some((name, _, _)) => Err(ValueError::new(
             format!("unsupported spelling of a {what} unit (units: {known})"),
             format!("write `\"{digits}{name}\"`"),
         )),
-        None => Err(Wrong::new(
+        None => Err(ValueError::new(
             format!("unknown unit `{}` (units: {known})", unit.trim()),
             format!("write it like `\"{example}\"`"),
         )),
@@ -168,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_budget_may_be_written_in_minutes_of_one_letter() {
+    fn a_budget_accepts_m_for_minutes() {
         assert_eq!(budget("10m"), Ok(Duration::from_secs(600)));
         assert_eq!(budget("10min"), Ok(Duration::from_secs(600)));
         assert_eq!(budget("90s"), Ok(Duration::from_secs(90)));
@@ -176,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_meant_by_a_wrong_duration_is_suggested() {
+    fn an_invalid_duration_gets_a_suggestion() {
         for (text, help) in [
             ("5 sec", "write `\"5s\"`"),
             ("5 s", "write `\"5s\"`"),
@@ -187,7 +202,7 @@ mod tests {
             ("-5s", "write `\"5s\"`"),
             ("soon", "write it like `\"5s\"`"),
         ] {
-            assert_eq!(duration(text).map_err(|wrong| wrong.help), Err(help.to_owned()), "{text}");
+            assert_eq!(duration(text).map_err(|error| error.help), Err(help.to_owned()), "{text}");
         }
     }
 
@@ -196,15 +211,15 @@ mod tests {
         let spread = Spread { min: Duration::from_millis(1), max: Duration::from_millis(15) };
         assert_eq!(duration_range("1ms..15ms"), Ok(spread));
         assert_eq!(duration_range("1ms ..= 15ms"), Ok(spread));
-        assert_eq!(duration_range("2s..1s").map_err(|wrong| wrong.help), Err("write `\"1s..2s\"`".to_owned()));
+        assert_eq!(duration_range("2s..1s").map_err(|error| error.help), Err("write `\"1s..2s\"`".to_owned()));
     }
 
     #[test]
     fn sizes_are_whole_bytes() {
         assert_eq!(size_range("1KiB"), Ok(Spread::exactly(1024)));
         assert_eq!(size_range("0.5KiB"), Ok(Spread::exactly(512)));
-        assert_eq!(size_range("1kb").map_err(|wrong| wrong.help), Err("write `\"1KiB\"`".to_owned()));
-        assert_eq!(size_range("100").map_err(|wrong| wrong.help), Err("write `\"100KiB\"` or `\"100B\"`".to_owned()));
+        assert_eq!(size_range("1kb").map_err(|error| error.help), Err("write `\"1KiB\"`".to_owned()));
+        assert_eq!(size_range("100").map_err(|error| error.help), Err("write `\"100KiB\"` or `\"100B\"`".to_owned()));
     }
 
     #[test]

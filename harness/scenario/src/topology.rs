@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
-    Admins, Binding, Exchange, ExchangeKind, Habits, Publishers, Request, Routing, Scenario, Way,
+    Admins, Binding, BindingPath, ConsumerBehavior, Exchange, ExchangeKind, Publishers, Request, Routing, Scenario,
     check::{Checker, named},
     file::{AdminsTable, BindingTable, ClusterTable, ExchangeTable, PublishersTable},
-    target::Roles,
+    target::TargetScope,
     values::{At, DurationText, Field},
 };
 
@@ -17,7 +17,7 @@ impl Scenario {
         let declare = self.publishers.iter().map(|group| group.declare);
         let declare = declare.chain(self.consumers.iter().map(|group| group.declare));
         let mut declare = declare.chain(self.getters.iter().map(|group| group.declare));
-        let habits = |habits: &Habits| habits.cancel_every.is_some() || habits.forward.is_some();
+        let habits = |habits: &ConsumerBehavior| habits.cancel_every.is_some() || habits.forward.is_some();
         self.consumers.iter().any(|group| habits(&group.habits) || !group.also.is_empty())
             || !self.exchanges.is_empty()
             || self.queues.iter().any(|queue| queue.rules.dead_letters.is_some())
@@ -27,7 +27,7 @@ impl Scenario {
 }
 
 /// The exchanges that every broker predeclares.
-const OWN: [(&str, ExchangeKind); 5] = [
+const BUILTIN_EXCHANGES: [(&str, ExchangeKind); 5] = [
     ("amq.direct", ExchangeKind::Direct),
     ("amq.fanout", ExchangeKind::Fanout),
     ("amq.topic", ExchangeKind::Topic),
@@ -36,24 +36,25 @@ const OWN: [(&str, ExchangeKind); 5] = [
 ];
 
 /// Returns the type of the built-in exchange `name`, if there is one.
-pub(super) fn own_kind(name: &str) -> Option<ExchangeKind> {
-    OWN.iter().find(|(own, _)| *own == name).map(|(_, kind)| *kind)
+pub(super) fn builtin_exchange_kind(name: &str) -> Option<ExchangeKind> {
+    BUILTIN_EXCHANGES.iter().find(|(builtin, _)| *builtin == name).map(|(_, kind)| *kind)
 }
 
 impl Checker<'_> {
     /// Validates an exchange. `earlier` holds the exchanges defined before it, which are the only ones that it may
     /// route to.
     pub(super) fn exchange(&mut self, table: &ExchangeTable, queues: &[&str], earlier: &[Exchange]) -> Exchange {
-        let name = self.name_there(&table.name, "an exchange");
+        let name = self.amqp_name(&table.name, "an exchange");
         let kind = named(&table.kind, |name| ExchangeKind::from_name(name).ok()).unwrap_or(ExchangeKind::Direct);
         if name.starts_with("amq.")
-            && own_kind(&name) != Some(kind)
+            && builtin_exchange_kind(&name) != Some(kind)
             && let Field(Some(at)) = &table.name
         {
-            let (message, help) = match own_kind(&name) {
-                Some(own) => {
-                    (format!("`{name}` is a {} exchange", own.name()), format!("write `type = \"{}\"`", own.name()))
-                }
+            let (message, help) = match builtin_exchange_kind(&name) {
+                Some(builtin) => (
+                    format!("`{name}` is a {} exchange", builtin.name()),
+                    format!("write `type = \"{}\"`", builtin.name()),
+                ),
                 None => (format!("`{name}` is a reserved exchange name"), "choose another name".to_owned()),
             };
             self.problems.add(&at.span, message, "the prefix `amq.` is reserved for built-in exchanges", Some(help));
@@ -65,15 +66,15 @@ impl Checker<'_> {
             match &table.value.exchange {
                 Field(None) => bindings.push(binding),
                 next @ Field(Some(_)) => {
-                    let Some((next, reached)) = self.next_exchange(next, earlier) else { continue };
-                    let way = Way::Exchange(next);
+                    let Some((next, reached)) = self.destination_exchange(next, earlier) else { continue };
+                    let way = BindingPath::Exchange(next);
                     bindings.extend(reached.into_iter().map(|queue| Binding { queue, way, ..binding.clone() }));
                 }
             }
         }
-        let alternate = self.next_exchange(&table.alternate, earlier);
-        let otherwise = alternate.iter().flat_map(|(_, reached)| reached);
-        bindings.extend(otherwise.map(|queue| Binding { way: Way::Alternate, ..Binding::of(*queue) }));
+        let alternate = self.destination_exchange(&table.alternate, earlier);
+        let via_alternate = alternate.iter().flat_map(|(_, reached)| reached);
+        bindings.extend(via_alternate.map(|queue| Binding { way: BindingPath::Alternate, ..Binding::of(*queue) }));
         let alternate = alternate.map(|(next, _)| next);
         Exchange {
             name,
@@ -86,7 +87,11 @@ impl Checker<'_> {
     }
 
     /// Looks up a destination exchange. Returns its index and the queues reachable from it.
-    fn next_exchange(&mut self, field: &Field<String>, earlier: &[Exchange]) -> Option<(usize, BTreeSet<usize>)> {
+    fn destination_exchange(
+        &mut self,
+        field: &Field<String>,
+        earlier: &[Exchange],
+    ) -> Option<(usize, BTreeSet<usize>)> {
         let Field(Some(at)) = field else { return None };
         let Some(next) = earlier.iter().position(|exchange| exchange.name == at.value) else {
             let message = format!("no exchange `{}` is defined before this one", at.value);
@@ -140,7 +145,7 @@ impl Checker<'_> {
         };
         let wanted = Routing { key, headers: headers.clone() };
         let any = matching.0.as_ref().is_some_and(|at| at.value.text == "any");
-        Binding { queue: self.queue(queue, queues), wanted, any, way: Way::Straight }
+        Binding { queue: self.queue(queue, queues), wanted, any, way: BindingPath::Straight }
     }
 
     /// Returns the routing key and headers of a publisher group, and reports options that conflict with them.
@@ -162,7 +167,7 @@ impl Checker<'_> {
     }
 
     /// Reports publishers whose messages cannot reach their queue before the final drain ends.
-    pub(super) fn ways(&mut self, tables: &[At<PublishersTable>], scenario: &Scenario) {
+    pub(super) fn check_publisher_routes(&mut self, tables: &[At<PublishersTable>], scenario: &Scenario) {
         for (At { value: table, span }, group) in tables.iter().zip(&scenario.publishers) {
             let Publishers { queue, exchange, routing, delay, .. } = group;
             let index = exchange.unwrap_or_default();
@@ -189,11 +194,12 @@ impl Checker<'_> {
                 let message = format!("`{}` would never publish", group.name);
                 self.problems.add(&at.span, message, "publishing has ended by this time", Some(help));
             }
-            let Some(exchange) = exchange.filter(|exchange| exchange.routes_by_more() || routing.key.is_some()) else {
+            let Some(exchange) = exchange.filter(|exchange| exchange.has_custom_routing() || routing.key.is_some())
+            else {
                 continue;
             };
             let key = scenario.routing_key(routing, *queue);
-            let reached = scenario.taken_by(index, &key, &routing.headers);
+            let reached = scenario.matching_bindings(index, &key, &routing.headers);
             if !reached.iter().any(|(of, _)| of.0 as usize == *queue) {
                 let what = match exchange.kind {
                     ExchangeKind::Headers => "these headers".to_owned(),
@@ -208,7 +214,7 @@ impl Checker<'_> {
     }
 
     /// Reports admins that would delete or rebind a queue or exchange that other routes depend on.
-    pub(super) fn left_alone(&mut self, tables: &[At<AdminsTable>], scenario: &Scenario) {
+    pub(super) fn check_admin_targets(&mut self, tables: &[At<AdminsTable>], scenario: &Scenario) {
         for (At { value: table, .. }, group) in tables.iter().zip(&scenario.admins) {
             let (Field(Some(at)), Some(exchange)) = (&table.exchange, group.exchange) else { continue };
             let Exchange { name, delayed, .. } = &scenario.exchanges[exchange];
@@ -217,8 +223,9 @@ impl Checker<'_> {
                 let help = "let admins delete another exchange".to_owned();
                 self.problems.add(&at.span, format!("`{name}` cannot be deleted"), label, Some(help));
             }
-            let on = scenario.exchanges[exchange].bindings.iter().any(|binding| binding.way != Way::Straight);
-            if group.requests.iter().any(|request| request.binds()) && (on || scenario.is_sent_to(exchange)) {
+            let forwards =
+                scenario.exchanges[exchange].bindings.iter().any(|binding| binding.way != BindingPath::Straight);
+            if group.requests.iter().any(|request| request.binds()) && (forwards || scenario.is_sent_to(exchange)) {
                 let message = format!("`{}` is part of an exchange-to-exchange or dead-letter route", at.value);
                 let help = "choose an exchange that only routes from clients directly to queues".to_owned();
                 self.problems.add(&at.span, message, "its bindings must stay as they are", Some(help));
@@ -226,7 +233,9 @@ impl Checker<'_> {
         }
         for (At { value: table, .. }, group) in tables.iter().zip(&scenario.admins) {
             let deletes = group.requests.iter().any(|request| request.deletes());
-            if let (true, Field(Some(at)), Some(exchange)) = (deletes, &table.queue, scenario.straying(group.queue)) {
+            if let (true, Field(Some(at)), Some(exchange)) =
+                (deletes, &table.queue, scenario.exchange_with_alternate_for(group.queue))
+            {
                 let message = format!("deleting `{}` would divert its messages", at.value);
                 let label = format!("`{}` would send them to its alternate exchange", exchange.name);
                 let help = "use `purge`, or delete another queue".to_owned();
@@ -236,7 +245,7 @@ impl Checker<'_> {
     }
 
     /// Reports a remaining `definitions` key. The key is expanded only when the scenario is loaded from a file.
-    pub(super) fn unread(&mut self, table: &ClusterTable) {
+    pub(super) fn check_definitions_expanded(&mut self, table: &ClusterTable) {
         if let Field(Some(at)) = &table.definitions {
             let help = "save the scenario as a file next to the definitions, and pass its path".to_owned();
             let message = format!("`{}` was not read", at.value);
@@ -254,7 +263,7 @@ impl Checker<'_> {
         table: &AdminsTable,
         queues: &[&str],
         exchanges: &[Exchange],
-        roles: Roles<'_>,
+        roles: TargetScope<'_>,
     ) -> Admins {
         let requests: Vec<Request> =
             table.requests.iter().filter_map(|at| Request::from_name(&at.value.text)).collect();
@@ -275,7 +284,7 @@ impl Checker<'_> {
             exchange,
             rate: self.rate(&table.rate),
             requests,
-            until: self.until(&table.until),
+            until: self.load_offset(&table.until),
             node: self.placement(&table.node, roles),
         }
     }
@@ -296,12 +305,16 @@ impl Checker<'_> {
     }
 
     /// Parses an optional time relative to the start of the load, such as `start` or `until`.
-    pub(super) fn until(&mut self, field: &Field<DurationText>) -> Option<Duration> {
-        self.within(field, (Duration::from_millis(1), Duration::from_secs(86_400)))
+    pub(super) fn load_offset(&mut self, field: &Field<DurationText>) -> Option<Duration> {
+        self.optional_duration(field, (Duration::from_millis(1), Duration::from_secs(86_400)))
     }
 
     /// Parses an optional duration that must be within `bounds`.
-    pub(super) fn within(&mut self, field: &Field<DurationText>, bounds: (Duration, Duration)) -> Option<Duration> {
-        field.0.is_some().then(|| self.times(field, super::Spread::exactly(bounds.0), bounds).min)
+    pub(super) fn optional_duration(
+        &mut self,
+        field: &Field<DurationText>,
+        bounds: (Duration, Duration),
+    ) -> Option<Duration> {
+        field.0.is_some().then(|| self.duration_range(field, super::Spread::exactly(bounds.0), bounds).min)
     }
 }

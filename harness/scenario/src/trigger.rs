@@ -8,7 +8,7 @@ use warren_platform::NodeId;
 use super::{
     Spread,
     step_table::{AfterTable, StepTable},
-    steps::Steps,
+    steps::StepChecker,
     text,
     values::{At, EventText, Field},
 };
@@ -17,14 +17,14 @@ use super::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trigger {
     /// The counter has reached this value, counted from the start of the run.
-    Reached(Tally, u64),
+    Reached(MessageCounter, u64),
     /// The event has occurred since the start of the load.
-    Happened(Happening),
+    Happened(TriggerEvent),
 }
 
 /// A message counter, summed over all clients and queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Tally {
+pub enum MessageCounter {
     /// Publishes written to a socket.
     Published,
     /// Publishes whose confirm reached the publisher.
@@ -35,7 +35,7 @@ pub enum Tally {
     Acked,
 }
 
-impl Tally {
+impl MessageCounter {
     pub const ALL: [Self; 4] = [Self::Published, Self::Confirmed, Self::Delivered, Self::Acked];
 
     /// The key in scenario files.
@@ -51,7 +51,7 @@ impl Tally {
 
 /// An event that can trigger a step. Queues are indices into [`super::Scenario::queues`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Happening {
+pub enum TriggerEvent {
     /// A different node became the leader of the queue.
     LeaderChanged(usize),
     /// The queue delivered a message with the redelivered flag.
@@ -69,7 +69,7 @@ pub enum Happening {
 }
 
 /// The syntax and description of each event that `when` accepts.
-pub const HAPPENINGS: [(&str, &str); 7] = [
+pub const TRIGGER_EVENTS: [(&str, &str); 7] = [
     ("leader-changed:QUEUE", "a different node becomes the leader of the queue"),
     ("redelivered:QUEUE", "the queue delivers a message with the redelivered flag"),
     ("snapshot-installed:QUEUE", "a replica of the queue receives a snapshot from its leader"),
@@ -79,9 +79,9 @@ pub const HAPPENINGS: [(&str, &str); 7] = [
     ("reconnected:CLIENTS", "a client of the group reconnects after losing its connection"),
 ];
 
-const OF_QUEUE: [&str; 4] = ["leader-changed", "redelivered", "snapshot-installed", "compacted"];
-const OF_NODE: [&str; 2] = ["down", "restarted"];
-const OF_CLIENT: &str = "reconnected";
+const QUEUE_EVENTS: [&str; 4] = ["leader-changed", "redelivered", "snapshot-installed", "compacted"];
+const NODE_EVENTS: [&str; 2] = ["down", "restarted"];
+const CLIENT_EVENT: &str = "reconnected";
 
 /// The schedule of a repeated step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,16 +98,16 @@ pub struct Repeat {
 const REPETITIONS_MAX: u128 = 1000;
 
 /// The start time, trigger and repetition of a step.
-pub(super) struct Begins {
+pub(super) struct StepSchedule {
     /// The start time, relative to the start of the load or to the trigger.
     pub(super) at: Spread<Duration>,
     pub(super) trigger: Option<Trigger>,
     pub(super) repeat: Option<Repeat>,
 }
 
-impl Steps<'_> {
+impl StepChecker<'_> {
     /// Parses the start condition of a step. Reports a problem and returns `None` if it is invalid.
-    pub(super) fn begins(&mut self, step: &At<StepTable>) -> Option<Begins> {
+    pub(super) fn schedule(&mut self, step: &At<StepTable>) -> Option<StepSchedule> {
         let StepTable { at, after, when, delay, every, count, until, .. } = &step.value;
         let given = [("at", span(at)), ("after", span(after)), ("when", span(when))];
         let mut given: Vec<(&str, &Range<usize>)> =
@@ -134,8 +134,8 @@ impl Steps<'_> {
             return None;
         }
         let trigger = match (after, when) {
-            (Field(Some(after)), _) => Some(self.reached(after)?),
-            (_, Field(Some(when))) => Some(self.happened(when)?),
+            (Field(Some(after)), _) => Some(self.count_trigger(after)?),
+            (_, Field(Some(when))) => Some(self.event_trigger(when)?),
             _ => None,
         };
         if let (Some(_), Field(Some(every))) = (&trigger, every) {
@@ -159,16 +159,16 @@ impl Steps<'_> {
             return None;
         }
         if trigger.is_some() {
-            let at = if delay.0.is_some() { self.in_time(delay)? } else { Spread::exactly(Duration::ZERO) };
-            return Some(Begins { at, trigger, repeat: None });
+            let at = if delay.0.is_some() { self.start_time(delay)? } else { Spread::exactly(Duration::ZERO) };
+            return Some(StepSchedule { at, trigger, repeat: None });
         }
         let Field(Some(field)) = every else {
-            return Some(Begins { at: self.in_time(at)?, trigger, repeat: None });
+            return Some(StepSchedule { at: self.start_time(at)?, trigger, repeat: None });
         };
         let every = self.range(every)?;
-        let at = if at.0.is_some() { self.in_time(at)? } else { every };
+        let at = if at.0.is_some() { self.start_time(at)? } else { every };
         let repeat = self.repeat(&step.value, at, every, &field.span)?;
-        Some(Begins { at, trigger, repeat: Some(repeat) })
+        Some(StepSchedule { at, trigger, repeat: Some(repeat) })
     }
 
     fn repeat(
@@ -193,8 +193,8 @@ impl Steps<'_> {
                     self.problems.add(&at.span, "`until` is after the end of the run", too_late(until), Some(help));
                     return None;
                 }
-                Err(wrong) => {
-                    self.problems.add(&at.span, "invalid duration", wrong.what, Some(wrong.help));
+                Err(error) => {
+                    self.problems.add(&at.span, "invalid duration", error.label, Some(error.help));
                     return None;
                 }
             },
@@ -227,7 +227,7 @@ impl Steps<'_> {
     }
 
     /// Parses a start time, and reports it if it can fall after the end of the load.
-    fn in_time(&mut self, field: &Field<super::values::DurationRangeText>) -> Option<Spread<Duration>> {
+    fn start_time(&mut self, field: &Field<super::values::DurationRangeText>) -> Option<Spread<Duration>> {
         let begins = self.range(field)?;
         if let Field(Some(at)) = field
             && begins.max >= self.run.duration
@@ -239,63 +239,65 @@ impl Steps<'_> {
         Some(begins)
     }
 
-    fn reached(&mut self, at: &At<AfterTable>) -> Option<Trigger> {
+    fn count_trigger(&mut self, at: &At<AfterTable>) -> Option<Trigger> {
         let AfterTable { published, confirmed, delivered, acked } = &at.value;
         let counts = [published, confirmed, delivered, acked];
-        let mut given =
-            Tally::ALL.into_iter().zip(counts).filter_map(|(tally, field)| Some((tally, field.0.as_ref()?)));
-        let (Some((tally, count)), None) = (given.next(), given.next()) else {
+        let mut given = MessageCounter::ALL
+            .into_iter()
+            .zip(counts)
+            .filter_map(|(counter, field)| Some((counter, field.0.as_ref()?)));
+        let (Some((counter, count)), None) = (given.next(), given.next()) else {
             let any = counts.iter().any(|field| field.0.is_some());
             let keys = "`published`, `confirmed`, `delivered` or `acked`";
-            self.one_key_of(any, &at.span, "`after`", keys);
+            self.report_not_exactly_one_key(any, &at.span, "`after`", keys);
             return None;
         };
-        Some(Trigger::Reached(tally, count.value))
+        Some(Trigger::Reached(counter, count.value))
     }
 
-    fn happened(&mut self, at: &At<EventText>) -> Option<Trigger> {
+    fn event_trigger(&mut self, at: &At<EventText>) -> Option<Trigger> {
         let text = at.value.as_ref();
-        let (event, whom) = text.split_once(':').unwrap_or((text, ""));
-        let happening = if OF_QUEUE.contains(&event) {
-            let queue = self.of_queue(at, event, whom)?;
+        let (event, subject) = text.split_once(':').unwrap_or((text, ""));
+        let trigger_event = if QUEUE_EVENTS.contains(&event) {
+            let queue = self.event_queue(at, event, subject)?;
             match event {
-                "leader-changed" => Happening::LeaderChanged(queue),
-                "redelivered" => Happening::Redelivered(queue),
-                "snapshot-installed" => Happening::SnapshotInstalled(queue),
-                _ => Happening::Compacted(queue),
+                "leader-changed" => TriggerEvent::LeaderChanged(queue),
+                "redelivered" => TriggerEvent::Redelivered(queue),
+                "snapshot-installed" => TriggerEvent::SnapshotInstalled(queue),
+                _ => TriggerEvent::Compacted(queue),
             }
-        } else if OF_NODE.contains(&event) {
-            let node = self.of_node(at, event, whom)?;
-            if event == "down" { Happening::Down(node) } else { Happening::Restarted(node) }
-        } else if event == OF_CLIENT {
-            let group = self.clients.iter().find(|name| *name == whom).cloned();
-            Happening::Reconnected(group.or_else(|| {
+        } else if NODE_EVENTS.contains(&event) {
+            let node = self.event_node(at, event, subject)?;
+            if event == "down" { TriggerEvent::Down(node) } else { TriggerEvent::Restarted(node) }
+        } else if event == CLIENT_EVENT {
+            let group = self.clients.iter().find(|name| *name == subject).cloned();
+            TriggerEvent::Reconnected(group.or_else(|| {
                 let known: Vec<&str> = self.clients.iter().map(String::as_str).collect();
-                self.nobody(at, "client", event, whom, &known)
+                self.report_unknown_subject(at, "client", event, subject, &known)
             })?)
         } else {
-            let known: Vec<&str> = OF_QUEUE.into_iter().chain(OF_NODE).chain([OF_CLIENT]).collect();
-            let help = match (closest(event, known.iter().copied()), whom) {
+            let known: Vec<&str> = QUEUE_EVENTS.into_iter().chain(NODE_EVENTS).chain([CLIENT_EVENT]).collect();
+            let help = match (closest(event, known.iter().copied()), subject) {
                 (Some(name), "") => {
                     format!("did you mean `{name}`, followed by `:` and a queue, node or client group?")
                 }
-                (Some(name), whom) => format!("did you mean `{name}:{whom}`?"),
+                (Some(name), subject) => format!("did you mean `{name}:{subject}`?"),
                 (None, _) => format!("known events: {}", known.join(", ")),
             };
             self.problems.add(&at.span, format!("unknown event `{event}`"), "not an event", Some(help));
             return None;
         };
-        Some(Trigger::Happened(happening))
+        Some(Trigger::Happened(trigger_event))
     }
 
-    fn of_queue(&mut self, at: &At<EventText>, event: &str, queue: &str) -> Option<usize> {
+    fn event_queue(&mut self, at: &At<EventText>, event: &str, queue: &str) -> Option<usize> {
         let names: Vec<&str> = self.roles.queues.iter().map(|queue| queue.name.as_str()).collect();
         let found = names.iter().position(|name| *name == queue);
-        found.or_else(|| self.nobody(at, "queue", event, queue, &names))
+        found.or_else(|| self.report_unknown_subject(at, "queue", event, queue, &names))
     }
 
     /// Parses the node of an event. Returns `Some(None)` for `any`, and `None` for an unknown node.
-    fn of_node(&mut self, at: &At<EventText>, event: &str, node: &str) -> Option<Option<NodeId>> {
+    fn event_node(&mut self, at: &At<EventText>, event: &str, node: &str) -> Option<Option<NodeId>> {
         if node == "any" {
             return Some(None);
         }
@@ -306,20 +308,27 @@ impl Steps<'_> {
             None => {
                 let names: Vec<String> = (1..=nodes).map(|node| format!("n{node}")).collect();
                 let known: Vec<&str> = names.iter().map(String::as_str).chain(["any"]).collect();
-                self.nobody(at, "node", event, node, &known)
+                self.report_unknown_subject(at, "node", event, node, &known)
             }
         }
     }
 
-    fn nobody<T>(&mut self, at: &At<EventText>, what: &str, event: &str, whom: &str, known: &[&str]) -> Option<T> {
-        let help = match (closest(whom, known.iter().copied()), known) {
+    fn report_unknown_subject<T>(
+        &mut self,
+        at: &At<EventText>,
+        what: &str,
+        event: &str,
+        subject: &str,
+        known: &[&str],
+    ) -> Option<T> {
+        let help = match (closest(subject, known.iter().copied()), known) {
             (Some(name), _) => format!("did you mean `{event}:{name}`?"),
-            (None, [first, ..]) if whom.is_empty() => format!("did you mean `{event}:{first}`?"),
-            (None, known) => suggestion(whom, known),
+            (None, [first, ..]) if subject.is_empty() => format!("did you mean `{event}:{first}`?"),
+            (None, known) => suggestion(subject, known),
         };
-        let (message, label) = match whom {
+        let (message, label) = match subject {
             "" => (format!("`{event}` needs a {what} name"), "the name is missing".to_owned()),
-            whom => (format!("unknown {what} `{whom}`"), format!("no such {what}")),
+            subject => (format!("unknown {what} `{subject}`"), format!("no such {what}")),
         };
         self.problems.add(&at.span, message, label, Some(help));
         None
@@ -336,11 +345,11 @@ mod tests {
     use crate::Scenario;
 
     #[test]
-    fn what_is_listed_to_wait_for_is_all_that_can_be_waited_for() {
-        let listed: Vec<&str> = HAPPENINGS.iter().filter_map(|(event, _)| event.split(':').next()).collect();
-        let known: Vec<&str> = OF_QUEUE.into_iter().chain(OF_NODE).chain([OF_CLIENT]).collect();
+    fn the_documented_events_match_the_parser() {
+        let listed: Vec<&str> = TRIGGER_EVENTS.iter().filter_map(|(event, _)| event.split(':').next()).collect();
+        let known: Vec<&str> = QUEUE_EVENTS.into_iter().chain(NODE_EVENTS).chain([CLIENT_EVENT]).collect();
         assert_eq!(listed, known);
-        for (event, _) in HAPPENINGS {
+        for (event, _) in TRIGGER_EVENTS {
             let event = event.replace("QUEUE", "q").replace("NODE", "any").replace("CLIENTS", "p");
             let text = format!(
                 "version = 1\nname = \"a\"\nrun = {{ duration = \"1s\" }}\ncluster = {{ nodes = 3 }}\n\

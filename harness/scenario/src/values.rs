@@ -122,8 +122,8 @@ impl Field<SizeText> {
                 problems.add(&at.span, "expected a single positive size", "must be above 0 and not a range", None);
                 None
             }
-            Err(wrong) => {
-                problems.add(&at.span, "invalid size", wrong.what, Some(wrong.help));
+            Err(error) => {
+                problems.add(&at.span, "invalid size", error.label, Some(error.help));
                 None
             }
         }
@@ -224,7 +224,7 @@ pub mod names {
     use warren_platform::Sabotage;
 
     use super::{
-        super::{ChannelEnd, ClientKind, ExchangeKind, Leave, OnCancel, PANIC, QueueKind, Request, SwarmKind},
+        super::{ChannelEnd, ClientKind, DisconnectMode, ExchangeKind, OnCancel, PANIC, QueueKind, Request, SwarmKind},
         Invariant, Names, Sometimes,
     };
 
@@ -251,7 +251,7 @@ pub mod names {
         OverflowName, "overflow", vec!["drop-head", "reject-publish", "reject-publish-dlx"];
         ExchangeTypeName, "exchange type", ExchangeKind::ALL.into_iter().map(ExchangeKind::name).collect();
         MatchName, "header match mode", vec!["all", "any"];
-        LeaveName, "disconnect mode", Leave::ALL.into_iter().map(Leave::name).collect();
+        LeaveName, "disconnect mode", DisconnectMode::ALL.into_iter().map(DisconnectMode::name).collect();
         OnCancelName, "cancel action", OnCancel::ALL.into_iter().map(OnCancel::name).collect();
         RequestName, "request", Request::ALL.into_iter().map(Request::name).collect();
         AckName, "ack mode", vec!["manual", "auto"];

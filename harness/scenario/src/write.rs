@@ -7,8 +7,8 @@ mod step;
 use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
 use super::{
-    AckMode, BACKLOG, BOUNDLESS, Binding, CONSUMER_TIMEOUT, ClientKind, ExchangeKind, Placement, Publishers, QueueKind,
-    SECTOR, Scenario, Spread, Take, Way, findings::STANDSTILL_MAX, repro::TEXT_HASH,
+    AckMode, AcquireMode, BACKLOG, Binding, BindingPath, CONSUMER_TIMEOUT, ClientKind, DISK_UNLIMITED, ExchangeKind,
+    Placement, Publishers, QueueKind, SECTOR, Scenario, Spread, findings::STANDSTILL_MAX, repro::TEXT_HASH,
 };
 
 impl Scenario {
@@ -127,7 +127,7 @@ impl Scenario {
         }
         let sync = (run.disk.sync != millis(1, 3)).then(|| format!("sync = {}", times(run.disk.sync)));
         let sector = (run.disk.sector != SECTOR).then(|| format!("sector = \"{}B\"", run.disk.sector));
-        let size = (run.disk.size != BOUNDLESS).then(|| format!("size = \"{}B\"", run.disk.size));
+        let size = (run.disk.size != DISK_UNLIMITED).then(|| format!("size = \"{}B\"", run.disk.size));
         let disk: Vec<String> = [sync, sector, size].into_iter().flatten().collect();
         if !disk.is_empty() {
             line(out, "disk", format!("{{ {} }}", disk.join(", ")));
@@ -149,7 +149,7 @@ impl Scenario {
             if let Some(alternate) = exchange.alternate {
                 line(out, "alternate", quoted(&self.exchanges[alternate].name));
             }
-            let own = exchange.bindings.iter().filter(|binding| binding.way != Way::Alternate);
+            let own = exchange.bindings.iter().filter(|binding| binding.way != BindingPath::Alternate);
             let (plain, others): (Vec<&Binding>, Vec<&Binding>) =
                 own.partition(|binding| **binding == Binding::of(binding.queue));
             if !plain.is_empty() {
@@ -167,7 +167,7 @@ impl Scenario {
 
     fn binding(&self, binding: &Binding) -> String {
         let mut fields = vec![match binding.way {
-            Way::Exchange(next) => format!("exchange = {}", quoted(&self.exchanges[next].name)),
+            BindingPath::Exchange(next) => format!("exchange = {}", quoted(&self.exchanges[next].name)),
             _ => format!("queue = {}", quoted(&self.queues[binding.queue].name)),
         }];
         fields.extend(binding.wanted.key.as_ref().map(|key| format!("key = {}", quoted(key))));
@@ -299,7 +299,7 @@ impl Scenario {
                 let names: Vec<String> = group.also.iter().map(|queue| quoted(&self.queues[*queue].name)).collect();
                 line(out, "also", format!("[{}]", names.join(", ")));
             }
-            self.write_habits(out, &group.habits);
+            self.write_consumer_behavior(out, &group.habits);
             self.write_placement(out, group.node);
         }
         for group in &self.getters {
@@ -314,7 +314,7 @@ impl Scenario {
         }
         for group in &self.lockers {
             head(out, "lockers", &group.name, group.count, group.queue);
-            if group.take == Take::Consume {
+            if group.take == AcquireMode::Consume {
                 line(out, "take", quoted("consume"));
             } else {
                 line(out, "retry", times(group.retry));
@@ -381,7 +381,7 @@ fn millis(min: u64, max: u64) -> Spread<Duration> {
 }
 
 /// Formats a duration in the largest unit that gives a whole number.
-pub(crate) fn length(duration: Duration) -> String {
+pub(crate) fn format_duration(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     let units = [(1_000_000_000, "s"), (1_000_000, "ms"), (1_000, "us"), (1, "ns")];
     let (size, unit) = units.into_iter().find(|(size, _)| nanos.is_multiple_of(*size)).unwrap_or((1, "ns"));
@@ -389,14 +389,14 @@ pub(crate) fn length(duration: Duration) -> String {
 }
 
 fn time(duration: Duration) -> String {
-    quoted(&length(duration))
+    quoted(&format_duration(duration))
 }
 
 pub(super) fn times(spread: Spread<Duration>) -> String {
     if spread.min == spread.max {
         return time(spread.min);
     }
-    quoted(&format!("{}..{}", length(spread.min), length(spread.max)))
+    quoted(&format!("{}..{}", format_duration(spread.min), format_duration(spread.max)))
 }
 
 fn sizes(spread: Spread<u64>) -> String {
@@ -411,7 +411,7 @@ mod tests {
     use super::*;
 
     /// Returns `scenario` with its source text, line numbers and spans cleared.
-    fn placeless(mut scenario: Scenario) -> Scenario {
+    fn without_source(mut scenario: Scenario) -> Scenario {
         scenario.text.clear();
         for step in &mut scenario.steps {
             (step.line, step.span) = (0, 0..0);
@@ -440,19 +440,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_to_the_same_scenario() {
+    fn shipped_scenarios_round_trip() {
         let shipped = shipped();
         assert!(shipped.len() > 10);
         for (name, scenario) in shipped {
             let text = scenario.to_toml();
             let again = Scenario::parse(&name, &text).unwrap_or_else(|problems| panic!("{text}\n{problems:?}"));
             // `to_toml` does not write the `[swarm]` table.
-            assert_eq!(placeless(again), placeless(Scenario { swarm: None, ..scenario }), "{name}");
+            assert_eq!(without_source(again), without_source(Scenario { swarm: None, ..scenario }), "{name}");
         }
     }
 
     #[test]
-    fn every_action_is_written_as_it_is_read() {
+    fn every_action_round_trips() {
         let text = r#"
 version = 1
 name = "actions"
@@ -513,13 +513,13 @@ text-hash = "fedcba9876543210"
         let written = scenario.to_toml();
         let again =
             Scenario::parse("actions.toml", &written).unwrap_or_else(|problems| panic!("{written}{problems:?}"));
-        assert_eq!(placeless(again), placeless(scenario));
+        assert_eq!(without_source(again), without_source(scenario));
     }
 
     #[test]
-    fn durations_are_written_in_the_largest_unit_that_has_them_whole() {
-        let written =
-            [5_000_000_000, 1_500_000_000, 250_000, 1_234_567].map(|nanos| length(Duration::from_nanos(nanos)));
+    fn durations_use_the_largest_exact_unit() {
+        let written = [5_000_000_000, 1_500_000_000, 250_000, 1_234_567]
+            .map(|nanos| format_duration(Duration::from_nanos(nanos)));
         assert_eq!(written, ["5s", "1500ms", "250us", "1234567ns"]);
     }
 }

@@ -14,6 +14,9 @@ use std::ops::Range;
 use ferret_scenario::Scenario;
 use ferret_text::problem::{Problem, Problems, suggestion};
 
+#[doc(hidden)]
+pub use crate::compat::filter::*;
+
 /// Maximum nesting depth of a filter. The limit prevents a stack overflow in the parser.
 const DEPTH_MAX: usize = 64;
 
@@ -38,7 +41,7 @@ pub enum Pattern {
 
 /// A syntax error in a filter, with its byte range.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mistake {
+pub struct FilterError {
     pub span: Range<usize>,
     /// The label shown under the caret.
     pub what: String,
@@ -50,15 +53,15 @@ impl Filter {
     ///
     /// # Errors
     /// Returns the first syntax error.
-    pub fn parse(text: &str) -> Result<Self, Mistake> {
+    pub fn parse(text: &str) -> Result<Self, FilterError> {
         let mut parser = Parser { text, at: 0, depth: 0 };
         let filter = parser.filter()?;
         match parser.peek() {
             None => Ok(filter),
-            Some(')') => Err(parser.wrong("no parenthesis is open here", Some("remove it"))),
+            Some(')') => Err(parser.error_here("no parenthesis is open here", Some("remove it"))),
             Some(_) => {
                 let help = "join two conditions with `&` (and) or `|` (or)";
-                Err(parser.wrong("an operator is missing before this", Some(help)))
+                Err(parser.error_here("an operator is missing before this", Some(help)))
             }
         }
     }
@@ -75,7 +78,7 @@ impl Filter {
     }
 }
 
-impl Mistake {
+impl FilterError {
     /// Converts this error to a diagnostic for a filter that is not part of a file, such as a command-line argument.
     pub fn problem(self, source: &str, text: &str) -> Problem {
         let mut problems = Problems::new(source, text);
@@ -91,14 +94,14 @@ impl Pattern {
 
     fn equals(&self, value: &str) -> bool {
         match self {
-            Self::Glob(glob) => glob_fits(glob, value),
+            Self::Glob(glob) => glob_matches(glob, value),
             Self::Text(text) => text == value,
         }
     }
 
     fn is_in(&self, value: &str) -> bool {
         match self {
-            Self::Glob(glob) => glob_fits(glob, value),
+            Self::Glob(glob) => glob_matches(glob, value),
             Self::Text(text) => value.contains(text.as_str()),
         }
     }
@@ -106,7 +109,7 @@ impl Pattern {
 
 /// Returns whether `glob` matches all of `value`. Takes at most O(glob length × value length) time, because it
 /// backtracks only to the last `*`.
-fn glob_fits(glob: &str, value: &str) -> bool {
+fn glob_matches(glob: &str, value: &str) -> bool {
     let (glob, value): (Vec<char>, Vec<char>) = (glob.chars().collect(), value.chars().collect());
     let (mut g, mut v) = (0, 0);
     let mut star: Option<(usize, usize)> = None;
@@ -138,7 +141,7 @@ struct Parser<'t> {
 }
 
 impl Parser<'_> {
-    fn filter(&mut self) -> Result<Filter, Mistake> {
+    fn filter(&mut self) -> Result<Filter, FilterError> {
         let mut filter = self.all()?;
         while self.eat('|') {
             filter = Filter::Or(Box::new(filter), Box::new(self.all()?));
@@ -146,7 +149,7 @@ impl Parser<'_> {
         Ok(filter)
     }
 
-    fn all(&mut self) -> Result<Filter, Mistake> {
+    fn all(&mut self) -> Result<Filter, FilterError> {
         let mut filter = self.one()?;
         while self.eat('&') {
             filter = Filter::And(Box::new(filter), Box::new(self.one()?));
@@ -154,10 +157,10 @@ impl Parser<'_> {
         Ok(filter)
     }
 
-    fn one(&mut self) -> Result<Filter, Mistake> {
+    fn one(&mut self) -> Result<Filter, FilterError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(self.wrong("nested too deeply", None));
+            return Err(self.error_here("nested too deeply", None));
         }
         let filter = match self.peek() {
             Some('!') => {
@@ -177,24 +180,24 @@ impl Parser<'_> {
         Ok(filter)
     }
 
-    fn condition(&mut self) -> Result<Filter, Mistake> {
+    fn condition(&mut self) -> Result<Filter, FilterError> {
         let start = self.at;
         let rest = &self.text[start..];
         let length = rest.find(|c: char| !(c.is_alphanumeric() || c == '-' || c == '_')).unwrap_or(rest.len());
         let kind = &rest[..length];
         if kind.is_empty() {
             let what = "a condition is missing here";
-            return Err(self.wrong(what, Some("write tag(…), name(…) or path(…)")));
+            return Err(self.error_here(what, Some("write tag(…), name(…) or path(…)")));
         }
         let span = start..start + length;
         if !KINDS.contains(&kind) {
             let help = suggestion(kind, &KINDS);
-            return Err(Mistake { span, what: "no such condition".into(), help: Some(help) });
+            return Err(FilterError { span, what: "no such condition".into(), help: Some(help) });
         }
         self.at += length;
         let open = self.at;
         if !self.eat('(') {
-            return Err(Mistake { span, what: "missing pattern".into(), help: Some(format!("write {kind}(…)")) });
+            return Err(FilterError { span, what: "missing pattern".into(), help: Some(format!("write {kind}(…)")) });
         }
         let pattern = Pattern::new(self.pattern(open)?);
         self.close(open)?;
@@ -205,12 +208,12 @@ impl Parser<'_> {
         })
     }
 
-    fn pattern(&mut self, open: usize) -> Result<String, Mistake> {
+    fn pattern(&mut self, open: usize) -> Result<String, FilterError> {
         let quote = self.peek().filter(|c| matches!(c, '\'' | '"'));
         if let Some(quote) = quote {
             let start = self.at;
             let Some(length) = self.text[start + 1..].find(quote) else {
-                return Err(Mistake {
+                return Err(FilterError {
                     span: start..start + 1,
                     what: "this quote is never closed".into(),
                     help: Some(format!("add {quote} after the text")),
@@ -225,21 +228,25 @@ impl Parser<'_> {
         let text = self.text[start..self.at].trim();
         if text.is_empty() {
             let help = Some("write what to look for: tag(gate), name(leader-*)".into());
-            return Err(Mistake { span: open..(self.at + 1).min(self.text.len()), what: "empty pattern".into(), help });
+            return Err(FilterError {
+                span: open..(self.at + 1).min(self.text.len()),
+                what: "empty pattern".into(),
+                help,
+            });
         }
         Ok(text.to_owned())
     }
 
-    fn close(&mut self, open: usize) -> Result<(), Mistake> {
+    fn close(&mut self, open: usize) -> Result<(), FilterError> {
         if self.eat(')') {
             return Ok(());
         }
         let what = "this parenthesis is never closed";
         match self.peek() {
             None => {
-                Err(Mistake { span: open..open + 1, what: what.into(), help: Some("add `)` where it ends".into()) })
+                Err(FilterError { span: open..open + 1, what: what.into(), help: Some("add `)` where it ends".into()) })
             }
-            Some(_) => Err(self.wrong("`)` is missing before this", None)),
+            Some(_) => Err(self.error_here("`)` is missing before this", None)),
         }
     }
 
@@ -259,9 +266,9 @@ impl Parser<'_> {
     }
 
     /// Creates an error that points at the next character, or at the end of the input.
-    fn wrong(&mut self, what: &str, help: Option<&str>) -> Mistake {
+    fn error_here(&mut self, what: &str, help: Option<&str>) -> FilterError {
         let length = self.peek().map_or(0, char::len_utf8);
-        Mistake { span: self.at..self.at + length, what: what.to_owned(), help: help.map(str::to_owned) }
+        FilterError { span: self.at..self.at + length, what: what.to_owned(), help: help.map(str::to_owned) }
     }
 }
 
@@ -282,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_join_as_in_every_language() {
+    fn operators_have_the_usual_precedence() {
         let one = scenario("leader-loss", &["gate", "quorum"]);
         for (filter, expected) in [
             ("tag(gate)", true),
@@ -309,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_has_its_place_and_a_mend() {
+    fn a_syntax_error_has_a_span_and_a_help_text() {
         for (filter, span, what, help) in [
             ("tga(gate)", 0..3, "no such condition", "did you mean `tag`?"),
             ("tag", 0..3, "missing pattern", "write tag(…)"),
@@ -323,18 +330,22 @@ mod tests {
         ] {
             let mistake = Filter::parse(filter).expect_err(filter);
             assert_eq!((mistake.span, mistake.what.as_str()), (span, what), "{filter}");
-            assert!(mistake.help.as_deref().is_some_and(|said| said.starts_with(help)), "{filter}: {:?}", mistake.help);
+            assert!(
+                mistake.help.as_deref().is_some_and(|actual| actual.starts_with(help)),
+                "{filter}: {:?}",
+                mistake.help
+            );
         }
     }
 
     #[test]
-    fn depth_costs_no_stack() {
+    fn deep_nesting_does_not_overflow_the_stack() {
         assert!(Filter::parse(&"!".repeat(100_000)).is_err());
         assert!(Filter::parse(&"(".repeat(100_000)).is_err());
     }
 
     #[test]
-    fn many_stars_cost_no_time() {
-        assert!(!glob_fits(&"a*".repeat(2_000), &("a".repeat(1_999) + "b")));
+    fn a_glob_with_many_stars_is_fast() {
+        assert!(!glob_matches(&"a*".repeat(2_000), &("a".repeat(1_999) + "b")));
     }
 }

@@ -7,6 +7,9 @@ use ferret_scenario::{Scenario, findings::is_finding};
 use serde::Serialize;
 use warren_platform::Sabotage;
 
+#[doc(hidden)]
+pub use crate::compat::hunt::*;
+
 /// The name of the check that runs a seed twice to detect nondeterminism.
 pub const DETERMINISM: &str = "determinism";
 
@@ -24,13 +27,13 @@ pub fn needs_an_upgrade(bug: Sabotage) -> bool {
 /// generate random combinations differ with every seed, so they get all even seeds.
 pub fn scenario_of(scenarios: &[Scenario], seed: u64) -> &Scenario {
     let combines = |scenario: &&Scenario| scenario.swarm.as_ref().is_some_and(|swarm| swarm.combinations);
-    let (drawn, written): (Vec<&Scenario>, Vec<&Scenario>) = scenarios.iter().partition(combines);
+    let (generated, fixed): (Vec<&Scenario>, Vec<&Scenario>) = scenarios.iter().partition(combines);
     let before = usize::try_from(seed - 1).unwrap_or(usize::MAX);
-    if drawn.is_empty() || written.is_empty() {
+    if generated.is_empty() || fixed.is_empty() {
         return &scenarios[before % scenarios.len()];
     }
-    let those = if seed.is_multiple_of(2) { drawn } else { written };
-    those[before / 2 % those.len()]
+    let candidates = if seed.is_multiple_of(2) { generated } else { fixed };
+    candidates[before / 2 % candidates.len()]
 }
 
 /// The budget for detecting one planted bug.
@@ -44,7 +47,7 @@ pub struct Limits {
 
 /// How a bug was detected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Catch {
+pub struct Detection {
     /// The invariants that were violated, [`PANIC`], or [`DETERMINISM`].
     pub by: Vec<String>,
     /// A one-sentence explanation of the first violation.
@@ -55,10 +58,10 @@ pub struct Catch {
 
 /// The result of the hunt for one bug.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Hunted {
+pub struct HuntResult {
     /// The name of the planted bug, or `None` for a control run without a planted bug.
     pub bug: Option<&'static str>,
-    pub catch: Option<Catch>,
+    pub catch: Option<Detection>,
     /// The number of seeds tried. If the bug was detected, the last seed detected it.
     pub seeds: u64,
     pub cpu_seconds: f64,
@@ -68,7 +71,7 @@ pub struct Hunted {
     pub unfinished: Vec<String>,
 }
 
-impl Hunted {
+impl HuntResult {
     /// Returns whether the bug was detected only by checks that are not in its `caught_by` list.
     pub fn is_surprising(&self) -> bool {
         let expected = self.bug.and_then(Sabotage::from_name).map_or(&[][..], Sabotage::caught_by);
@@ -78,7 +81,7 @@ impl Hunted {
 
 /// Totals over the control runs, which have no planted bug.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Toll {
+pub struct ControlSummary {
     pub runs: usize,
     /// The number of control runs that reported a violation.
     pub alarms: usize,
@@ -86,8 +89,8 @@ pub struct Toll {
     pub virtual_seconds: f64,
 }
 
-impl Toll {
-    pub fn of(control: &[Hunted]) -> Self {
+impl ControlSummary {
+    pub fn of(control: &[HuntResult]) -> Self {
         Self {
             runs: control.len(),
             alarms: control.iter().filter(|one| one.catch.is_some()).count(),
@@ -104,8 +107,8 @@ pub struct Run {
 }
 
 /// Calls `run` with seeds 1, 2, … until `bug` is detected or a limit is reached. Stops early if `run` returns `None`.
-pub fn hunt(bug: Sabotage, limits: Limits, mut run: impl FnMut(u64) -> Option<Run>) -> Hunted {
-    let mut hunted = Hunted::begin(Some(bug.name()));
+pub fn hunt(bug: Sabotage, limits: Limits, mut run: impl FnMut(u64) -> Option<Run>) -> HuntResult {
+    let mut hunted = HuntResult::new(Some(bug.name()));
     for seed in 1..=limits.seeds {
         let Some(run) = run(seed) else { break };
         hunted.add(&run);
@@ -117,14 +120,14 @@ pub fn hunt(bug: Sabotage, limits: Limits, mut run: impl FnMut(u64) -> Option<Ru
 }
 
 /// Evaluates one run without a planted bug. A detection in this run is a false alarm or a real bug.
-pub fn control(run: &Run) -> Hunted {
-    let mut hunted = Hunted::begin(None);
+pub fn control(run: &Run) -> HuntResult {
+    let mut hunted = HuntResult::new(None);
     hunted.add(run);
     hunted
 }
 
-impl Hunted {
-    fn begin(bug: Option<&'static str>) -> Self {
+impl HuntResult {
+    fn new(bug: Option<&'static str>) -> Self {
         Self { bug, catch: None, seeds: 0, cpu_seconds: 0.0, virtual_seconds: 0.0, unfinished: Vec::new() }
     }
 
@@ -141,16 +144,16 @@ impl Hunted {
 }
 
 /// Returns the broker failure that a run detected, if any: an invariant violation or nondeterminism.
-pub fn catch(record: &RunRecord) -> Option<Catch> {
+pub fn catch(record: &RunRecord) -> Option<Detection> {
     let violated: Vec<_> = record.violated().filter(|result| !is_finding(&result.name)).collect();
     let replay = record.replay.clone();
     let reason = || record.reasons.first().cloned().unwrap_or_default();
     if record.verdict == Verdict::NotDeterministic {
-        return Some(Catch { by: vec![DETERMINISM.to_owned()], why: reason(), replay });
+        return Some(Detection { by: vec![DETERMINISM.to_owned()], why: reason(), replay });
     }
     if let Some(first) = violated.first() {
         let by = violated.iter().map(|result| result.name.clone()).collect();
-        return Some(Catch { by, why: first.explanation.clone().unwrap_or_default(), replay });
+        return Some(Detection { by, why: first.explanation.clone().unwrap_or_default(), replay });
     }
     None
 }

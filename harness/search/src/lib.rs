@@ -9,6 +9,7 @@
 //!
 //! This module does no terminal I/O and starts no threads.
 
+mod compat;
 pub mod filter;
 pub mod gate;
 pub mod hunt;

@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 
 use ferret_reports::{SweepRecord, SweptRun};
 
+#[doc(hidden)]
+pub use crate::compat::parts::*;
+
 /// The reason why partial sweeps cannot be merged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum MergeError {
     #[error(
-        "{first} was made by {first_build}, {other} by {other_build}: compile once, and use the same binary on all machines"
+        "{first} was made by {first_build}, {other} by {other_build}: compile once, and use the same binary on all \
+         machines"
     )]
     Build { first: String, first_build: String, other: String, other_build: String },
     #[error("{other} is not a part of the same sweep as {first}: {what} differ")]
@@ -33,16 +37,16 @@ pub struct Part {
 ///
 /// # Errors
 /// Returns the first reason why the parts cannot be merged.
-pub fn join(parts: &[Part]) -> Result<Vec<(usize, &SweptRun)>, Refusal> {
+pub fn join(parts: &[Part]) -> Result<Vec<(usize, &SweptRun)>, MergeError> {
     let Some(first) = parts.first() else { return Ok(Vec::new()) };
     for part in parts {
-        same_sweep(first, part)?;
+        check_same_sweep(first, part)?;
     }
     let mut found: BTreeMap<(u32, u64), (usize, &SweptRun)> = BTreeMap::new();
     for (index, part) in parts.iter().enumerate() {
         for run in &part.sweep.runs {
             if let Some((earlier, _)) = found.insert((run.scenario, run.seed), (index, run)) {
-                return Err(Refusal::Overlap {
+                return Err(MergeError::Overlap {
                     first: parts[earlier].folder.clone(),
                     other: part.folder.clone(),
                     run: name(&first.sweep, run.scenario, run.seed),
@@ -61,10 +65,10 @@ pub fn join(parts: &[Part]) -> Result<Vec<(usize, &SweptRun)>, Refusal> {
     }
     if let Some((index, run)) = found.into_values().next() {
         let run = name(&first.sweep, run.scenario, run.seed);
-        return Err(Refusal::Stranger { folder: parts[index].folder.clone(), run });
+        return Err(MergeError::Stranger { folder: parts[index].folder.clone(), run });
     }
     if let Some(run) = missing.first() {
-        return Err(Refusal::Gap {
+        return Err(MergeError::Gap {
             missing: missing.len(),
             planned: plan.len(),
             run: name(&first.sweep, run.scenario, run.seed),
@@ -74,11 +78,11 @@ pub fn join(parts: &[Part]) -> Result<Vec<(usize, &SweptRun)>, Refusal> {
     Ok(joined)
 }
 
-fn same_sweep(first: &Part, part: &Part) -> Result<(), Refusal> {
+fn check_same_sweep(first: &Part, part: &Part) -> Result<(), MergeError> {
     let (one, other) = (&first.sweep, &part.sweep);
     // A build id ends in `unknown` if the program could not read its executable. Such builds cannot be compared.
     if one.build != other.build || other.build.ends_with("unknown") {
-        return Err(Refusal::Build {
+        return Err(MergeError::Build {
             first: first.folder.clone(),
             first_build: one.build.clone(),
             other: part.folder.clone(),
@@ -86,7 +90,7 @@ fn same_sweep(first: &Part, part: &Part) -> Result<(), Refusal> {
         });
     }
     if other.open {
-        return Err(Refusal::Open(part.folder.clone()));
+        return Err(MergeError::Open(part.folder.clone()));
     }
     // Compare scenarios by name and content, because their paths may differ between machines.
     let texts = |sweep: &SweepRecord| -> Vec<(String, String)> {
@@ -104,7 +108,7 @@ fn same_sweep(first: &Part, part: &Part) -> Result<(), Refusal> {
     } else {
         return Ok(());
     };
-    Err(Refusal::Sweep { first: first.folder.clone(), other: part.folder.clone(), what })
+    Err(MergeError::Sweep { first: first.folder.clone(), other: part.folder.clone(), what })
 }
 
 fn name(sweep: &SweepRecord, scenario: u32, seed: u64) -> String {
@@ -118,8 +122,9 @@ fn why_missing(parts: &[Part]) -> String {
         return format!("; {} stopped early", cut.folder);
     }
     let Some(of) = parts[0].sweep.slice.map(|slice| slice.of) else { return String::new() };
-    let there = |number: u32| parts.iter().any(|part| part.sweep.slice.is_some_and(|slice| slice.part == number));
-    let absent: Vec<String> = (1..=of).filter(|part| !there(*part)).map(|part| format!("slice:{part}/{of}")).collect();
+    let is_present = |number: u32| parts.iter().any(|part| part.sweep.slice.is_some_and(|slice| slice.part == number));
+    let absent: Vec<String> =
+        (1..=of).filter(|part| !is_present(*part)).map(|part| format!("slice:{part}/{of}")).collect();
     if absent.is_empty() { String::new() } else { format!("; there is no {}", absent.join(", no ")) }
 }
 
@@ -163,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_join_in_the_order_of_the_plan_whatever_their_own() {
+    fn parts_are_merged_in_plan_order() {
         let parts = [part(2), part(1)];
         let seeds: Vec<(usize, u64)> =
             join(&parts).expect("they fit").iter().map(|(part, run)| (*part, run.seed)).collect();
@@ -192,8 +197,8 @@ mod tests {
     }
 
     #[test]
-    fn another_program_another_text_other_seeds_and_other_options_are_told_apart() {
-        for (change, says) in [
+    fn parts_of_different_sweeps_are_rejected() {
+        for (change, expected) in [
             ((|sweep: &mut SweepRecord| sweep.build.push('x')) as fn(&mut SweepRecord), "ferret 1x"),
             (|sweep| sweep.scenarios[0].text_hash.push('x'), "the scenarios differ"),
             (|sweep| sweep.request.push('x'), "the options differ"),
@@ -204,12 +209,12 @@ mod tests {
             let mut other = part(2);
             change(&mut other.sweep);
             let refusal = refused(&[part(1), other]);
-            assert!(refusal.contains(says), "{refusal}");
+            assert!(refusal.contains(expected), "{refusal}");
         }
     }
 
     #[test]
-    fn a_run_that_was_never_planned_is_no_part() {
+    fn an_unplanned_run_is_rejected() {
         let mut other = part(2);
         other.sweep.runs[0].seed = 99;
         assert_eq!(refused(&[part(1), other]), "part-2 holds loss seed 99, which is not in its plan");

@@ -43,7 +43,7 @@ impl SeedRange {
 ///
 /// # Errors
 /// Fails if `text` is not a number. If it is a range, the error suggests `--seeds`.
-pub fn one_seed(text: &str) -> Result<u64, String> {
+pub fn parse_seed(text: &str) -> Result<u64, String> {
     let several = || format!("this option takes one seed; for several, write --seeds {text}");
     text.parse().map_err(|_| if text.contains("..") { several() } else { "seeds are numbers".to_owned() })
 }
@@ -169,13 +169,13 @@ mod tests {
     }
 
     #[test]
-    fn by_seed_every_scenario_has_its_turn() {
+    fn order_by_seed_interleaves_scenarios() {
         let scenarios = [seeds(&[], 1, 3), seeds(&[], 5, 1)];
         assert_eq!(pairs(&plan(&scenarios, Order::BySeed)), [(0, 1), (1, 5), (0, 2), (0, 3)]);
     }
 
     #[test]
-    fn a_plan_without_an_end_is_cut() {
+    fn an_open_ended_plan_is_truncated() {
         let open = Seeds { count: None, first: u64::MAX - 3, ..Seeds::default() };
         assert_eq!(plan(&[open], Order::BySeed).len(), 4, "there are no more seeds");
         let open = Seeds { count: None, ..Seeds::default() };
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_that_would_be_cut_short_of_its_end_is_told_of() {
+    fn a_finite_plan_over_the_limit_is_reported() {
         let of = |counts: &[Option<u64>]| {
             let seeds: Vec<Seeds> = counts.iter().map(|count| Seeds { count: *count, ..Seeds::default() }).collect();
             too_many(&seeds)
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_plan_are_the_plan() {
+    fn slices_partition_the_plan() {
         let whole = plan(&[seeds(&[7], 1, 10)], Order::ByScenario);
         let parts = [1, 2, 3, 4].map(|number| part(&whole, Some(Slice { part: number, of: 4 })));
         let mut together: Vec<PlannedRun> = parts.concat();

@@ -52,16 +52,16 @@ pub fn scenario_of(file: &Path) -> PathBuf {
 /// # Errors
 /// Returns a diagnostic with its location if the file is malformed or has an unknown version.
 pub fn parse(path: &str, text: &str) -> Result<Vec<StoredSeed>, Problem> {
-    let wrong = |span, message: String, help: &str| {
+    let diagnostic = |span, message: String, help: &str| {
         let mut problems = Problems::new(path, text);
         problems.add(&span, "these stored seeds cannot be read", message, Some(help.to_owned()));
         problems.into_sorted().remove(0)
     };
     let line = "write `{ seed = 17, invariant = \"durability\", reason = \"…\" },`, one for each seed";
     let file: File = toml::from_str(text)
-        .map_err(|error| wrong(error.span().unwrap_or(0..0), error.message().replace('\n', "; "), line))?;
+        .map_err(|error| diagnostic(error.span().unwrap_or(0..0), error.message().replace('\n', "; "), line))?;
     if file.version != 1 {
-        return Err(wrong(0..0, format!("version {} is not known", file.version), "write `version = 1`"));
+        return Err(diagnostic(0..0, format!("version {} is not known", file.version), "write `version = 1`"));
     }
     Ok(file.seeds)
 }
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn a_seeds_file_round_trips() {
         let stored = |seed| StoredSeed { seed, invariant: "durability".into(), reason: "a \"b\" \\ c\td".into() };
         let text = render(&[stored(9), stored(2), stored(9)]);
         assert_eq!(parse("x.seeds", &text).expect("it is valid"), [stored(2), stored(9)]);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_has_its_place() {
+    fn a_parse_error_has_a_span() {
         let text = "version = 1\nseeds = [\n  { sede = 3 },\n]\n";
         let problem = parse("x.seeds", text).expect_err("it is invalid");
         assert_eq!(&text[problem.span()], "sede");

@@ -12,13 +12,13 @@ pub fn text_hash(text: &str) -> String {
 /// paths), so a sweep has the same hash whether or not it is split into parts. It also ignores chart data, which is
 /// derived from the trace and so covered by the trace hash.
 pub fn results_hash<'a>(records: impl IntoIterator<Item = &'a RunRecord>) -> String {
-    let mut lines: Vec<u128> = records.into_iter().map(line).collect();
-    lines.sort_unstable();
-    let bytes: Vec<u8> = lines.into_iter().flat_map(u128::to_be_bytes).collect();
+    let mut hashes: Vec<u128> = records.into_iter().map(record_hash).collect();
+    hashes.sort_unstable();
+    let bytes: Vec<u8> = hashes.into_iter().flat_map(u128::to_be_bytes).collect();
     format!("{:032x}", xxh3_128(&bytes))
 }
 
-fn line(record: &RunRecord) -> u128 {
+fn record_hash(record: &RunRecord) -> u128 {
     let mut record = slim(record.clone());
     record.wall_seconds = 0.0;
     record.scenario.path.clear();

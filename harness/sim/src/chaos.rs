@@ -7,7 +7,7 @@ use std::cell::{Cell, RefCell};
 
 use warren_platform::Chaos;
 
-use super::dice::Dice;
+use super::rng::SimRng;
 
 /// How often a chaos point was reached, and how often it fired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,34 +17,34 @@ pub struct ChaosCount {
 }
 
 /// The id of the random stream for chaos points. It differs from the stream ids of all machines.
-const CONCERN: u64 = u64::MAX;
+const RNG_STREAM: u64 = u64::MAX;
 
 pub(super) struct ChaosPoints {
     rate: Cell<f64>,
-    dice: RefCell<Dice>,
+    rng: RefCell<SimRng>,
     counts: [Cell<ChaosCount>; Chaos::ALL.len()],
 }
 
 impl ChaosPoints {
     pub(super) fn new(seed: u64) -> Self {
-        Self { rate: Cell::new(0.0), dice: RefCell::new(Dice::new(seed, CONCERN)), counts: Default::default() }
+        Self { rate: Cell::new(0.0), rng: RefCell::new(SimRng::new(seed, RNG_STREAM)), counts: Default::default() }
     }
 
     pub(super) fn set_rate(&self, rate: f64) {
         self.rate.set(rate);
     }
 
-    pub(super) fn ask(&self, point: Chaos) -> bool {
+    pub(super) fn should_fire(&self, point: Chaos) -> bool {
         let rate = self.rate.get();
         if rate <= 0.0 {
             return false;
         }
         // Cap the probability: a point that always fired, for example to drop a message, would prevent all progress.
-        let yes = self.dice.borrow_mut().chance((rate * point.likelihood()).min(LIKELIHOOD_MAX));
+        let fires = self.rng.borrow_mut().chance((rate * point.likelihood()).min(LIKELIHOOD_MAX));
         let count = &self.counts[point as usize];
         let ChaosCount { asked, fired } = count.get();
-        count.set(ChaosCount { asked: asked + 1, fired: fired + u64::from(yes) });
-        yes
+        count.set(ChaosCount { asked: asked + 1, fired: fired + u64::from(fires) });
+        fires
     }
 
     pub(super) fn counts(&self) -> Vec<(Chaos, ChaosCount)> {

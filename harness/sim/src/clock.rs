@@ -12,10 +12,10 @@ use std::{cell::Cell, time::Duration};
 use super::entropy;
 
 /// The rate of an accurate clock, in parts per million.
-const TRUE_RATE: u32 = 1_000_000;
+const NOMINAL_RATE_PPM: u32 = 1_000_000;
 
 /// How often a sleeping task rechecks a frozen clock, in true time, unless it is woken earlier.
-const FROZEN_LOOK: Duration = Duration::from_secs(1);
+const FROZEN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How fast a clock runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,10 +28,10 @@ pub enum ClockRate {
 }
 
 impl ClockRate {
-    fn parts(self) -> u32 {
+    fn parts_per_million(self) -> u32 {
         match self {
             Self::Frozen => 0,
-            Self::Drift(gain) => TRUE_RATE.saturating_add_signed(gain).max(1),
+            Self::Drift(gain) => NOMINAL_RATE_PPM.saturating_add_signed(gain).max(1),
         }
     }
 }
@@ -50,7 +50,7 @@ pub struct ClockCounters {
 /// A machine's monotonic and wall clocks. Until the first clock fault, a read costs only one branch.
 pub(super) struct Clock {
     /// Whether no fault has ever been applied to this clock.
-    is_true: Cell<bool>,
+    never_skewed: Cell<bool>,
     rate: Cell<u32>,
     wall_frozen: Cell<bool>,
     /// The true time of the last clock change. `monotonic` and `wall` are the readings at that time.
@@ -65,8 +65,8 @@ pub(super) struct Clock {
 impl Clock {
     pub(super) fn new() -> Self {
         Self {
-            is_true: Cell::new(true),
-            rate: Cell::new(TRUE_RATE),
+            never_skewed: Cell::new(true),
+            rate: Cell::new(NOMINAL_RATE_PPM),
             wall_frozen: Cell::new(false),
             since: Cell::new(0),
             monotonic: Cell::new(0),
@@ -90,26 +90,26 @@ impl Clock {
         self.counters.set(counters);
     }
 
-    fn advanced(&self, now: u64) -> u64 {
+    fn elapsed_since_change(&self, now: u64) -> u64 {
         let rate = u128::from(self.rate.get());
-        (u128::from(now - self.since.get()) * rate / u128::from(TRUE_RATE)) as u64
+        (u128::from(now - self.since.get()) * rate / u128::from(NOMINAL_RATE_PPM)) as u64
     }
 
     /// Returns the monotonic time at true time `now`, in nanoseconds since the start of the simulation.
     pub(super) fn monotonic(&self, now: u64) -> u64 {
-        if self.is_true.get() { now } else { self.monotonic.get() + self.advanced(now) }
+        if self.never_skewed.get() { now } else { self.monotonic.get() + self.elapsed_since_change(now) }
     }
 
     /// Reads the monotonic clock for the process, and counts the read if the clock is skewed.
     pub(super) fn read_monotonic(&self, now: u64) -> u64 {
-        if self.rate.get() != TRUE_RATE {
+        if self.rate.get() != NOMINAL_RATE_PPM {
             self.count(|counters| counters.monotonic_skewed += 1);
         }
         self.monotonic(now)
     }
 
     fn wall(&self, now: u64) -> u64 {
-        self.wall.get() + if self.wall_frozen.get() { 0 } else { self.advanced(now) }
+        self.wall.get() + if self.wall_frozen.get() { 0 } else { self.elapsed_since_change(now) }
     }
 
     /// Reads the wall clock for the process, in nanoseconds since the Unix epoch, and counts the read if the clock is
@@ -124,7 +124,7 @@ impl Clock {
 
     /// Counts a fired timer if the clock is skewed.
     pub(super) fn timer_fired(&self) {
-        if self.rate.get() != TRUE_RATE {
+        if self.rate.get() != NOMINAL_RATE_PPM {
             self.count(|counters| counters.timers_skewed += 1);
         }
     }
@@ -132,18 +132,18 @@ impl Clock {
     /// Returns the true time that the monotonic clock needs to advance by `nanos` at its current rate.
     pub(super) fn true_wait(&self, nanos: u64) -> Duration {
         match u128::from(self.rate.get()) {
-            0 => FROZEN_LOOK,
+            0 => FROZEN_POLL_INTERVAL,
             rate => {
-                let wait = (u128::from(nanos) * u128::from(TRUE_RATE)).div_ceil(rate);
+                let wait = (u128::from(nanos) * u128::from(NOMINAL_RATE_PPM)).div_ceil(rate);
                 Duration::from_nanos(u64::try_from(wait).unwrap_or(u64::MAX))
             }
         }
     }
 
     /// Stores the current readings of both clocks as the base from which they advance.
-    fn settle(&self, now: u64) {
+    fn checkpoint(&self, now: u64) {
         let (monotonic, wall) = (self.monotonic(now), self.wall(now));
-        self.is_true.set(false);
+        self.never_skewed.set(false);
         self.since.set(now);
         self.monotonic.set(monotonic);
         self.wall.set(wall);
@@ -151,25 +151,25 @@ impl Clock {
 
     /// Sets the rate of both clocks from `now` on.
     pub(super) fn set_rate(&self, now: u64, rate: ClockRate) {
-        self.settle(now);
-        self.rate.set(rate.parts());
+        self.checkpoint(now);
+        self.rate.set(rate.parts_per_million());
         self.changes.set(self.changes.get() + 1);
     }
 
     pub(super) fn freeze_wall(&self, now: u64, frozen: bool) {
-        self.settle(now);
+        self.checkpoint(now);
         self.wall_frozen.set(frozen);
     }
 
     /// Moves the wall clock by `by` nanoseconds.
     pub(super) fn jump_wall(&self, now: u64, by: i64) {
-        self.settle(now);
+        self.checkpoint(now);
         self.wall.set(self.wall.get().saturating_add_signed(by));
     }
 
     /// Resets the wall clock to true time.
-    pub(super) fn set_wall_right(&self, now: u64) {
-        self.settle(now);
+    pub(super) fn reset_wall(&self, now: u64) {
+        self.checkpoint(now);
         self.wall.set(entropy::EPOCH.as_nanos() as u64 + now);
     }
 }
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_drifts_freezes_and_jumps_never_takes_monotonic_time_back() {
+    fn monotonic_time_never_decreases_under_drift_freeze_or_jump() {
         let clock = Clock::new();
         let epoch = entropy::EPOCH.as_nanos() as u64;
         assert_eq!((clock.monotonic(500), clock.read_wall(500)), (500, epoch + 500));
@@ -190,7 +190,7 @@ mod tests {
         clock.set_rate(3_000, ClockRate::Frozen);
         assert_eq!((clock.read_monotonic(9_000), clock.read_wall(9_000)), (3_200, epoch + 2_200));
         clock.set_rate(9_000, ClockRate::Drift(0));
-        clock.set_wall_right(9_000);
+        clock.reset_wall(9_000);
         clock.freeze_wall(9_500, true);
         assert_eq!((clock.monotonic(9_600), clock.read_wall(9_600)), (3_800, epoch + 9_500));
         let counters = clock.counters();
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_is_as_long_as_the_clock_needs_to_advance_by_it() {
+    fn wait_duration_scales_with_clock_rate() {
         let clock = Clock::new();
         for gain in [-900_000, -3, 0, 7, 500_000] {
             clock.set_rate(0, ClockRate::Drift(gain));

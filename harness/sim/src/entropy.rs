@@ -24,6 +24,8 @@ use std::{
 };
 
 use super::SimError;
+#[doc(hidden)]
+pub use crate::compat::entropy::*;
 
 /// The wall clock at the start of every simulation: 2026-01-01 00:00:00 UTC, since the Unix epoch.
 pub const EPOCH: Duration = Duration::from_secs(1_767_225_600);
@@ -51,20 +53,20 @@ thread_local! {
 
 /// Keeps the current thread on virtual time and seeded randomness until it is dropped.
 #[derive(Debug)]
-pub struct Entered {
+pub struct EnterGuard {
     source: Arc<Source>,
     previous: *const Source,
 }
 
-impl Entered {
+impl EnterGuard {
     /// Returns a handle with which another thread can join this simulation. Only one thread may run at a time, or the
     /// order of random draws becomes nondeterministic.
-    pub fn ticket(&self) -> Ticket {
-        Ticket(Arc::clone(&self.source))
+    pub fn ticket(&self) -> SimHandle {
+        SimHandle(Arc::clone(&self.source))
     }
 }
 
-impl Drop for Entered {
+impl Drop for EnterGuard {
     fn drop(&mut self) {
         CURRENT.set(self.previous);
     }
@@ -72,18 +74,18 @@ impl Drop for Entered {
 
 /// Lets another thread join a simulation. See [`EnterGuard::ticket`].
 #[derive(Clone, Debug)]
-pub struct Ticket(Arc<Source>);
+pub struct SimHandle(Arc<Source>);
 
-impl Ticket {
+impl SimHandle {
     /// Makes the calling thread join this handle's simulation.
-    pub fn enter(self) -> Entered {
+    pub fn enter(self) -> EnterGuard {
         let previous = CURRENT.replace(Arc::as_ptr(&self.0));
-        Entered { source: self.0, previous }
+        EnterGuard { source: self.0, previous }
     }
 }
 
 /// Returns a handle to the calling thread's simulation, or `None` outside a simulation.
-pub fn ticket() -> Option<Ticket> {
+pub fn ticket() -> Option<SimHandle> {
     let current = CURRENT.get();
     if current.is_null() {
         return None;
@@ -91,7 +93,7 @@ pub fn ticket() -> Option<Ticket> {
     // SAFETY: the pointer came from `Arc::as_ptr`, and the `EnterGuard` that set it holds a strong count.
     unsafe {
         Arc::increment_strong_count(current);
-        Some(Ticket(Arc::from_raw(current)))
+        Some(SimHandle(Arc::from_raw(current)))
     }
 }
 
@@ -100,9 +102,9 @@ pub fn ticket() -> Option<Ticket> {
 ///
 /// # Errors
 /// [`SimError::EntropyNotLinked`] if this executable still reads the real clock.
-pub fn enter(seed: u64) -> Result<Entered, SimError> {
+pub fn enter(seed: u64) -> Result<EnterGuard, SimError> {
     let source = Arc::new(Source { nanos: AtomicU64::new(0), state: AtomicU64::new(seed) });
-    let entered = Ticket(source).enter();
+    let entered = SimHandle(source).enter();
     #[expect(clippy::disallowed_methods, reason = "this is the check that the clock is virtual")]
     let wall = std::time::SystemTime::now();
     if wall == std::time::UNIX_EPOCH + EPOCH { Ok(entered) } else { Err(SimError::EntropyNotLinked) }

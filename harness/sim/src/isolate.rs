@@ -13,7 +13,7 @@ const STACK_BYTES: usize = 16 << 20;
 /// [`SimError::Panic`] if `f` panics. [`SimError::EntropyNotLinked`] if the clocks could not be overridden.
 pub fn run_isolated<R: Send>(seed: u64, f: impl FnOnce() -> R + Send) -> Result<R, SimError> {
     thread::scope(|scope| {
-        joined(builder(seed).spawn_scoped(scope, move || entered(seed, f)).map_err(no_thread)?.join())
+        flatten_join_result(builder(seed).spawn_scoped(scope, move || run_seeded(seed, f)).map_err(spawn_error)?.join())
     })
 }
 
@@ -21,18 +21,18 @@ pub(super) fn builder(seed: u64) -> thread::Builder {
     thread::Builder::new().name(format!("simulation-{seed}")).stack_size(STACK_BYTES)
 }
 
-pub fn no_thread(error: io::Error) -> SimError {
+pub fn spawn_error(error: io::Error) -> SimError {
     SimError::Engine(format!("cannot start a thread: {error}"))
 }
 
 /// Runs `f` with virtual clocks and with randomness derived from `seed`. The calling thread must be new.
-pub(super) fn entered<R>(seed: u64, f: impl FnOnce() -> R) -> Result<R, SimError> {
+pub(super) fn run_seeded<R>(seed: u64, f: impl FnOnce() -> R) -> Result<R, SimError> {
     let _entered = entropy::enter(seed)?;
     Ok(f())
 }
 
 /// Returns the result of a joined simulation thread, and converts a panic to [`SimError::Panic`].
-pub(super) fn joined<R>(ended: thread::Result<Result<R, SimError>>) -> Result<R, SimError> {
+pub(super) fn flatten_join_result<R>(ended: thread::Result<Result<R, SimError>>) -> Result<R, SimError> {
     ended.unwrap_or_else(|panic| {
         Err(SimError::Panic { machine: None, task: "simulation", message: panic_message(&*panic) })
     })

@@ -13,10 +13,10 @@
 //! Events happen in time order. Timers and latencies are rounded up to whole milliseconds. [`World::step`] advances
 //! time by one tick, and the orchestrator acts between steps.
 
-mod bare;
+mod baseline;
 mod chaos;
 mod clock;
-mod dice;
+mod compat;
 pub mod disk;
 pub mod entropy;
 mod isolate;
@@ -25,6 +25,7 @@ mod machine;
 pub mod net;
 mod platform;
 mod processor;
+mod rng;
 mod shared_host;
 mod stable_hash;
 mod trace;
@@ -33,20 +34,25 @@ mod world;
 
 use std::{future::Future, pin::Pin, time::Duration};
 
-pub use bare::BareTraffic;
+pub use baseline::BareTraffic;
 pub use chaos::ChaosCount;
 pub use clock::{ClockCounters, ClockRate};
 pub use disk::{DiskCounters, DiskFault, FolderCopy, PowerLoss, SimDisk, SimDiskControl, SimFile};
-pub use isolate::{no_thread, run_isolated};
-pub use log::{LogLine, listen};
+pub use isolate::{run_isolated, spawn_error};
+pub use log::{LogLine, capture_logs};
 pub use machine::MachineCounters;
-pub use net::{Bandwidth, Fate, LinkCounters, Packet, Reorder, SimListener, SimStream, StreamConfig, Word};
+pub use net::{
+    Bandwidth, LinkCounters, Packet, PacketKind, PacketOutcome, Reorder, SimListener, SimStream, StreamConfig,
+};
 pub use platform::SimPlatform;
 pub use processor::ProcessorCounters;
 pub use stable_hash::stable_hash;
 pub use trace::{Divergence, TraceEvent, TraceKind, TraceMode, first_difference};
-pub use watchdog::{run_watched, waiting};
+pub use watchdog::{run_watched, without_watchdog};
 pub use world::{ObservationSink, World, WorldConfig};
+
+#[doc(hidden)]
+pub use crate::compat::root::*;
 
 /// A boxed future that need not be `Send`, as run by a simulated process.
 pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;

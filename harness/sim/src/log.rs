@@ -19,12 +19,12 @@ use super::MachineId;
 
 thread_local! {
     /// The machine that is being polled on this thread, and the time.
-    static SPEAKER: Cell<Option<(MachineId, Nanos)>> = const { Cell::new(None) };
+    static CURRENT_MACHINE: Cell<Option<(MachineId, Nanos)>> = const { Cell::new(None) };
 }
 
 /// Attributes subsequent log events on this thread to `machine` at time `now`.
-pub(super) fn speaks(machine: MachineId, now: u64) {
-    SPEAKER.set(Some((machine, Nanos(now))));
+pub(super) fn set_current_machine(machine: MachineId, now: u64) {
+    CURRENT_MACHINE.set(Some((machine, Nanos(now))));
 }
 
 /// One line of a broker's log.
@@ -39,21 +39,21 @@ pub struct LogLine {
 }
 
 /// Runs `f`, and returns its result with the lines that brokers logged on this thread, in order.
-pub fn listen<R>(f: impl FnOnce() -> R) -> (R, Vec<LogLine>) {
-    let heard = Arc::new(Mutex::new(Vec::new()));
-    let ear = Ear { heard: Arc::clone(&heard), spans: AtomicU64::new(1) };
-    let result = dispatcher::with_default(&dispatcher::Dispatch::new(ear), f);
-    let lines = heard.lock().map(|mut lines| std::mem::take(&mut *lines)).unwrap_or_default();
+pub fn capture_logs<R>(f: impl FnOnce() -> R) -> (R, Vec<LogLine>) {
+    let captured = Arc::new(Mutex::new(Vec::new()));
+    let capture = LogCapture { captured: Arc::clone(&captured), spans: AtomicU64::new(1) };
+    let result = dispatcher::with_default(&dispatcher::Dispatch::new(capture), f);
+    let lines = captured.lock().map(|mut lines| std::mem::take(&mut *lines)).unwrap_or_default();
     (result, lines)
 }
 
-struct Ear {
-    heard: Arc<Mutex<Vec<LogLine>>>,
+struct LogCapture {
+    captured: Arc<Mutex<Vec<LogLine>>>,
     /// The next span id. Span data is not stored, because brokers create no spans.
     spans: AtomicU64,
 }
 
-impl Subscriber for Ear {
+impl Subscriber for LogCapture {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target().starts_with("warren") && *metadata.level() <= tracing::Level::DEBUG
     }
@@ -67,13 +67,13 @@ impl Subscriber for Ear {
     fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        let Some((machine, at)) = SPEAKER.get() else { return };
-        let mut words = Words::default();
-        event.record(&mut words);
-        let text = format!("{}{}", words.message, words.fields);
+        let Some((machine, at)) = CURRENT_MACHINE.get() else { return };
+        let mut formatter = EventFormatter::default();
+        event.record(&mut formatter);
+        let text = format!("{}{}", formatter.message, formatter.fields);
         let line = LogLine { at, machine, level: event.metadata().level().as_str(), text };
-        if let Ok(mut heard) = self.heard.lock() {
-            heard.push(line);
+        if let Ok(mut captured) = self.captured.lock() {
+            captured.push(line);
         }
     }
 
@@ -83,12 +83,12 @@ impl Subscriber for Ear {
 }
 
 #[derive(Default)]
-struct Words {
+struct EventFormatter {
     message: String,
     fields: String,
 }
 
-impl field::Visit for Words {
+impl field::Visit for EventFormatter {
     fn record_debug(&mut self, field: &field::Field, value: &dyn fmt::Debug) {
         // Writing to a string cannot fail.
         let _ = if field.name() == "message" {
@@ -104,10 +104,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_broker_says_is_heard_with_machine_and_time() {
-        let ((), lines) = listen(|| {
+    fn broker_logs_are_captured_with_machine_and_time() {
+        let ((), lines) = capture_logs(|| {
             tracing::info!(target: "warren::test", "logged before a machine is set");
-            speaks(MachineId(2), 7);
+            set_current_machine(MachineId(2), 7);
             tracing::info!(target: "warren::test", term = 3, "became leader");
             tracing::info!(target: "elsewhere", "not a broker");
             tracing::trace!(target: "warren::test", "too fine");

@@ -30,10 +30,10 @@ use warren_platform::NodeId;
 use super::{
     ClockCounters, LocalBoxFuture, MachineId, ProcessorCounters, SimDisk, SimPlatform, TraceKind,
     clock::Clock,
-    dice::Dice,
     disk::DiskState,
     net::{Arrival, Departure, Kernel, Segment},
     processor::Processor,
+    rng::SimRng,
     world::Shared,
 };
 
@@ -58,7 +58,7 @@ pub(super) struct Machine {
     pub(super) world: Rc<Shared>,
     pub(super) kernel: Kernel,
     pub(super) disk: Rc<DiskState>,
-    pub(super) dice: RefCell<Dice>,
+    pub(super) rng: RefCell<SimRng>,
     pub(super) clock: Clock,
     processor: Processor,
     boot: Boot,
@@ -71,10 +71,10 @@ pub(super) struct Machine {
     pub(super) upgraded: Cell<bool>,
     paused: Cell<bool>,
     /// The wakers of tasks that became ready while the process was paused.
-    held: RefCell<Vec<Waker>>,
+    paused_wakers: RefCell<Vec<Waker>>,
     counters: Cell<MachineCounters>,
     /// The abort handle of an empty task. Returned when a process that has already ended tries to spawn a task.
-    spare: OnceCell<AbortHandle>,
+    noop_abort_handle: OnceCell<AbortHandle>,
 }
 
 impl Machine {
@@ -83,7 +83,7 @@ impl Machine {
         world: Rc<Shared>,
         kernel: Kernel,
         disk: DiskState,
-        dice: Dice,
+        rng: SimRng,
         boot: Boot,
     ) -> Self {
         Self {
@@ -93,7 +93,7 @@ impl Machine {
             world,
             kernel,
             disk: Rc::new(disk),
-            dice: RefCell::new(dice),
+            rng: RefCell::new(rng),
             clock: Clock::new(),
             processor: Processor::default(),
             boot,
@@ -103,9 +103,9 @@ impl Machine {
             exited: Cell::new(false),
             upgraded: Cell::new(false),
             paused: Cell::new(false),
-            held: RefCell::default(),
+            paused_wakers: RefCell::default(),
             counters: Cell::default(),
-            spare: OnceCell::new(),
+            noop_abort_handle: OnceCell::new(),
         }
     }
 
@@ -119,7 +119,7 @@ impl Machine {
 
     pub(super) fn held_bytes(&self) -> u64 {
         let process = self.process.borrow();
-        process.as_ref().filter(|process| process.is_alive()).map_or(0, |process| process.holds.get())
+        process.as_ref().filter(|process| process.is_alive()).map_or(0, |process| process.held_bytes.get())
     }
 
     pub(super) fn counters(&self) -> MachineCounters {
@@ -127,7 +127,7 @@ impl Machine {
     }
 
     /// Sets the CPU time that each task poll takes.
-    pub(super) fn slow_down(&self, cost: Duration) {
+    pub(super) fn set_poll_cost(&self, cost: Duration) {
         self.trace(TraceKind::ProcessorSlowed, cost.as_nanos() as u64);
         self.processor.set_cost(self.now(), cost);
         self.kernel.with(|stack| stack.wake_kernel());
@@ -206,9 +206,9 @@ impl Machine {
     }
 
     /// Requests a graceful shutdown of the process, like `SIGTERM`. Does nothing if it is not running.
-    pub(super) fn tell_to_stop(&self) {
+    pub(super) fn request_stop(&self) {
         if let Some(process) = &*self.process.borrow() {
-            process.tell_to_stop();
+            process.request_stop();
         }
     }
 
@@ -228,7 +228,7 @@ impl Machine {
     /// Drops the process and all its tasks immediately.
     pub(super) fn end_process(&self) {
         self.start_due.set(false);
-        self.held.take();
+        self.paused_wakers.take();
         self.processor.clear();
         let process = self.process.take();
         if let Some(process) = process {
@@ -245,7 +245,7 @@ impl Machine {
     pub(super) fn resume(&self) {
         if self.paused.replace(false) {
             self.trace(TraceKind::Resumed, self.counters.get().polls_held);
-            for waker in self.held.take() {
+            for waker in self.paused_wakers.take() {
                 waker.wake();
             }
         }
@@ -255,10 +255,10 @@ impl Machine {
     pub(super) async fn run(self: Rc<Self>) {
         #[expect(clippy::disallowed_methods, reason = "this is the kernel, below the platform")]
         let spare = tokio::task::spawn_local(async {});
-        self.spare.get_or_init(|| spare.abort_handle());
+        self.noop_abort_handle.get_or_init(|| spare.abort_handle());
         let mut timer = KernelTimer::new(&self.world);
         let mut out = Vec::new();
-        poll_fn(|context| self.serve(context, &mut timer, &mut out)).await
+        poll_fn(|context| self.poll_kernel(context, &mut timer, &mut out)).await
     }
 
     /// Handles the arrival of the packet identified by `token`.
@@ -272,28 +272,33 @@ impl Machine {
         };
         self.world.trace(Some(self.id), kind, segment.trace_a(), segment.trace_b());
         if kind == TraceKind::PacketReceived {
-            self.take_in(segment);
+            self.receive_segment(segment);
         }
     }
 
-    fn take_in(&self, segment: Segment) {
+    fn receive_segment(&self, segment: Segment) {
         let now = self.now();
-        self.kernel.with(|stack| stack.receive(now, segment, || self.world.fresh_connection()));
+        self.kernel.with(|stack| stack.receive(now, segment, || self.world.next_connection_id()));
     }
 
     /// Runs the kernel once: starts the process if requested, sends pending segments and sets the timer.
-    fn serve(self: &Rc<Self>, context: &mut Context<'_>, timer: &mut KernelTimer, out: &mut Vec<Segment>) -> Poll<()> {
-        self.world.read_clock();
-        self.kernel.with(|stack| stack.set_kernel(context.waker()));
+    fn poll_kernel(
+        self: &Rc<Self>,
+        context: &mut Context<'_>,
+        timer: &mut KernelTimer,
+        out: &mut Vec<Segment>,
+    ) -> Poll<()> {
+        self.world.sync_clock();
+        self.kernel.with(|stack| stack.set_kernel_waker(context.waker()));
         if self.start_due.take() {
             self.boot();
         }
         loop {
             let now = self.now();
             let flushed = self.kernel.with(|stack| stack.flush(now, out));
-            let deadline = earlier(flushed, self.forward_held_up(now));
+            let deadline = earlier(flushed, self.forward_delayed(now));
             let deadline = earlier(deadline, self.processor.grant(now));
-            if out.is_empty() && !timer.fires(now, deadline, context) {
+            if out.is_empty() && !timer.poll_deadline(now, deadline, context) {
                 return Poll::Pending;
             }
             for segment in out.drain(..) {
@@ -304,12 +309,12 @@ impl Machine {
 
     /// Releases the delayed packets that are now due, and returns when the next is due. This also happens without
     /// power, because the packets have already left the machine.
-    fn forward_held_up(&self, now: u64) -> Option<u64> {
+    fn forward_delayed(&self, now: u64) -> Option<u64> {
         let mut wire = self.world.wire.borrow_mut();
-        while let Some((token, to)) = wire.due(self.id, now) {
-            self.world.flight.borrow_mut().depart(now, token, to);
+        while let Some((token, to)) = wire.pop_due(self.id, now) {
+            self.world.transit.borrow_mut().depart(now, token, to);
         }
-        wire.due_next(self.id)
+        wire.next_due_time(self.id)
     }
 
     fn send(&self, segment: Segment) {
@@ -321,25 +326,25 @@ impl Machine {
         if to == self.id {
             // Loopback has no loss and no latency.
             trace(TraceKind::PacketReceived);
-            self.take_in(segment);
+            self.receive_segment(segment);
             return;
         }
         let now = self.now();
         let departure = self.world.wire.borrow_mut().depart(now, segment);
-        let fly = |token| self.world.flight.borrow_mut().depart(now, token, to);
+        let transmit = |token| self.world.transit.borrow_mut().depart(now, token, to);
         match departure {
             Departure::Cut => trace(TraceKind::PacketCut),
             Departure::Lost => trace(TraceKind::PacketLost),
             Departure::Overflowed => trace(TraceKind::PacketOverflowed),
-            Departure::HeldUp => trace(TraceKind::PacketHeldUp),
+            Departure::Delayed => trace(TraceKind::PacketHeldUp),
             Departure::Once(token) => {
                 trace(TraceKind::PacketSent);
-                fly(token);
+                transmit(token);
             }
             Departure::Twice(first, second) => {
                 trace(TraceKind::PacketDuplicated);
-                fly(first);
-                fly(second);
+                transmit(first);
+                transmit(second);
             }
         }
     }
@@ -392,7 +397,7 @@ impl KernelTimer {
     }
 
     /// Arms the timer for `deadline`, unless it is set for an earlier time. Returns whether it has fired.
-    pub(super) fn fires(&mut self, now: u64, deadline: Option<u64>, context: &mut Context<'_>) -> bool {
+    pub(super) fn poll_deadline(&mut self, now: u64, deadline: Option<u64>, context: &mut Context<'_>) -> bool {
         if let Some(deadline) = deadline
             && self.armed.is_none_or(|armed| deadline < armed)
         {

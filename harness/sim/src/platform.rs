@@ -35,7 +35,7 @@ impl SimPlatform {
     /// Completes when a graceful shutdown of the process is requested.
     pub fn told_to_stop(&self) -> impl Future<Output = ()> + 'static {
         let process = Rc::clone(&self.process);
-        async move { process.told_to_stop().await }
+        async move { process.stop_requested().await }
     }
 
     /// The machine that the process runs on.
@@ -83,12 +83,12 @@ impl Platform for SimPlatform {
     }
 
     async fn listen(&self, address: &str) -> io::Result<SimListener> {
-        let (_, port) = split(address)?;
+        let (_, port) = split_host_port(address)?;
         listen(Rc::clone(&self.process.machine), port)
     }
 
     async fn connect(&self, address: &str) -> io::Result<SimStream> {
-        let (host, port) = split(address)?;
+        let (host, port) = split_host_port(address)?;
         let machine = &self.process.machine;
         let to = machine.world.resolve(host).ok_or_else(|| {
             io::Error::new(io::ErrorKind::NotFound, format!("there is no machine called {host} in this world"))
@@ -111,11 +111,11 @@ impl Platform for SimPlatform {
     }
 
     fn random(&self) -> u64 {
-        self.process.machine.dice.borrow_mut().next()
+        self.process.machine.rng.borrow_mut().next()
     }
 
     fn holds(&self, bytes: u64) {
-        self.process.holds.set(bytes);
+        self.process.held_bytes.set(bytes);
     }
 
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static) -> AbortHandle {
@@ -134,11 +134,11 @@ impl Platform for SimPlatform {
 
     fn chance(&self, point: Chaos) -> bool {
         let machine = &self.process.machine;
-        let yes = machine.world.chaos.ask(point);
-        if yes {
+        let fires = machine.world.chaos.should_fire(point);
+        if fires {
             machine.world.trace(Some(machine.id), TraceKind::ChaosPoint, point as u64, 0);
         }
-        yes
+        fires
     }
 
     fn sabotaged(&self, sabotage: Sabotage) -> bool {
@@ -147,7 +147,7 @@ impl Platform for SimPlatform {
 }
 
 /// Parses an address of the form `host:port`.
-fn split(address: &str) -> io::Result<(&str, u16)> {
+fn split_host_port(address: &str) -> io::Result<(&str, u16)> {
     let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("`{address}` is not host:port")))
 }

@@ -17,17 +17,17 @@ use std::{
 };
 
 /// The length of a time slice. A poll may start if the processor becomes free within this time.
-const SLICE: u64 = 1_000_000;
+const SLICE_NS: u64 = 1_000_000;
 
 /// Whether a task is queued for the processor, or has been granted its next poll.
 #[derive(Default)]
-pub(super) struct Turn {
+pub(super) struct TaskSlot {
     queued: Cell<bool>,
     granted: Cell<bool>,
 }
 
-struct Waiting {
-    turn: Rc<Turn>,
+struct Waiter {
+    turn: Rc<TaskSlot>,
     waker: Waker,
     since: u64,
 }
@@ -47,7 +47,7 @@ pub(super) struct Processor {
     /// The cost of one poll in nanoseconds. 0 if the processor is not slowed.
     cost: Cell<u64>,
     busy_until: Cell<u64>,
-    waiting: RefCell<VecDeque<Waiting>>,
+    waiting: RefCell<VecDeque<Waiter>>,
     counters: Cell<ProcessorCounters>,
 }
 
@@ -70,25 +70,25 @@ impl Processor {
     }
 
     /// Returns whether a task may be polled now. If not, the task is queued until a call to [`Self::grant`] wakes it.
-    pub(super) fn admit(&self, now: u64, turn: &Rc<Turn>, waker: &Waker) -> bool {
+    pub(super) fn admit(&self, now: u64, turn: &Rc<TaskSlot>, waker: &Waker) -> bool {
         if turn.granted.take() {
             return true;
         }
         if turn.queued.get() {
             return false;
         }
-        if self.waiting.borrow().is_empty() && self.has_room(now) {
+        if self.waiting.borrow().is_empty() && self.has_capacity(now) {
             self.charge(now);
             return true;
         }
         turn.queued.set(true);
-        let waiting = Waiting { turn: Rc::clone(turn), waker: waker.clone(), since: now };
+        let waiting = Waiter { turn: Rc::clone(turn), waker: waker.clone(), since: now };
         self.waiting.borrow_mut().push_back(waiting);
         false
     }
 
-    fn has_room(&self, now: u64) -> bool {
-        self.cost.get() == 0 || self.busy_until.get() < now + SLICE
+    fn has_capacity(&self, now: u64) -> bool {
+        self.cost.get() == 0 || self.busy_until.get() < now + SLICE_NS
     }
 
     fn charge(&self, now: u64) {
@@ -101,8 +101,8 @@ impl Processor {
     /// Wakes as many waiting tasks as fit in the current slice. If tasks remain queued, returns when the processor is
     /// next free.
     pub(super) fn grant(&self, now: u64) -> Option<u64> {
-        while self.has_room(now) {
-            let Waiting { turn, waker, since } = self.waiting.borrow_mut().pop_front()?;
+        while self.has_capacity(now) {
+            let Waiter { turn, waker, since } = self.waiting.borrow_mut().pop_front()?;
             self.charge(now);
             let mut counters = self.counters.get();
             counters.polls_delayed += 1;

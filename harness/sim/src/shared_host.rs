@@ -38,9 +38,9 @@ impl SharedHost {
     pub(super) async fn run(self: Rc<Self>, world: Weak<Shared>) -> turmoil::Result {
         let mut timer = world.upgrade().map(|world| KernelTimer::new(&world));
         poll_fn(|context| {
-            self.begin(context);
+            self.spawn_new_kernels(context);
             if let (Some(world), Some(timer)) = (world.upgrade(), &mut timer) {
-                carry(context, &world, timer);
+                deliver_packets(context, &world, timer);
             }
             Poll::Pending
         })
@@ -48,7 +48,7 @@ impl SharedHost {
     }
 
     /// Spawns the kernel tasks of newly added machines.
-    fn begin(&self, context: &Context<'_>) {
+    fn spawn_new_kernels(&self, context: &Context<'_>) {
         for machine in mem::take(&mut *self.new.borrow_mut()) {
             #[expect(clippy::disallowed_methods, reason = "these are kernels, below the platform")]
             tokio::task::spawn_local(machine.run());
@@ -58,16 +58,16 @@ impl SharedHost {
 }
 
 /// Delivers all packets that are due, and sets the timer for the next arrival.
-fn carry(context: &mut Context<'_>, world: &Shared, timer: &mut KernelTimer) {
-    world.flight.borrow_mut().set_carrier(context.waker());
+fn deliver_packets(context: &mut Context<'_>, world: &Shared, timer: &mut KernelTimer) {
+    world.transit.borrow_mut().set_delivery_waker(context.waker());
     loop {
-        world.read_clock();
+        world.sync_clock();
         let now = world.now();
-        while let Some((token, to)) = { world.flight.borrow_mut().arrive(now) } {
+        while let Some((token, to)) = { world.transit.borrow_mut().arrive(now) } {
             world.machine(to).arrive(token);
         }
-        let next = world.flight.borrow().next();
-        if !timer.fires(now, next, context) {
+        let next = world.transit.borrow().next_arrival();
+        if !timer.poll_deadline(now, next, context) {
             return;
         }
     }

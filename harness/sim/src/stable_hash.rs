@@ -5,13 +5,13 @@ use std::hash::{Hash, Hasher};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 /// The size of the hash input buffer. Nearly all events and observations fit in it.
-const SHORT_BYTES: usize = 96;
+const BUFFER_BYTES: usize = 96;
 
 pub fn stable_hash(value: &impl Hash) -> u64 {
     // Hashing one buffer is three times as fast as feeding a streaming hasher field by field.
-    let mut short = Short { bytes: [0; SHORT_BYTES], written: 0 };
+    let mut short = BufferedHasher { bytes: [0; BUFFER_BYTES], written: 0 };
     value.hash(&mut short);
-    if short.written <= SHORT_BYTES {
+    if short.written <= BUFFER_BYTES {
         return short.finish();
     }
     let mut stream = Xxh3Default::new();
@@ -20,12 +20,12 @@ pub fn stable_hash(value: &impl Hash) -> u64 {
 }
 
 /// Collects hash input in a fixed buffer. `written` also counts the bytes that did not fit.
-struct Short {
-    bytes: [u8; SHORT_BYTES],
+struct BufferedHasher {
+    bytes: [u8; BUFFER_BYTES],
     written: usize,
 }
 
-impl Hasher for Short {
+impl Hasher for BufferedHasher {
     #[inline]
     fn write(&mut self, bytes: &[u8]) {
         if let Some(room) = self.bytes.get_mut(self.written..self.written + bytes.len()) {
@@ -44,8 +44,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_and_long_values_have_the_hash_of_a_stream() {
-        for length in 0..3 * SHORT_BYTES {
+    fn buffered_hash_matches_streaming_hash() {
+        for length in 0..3 * BUFFER_BYTES {
             let value = (7_u64, "x".repeat(length), 9_u8);
             let mut stream = Xxh3Default::new();
             value.hash(&mut stream);

@@ -117,7 +117,7 @@ impl TraceEvent {
                 write!(text, " to {to}, connection {connection}, shape {b:#x}")
             }
             Arguments::File(what) => write!(text, " file {a}, {what} {b:#x}"),
-            Arguments::Other => write!(text, " {}", name(a)),
+            Arguments::Machine => write!(text, " {}", name(a)),
             Arguments::Number(what) => write!(text, " ({what} {a})"),
             Arguments::Hash => write!(text, " {a:#x} {b:#x}"),
         };
@@ -139,7 +139,7 @@ enum Arguments {
     /// A file number, and a value with this label.
     File(&'static str),
     /// The id of another machine.
-    Other,
+    Machine,
     /// One number with this label.
     Number(&'static str),
     Hash,
@@ -203,7 +203,7 @@ impl TraceKind {
             Self::ProcessStarted => Arguments::Number("start"),
             Self::Resumed => Arguments::Number("polls held"),
             Self::ProcessorSlowed => Arguments::Number("nanoseconds per poll"),
-            Self::Cut | Self::Uncut | Self::StreamsReset | Self::LinkChanged => Arguments::Other,
+            Self::Cut | Self::Uncut | Self::StreamsReset | Self::LinkChanged => Arguments::Machine,
             Self::ProcessExited | Self::ProcessKilled | Self::PowerLost | Self::Paused => Arguments::None,
             Self::DiskName | Self::ClockChanged | Self::Observation | Self::Client => Arguments::Hash,
         }
@@ -274,7 +274,7 @@ impl Trace {
     }
 
     /// Discards the recorded events and switches to [`TraceMode::HashOnly`].
-    pub(super) fn only_hash(&self) {
+    pub(super) fn stop_recording(&self) {
         self.recorded.take();
     }
 }

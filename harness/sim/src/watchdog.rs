@@ -25,7 +25,7 @@ use super::{MachineId, SimError, isolate};
 
 /// How often the watchdog checks for progress. It counts checks instead of reading a clock, so a suspended process is
 /// not reported as stuck.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The Linux nice value for the lowest scheduling priority.
 const PRIORITY_LOWEST: i32 = 19;
@@ -37,33 +37,33 @@ const PRIORITY_LOWEST: i32 = 19;
 /// The errors of [`super::run_isolated`], or [`SimError::Stuck`] with the task that ran last.
 pub fn run_watched<R: Send + 'static>(
     seed: u64,
-    patience: Duration,
+    timeout: Duration,
     f: impl FnOnce() -> R + Send + 'static,
-    mut meanwhile: impl FnMut(),
+    mut on_check: impl FnMut(),
 ) -> Result<R, SimError> {
-    let signs = Arc::new(Signs::default());
+    let status = Arc::new(ThreadStatus::default());
     // Nothing is sent: the channel closes when the thread's work returns or panics.
     let (working, ended) = mpsc::channel::<()>();
-    let watched = Arc::clone(&signs);
+    let watched = Arc::clone(&status);
     let body = move || {
         let _working = working;
-        watched.thread.get_or_init(own_thread);
+        watched.thread.get_or_init(current_thread_id);
         WATCHED.with(|slot| drop(slot.set(watched)));
-        isolate::entered(seed, f)
+        isolate::run_seeded(seed, f)
     };
-    let thread = isolate::builder(seed).spawn(body).map_err(isolate::no_thread)?;
+    let thread = isolate::builder(seed).spawn(body).map_err(isolate::spawn_error)?;
     let (mut ticks_seen, mut waited) = (0, Duration::ZERO);
-    while ended.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
-        meanwhile();
-        let ticks = signs.ticks.load(Ordering::Relaxed);
-        let stands = ticks == ticks_seen && !signs.waits.load(Ordering::Relaxed);
-        waited = if stands { waited + LOOK_EVERY } else { Duration::ZERO };
+    while ended.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        on_check();
+        let ticks = status.ticks.load(Ordering::Relaxed);
+        let is_stalled = ticks == ticks_seen && !status.is_waiting.load(Ordering::Relaxed);
+        waited = if is_stalled { waited + CHECK_INTERVAL } else { Duration::ZERO };
         ticks_seen = ticks;
-        if waited >= patience {
-            return Err(signs.give_up(patience));
+        if waited >= timeout {
+            return Err(status.abandon(timeout));
         }
     }
-    isolate::joined(thread.join())
+    isolate::flatten_join_result(thread.join())
 }
 
 /// A numeric id for a machine's task, which is cheap to share with the watchdog. 0 if there is no watchdog.
@@ -72,9 +72,9 @@ pub(super) struct TaskLabel(usize);
 
 impl TaskLabel {
     pub(super) fn new(machine: MachineId, machine_name: &str, task: &'static str) -> Self {
-        let Some(signs) = WATCHED.with(|slot| slot.get().cloned()) else { return Self(0) };
+        let Some(status) = WATCHED.with(|slot| slot.get().cloned()) else { return Self(0) };
         let add = || {
-            let mut tasks = signs.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut tasks = status.tasks.lock().unwrap_or_else(PoisonError::into_inner);
             tasks.push(format!("task `{task}` of {machine_name}"));
             Self(tasks.len())
         };
@@ -82,42 +82,42 @@ impl TaskLabel {
     }
 
     /// Records for the watchdog that this task is being polled.
-    pub(super) fn runs(self) {
-        show(|signs| signs.polled.store(self.0, Ordering::Relaxed));
+    pub(super) fn mark_running(self) {
+        update_status(|status| status.polled.store(self.0, Ordering::Relaxed));
     }
 }
 
 /// Records for the watchdog that a tick has ended.
-pub(super) fn ticked() {
-    show(|signs| {
-        signs.ticks.fetch_add(1, Ordering::Relaxed);
-        signs.polled.store(0, Ordering::Relaxed);
+pub(super) fn record_tick() {
+    update_status(|status| {
+        status.ticks.fetch_add(1, Ordering::Relaxed);
+        status.polled.store(0, Ordering::Relaxed);
     });
 }
 
 /// Suspends the watchdog's timeout while `wait` blocks on another thread.
-pub fn waiting<R>(wait: impl FnOnce() -> R) -> R {
-    show(|signs| signs.waits.store(true, Ordering::Relaxed));
+pub fn without_watchdog<R>(wait: impl FnOnce() -> R) -> R {
+    update_status(|status| status.is_waiting.store(true, Ordering::Relaxed));
     let result = wait();
-    show(|signs| signs.waits.store(false, Ordering::Relaxed));
+    update_status(|status| status.is_waiting.store(false, Ordering::Relaxed));
     result
 }
 
 /// The progress information that a simulation thread shares with the watchdog.
 #[derive(Default)]
-struct Signs {
+struct ThreadStatus {
     thread: OnceLock<Option<Pid>>,
     ticks: AtomicU64,
     /// Whether the simulation is waiting for another thread between two ticks.
-    waits: AtomicBool,
+    is_waiting: AtomicBool,
     /// The label of the task that was polled last in this tick, or 0.
     polled: AtomicUsize,
     /// The description of each task, indexed by its label minus one.
     tasks: Mutex<Vec<String>>,
 }
 
-impl Signs {
-    fn give_up(&self, waited: Duration) -> SimError {
+impl ThreadStatus {
+    fn abandon(&self, waited: Duration) -> SimError {
         if let Some(thread) = self.thread.get().copied().flatten() {
             // Ignore errors: if the priority cannot be lowered, other runs are only slowed down.
             let _ = setpriority_process(Some(thread), PRIORITY_LOWEST);
@@ -129,15 +129,15 @@ impl Signs {
 }
 
 thread_local! {
-    static WATCHED: OnceCell<Arc<Signs>> = const { OnceCell::new() };
+    static WATCHED: OnceCell<Arc<ThreadStatus>> = const { OnceCell::new() };
     static LABELS: RefCell<BTreeMap<(MachineId, &'static str), TaskLabel>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-fn show(change: impl FnOnce(&Signs)) {
-    WATCHED.with(|slot| slot.get().map(|signs| change(signs)));
+fn update_status(change: impl FnOnce(&ThreadStatus)) {
+    WATCHED.with(|slot| slot.get().map(|status| change(status)));
 }
 
 /// Returns the kernel's id of the calling thread.
-fn own_thread() -> Option<Pid> {
+fn current_thread_id() -> Option<Pid> {
     Pid::from_raw(fs::read_link("/proc/thread-self").ok()?.file_name()?.to_str()?.parse().ok()?)
 }

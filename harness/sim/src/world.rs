@@ -16,12 +16,12 @@ use super::{
     SimDiskControl, SimError, SimPlatform, StreamConfig, TraceEvent, TraceKind, TraceMode,
     chaos::{ChaosCount, ChaosPoints},
     clock::Clock,
-    dice::Dice,
     disk::DiskState,
     entropy,
     isolate::panic_message,
     machine::{Boot, Machine},
-    net::{ConnectionId, Flight, Kernel, Stack, Wire},
+    net::{ConnectionId, Kernel, Stack, TransitQueue, Wire},
+    rng::SimRng,
     shared_host::SharedHost,
     trace::Trace,
 };
@@ -33,8 +33,8 @@ pub type ObservationSink = Rc<dyn Fn(Nanos, NodeId, Observation)>;
 const HOST: &str = "world";
 
 /// The ids of the network's random streams. The ids of the machines' streams lie between these two.
-const LOSSES: u64 = 0;
-const LATENCIES: u64 = u64::MAX;
+const LOSS_RNG_STREAM: u64 = 0;
+const LATENCY_RNG_STREAM: u64 = u64::MAX;
 
 /// The configuration of a simulation. All times are virtual.
 #[derive(Clone, Debug)]
@@ -85,7 +85,7 @@ pub(super) struct Shared {
     clock: Cell<u64>,
     trace: Trace,
     pub(super) wire: RefCell<Wire>,
-    pub(super) flight: RefCell<Flight>,
+    pub(super) transit: RefCell<TransitQueue>,
     machines: RefCell<Vec<Rc<Machine>>>,
     connections: Cell<u64>,
     pub(super) sabotage: Cell<Option<Sabotage>>,
@@ -105,7 +105,7 @@ impl Shared {
     }
 
     /// Updates the cached clock from turmoil. Time does not advance during a poll, so one call per poll is enough.
-    pub(super) fn read_clock(&self) {
+    pub(super) fn sync_clock(&self) {
         if let Some(elapsed) = turmoil::sim_elapsed() {
             self.set_clock(elapsed.as_nanos() as u64);
         }
@@ -123,7 +123,7 @@ impl Shared {
         self.failure.borrow_mut().get_or_insert(error);
     }
 
-    pub(super) fn fresh_connection(&self) -> ConnectionId {
+    pub(super) fn next_connection_id(&self) -> ConnectionId {
         self.connections.set(self.connections.get() + 1);
         ConnectionId(self.connections.get())
     }
@@ -185,13 +185,13 @@ impl World {
             clock: Cell::new(0),
             trace: Trace::new(config.trace),
             wire: RefCell::new(Wire::new(
-                Dice::new(config.seed, LOSSES),
+                SimRng::new(config.seed, LOSS_RNG_STREAM),
                 config.loss,
                 config.duplicate,
                 config.capture,
             )),
-            flight: RefCell::new(Flight::new(
-                Dice::new(config.seed, LATENCIES),
+            transit: RefCell::new(TransitQueue::new(
+                SimRng::new(config.seed, LATENCY_RNG_STREAM),
                 latency_min..config.latency.end.max(latency_min),
             )),
             machines: RefCell::default(),
@@ -219,7 +219,7 @@ impl World {
         node: NodeId,
         boot: impl Fn(SimPlatform) -> LocalBoxFuture<'static, ()> + 'static,
     ) -> MachineId {
-        let machine = self.make(name, node, Box::new(boot));
+        let machine = self.create_machine(name, node, Box::new(boot));
         let id = machine.id;
         self.0.host.add(machine);
         id
@@ -237,20 +237,20 @@ impl World {
         self.add_machine(name, NodeId(0), boot)
     }
 
-    fn make(&self, name: &str, node: NodeId, boot: Boot) -> Rc<Machine> {
+    fn create_machine(&self, name: &str, node: NodeId, boot: Boot) -> Rc<Machine> {
         let shared = &self.0.shared;
         assert!(shared.resolve(name).is_none(), "two machines cannot both be called {name}");
         let id = MachineId(shared.machines.borrow().len() as u32);
-        let (seed, concern) = (self.0.config.seed, u64::from(id.0) * 2);
+        let (seed, stream) = (self.0.config.seed, u64::from(id.0) * 2);
         let WorldConfig { disk_sync, disk_sector, disk_size, .. } = &self.0.config;
         let kind = (disk_sync.clone(), *disk_sector, *disk_size);
-        let disk = DiskState::new(id, Rc::clone(shared), Dice::new(seed, concern + 1), kind);
+        let disk = DiskState::new(id, Rc::clone(shared), SimRng::new(seed, stream + 1), kind);
         let machine = Rc::new(Machine::new(
             (id, name.to_owned(), node),
             Rc::clone(shared),
             Kernel::new(Stack::new(id, self.0.config.streams.clone())),
             disk,
-            Dice::new(seed, concern + 2),
+            SimRng::new(seed, stream + 2),
             boot,
         ));
         shared.wire.borrow_mut().add_machine();
@@ -271,7 +271,7 @@ impl World {
         let mut sim = self.0.sim.borrow_mut();
         let stepped = catch_unwind(AssertUnwindSafe(|| sim.step().map_err(|error| error.to_string())));
         self.0.shared.set_clock(sim.elapsed().as_nanos() as u64);
-        super::watchdog::ticked();
+        super::watchdog::record_tick();
         if let Some(failure) = &*self.0.shared.failure.borrow() {
             return Err(failure.clone());
         }
@@ -350,7 +350,7 @@ impl World {
 
     /// Requests a graceful shutdown of a machine's process, without waiting for it.
     pub fn tell_to_stop(&self, machine: MachineId) {
-        self.machine(machine).tell_to_stop();
+        self.machine(machine).request_stop();
     }
 
     /// Powers a machine off. Peers are not notified, and the disk loses unsynced data.
@@ -379,7 +379,7 @@ impl World {
 
     /// Makes each task poll occupy the machine's processor for `cost`. Zero restores normal speed.
     pub fn set_poll_cost(&self, machine: MachineId, cost: Duration) {
-        self.machine(machine).slow_down(cost);
+        self.machine(machine).set_poll_cost(cost);
     }
 
     /// Sets the rate of a machine's clocks and timers. `ClockRate::Drift(0)` restores the normal rate, but keeps the
@@ -405,7 +405,7 @@ impl World {
 
     /// Resets a machine's wall clock to true time.
     pub fn set_wall_clock_right(&self, machine: MachineId) {
-        self.machine(machine).change_clock(4, 0, Clock::set_wall_right);
+        self.machine(machine).change_clock(4, 0, Clock::reset_wall);
     }
 
     pub fn machine_counters(&self, machine: MachineId) -> MachineCounters {
@@ -525,8 +525,8 @@ impl World {
     }
 
     /// Discards the recorded trace events, and keeps only the hash from now on.
-    pub fn forget_trace(&self) {
-        self.0.shared.trace.only_hash();
+    pub fn stop_recording_trace(&self) {
+        self.0.shared.trace.stop_recording();
     }
 
     /// Takes the captured packets in send order. The result is empty unless [`WorldConfig::capture`] is set.

@@ -20,7 +20,7 @@ use commands::{
     baseline, bench, check, completions, demo, diff, explain, export, faults, gate, hunt, judge, live, load, man,
     merge, new, replay, run, schema, serve, shrink,
 };
-pub use files::builtin::bring_scenarios;
+pub use files::builtin::register_builtin_scenarios;
 use files::{build_id, writing};
 pub use runner::{
     interrupt::Interrupt,
@@ -28,10 +28,12 @@ pub use runner::{
     simulation::Simulation,
 };
 pub use terminal::{
-    closed_pipe::UntilClosed, problem::render_problem, shown::Printable, streams::Streams, style::Style,
+    closed_pipe::UntilClosed, escape::Printable, problem::render_problem, streams::Streams, style::Style,
 };
 use terminal::{refusal, streams::MessageFormat};
 
+#[doc(hidden)]
+pub use crate::compat::cli::*;
 /// The old name of `RunOptions`, kept for compatibility.
 pub use crate::run::RunOptions as Request;
 
@@ -78,11 +80,11 @@ Exit codes (the worst wins: 1 > 103 > 100 > 102 > 5 > 99 > 10 > 104):
 #[command(name = "ferret", version, about = ABOUT, after_help = EXAMPLES, max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
+    verb: CliCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum CliCommand {
     Demo(demo::DemoArgs),
     New(new::NewArgs),
     Run(run::RunArgs),
@@ -144,55 +146,60 @@ pub fn main<S: Simulate>(
     let printable =
         |stream| if err_style.colour || progress { Printable::new(stream) } else { Printable::plain(stream) };
     let mut err = printable(&mut **err);
-    let for_people = match &cli.verb {
-        Verb::Explain(_) | Verb::Diff(_) | Verb::Merge(_) | Verb::Gate(_) | Verb::Baseline(_) => true,
-        Verb::Judge(args) => args.is_for_people(),
+    let human_readable = match &cli.verb {
+        CliCommand::Explain(_)
+        | CliCommand::Diff(_)
+        | CliCommand::Merge(_)
+        | CliCommand::Gate(_)
+        | CliCommand::Baseline(_) => true,
+        CliCommand::Judge(args) => args.is_human_readable(),
         _ => false,
     };
-    let mut people;
-    let out: &mut dyn Write = if for_people {
-        people = if out_style.colour { Printable::new(&mut **out) } else { Printable::plain(&mut **out) };
-        &mut people
+    let mut escaped_out;
+    let out: &mut dyn Write = if human_readable {
+        escaped_out = if out_style.colour { Printable::new(&mut **out) } else { Printable::plain(&mut **out) };
+        &mut escaped_out
     } else {
         &mut **out
     };
     let format = match &cli.verb {
-        Verb::Run(args) => args.format(),
-        Verb::Gate(args) => args.format(),
-        Verb::Hunt(args) => args.format(),
+        CliCommand::Run(args) => args.format(),
+        CliCommand::Gate(args) => args.format(),
+        CliCommand::Hunt(args) => args.format(),
         _ => MessageFormat::Human,
     };
     let streams = &mut Streams { out, err: &mut err, out_style, err_style, progress };
     let result = match cli.verb {
-        Verb::Demo(args) => {
+        CliCommand::Demo(args) => {
             let call = |line, streams: &mut Streams<'_>| main(line, simulate, interrupt, streams);
             demo::demo(&args, &call, interrupt, streams)
         }
-        Verb::New(args) => new::new(&args, streams),
-        Verb::Run(args) => run::run(&args, simulate, interrupt, streams),
-        Verb::Shrink(args) => shrink::shrink(&args, simulate, interrupt, streams),
-        Verb::Replay(args) => replay::replay(&args, simulate, interrupt, streams),
-        Verb::Explain(args) => explain::explain(&args, streams),
-        Verb::Diff(args) => diff::diff(&args, streams),
-        Verb::Export(args) => export::export(&args, simulate, interrupt, streams),
-        Verb::Serve(args) => serve::serve(&args, interrupt, streams),
-        Verb::Hunt(args) => hunt::hunt(&args, simulate, interrupt, streams),
-        Verb::Gate(args) => gate::gate(&args, simulate, interrupt, streams),
-        Verb::Baseline(args) => baseline::baseline(&args, streams),
-        Verb::Live(args) => {
-            let shown_by = |scenario: &_, record: &_| live::shown_by(simulate, scenario, record, interrupt);
-            live::live(&args, &shown_by, interrupt, streams)
+        CliCommand::New(args) => new::new(&args, streams),
+        CliCommand::Run(args) => run::run(&args, simulate, interrupt, streams),
+        CliCommand::Shrink(args) => shrink::shrink(&args, simulate, interrupt, streams),
+        CliCommand::Replay(args) => replay::replay(&args, simulate, interrupt, streams),
+        CliCommand::Explain(args) => explain::explain(&args, streams),
+        CliCommand::Diff(args) => diff::diff(&args, streams),
+        CliCommand::Export(args) => export::export(&args, simulate, interrupt, streams),
+        CliCommand::Serve(args) => serve::serve(&args, interrupt, streams),
+        CliCommand::Hunt(args) => hunt::hunt(&args, simulate, interrupt, streams),
+        CliCommand::Gate(args) => gate::gate(&args, simulate, interrupt, streams),
+        CliCommand::Baseline(args) => baseline::baseline(&args, streams),
+        CliCommand::Live(args) => {
+            let find_seed =
+                |scenario: &_, record: &_| live::find_reproducing_seed(simulate, scenario, record, interrupt);
+            live::live(&args, &find_seed, interrupt, streams)
         }
-        Verb::Load(args) => load::load(&args, interrupt, streams),
-        Verb::Node(args) => live::node(args, streams),
-        Verb::Merge(args) => merge::merge(&args, streams),
-        Verb::Check(args) => check::check(&args, streams),
-        Verb::Faults(_) => faults::faults(streams),
-        Verb::Judge(args) => judge::judge(&args, interrupt, streams),
-        Verb::Schema(args) => schema::schema(&args, streams),
-        Verb::Completions(args) => completions::completions(&args, Cli::command(), streams),
-        Verb::Man(args) => man::man(&args, Cli::command(), streams),
-        Verb::Bench(args) => bench::bench(&args, simulate, interrupt, streams),
+        CliCommand::Load(args) => load::load(&args, interrupt, streams),
+        CliCommand::Node(args) => live::node(args, streams),
+        CliCommand::Merge(args) => merge::merge(&args, streams),
+        CliCommand::Check(args) => check::check(&args, streams),
+        CliCommand::Faults(_) => faults::faults(streams),
+        CliCommand::Judge(args) => judge::judge(&args, interrupt, streams),
+        CliCommand::Schema(args) => schema::schema(&args, streams),
+        CliCommand::Completions(args) => completions::completions(&args, Cli::command(), streams),
+        CliCommand::Man(args) => man::man(&args, Cli::command(), streams),
+        CliCommand::Bench(args) => bench::bench(&args, simulate, interrupt, streams),
     };
     result.unwrap_or_else(|error| {
         let remedy = writing::remedy(&error);
@@ -228,7 +235,7 @@ pub fn run_program(scenarios: Vec<(&'static str, &'static str)>) -> ExitCode {
         err_style: Style::of_stderr(),
         progress: stderr().is_terminal(),
     };
-    bring_scenarios(scenarios);
+    register_builtin_scenarios(scenarios);
     program(std::env::args_os().collect(), &interrupt, &mut streams).into()
 }
 

@@ -1,6 +1,6 @@
 //! Command-line tests, with a fake in place of the simulator.
 
-mod tree;
+mod shipped_files;
 
 use std::{
     ffi::OsString,
@@ -33,13 +33,13 @@ publishers = [{ name = "pub", queue = "orders", rate = 100 }]
 "#;
 
 /// A fake simulator. Every run passes unless a field says otherwise.
-pub struct Script {
+pub struct FakeSimulator {
     /// One seed and the verdict that it gets instead of a pass.
     pub bad: Option<(u64, Verdict)>,
     /// Apply `bad` only when a bug is planted.
     pub planted: bool,
     /// The second run of a seed differs from the first at the third event.
-    pub wavers: bool,
+    pub nondeterministic: bool,
     pub second: AtomicBool,
     /// Report a required `sometimes` condition that never occurs.
     pub never: bool,
@@ -47,40 +47,40 @@ pub struct Script {
     pub interrupted: Option<Interrupt>,
     pub panics: bool,
     /// Report the violation as a broker panic.
-    pub falls: bool,
+    pub broker_panics: bool,
     /// Multiply confirm latencies and downtime by `1 + slower`.
     pub slower: u64,
     /// Seeds with higher latency, to simulate noise.
     pub slow_seeds: RangeInclusive<u64>,
     /// Create a file at this path during seed 2, so that a directory cannot be created there.
-    pub spoils: Option<PathBuf>,
+    pub blocked_path: Option<PathBuf>,
     /// The seeds that were run, in start order.
     pub ran: std::sync::Mutex<Vec<u64>>,
     /// Generate the scenario's swarm steps, as the real simulator does.
     pub draws: bool,
 }
 
-impl Default for Script {
+impl Default for FakeSimulator {
     fn default() -> Self {
         Self {
             bad: None,
             planted: false,
-            wavers: false,
+            nondeterministic: false,
             second: AtomicBool::default(),
             never: false,
             interrupted: None,
             panics: false,
-            falls: false,
+            broker_panics: false,
             slower: 0,
             slow_seeds: RangeInclusive::new(1, 0),
-            spoils: None,
+            blocked_path: None,
             ran: std::sync::Mutex::default(),
             draws: false,
         }
     }
 }
 
-impl Simulate for Script {
+impl Simulate for FakeSimulator {
     type Event = String;
 
     fn simulate(
@@ -93,8 +93,8 @@ impl Simulate for Script {
     ) -> Simulated<String> {
         assert!(!self.panics, "the script panics");
         self.ran.lock().expect("the mutex is not poisoned").push(seed);
-        let mut record = passed(scenario, seed);
-        if let Some(folder) = self.spoils.as_ref().filter(|_| seed == 2) {
+        let mut record = passing_record(scenario, seed);
+        if let Some(folder) = self.blocked_path.as_ref().filter(|_| seed == 2) {
             fs::write(folder, "").expect("nothing is there yet");
         }
         let ms = 1_000_000 * (1 + self.slower + u64::from(self.slow_seeds.contains(&seed)));
@@ -116,7 +116,7 @@ impl Simulate for Script {
             if verdict == Verdict::Violated {
                 violate(&mut record);
             }
-            if self.falls {
+            if self.broker_panics {
                 let violated = record.invariants.iter_mut().find(|one| one.verdict == InvariantVerdict::Violated);
                 violated.expect("the run is violated").name = ferret_reports::PANIC.to_owned();
             }
@@ -132,7 +132,7 @@ impl Simulate for Script {
         }
         let mut trace = Vec::new();
         if request.record_trace {
-            let wavers = self.wavers && self.second.swap(true, Ordering::SeqCst);
+            let wavers = self.nondeterministic && self.second.swap(true, Ordering::SeqCst);
             let third = if wavers { "n1 sends to n3" } else { "n1 sends to n2" };
             trace = ["n1 starts", "n2 starts", third, "n2 receives"].map(str::to_owned).to_vec();
         }
@@ -150,7 +150,7 @@ impl Simulate for Script {
     }
 }
 
-fn passed(scenario: &Scenario, seed: u64) -> RunRecord {
+fn passing_record(scenario: &Scenario, seed: u64) -> RunRecord {
     let invariant = |name: &str, unit: &str, checked| InvariantResult {
         name: name.to_owned(),
         promise: "what is written stays".to_owned(),
@@ -227,7 +227,7 @@ fn violate(record: &mut RunRecord) {
 }
 
 /// The exit code and output of one command-line invocation.
-pub struct Call {
+pub struct CliOutput {
     pub code: u8,
     pub out: String,
     pub err: String,
@@ -238,7 +238,7 @@ pub struct Call {
 
 /// Runs `ferret VERB FOLDER …` on a temporary directory that contains `files`. `run` writes its results to a sibling
 /// directory.
-pub fn ferret(verb: &str, files: &[(&str, &str)], options: &[&str], script: &Script) -> Call {
+pub fn ferret(verb: &str, files: &[(&str, &str)], options: &[&str], script: &FakeSimulator) -> CliOutput {
     let folder = tempfile::tempdir().expect("a folder for the test");
     let scenarios = folder.path().join("scenarios");
     fs::create_dir_all(&scenarios).expect("a folder for the scenarios");
@@ -264,22 +264,22 @@ pub fn ferret(verb: &str, files: &[(&str, &str)], options: &[&str], script: &Scr
         let text = String::from_utf8(bytes).expect("output is text");
         crate::workspace::without_hash(&text.replace(&*folder.path().to_string_lossy(), "FOLDER"))
     };
-    Call { code, out: text(out), err: text(err), out_folder, _folder: folder }
+    CliOutput { code, out: text(out), err: text(err), out_folder, _folder: folder }
 }
 
 pub fn named(name: &str) -> String {
     SCENARIO.replace("NAME", name)
 }
 
-fn two() -> (String, String) {
+fn two_scenarios() -> (String, String) {
     (named("first"), named("second-longer"))
 }
 
 #[test]
 fn a_run_prints_one_line_per_seed_then_each_verdict_then_a_summary() {
-    let (first, second) = two();
+    let (first, second) = two_scenarios();
     let files = [("a.toml", first.as_str()), ("deep/b.toml", second.as_str()), ("notes.txt", "not a scenario")];
-    let call = ferret("run", &files, &[], &Script::default());
+    let call = ferret("run", &files, &[], &FakeSimulator::default());
     assert_eq!(call.code, 0, "{}", call.err);
     assert_eq!(call.err, "");
     insta::assert_snapshot!(call.out);
@@ -287,7 +287,7 @@ fn a_run_prints_one_line_per_seed_then_each_verdict_then_a_summary() {
 
 #[test]
 fn a_violation_is_shown_with_its_witness_and_its_replay() {
-    let script = Script { bad: Some((2, Verdict::Violated)), ..Script::default() };
+    let script = FakeSimulator { bad: Some((2, Verdict::Violated)), ..FakeSimulator::default() };
     let call = ferret("run", &[("a.toml", &named("first"))], &[], &script);
     assert_eq!(call.code, 100);
     insta::assert_snapshot!(call.out);
@@ -295,7 +295,7 @@ fn a_violation_is_shown_with_its_witness_and_its_replay() {
 
 #[test]
 fn json_is_one_object_per_run_and_nothing_else() {
-    let call = ferret("run", &[("a.toml", &named("first"))], &["--message-format", "json"], &Script::default());
+    let call = ferret("run", &[("a.toml", &named("first"))], &["--message-format", "json"], &FakeSimulator::default());
     assert_eq!((call.code, call.err.as_str()), (0, ""));
     let objects: Vec<serde_json::Value> =
         call.out.lines().map(|line| serde_json::from_str(line).expect("each line is an object")).collect();
@@ -305,7 +305,7 @@ fn json_is_one_object_per_run_and_nothing_else() {
 
 #[test]
 fn a_run_leaves_its_record_its_history_and_its_reports() {
-    let call = ferret("run", &[("a.toml", &named("first"))], &["--seed", "9"], &Script::default());
+    let call = ferret("run", &[("a.toml", &named("first"))], &["--seed", "9"], &FakeSimulator::default());
     assert_eq!(call.code, 0);
     let text = |path: &str| fs::read_to_string(call.out_folder.join(path)).expect(path);
     let record: RunRecord = serde_json::from_str(&text("first/seed-9/run.json")).expect("run.json is a record");
@@ -339,7 +339,7 @@ fn the_worst_verdict_decides_the_exit_code() {
         (Verdict::NotDeterministic, 103),
         (Verdict::Internal, 1),
     ] {
-        let script = Script { bad: Some((1, verdict)), ..Script::default() };
+        let script = FakeSimulator { bad: Some((1, verdict)), ..FakeSimulator::default() };
         assert_eq!(ferret("run", &[("a.toml", &named("first"))], &[], &script).code, code, "{verdict:?}");
     }
 }
@@ -347,13 +347,13 @@ fn the_worst_verdict_decides_the_exit_code() {
 #[test]
 fn two_equal_runs_are_deterministic() {
     let options = ["--verify-determinism", "--seed", "1"];
-    let call = ferret("run", &[("a.toml", &named("first"))], &options, &Script::default());
+    let call = ferret("run", &[("a.toml", &named("first"))], &options, &FakeSimulator::default());
     assert_eq!(call.code, 0, "{}", call.out);
 }
 
 #[test]
 fn the_first_event_that_differs_between_two_runs_is_shown_with_what_came_before() {
-    let script = Script { wavers: true, ..Script::default() };
+    let script = FakeSimulator { nondeterministic: true, ..FakeSimulator::default() };
     let call = ferret("run", &[("a.toml", &named("first"))], &["--verify-determinism", "--seed", "1"], &script);
     assert_eq!(call.code, 103);
     insta::assert_snapshot!(call.out);
@@ -361,10 +361,11 @@ fn the_first_event_that_differs_between_two_runs_is_shown_with_what_came_before(
 
 #[test]
 fn a_sample_of_a_sweep_is_run_twice() {
-    let sweep =
-        |seeds: &str, script: &Script| ferret("run", &[("a.toml", &named("first"))], &["--seeds", seeds], script);
-    let wavers = || Script { wavers: true, ..Script::default() };
-    let equal = sweep("1..60", &Script::default());
+    let sweep = |seeds: &str, script: &FakeSimulator| {
+        ferret("run", &[("a.toml", &named("first"))], &["--seeds", seeds], script)
+    };
+    let wavers = || FakeSimulator { nondeterministic: true, ..FakeSimulator::default() };
+    let equal = sweep("1..60", &FakeSimulator::default());
     assert_eq!(equal.code, 0);
     assert!(equal.out.contains("60 runs: 60 pass, 2 of them run twice without a difference; "), "{}", equal.out);
     let differs = sweep("1..20", &wavers());
@@ -376,19 +377,24 @@ fn a_sample_of_a_sweep_is_run_twice() {
 }
 
 #[test]
-fn what_the_swarm_draws_is_left_as_a_scenario() {
+fn the_generated_swarm_scenario_is_saved() {
     let options = ["--swarm", "--seed", "4"];
-    let call = ferret("run", &[("a.toml", &named("first"))], &options, &Script { draws: true, ..Script::default() });
+    let call = ferret(
+        "run",
+        &[("a.toml", &named("first"))],
+        &options,
+        &FakeSimulator { draws: true, ..FakeSimulator::default() },
+    );
     let drawn = fs::read_to_string(call.out_folder.join("first/seed-4/drawn.toml")).expect("it is beside the record");
     let concrete = Scenario::parse("drawn.toml", &drawn).expect("it is a scenario");
     assert!(!concrete.steps.is_empty() && concrete.swarm.is_none());
-    let call = ferret("run", &[("a.toml", &named("first"))], &["--seed", "4"], &Script::default());
+    let call = ferret("run", &[("a.toml", &named("first"))], &["--seed", "4"], &FakeSimulator::default());
     assert!(!call.out_folder.join("first/seed-4/drawn.toml").exists());
 }
 
 #[test]
-fn what_never_happened_in_any_seed_makes_the_last_one_vacuous() {
-    let script = Script { never: true, ..Script::default() };
+fn a_condition_that_no_seed_meets_makes_the_last_run_vacuous() {
+    let script = FakeSimulator { never: true, ..FakeSimulator::default() };
     let call = ferret("run", &[("a.toml", &named("first"))], &[], &script);
     assert_eq!(call.code, 104);
     assert!(call.out.contains("`leader-changed` should have happened at least once, and did not in 2 seeds"));
@@ -397,14 +403,14 @@ fn what_never_happened_in_any_seed_makes_the_last_one_vacuous() {
 }
 
 #[test]
-fn a_seed_that_was_picked_out_need_not_show_what_all_together_must() {
-    let script = Script { never: true, ..Script::default() };
+fn a_single_seed_need_not_meet_sometimes_conditions() {
+    let script = FakeSimulator { never: true, ..FakeSimulator::default() };
     assert_eq!(ferret("run", &[("a.toml", &named("first"))], &["--seed", "1"], &script).code, 0);
 }
 
 #[test]
-fn after_an_interrupt_nothing_is_begun_and_what_is_known_is_printed() {
-    let script = Script { interrupted: Some(Interrupt::default()), ..Script::default() };
+fn an_interrupt_starts_no_more_runs_and_prints_partial_results() {
+    let script = FakeSimulator { interrupted: Some(Interrupt::default()), ..FakeSimulator::default() };
     let call = ferret("run", &[("a.toml", &named("first"))], &["--jobs", "1"], &script);
     assert_eq!(call.code, exit::INCOMPLETE);
     insta::assert_snapshot!(call.out);
@@ -413,7 +419,7 @@ fn after_an_interrupt_nothing_is_begun_and_what_is_known_is_printed() {
 
 #[test]
 fn a_panic_of_the_simulation_is_an_internal_error_of_its_run() {
-    let script = Script { panics: true, ..Script::default() };
+    let script = FakeSimulator { panics: true, ..FakeSimulator::default() };
     let call = ferret("run", &[("a.toml", &named("first"))], &["--seed", "1"], &script);
     assert_eq!(call.code, exit::INTERNAL);
     assert!(call.out.contains("because the simulation panicked: the script panics"), "{}", call.out);
@@ -423,7 +429,7 @@ fn a_panic_of_the_simulation_is_an_internal_error_of_its_run() {
 fn an_invalid_scenario_keeps_all_from_running() {
     let (valid, invalid) = (named("first"), named("second").replace("rate = 100", "raet = 100"));
     for verb in ["run", "check"] {
-        let call = ferret(verb, &[("a.toml", &valid), ("b.toml", &invalid)], &[], &Script::default());
+        let call = ferret(verb, &[("a.toml", &valid), ("b.toml", &invalid)], &[], &FakeSimulator::default());
         assert_eq!(call.code, exit::INVALID_SCENARIO);
         assert!(call.err.contains("did you mean `rate`?"), "{}", call.err);
         assert!(!call.out_folder.exists(), "nothing was run");
@@ -433,7 +439,7 @@ fn an_invalid_scenario_keeps_all_from_running() {
 #[test]
 fn a_folder_without_scenarios_selects_nothing() {
     for verb in ["run", "check"] {
-        let call = ferret(verb, &[("notes.txt", "")], &[], &Script::default());
+        let call = ferret(verb, &[("notes.txt", "")], &[], &FakeSimulator::default());
         assert_eq!((call.code, call.out.as_str()), (exit::NOTHING_SELECTED, ""));
         assert!(call.err.contains("no scenario found"));
     }
@@ -441,24 +447,24 @@ fn a_folder_without_scenarios_selects_nothing() {
 
 #[test]
 fn a_range_of_seeds_includes_both_ends() {
-    let call = ferret("run", &[("a.toml", &named("first"))], &["--seeds", "3..5"], &Script::default());
+    let call = ferret("run", &[("a.toml", &named("first"))], &["--seeds", "3..5"], &FakeSimulator::default());
     assert_eq!(call.code, 0);
     let lines: Vec<&str> = call.out.lines().filter(|line| line.starts_with("pass")).collect();
     assert_eq!(lines.len(), 3, "{}", call.out);
 }
 
 #[test]
-fn wrong_usage_says_what_is_right() {
-    for (options, says) in [
+fn usage_errors_suggest_a_fix() {
+    for (options, expected) in [
         (["--sabotage", "confirm-before-sink"], "confirm-before-sync"),
         (["--seeds", "9..1"], "write 1..9"),
         (["--seeds", "1..100001"], "100,001 runs were requested, but the limit is 100,000"),
         (["--client", "pika"], "possible values: native, lapin"),
         (["--save-failures", "--swarm"], "'--save-failures' cannot be used with '--swarm'"),
     ] {
-        let call = ferret("run", &[("a.toml", &named("first"))], &options, &Script::default());
+        let call = ferret("run", &[("a.toml", &named("first"))], &options, &FakeSimulator::default());
         assert_eq!(call.code, exit::USAGE);
-        assert!(call.err.contains(says), "{}", call.err);
+        assert!(call.err.contains(expected), "{}", call.err);
     }
 }
 
@@ -466,44 +472,44 @@ fn wrong_usage_says_what_is_right() {
 fn a_client_that_cannot_do_what_a_step_asks_is_refused_before_anything_runs() {
     let step = "\n[timeline]\nsteps = [{ at = \"1s\", ignore-flow = { client = \"pub\" }, for = \"1s\" }]\n";
     let text = format!("{}{step}", named("first"));
-    let call = ferret("run", &[("a.toml", &text)], &["--client", "lapin"], &Script::default());
+    let call = ferret("run", &[("a.toml", &text)], &["--client", "lapin"], &FakeSimulator::default());
     assert_eq!(call.code, exit::USAGE);
     assert!(call.err.contains("only the native client can do `ignore-flow`"), "{}", call.err);
-    let drawn = ferret("run", &[("a.toml", &text)], &["--client", "lapin", "--swarm"], &Script::default());
+    let drawn = ferret("run", &[("a.toml", &text)], &["--client", "lapin", "--swarm"], &FakeSimulator::default());
     assert_eq!(drawn.code, exit::PASS, "the swarm's steps come instead: {}", drawn.err);
 }
 
 #[test]
-fn check_lists_what_is_valid() {
-    let (first, second) = two();
-    let call = ferret("check", &[("a.toml", &first), ("b.toml", &second)], &[], &Script::default());
+fn check_lists_valid_scenarios() {
+    let (first, second) = two_scenarios();
+    let call = ferret("check", &[("a.toml", &first), ("b.toml", &second)], &[], &FakeSimulator::default());
     assert_eq!((call.code, call.err.as_str()), (exit::PASS, ""));
     insta::assert_snapshot!(call.out);
 }
 
 #[test]
-fn a_file_that_is_no_scenario_is_told_so_and_not_line_by_line() {
+fn a_non_scenario_file_gets_a_short_error() {
     let mut prose = String::from("# Warren\n\n");
     for line in 0..200 {
         prose += &format!("This is line {line}: it is not TOML, and *never* was.\n");
     }
-    let foreign = "[package]\nname = \"x\"\nedition = \"2024\"\nauthors = []\nlicense = \"MIT\"\n".to_owned();
-    for text in [prose, foreign] {
-        let call = ferret("check", &[("README.toml", &text)], &[], &Script::default());
+    let manifest = "[package]\nname = \"x\"\nedition = \"2024\"\nauthors = []\nlicense = \"MIT\"\n".to_owned();
+    for text in [prose, manifest] {
+        let call = ferret("check", &[("README.toml", &text)], &[], &FakeSimulator::default());
         assert_eq!(call.code, exit::INVALID_SCENARIO);
         assert!(call.err.contains("more are not shown; this does not look like a scenario at all"), "{}", call.err);
         assert!(call.err.lines().count() < 40, "{}", call.err);
     }
-    let call = ferret("check", &[("a.toml", "{\"version\": 1}")], &[], &Script::default());
+    let call = ferret("check", &[("a.toml", "{\"version\": 1}")], &[], &FakeSimulator::default());
     assert!(call.err.contains("1 mistake; this does not look like a scenario at all"), "{}", call.err);
     // A real scenario with many errors is still recognized as a scenario.
     let bad = named("a") + &"[[consumers]]\nnane = 1\n".repeat(9);
-    let call = ferret("check", &[("a.toml", &bad)], &[], &Script::default());
+    let call = ferret("check", &[("a.toml", &bad)], &[], &FakeSimulator::default());
     assert!(call.err.contains("more are not shown") && !call.err.contains("at all"), "{}", call.err);
 }
 
 #[test]
-fn the_help_of_each_verb_teaches_by_example() {
+fn the_help_of_each_command_matches_its_snapshot() {
     let verbs = cli::verbs();
     for verb in std::iter::once(None).chain(verbs.iter().map(|verb| Some(verb.as_str()))) {
         insta::assert_snapshot!(format!("help_{}", verb.unwrap_or("ferret")), cli::help(verb));

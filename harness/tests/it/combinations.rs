@@ -11,45 +11,45 @@ use ferret::{
 use ferret_reports::Verdict;
 
 use super::{
-    play::{Play, parse, run},
-    swarm::{combines, kinds, runs_again, tree, with_swarm},
+    fixture::{TestScenario, parse, run},
+    swarm::{all_scenarios, assert_replays_without_swarm, has_combinations, kinds, with_swarm},
 };
 
-fn of_the_hunt() -> Scenario {
-    tree().into_iter().find(combines).expect("the hunt has one")
+fn hunt_scenario() -> Scenario {
+    all_scenarios().into_iter().find(has_combinations).expect("the hunt has one")
 }
 
-fn drawn(scenario: &Scenario, seeds: u64) -> impl Iterator<Item = Scenario> {
+fn generate(scenario: &Scenario, seeds: u64) -> impl Iterator<Item = Scenario> {
     (1..=seeds).map(|seed| scenario.clone().drawn_by_swarm(seed))
 }
 
 /// Returns a small scenario whose `[swarm]` table has `combinations = true` and `keys`.
-fn own(keys: &str) -> String {
+fn small_scenario(keys: &str) -> String {
     with_swarm(&format!("combinations = true\n{keys}"), "").replace("duration = \"4s\"", "duration = \"12s\"")
 }
 
 #[test]
 fn every_scenario_of_the_tree_that_is_long_enough_can_draw_combinations() {
-    for scenario in tree().iter().filter(|scenario| scenario.swarm.is_none()) {
+    for scenario in all_scenarios().iter().filter(|scenario| scenario.swarm.is_none()) {
         let mut unlimited = scenario.clone();
         unlimited.expect.thresholds.clear();
         let text = format!("{}\n[swarm]\ncombinations = true\n", unlimited.to_toml());
         match Scenario::parse(&scenario.path, &text) {
-            Ok(wider) => assert!(drawn(&wider, 3).all(|drawn| drawn.queues.len() > scenario.queues.len())),
+            Ok(wider) => assert!(generate(&wider, 3).all(|drawn| drawn.queues.len() > scenario.queues.len())),
             Err(problems) => assert!(format!("{problems:?}").contains("too short for combinations"), "{problems:?}"),
         }
     }
     // Seed 941 is an edge case: its large messages would start before the load does.
-    assert!(of_the_hunt().drawn_by_swarm(941).run.disk.size < 1 << 30);
+    assert!(hunt_scenario().drawn_by_swarm(941).run.disk.size < 1 << 30);
     for nodes in [1, 2, 7] {
-        let text = own("").replace("nodes = 3", &format!("nodes = {nodes}"));
-        assert!(drawn(&parse(&text), 40).all(|drawn| drawn.cluster.nodes >= nodes));
+        let text = small_scenario("").replace("nodes = 3", &format!("nodes = {nodes}"));
+        assert!(generate(&parse(&text), 40).all(|drawn| drawn.cluster.nodes >= nodes));
     }
 }
 
 #[test]
-fn a_hundred_seeds_bring_together_what_nobody_has_written() {
-    let all: Vec<Scenario> = drawn(&of_the_hunt(), 100).collect();
+fn a_hundred_seeds_cover_rare_feature_combinations() {
+    let all: Vec<Scenario> = generate(&hunt_scenario(), 100).collect();
     let some = |what: &str, has: &dyn Fn(&Scenario) -> bool| assert!(all.iter().any(has), "no seed has {what}");
     some("a fanout to a queue that refuses", &|it| {
         let mut bound = it.exchanges.iter().filter(|to| to.bindings.len() > 1).flat_map(|to| &to.bindings);
@@ -72,8 +72,8 @@ fn a_hundred_seeds_bring_together_what_nobody_has_written() {
 }
 
 #[test]
-fn synced_data_is_taken_from_one_node_and_only_where_every_queue_can_do_without_one() {
-    let losing: Vec<Scenario> = drawn(&of_the_hunt(), 200).filter(|it| kinds(it).contains("wipe")).collect();
+fn one_node_is_wiped_and_only_if_every_queue_tolerates_it() {
+    let losing: Vec<Scenario> = generate(&hunt_scenario(), 200).filter(|it| kinds(it).contains("wipe")).collect();
     assert!(losing.len() > 20, "{}", losing.len());
     for scenario in losing {
         assert!(scenario.queues.iter().all(|queue| queue.group_size > 2), "{}", scenario.text);
@@ -84,24 +84,25 @@ fn synced_data_is_taken_from_one_node_and_only_where_every_queue_can_do_without_
 }
 
 #[test]
-fn only_the_faults_that_the_swarm_names_are_drawn_and_own_settings_stay() {
-    let text = own("faults = [\"pause\", \"kill\"]").replace("nodes = 3", "nodes = 3\nconsumer-timeout = \"77s\"");
-    let all: Vec<Scenario> = drawn(&parse(&text), 40).collect();
+fn the_swarm_uses_only_listed_faults_and_keeps_explicit_settings() {
+    let text =
+        small_scenario("faults = [\"pause\", \"kill\"]").replace("nodes = 3", "nodes = 3\nconsumer-timeout = \"77s\"");
+    let all: Vec<Scenario> = generate(&parse(&text), 40).collect();
     assert_eq!(all.iter().flat_map(kinds).collect::<BTreeSet<_>>(), BTreeSet::from(["kill", "pause"]));
     assert!(all.iter().all(|it| it.cluster.consumer_timeout.as_secs() == 77));
 }
 
 #[test]
 fn a_combination_runs_again_without_the_swarm() {
-    runs_again(&parse(&own("")), 2);
+    assert_replays_without_swarm(&parse(&small_scenario("")), 2);
 }
 
 #[test]
 fn combinations_have_every_second_seed_of_a_hunt() {
-    let named = |name: &str| Scenario { name: name.to_owned(), ..Play::default().scenario() };
+    let named = |name: &str| Scenario { name: name.to_owned(), ..TestScenario::default().scenario() };
     let turns =
         |all: &[Scenario]| (1..=6).map(|seed| scenario_of(all, seed).name.clone()).collect::<Vec<_>>().join(" ");
-    let drawing = Scenario { name: "c".to_owned(), ..of_the_hunt() };
+    let drawing = Scenario { name: "c".to_owned(), ..hunt_scenario() };
     assert_eq!(turns(&[named("a"), named("b"), drawing.clone()]), "a c b c a c");
     assert_eq!(turns(&[named("a"), named("b")]), "a b a b a b");
     assert_eq!(turns(&[drawing]), "c c c c c c");

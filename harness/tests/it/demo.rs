@@ -25,17 +25,17 @@ fn folder() -> TempDir {
 fn a_planted_bug_is_found_shrunk_explained_and_gone_without_it() {
     let folder = folder();
     // Use a large budget, so that a slow debug build shrinks to the same result.
-    let done = demo(&folder, &["--out", "demo", "--jobs", "2", "--budget", "900"]).output().expect("it runs");
-    let told = String::from_utf8(done.stdout).expect("text");
-    assert_eq!(done.status.code(), Some(0), "{told}\n{}", String::from_utf8_lossy(&done.stderr));
-    insta::assert_snapshot!(without_wall_time(&told));
+    let output = demo(&folder, &["--out", "demo", "--jobs", "2", "--budget", "900"]).output().expect("it runs");
+    let printed = String::from_utf8(output.stdout).expect("text");
+    assert_eq!(output.status.code(), Some(0), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
+    insta::assert_snapshot!(without_wall_time(&printed));
     let readme = include_str!("../../../README.md");
     let quoted = readme.split("```text\n").nth(1).and_then(|rest| rest.split("```").next()).expect("what it prints");
-    let told = without_wall_time(&told);
+    let printed = without_wall_time(&printed);
     for line in without_wall_time(quoted).lines() {
         // The README omits directories from commands, so those lines are not compared.
         let left_out = line.starts_with("$ ") || line.trim() == "…";
-        assert!(left_out || told.contains(line), "README quotes {line:?}, which is not printed");
+        assert!(left_out || printed.contains(line), "README quotes {line:?}, which is not printed");
     }
     for file in ["minimal/report.html", "found/report.html", "without-bug/report.html", "power-cut.toml"] {
         assert!(folder.path().join("demo").join(file).is_file(), "{file}");
@@ -43,37 +43,37 @@ fn a_planted_bug_is_found_shrunk_explained_and_gone_without_it() {
 }
 
 #[test]
-fn ctrl_c_ends_the_demo_and_says_what_there_is() {
+fn ctrl_c_stops_the_demo_and_points_to_partial_results() {
     let folder = folder();
     let mut child = demo(&folder, &["--out", "demo"]).stdout(Stdio::piped()).spawn().expect("it runs");
     let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
-    let mut told = String::new();
+    let mut printed = String::new();
     for line in lines.map_while(Result::ok) {
         if line.starts_with("2. Shrink.") {
             let sent = Command::new("kill").args(["-INT", &child.id().to_string()]).status().expect("kill runs");
             assert!(sent.success());
         }
-        told += &(line + "\n");
+        printed += &(line + "\n");
     }
-    assert_eq!(child.wait().expect("it ends").code(), Some(i32::from(exit::INCOMPLETE)), "{told}");
-    assert!(told.ends_with("stopped; partial results are in demo\n"), "{told}");
-    assert!(!told.contains("3. Explain."), "{told}");
+    assert_eq!(child.wait().expect("it ends").code(), Some(i32::from(exit::INCOMPLETE)), "{printed}");
+    assert!(printed.ends_with("stopped; partial results are in demo\n"), "{printed}");
+    assert!(!printed.contains("3. Explain."), "{printed}");
 }
 
 #[test]
 fn a_folder_in_use_is_left_alone() {
     let folder = folder();
     std::fs::create_dir_all(folder.path().join("mine/notes")).expect("a folder");
-    let done = demo(&folder, &["--out", "mine"]).output().expect("it runs");
-    assert_eq!(done.status.code(), Some(i32::from(exit::USAGE)));
-    let told = String::from_utf8_lossy(&done.stderr).into_owned();
-    assert_eq!(told, "ferret: mine is not empty; name a new folder, or omit --out\n");
+    let output = demo(&folder, &["--out", "mine"]).output().expect("it runs");
+    assert_eq!(output.status.code(), Some(i32::from(exit::USAGE)));
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(printed, "ferret: mine is not empty; name a new folder, or omit --out\n");
 }
 
 /// Masks the parts of the output that vary between machines or builds: timings, paths and hashes.
-fn without_wall_time(told: &str) -> String {
+fn without_wall_time(printed: &str) -> String {
     let mut lines = Vec::new();
-    for line in told.lines() {
+    for line in printed.lines() {
         let mut line = line.replace(PROGRAM, "FERRET");
         for (from, to, mask) in [
             (" s in ", ")", "W s (Rx"),

@@ -17,29 +17,29 @@ use crate::{machine, millis, seconds, world};
 
 /// Reads randomness, the wall clock and the monotonic clock through the C library.
 #[expect(clippy::disallowed_methods, reason = "the test checks that the simulation intercepts these calls")]
-fn ask_the_kernel() -> (u64, SystemTime, Instant) {
+fn read_entropy_and_clocks() -> (u64, SystemTime, Instant) {
     (RandomState::new().hash_one(1), SystemTime::now(), Instant::now())
 }
 
 #[test]
-fn chance_and_clocks_are_the_same_in_two_isolated_runs_and_not_the_real_ones() {
-    let first = run_isolated(7, ask_the_kernel).unwrap();
-    let second = run_isolated(7, ask_the_kernel).unwrap();
+fn isolated_runs_get_deterministic_randomness_and_clocks() {
+    let first = run_isolated(7, read_entropy_and_clocks).unwrap();
+    let second = run_isolated(7, read_entropy_and_clocks).unwrap();
     assert_eq!(first, second);
     assert_eq!(first.1, SystemTime::UNIX_EPOCH + entropy::EPOCH);
-    assert_ne!(run_isolated(8, ask_the_kernel).unwrap().0, first.0, "another seed gives other random numbers");
-    let real = ask_the_kernel();
+    assert_ne!(run_isolated(8, read_entropy_and_clocks).unwrap().0, first.0, "another seed gives other random numbers");
+    let real = read_entropy_and_clocks();
     assert_ne!((real.0, real.1), (first.0, first.1));
-    assert!(ask_the_kernel().2 >= real.2, "real time advances outside the simulation");
+    assert!(read_entropy_and_clocks().2 >= real.2, "real time advances outside the simulation");
 }
 
 #[test]
 fn the_clocks_of_the_c_library_follow_virtual_time() {
     let elapsed = run_isolated(1, || {
         let world = world(WorldConfig::default());
-        let (_, wall, instant) = ask_the_kernel();
+        let (_, wall, instant) = read_entropy_and_clocks();
         world.run_for(seconds(3)).unwrap();
-        let (_, wall_after, instant_after) = ask_the_kernel();
+        let (_, wall_after, instant_after) = read_entropy_and_clocks();
         (wall_after.duration_since(wall).unwrap(), instant_after - instant)
     });
     assert_eq!(elapsed.unwrap(), (seconds(3), seconds(3)));
@@ -51,11 +51,11 @@ fn a_thread_with_a_ticket_shares_the_clock_of_its_simulation() {
         let ticket = entropy::ticket().expect("inside a simulation");
         let world = world(WorldConfig::default());
         world.run_for(seconds(2)).unwrap();
-        let (_, wall, instant) = ask_the_kernel();
+        let (_, wall, instant) = read_entropy_and_clocks();
         std::thread::scope(|scope| {
             let other = scope.spawn(move || {
                 let _entered = ticket.enter();
-                ask_the_kernel()
+                read_entropy_and_clocks()
             });
             let other = other.join().unwrap();
             (other.1, other.2) == (wall, instant)
@@ -92,7 +92,7 @@ async fn echo(platform: SimPlatform) {
 
 /// Runs an echo client forever, reconnecting after each failure. `select!` and `RandomState` add randomness that does
 /// not come from the platform API.
-async fn chat(platform: SimPlatform) {
+async fn echo_client(platform: SimPlatform) {
     loop {
         platform.sleep(millis(20)).await;
         let Ok(mut stream) = platform.connect("server:1").await else { continue };
@@ -116,13 +116,13 @@ async fn chat(platform: SimPlatform) {
 }
 
 /// Runs the echo workload under many kinds of fault. Returns `((trace hash, event count), events)`.
-fn busy(seed: u64, trace: TraceMode) -> ((u64, u64), Vec<TraceEvent>) {
+fn run_with_faults(seed: u64, trace: TraceMode) -> ((u64, u64), Vec<TraceEvent>) {
     let run = move || {
         let latency = millis(1)..millis(12);
         let config = WorldConfig { seed, loss: 0.03, duplicate: 0.03, latency, trace, ..WorldConfig::default() };
         let world = world(config);
         let server = machine(&world, "server", echo);
-        let clients: Vec<_> = ["c1", "c2", "c3"].into_iter().map(|name| machine(&world, name, chat)).collect();
+        let clients: Vec<_> = ["c1", "c2", "c3"].into_iter().map(|name| machine(&world, name, echo_client)).collect();
         world.run_for(seconds(3)).unwrap();
         world.set_extra_latency(server, clients[0], millis(5)..millis(80));
         world.set_reorder(clients[1], server, Some(Reorder { share: 0.2, delay: millis(10)..millis(50) }));
@@ -158,20 +158,20 @@ fn busy(seed: u64, trace: TraceMode) -> ((u64, u64), Vec<TraceEvent>) {
 
 #[test]
 fn the_same_seed_gives_the_same_trace_hash_and_another_seed_another() {
-    let (first, _) = busy(1, TraceMode::HashOnly);
+    let (first, _) = run_with_faults(1, TraceMode::HashOnly);
     assert!(first.1 > 3_000, "{} events", first.1);
     for _ in 0..3 {
-        assert_eq!(busy(1, TraceMode::HashOnly).0, first);
+        assert_eq!(run_with_faults(1, TraceMode::HashOnly).0, first);
     }
-    assert_ne!(busy(2, TraceMode::HashOnly).0.0, first.0);
+    assert_ne!(run_with_faults(2, TraceMode::HashOnly).0.0, first.0);
 }
 
 #[test]
 fn recording_changes_nothing_and_shows_the_first_event_that_differs() {
-    let (hash, first) = busy(1, TraceMode::Record);
-    assert_eq!(hash, busy(1, TraceMode::HashOnly).0);
+    let (hash, first) = run_with_faults(1, TraceMode::Record);
+    assert_eq!(hash, run_with_faults(1, TraceMode::HashOnly).0);
     assert_eq!(hash.1, first.len() as u64);
-    let (_, second) = busy(1, TraceMode::Record);
+    let (_, second) = run_with_faults(1, TraceMode::Record);
     assert_eq!(first_difference(&first, &second), None);
     let mut changed = second.clone();
     changed[100].b ^= 1;
@@ -183,7 +183,7 @@ fn recording_changes_nothing_and_shows_the_first_event_that_differs() {
 }
 
 #[test]
-fn a_world_that_is_dropped_takes_everything_along() {
+fn dropping_a_world_leaks_nothing() {
     let seen = std::rc::Rc::new(());
     let (by_sink, by_process) = (seen.clone(), seen.clone());
     let world = World::new(WorldConfig::default(), std::rc::Rc::new(move |_, _, _| drop(by_sink.clone())));
@@ -191,7 +191,7 @@ fn a_world_that_is_dropped_takes_everything_along() {
     machine(&world, "c1", move |platform| {
         let held = by_process.clone();
         async move {
-            chat(platform).await;
+            echo_client(platform).await;
             drop(held);
         }
     });

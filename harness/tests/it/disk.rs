@@ -9,15 +9,15 @@ use ferret::sim::{
 use proptest::prelude::*;
 use warren::platform::{Disk, File, OpenMode, Platform};
 
-use crate::{Seen, machine, millis, run, seconds, world};
+use crate::{Recorded, machine, millis, run, seconds, world};
 
 /// Creates a world with one machine. On each start, its process records the files on disk and then runs `act`.
 fn disk_user<F: Future<Output = ()> + 'static>(
     config: WorldConfig,
     act: impl Fn(SimPlatform) -> F + Copy + 'static,
-) -> (World, MachineId, Seen<BTreeMap<String, Vec<u8>>>) {
+) -> (World, MachineId, Recorded<BTreeMap<String, Vec<u8>>>) {
     let world = world(config);
-    let found = Seen::new();
+    let found = Recorded::new();
     let seen = found.clone();
     let id = machine(&world, "a", move |platform| {
         let seen = seen.clone();
@@ -52,7 +52,7 @@ async fn write_some(platform: SimPlatform) {
 }
 
 #[test]
-fn a_power_loss_takes_what_was_not_synced_and_a_kill_does_not() {
+fn a_power_loss_drops_unsynced_data_and_a_kill_does_not() {
     let (world, a, found) = disk_user(WorldConfig::default(), write_some);
     run(&world, millis(100));
     world.kill(a);
@@ -95,7 +95,7 @@ fn a_file_whose_name_was_never_synced_vanishes_and_a_rename_reverts() {
 }
 
 #[test]
-fn a_torn_power_loss_keeps_the_first_few_changes_of_names() {
+fn a_torn_power_loss_keeps_a_prefix_of_directory_changes() {
     let mut outcomes = std::collections::BTreeSet::new();
     for seed in 1..=20 {
         let (world, a, found) = disk_user(WorldConfig { seed, ..WorldConfig::default() }, |platform| async move {
@@ -114,9 +114,9 @@ fn a_torn_power_loss_keeps_the_first_few_changes_of_names() {
 }
 
 /// Starts a process that appends and fsyncs forever, recording the completion time and errno of each fsync.
-fn syncer() -> (World, MachineId, Seen<(Duration, Option<i32>)>) {
+fn syncer() -> (World, MachineId, Recorded<(Duration, Option<i32>)>) {
     let world = world(WorldConfig::default());
-    let synced = Seen::new();
+    let synced = Recorded::new();
     let seen = synced.clone();
     let a = machine(&world, "a", move |platform| {
         let seen = seen.clone();
@@ -164,7 +164,7 @@ fn a_slow_disk_takes_longer_for_each_sync() {
 #[test]
 fn a_full_disk_and_a_broken_one_answer_with_their_errno() {
     let world = world(WorldConfig::default());
-    let seen = Seen::new();
+    let seen = Recorded::new();
     let result = seen.clone();
     let a = machine(&world, "a", move |platform| {
         let result = result.clone();
@@ -217,7 +217,7 @@ fn a_failed_sync_drops_its_pages_so_that_the_next_sync_succeeds_without_them() {
 }
 
 #[test]
-fn what_is_written_during_a_sync_is_not_covered_by_it_but_does_not_undo_it_either() {
+fn a_write_during_an_fsync_is_not_covered_and_does_not_cancel_it() {
     let mut contents = Contents::default();
     contents.write(0, b"first");
     let plan = contents.begin_sync();
@@ -286,9 +286,9 @@ proptest! {
             }
         }
         prop_assert_eq!(contents.read(0, usize::MAX), &seen[..]);
-        let mut without_luck = contents.clone();
-        without_luck.lose_power(|| false);
-        prop_assert_eq!(without_luck.read(0, usize::MAX), &durable[..]);
+        let mut worst_case = contents.clone();
+        worst_case.lose_power(|| false);
+        prop_assert_eq!(worst_case.read(0, usize::MAX), &durable[..]);
         let mut toss = coins.iter().cycle();
         contents.lose_power(|| *toss.next().expect("cyclic"));
         let after = contents.read(0, usize::MAX);
@@ -324,7 +324,7 @@ async fn write_log(platform: &SimPlatform, count: u8) -> ferret::sim::SimFile {
 }
 
 #[test]
-fn rot_flips_single_bits_of_synced_data_for_good_until_they_are_written_again() {
+fn bit_rot_persistently_flips_single_bits_of_synced_data() {
     let (world, a, found) = disk_user(WorldConfig::default(), |platform| async move {
         if platform.disk().list().await.unwrap().is_empty() {
             let file = write_log(&platform, 8).await;
@@ -367,7 +367,7 @@ fn rot_survives_a_power_loss() {
 }
 
 #[test]
-fn a_misdirected_write_leaves_its_own_place_stale_and_another_ones_content_gone() {
+fn a_misdirected_write_leaves_its_sector_stale_and_overwrites_another() {
     let (world, a, found) = disk_user(WorldConfig::default(), |platform| async move {
         if platform.disk().list().await.unwrap().is_empty() {
             let file = write_log(&platform, 6).await;

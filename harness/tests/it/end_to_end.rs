@@ -10,7 +10,7 @@ use ferret::{
 };
 use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Verdict};
 
-use super::play::{self, Play};
+use super::fixture::{self, TestScenario};
 
 const PARTITION: &str = r#"{ at = "1s..1.5s", partition = { isolate = "leader:orders" }, for = "2s" }"#;
 
@@ -24,21 +24,21 @@ fn invariant<'a>(output: &'a RunOutput, name: &str) -> &'a InvariantResult {
 
 #[test]
 fn one_seed_gives_one_run_and_another_seed_another() {
-    let play = Play::of(PARTITION);
+    let play = TestScenario::with_steps(PARTITION);
     let (once, again) = (play.run(), play.run());
     assert_eq!(once.history, again.history);
     assert_eq!(without_wall_time(once.record.clone()), without_wall_time(again.record));
-    let other = Play { seed: 2, ..play }.run();
+    let other = TestScenario { seed: 2, ..play }.run();
     assert_ne!(once.record.trace_hash, other.record.trace_hash);
 }
 
 /// Asserts that the known-bad scenario `name` detects its planted bug, and reports no violation without the bug.
-fn finds_its_bug(name: &str) {
+fn assert_bug_detected(name: &str) {
     let path = format!("{}/../scenarios/known-bad/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(&path).expect("the scenario is in the tree");
     let shorter = text.replace("[run]", "[run]\nliveness = \"5s\"");
-    let bad = play::parse(&shorter);
-    let output = play::run(&bad, 1);
+    let bad = fixture::parse(&shorter);
+    let output = fixture::run(&bad, 1);
     assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
     assert_eq!(output.record.sabotage.as_deref(), Some(name));
     for expected in &bad.expect.violated {
@@ -47,7 +47,7 @@ fn finds_its_bug(name: &str) {
         assert!(!result.witness.is_empty() && result.explanation.is_some(), "{result:?}");
     }
 
-    let good = play::run(&Scenario { sabotage: None, ..bad }, 1);
+    let good = fixture::run(&Scenario { sabotage: None, ..bad }, 1);
     let violated: Vec<&InvariantResult> =
         good.record.invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated).collect();
     assert!(violated.is_empty(), "{violated:?}");
@@ -57,27 +57,27 @@ fn finds_its_bug(name: &str) {
 
 #[test]
 fn confirming_before_a_majority_is_found() {
-    finds_its_bug("confirm-before-majority");
+    assert_bug_detected("confirm-before-majority");
 }
 
 #[test]
 fn confirming_before_the_sync_is_found() {
-    finds_its_bug("confirm-before-sync");
+    assert_bug_detected("confirm-before-sync");
 }
 
 #[test]
 fn forgetting_a_vote_is_found() {
-    finds_its_bug("forget-vote");
+    assert_bug_detected("forget-vote");
 }
 
 #[test]
 fn redelivering_without_the_flag_is_found() {
-    finds_its_bug("redeliver-without-flag");
+    assert_bug_detected("redeliver-without-flag");
 }
 
 #[test]
-fn a_run_told_to_stop_is_incomplete_with_what_is_known() {
-    let play = Play::of(PARTITION);
+fn a_stopped_run_is_incomplete_and_keeps_partial_results() {
+    let play = TestScenario::with_steps(PARTITION);
     let (stop, progress) = (AtomicBool::new(true), Progress::default());
     let output = run::run(&play.scenario(), 1, &RunOptions::default(), &stop, &progress);
     assert_eq!(output.record.verdict.exit_code(), 5);
@@ -89,14 +89,14 @@ fn a_run_told_to_stop_is_incomplete_with_what_is_known() {
 
 #[test]
 fn a_drain_that_cannot_finish_leaves_the_run_undecided() {
-    let play = Play {
+    let play = TestScenario {
         run: "duration = \"2s\"",
         clients: "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\nrate = 200\nbody = \"4KiB\"",
-        ..Play::default()
+        ..TestScenario::default()
     };
     let mut scenario = play.scenario();
     scenario.run.drain = Duration::ZERO;
-    let output = play::run(&scenario, 1);
+    let output = fixture::run(&scenario, 1);
     assert_eq!(output.record.verdict.exit_code(), 102, "{:?}", output.record.reasons);
     let liveness = invariant(&output, "liveness");
     assert_eq!(liveness.verdict, InvariantVerdict::Undecided);
@@ -105,8 +105,8 @@ fn a_drain_that_cannot_finish_leaves_the_run_undecided() {
 
 /// Delayed messages published while the clock was ahead are late by the size of the jump.
 #[test]
-fn a_drain_goes_on_while_late_messages_come() {
-    let play = Play {
+fn a_drain_continues_while_delayed_messages_arrive() {
+    let play = TestScenario {
         run: "duration = \"8s\"\ndrain = \"8s\"",
         clients: r#"
             [[exchanges]]
@@ -125,7 +125,7 @@ fn a_drain_goes_on_while_late_messages_come() {
             queue = "orders"
         "#,
         steps: r#"{ at = "2s", clock-jump = { node = "all", forward = "28s" }, for = "1s" }"#,
-        ..Play::default()
+        ..TestScenario::default()
     };
     let output = play.run();
     assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
@@ -133,7 +133,10 @@ fn a_drain_goes_on_while_late_messages_come() {
 
 #[test]
 fn a_crossed_threshold_fails_the_run_with_its_measure() {
-    let play = Play { expect: "invariants = []\nthresholds = { \"confirm.p50\" = \"< 1ms\" }", ..Play::default() };
+    let play = TestScenario {
+        expect: "invariants = []\nthresholds = { \"confirm.p50\" = \"< 1ms\" }",
+        ..TestScenario::default()
+    };
     let output = play.run();
     assert_eq!(output.record.verdict.exit_code(), 99);
     let [threshold] = &output.record.thresholds[..] else { panic!("one threshold was asked for") };
@@ -143,7 +146,7 @@ fn a_crossed_threshold_fails_the_run_with_its_measure() {
 
 #[test]
 fn a_required_invariant_with_nothing_to_check_fails_the_run() {
-    let play = Play { expect: "invariants = [\"durability\"]", ..Play::default() };
+    let play = TestScenario { expect: "invariants = [\"durability\"]", ..TestScenario::default() };
     let output = play.run();
     assert_eq!(invariant(&output, "durability").verdict, InvariantVerdict::Vacuous);
     assert_eq!(output.record.verdict.exit_code(), 104);
@@ -152,10 +155,10 @@ fn a_required_invariant_with_nothing_to_check_fails_the_run() {
 
 #[test]
 fn times_in_the_history_are_finer_than_the_tick() {
-    let play = Play {
+    let play = TestScenario {
         run: "duration = \"2s\"\ntick = \"10ms\"",
         clients: "[[publishers]]\nname = \"pub\"\ncount = 2\nqueue = \"orders\"\nrate = 125",
-        ..Play::default()
+        ..TestScenario::default()
     };
     let output = play.run();
     assert!(output.history.events.is_sorted_by_key(|event| event.at));

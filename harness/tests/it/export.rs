@@ -16,7 +16,7 @@ use ferret_reports::RunRecord;
 use tempfile::TempDir;
 
 /// A two-second scenario with packet loss, packet duplication, a partition and a kill.
-const ROUGH: &str = r#"
+const FAULTY_SCENARIO: &str = r#"
 version = 1
 name = "rough"
 [run]
@@ -56,18 +56,18 @@ fn ferret(args: &[&str]) -> (u8, Vec<u8>, String) {
 }
 
 /// A temporary directory with a scenario and the results of running it.
-struct Exported {
+struct RunFixture {
     folder: TempDir,
 }
 
-impl Exported {
+impl RunFixture {
     /// Runs `scenario`, passing `options` to `ferret run`.
     fn run(scenario: &str, options: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a folder for the test");
         fs::write(folder.path().join("scenario.toml"), scenario).expect("a scenario is written");
         let this = Self { folder };
         let (file, out) = (this.path("scenario.toml"), this.path("run"));
-        let (_, _, err) = ferret(&[&["run", text(&file), "--out", text(&out)], options].concat());
+        let (_, _, err) = ferret(&[&["run", path_str(&file), "--out", path_str(&out)], options].concat());
         assert!(out.join("sweep.json").is_file(), "{err}");
         this
     }
@@ -76,19 +76,19 @@ impl Exported {
         self.folder.path().join(name)
     }
 
-    fn record(&self) -> PathBuf {
+    fn record_path(&self) -> PathBuf {
         self.path("run/rough/seed-1/run.json")
     }
 
     /// Reads the run record of seed 1.
-    fn read(&self) -> RunRecord {
-        serde_json::from_slice(&fs::read(self.record()).expect("a record")).expect("a record is JSON")
+    fn read_record(&self) -> RunRecord {
+        serde_json::from_slice(&fs::read(self.record_path()).expect("a record")).expect("a record is JSON")
     }
 
     /// Exports the run in `format` and returns the file's contents.
     fn export(&self, format: &str, options: &[&str]) -> Vec<u8> {
         let (run, out) = (self.path("run"), self.path("out"));
-        let args = [&["export", text(&run), "--format", format, "--out", text(&out)], options].concat();
+        let args = [&["export", path_str(&run), "--format", format, "--out", path_str(&out)], options].concat();
         let (code, _, err) = ferret(&args);
         assert_eq!(code, exit::PASS, "{err}");
         assert!(err.starts_with("wrote "), "{err}");
@@ -96,6 +96,6 @@ impl Exported {
     }
 }
 
-fn text(path: &Path) -> &str {
+fn path_str(path: &Path) -> &str {
     path.to_str().expect("the folder's name is text")
 }

@@ -1,8 +1,8 @@
 //! Tests for `ferret gate` with a fake simulator: policies, verdicts, baselines and every exit code.
 
 mod baselines;
-mod earlier;
-mod refused;
+mod existing_runs;
+mod invalid_input;
 
 use std::{fs, path::Path};
 
@@ -13,8 +13,8 @@ use ferret::{
 use ferret_reports::{GateRecord, Verdict};
 
 use crate::{
-    cli::{Script, named},
-    workspace::{Said, Workspace},
+    cli::{FakeSimulator, named},
+    workspace::{CommandOutput, Workspace},
 };
 
 const POLICY: &str = r#"version = 1
@@ -41,8 +41,8 @@ metrics = { "unavailable.max" = "25%" }
 "#;
 
 /// Returns a simulator that satisfies `POLICY`: planted bugs are detected at seed 3, and all other runs pass.
-fn good() -> Script {
-    Script { bad: Some((3, Verdict::Violated)), planted: true, ..Script::default() }
+fn good() -> FakeSimulator {
+    FakeSimulator { bad: Some((3, Verdict::Violated)), planted: true, ..FakeSimulator::default() }
 }
 
 fn workspace() -> Workspace {
@@ -53,79 +53,79 @@ fn workspace() -> Workspace {
     workspace
 }
 
-fn gate(workspace: &Workspace, options: &[&str], script: &Script) -> Said {
+fn gate(workspace: &Workspace, options: &[&str], script: &FakeSimulator) -> CommandOutput {
     let args = ["gate", "@gate.toml", "--out", "@out"].into_iter().chain(options.iter().copied());
     workspace.ferret(&args.collect::<Vec<_>>(), script)
 }
 
 /// Returns the gate's summary from the command output.
-fn verdict(said: &Said) -> String {
-    let from = said.out.find("gate main").unwrap_or_else(|| panic!("no verdict: {}{}", said.out, said.err));
-    said.out[from..].to_owned()
+fn verdict(output: &CommandOutput) -> String {
+    let from = output.out.find("gate main").unwrap_or_else(|| panic!("no verdict: {}{}", output.out, output.err));
+    output.out[from..].to_owned()
 }
 
 #[test]
-fn a_gate_that_passes_tells_what_it_checked() {
+fn a_passing_gate_lists_its_checks() {
     let workspace = workspace();
-    let said = gate(&workspace, &[], &good());
-    assert_eq!((said.code, said.err.as_str()), (exit::PASS, ""), "{}", said.out);
-    insta::assert_snapshot!(verdict(&said));
+    let output = gate(&workspace, &[], &good());
+    assert_eq!((output.code, output.err.as_str()), (exit::PASS, ""), "{}", output.out);
+    insta::assert_snapshot!(verdict(&output));
     let record: GateRecord = serde_json::from_str(&workspace.read("out/gate.json")).expect("gate.json is a record");
     assert_eq!((record.verdict, record.checks.len()), (Verdict::Pass, 6));
     assert!(workspace.read("out/summary.md").starts_with("## ✅ Gate main: Pass (6 of 6 checks)"));
 }
 
 #[test]
-fn a_gate_that_fails_tells_it_to_people_junit_markdown_and_github() {
+fn a_failing_gate_reports_to_terminal_junit_markdown_and_github() {
     let workspace = workspace();
-    let script = Script { bad: Some((2, Verdict::Violated)), slower: 1, ..Script::default() };
-    let said = gate(&workspace, &["--annotate", "github"], &script);
-    assert_eq!(said.code, 100);
-    let annotations: Vec<&str> = said.out.lines().filter(|line| line.starts_with("::error")).collect();
+    let script = FakeSimulator { bad: Some((2, Verdict::Violated)), slower: 1, ..FakeSimulator::default() };
+    let output = gate(&workspace, &["--annotate", "github"], &script);
+    assert_eq!(output.code, 100);
+    let annotations: Vec<&str> = output.out.lines().filter(|line| line.starts_with("::error")).collect();
     insta::assert_snapshot!("annotations", annotations.join("\n"));
-    insta::assert_snapshot!("terminal", verdict(&said));
+    insta::assert_snapshot!("terminal", verdict(&output));
     let plain = |file: &str| workspace.read(file).replace(&*workspace.path("").to_string_lossy(), "FOLDER/");
     insta::assert_snapshot!("junit", plain("out/junit.xml"));
     insta::assert_snapshot!("markdown", plain("out/summary.md"));
 }
 
 #[test]
-fn a_limit_of_what_no_run_measured_is_crossed_and_one_that_some_measured_says_how_many() {
+fn a_threshold_fails_if_unmeasured_and_reports_partial_coverage() {
     let limit = |limit: &str| {
         let workspace = workspace();
         workspace.write("gate.toml", &POLICY.replace("\"unavailable.max\" = \"< 1s\"", limit));
-        let said = gate(&workspace, &[], &good());
-        (said.code, verdict(&said))
+        let output = gate(&workspace, &[], &good());
+        (output.code, verdict(&output))
     };
-    let (code, told) = limit("\"end-to-end.p99\" = \"< 1s\"");
-    assert_eq!(code, 99, "{told}");
-    assert!(told.contains("no run measured it"), "{told}");
+    let (code, summary) = limit("\"end-to-end.p99\" = \"< 1s\"");
+    assert_eq!(code, 99, "{summary}");
+    assert!(summary.contains("no run measured it"), "{summary}");
     // A run in which no fault ended has no recovery time, and must not count as 0 s.
-    let (code, told) = limit("\"recovery.max\" = \"< 1s\"");
-    assert_eq!(code, exit::PASS, "{told}");
-    assert!(told.contains("0.0ns at worst, first seed 3; measured in 1 of 3\n"), "{told}");
+    let (code, summary) = limit("\"recovery.max\" = \"< 1s\"");
+    assert_eq!(code, exit::PASS, "{summary}");
+    assert!(summary.contains("0.0ns at worst, first seed 3; measured in 1 of 3\n"), "{summary}");
 }
 
 #[test]
-fn a_part_of_a_gate_is_annotated_and_says_where_its_report_is() {
-    let script = Script { bad: Some((2, Verdict::Violated)), ..Script::default() };
-    let said = gate(&workspace(), &["--annotate", "github", "--partition", "slice:2/3"], &script);
-    assert_eq!(said.code, 100);
-    assert_eq!(said.out.lines().filter(|line| line.starts_with("::error")).count(), 1, "{}", said.out);
-    assert!(said.out.ends_with("report: FOLDER/out/report.html\n"), "{}", said.out);
+fn a_gate_partition_prints_annotations_and_its_report_path() {
+    let script = FakeSimulator { bad: Some((2, Verdict::Violated)), ..FakeSimulator::default() };
+    let output = gate(&workspace(), &["--annotate", "github", "--partition", "slice:2/3"], &script);
+    assert_eq!(output.code, 100);
+    assert_eq!(output.out.lines().filter(|line| line.starts_with("::error")).count(), 1, "{}", output.out);
+    assert!(output.out.ends_with("report: FOLDER/out/report.html\n"), "{}", output.out);
 }
 
 #[test]
-fn a_bug_in_all_runs_of_a_gate_must_be_noticed_by_one() {
+fn a_bug_planted_in_all_runs_must_be_detected_at_least_once() {
     let workspace = workspace();
-    let planted = |script: &Script| {
-        let said = gate(&workspace, &["--sabotage", "forget-vote"], script);
+    let planted = |script: &FakeSimulator| {
+        let output = gate(&workspace, &["--sabotage", "forget-vote"], script);
         let record: GateRecord = serde_json::from_str(&workspace.read("out/gate.json")).expect("gate.json is a record");
         let check = record.checks.into_iter().find(|check| check.name == "planted forget-vote").expect("it is a check");
-        (said.code, check.verdict, check.finding)
+        (output.code, check.verdict, check.finding)
     };
     let missed = "not detected in 3 runs: add more `seeds`, or faults that trigger the bug";
-    assert_eq!(planted(&Script::default()), (104, Verdict::Vacuous, missed.to_owned()));
+    assert_eq!(planted(&FakeSimulator::default()), (104, Verdict::Vacuous, missed.to_owned()));
     assert_eq!(planted(&good()), (100, Verdict::Pass, "detected in 1 of 3 runs".to_owned()));
 }
 
@@ -134,41 +134,41 @@ fn a_scenario_that_is_named_in_two_ways_runs_once() {
     let workspace = workspace();
     let policy = POLICY.replace("scenarios = [\"s\"]", "scenarios = [\"s\", \"./s/a.toml\", \"s/../s\"]");
     workspace.write("gate.toml", &policy);
-    let said = gate(&workspace, &[], &good());
-    assert_eq!(said.code, exit::PASS, "{}", said.err);
-    assert!(said.out.contains("3 of 3 runs pass"), "{}", said.out);
+    let output = gate(&workspace, &[], &good());
+    assert_eq!(output.code, exit::PASS, "{}", output.err);
+    assert!(output.out.contains("3 of 3 runs pass"), "{}", output.out);
 }
 
 #[test]
-fn for_programs_the_verdict_is_the_last_object() {
-    let said = gate(&workspace(), &["--message-format", "json"], &good());
+fn the_gate_verdict_is_the_last_json_object() {
+    let output = gate(&workspace(), &["--message-format", "json"], &good());
     let objects: Vec<serde_json::Value> =
-        said.out.lines().map(|line| serde_json::from_str(line).expect("each line is an object")).collect();
+        output.out.lines().map(|line| serde_json::from_str(line).expect("each line is an object")).collect();
     assert_eq!(objects.len(), 4, "three runs and the gate");
     assert_eq!(objects[3]["gate"]["verdict"], "pass");
 }
 
 #[test]
-fn a_spent_budget_ends_the_chase_of_planted_bugs_too() {
+fn an_exhausted_budget_also_stops_planted_bug_runs() {
     let workspace = workspace();
     workspace.write("gate.toml", &POLICY.replace("budget = \"10m\"", "budget = \"0s\""));
     let script = good();
-    let said = gate(&workspace, &[], &script);
-    assert_eq!((said.code, script.ran.into_inner().expect("no run panicked")), (exit::INCOMPLETE, vec![]));
-    assert!(workspace.read("out/gate.json").contains("not caught in 0 runs; the budget is spent"), "{}", said.out);
+    let output = gate(&workspace, &[], &script);
+    assert_eq!((output.code, script.ran.into_inner().expect("no run panicked")), (exit::INCOMPLETE, vec![]));
+    assert!(workspace.read("out/gate.json").contains("not caught in 0 runs; the budget is spent"), "{}", output.out);
 }
 
 /// A test case: one change to a passing gate, and the expected exit code.
-struct Row {
+struct ExitCase {
     code: u8,
     options: &'static [&'static str],
     /// A `(from, to)` replacement in the policy text.
     replace: (&'static str, &'static str),
-    script: fn() -> Script,
+    script: fn() -> FakeSimulator,
 }
 
-impl Row {
-    const fn new(code: u8, script: fn() -> Script) -> Self {
+impl ExitCase {
+    const fn new(code: u8, script: fn() -> FakeSimulator) -> Self {
         Self { code, options: &[], replace: ("", ""), script }
     }
 
@@ -177,44 +177,44 @@ impl Row {
     }
 }
 
-fn ends_with(verdict: Verdict) -> Script {
-    Script { bad: Some((2, verdict)), ..Script::default() }
+fn ends_with(verdict: Verdict) -> FakeSimulator {
+    FakeSimulator { bad: Some((2, verdict)), ..FakeSimulator::default() }
 }
 
 /// Produces every documented exit code by changing one thing in a passing gate.
 #[test]
 fn every_exit_code_has_its_cause() {
     let rows = [
-        Row::new(0, good),
-        Row::new(1, || ends_with(Verdict::Internal)),
-        Row::new(1, || Script { panics: true, ..Script::default() }),
-        Row { options: &["--no-such-option"], ..Row::new(2, good) },
-        Row { options: &["--partition", "slice:5/4"], ..Row::new(2, good) },
-        Row::policy(3, "seeds = \"1..3\"", "sedes = \"1..3\""),
-        Row::policy(4, "!name(soak)", "name(soak)"),
-        Row::policy(5, "budget = \"10m\"", "budget = \"0s\""),
-        Row { options: &["--from", "@nowhere"], ..Row::new(5, good) },
-        Row::new(5, || Script { interrupted: Some(Interrupt::default()), ..good() }),
-        Row { replace: ("< 1s", "< 9s"), ..Row::new(10, || Script { slower: 1, ..good() }) },
-        Row::policy(99, "< 100ms", "< 10ms"),
-        Row::new(99, || ends_with(Verdict::Threshold)),
-        Row { options: &["--sabotage", "forget-vote"], ..Row::new(100, good) },
-        Row::new(100, || ends_with(Verdict::Violated)),
-        Row::new(102, || ends_with(Verdict::Undecided)),
-        Row::new(103, || ends_with(Verdict::NotDeterministic)),
-        Row::new(104, || ends_with(Verdict::Vacuous)),
-        Row { options: &["--sabotage", "forget-vote"], ..Row::new(104, Script::default) },
-        Row::new(104, || Script { never: true, ..good() }),
-        Row::policy(104, "sometimes = [\"redelivered\"]", "sometimes = [\"nacked\"]"),
-        Row::policy(104, "seeds = \"1..4\"", "seeds = \"1..2\""),
-        Row::policy(104, "caught-by = [\"no-confirmed-loss\"]", "caught-by = [\"durability\"]"),
+        ExitCase::new(0, good),
+        ExitCase::new(1, || ends_with(Verdict::Internal)),
+        ExitCase::new(1, || FakeSimulator { panics: true, ..FakeSimulator::default() }),
+        ExitCase { options: &["--no-such-option"], ..ExitCase::new(2, good) },
+        ExitCase { options: &["--partition", "slice:5/4"], ..ExitCase::new(2, good) },
+        ExitCase::policy(3, "seeds = \"1..3\"", "sedes = \"1..3\""),
+        ExitCase::policy(4, "!name(soak)", "name(soak)"),
+        ExitCase::policy(5, "budget = \"10m\"", "budget = \"0s\""),
+        ExitCase { options: &["--from", "@nowhere"], ..ExitCase::new(5, good) },
+        ExitCase::new(5, || FakeSimulator { interrupted: Some(Interrupt::default()), ..good() }),
+        ExitCase { replace: ("< 1s", "< 9s"), ..ExitCase::new(10, || FakeSimulator { slower: 1, ..good() }) },
+        ExitCase::policy(99, "< 100ms", "< 10ms"),
+        ExitCase::new(99, || ends_with(Verdict::Threshold)),
+        ExitCase { options: &["--sabotage", "forget-vote"], ..ExitCase::new(100, good) },
+        ExitCase::new(100, || ends_with(Verdict::Violated)),
+        ExitCase::new(102, || ends_with(Verdict::Undecided)),
+        ExitCase::new(103, || ends_with(Verdict::NotDeterministic)),
+        ExitCase::new(104, || ends_with(Verdict::Vacuous)),
+        ExitCase { options: &["--sabotage", "forget-vote"], ..ExitCase::new(104, FakeSimulator::default) },
+        ExitCase::new(104, || FakeSimulator { never: true, ..good() }),
+        ExitCase::policy(104, "sometimes = [\"redelivered\"]", "sometimes = [\"nacked\"]"),
+        ExitCase::policy(104, "seeds = \"1..4\"", "seeds = \"1..2\""),
+        ExitCase::policy(104, "caught-by = [\"no-confirmed-loss\"]", "caught-by = [\"durability\"]"),
     ];
     for (index, row) in rows.iter().enumerate() {
         let workspace = workspace();
         assert!(POLICY.contains(row.replace.0), "row {index}");
         workspace.write("gate.toml", &POLICY.replacen(row.replace.0, row.replace.1, 1));
-        let said = gate(&workspace, row.options, &(row.script)());
-        assert_eq!(said.code, row.code, "row {index}: {}{}", said.out, said.err);
+        let output = gate(&workspace, row.options, &(row.script)());
+        assert_eq!(output.code, row.code, "row {index}: {}{}", output.out, output.err);
     }
     // Check that the cases cover every documented exit code.
     let mut codes: Vec<u8> = rows.iter().map(|row| row.code).collect();
@@ -223,7 +223,7 @@ fn every_exit_code_has_its_cause() {
 }
 
 #[test]
-fn the_worst_wins() {
+fn verdicts_are_ordered_by_severity() {
     // Exit codes from most to least severe. Severity does not depend on the order of runs in a sweep.
     let worst_first = [1, 103, 100, 102, 5, 99, 10, 104, 0];
     let verdicts = [
@@ -242,7 +242,7 @@ fn the_worst_wins() {
 }
 
 /// Returns the rendered errors for `POLICY` with `good` replaced by `bad`.
-fn broken(good: &str, bad: &str) -> String {
+fn policy_errors(good: &str, bad: &str) -> String {
     let workspace = workspace();
     assert!(POLICY.contains(good), "the policy has no {good:?}");
     let path = workspace.path("gate.toml");
@@ -257,28 +257,28 @@ macro_rules! mistakes {
         $(
             #[test]
             fn $test() {
-                insta::assert_snapshot!(broken($good, $bad));
+                insta::assert_snapshot!(policy_errors($good, $bad));
             }
         )+
     };
 }
 
 mistakes! {
-    a_misspelt_key_is_named_with_the_one_that_was_meant: "max-fail = 5" => "max-fial = 5";
-    a_filter_in_a_policy_has_its_place_in_the_file: "!name(soak)" => "!nmae(soak)";
+    a_misspelt_key_gets_a_suggestion: "max-fail = 5" => "max-fial = 5";
+    a_filter_error_has_its_location: "!name(soak)" => "!nmae(soak)";
     scenarios_that_are_not_there_are_named: "scenarios = [\"s\"]" => "scenarios = [\"s\", \"smoek\"]";
-    a_name_is_a_name_also_on_a_terminal: "name = \"" => "name = \"\\n::error::";
+    a_name_with_control_characters_is_refused: "name = \"" => "name = \"\\n::error::";
     a_missing_key_is_named: "scenarios = [\"s\"]\n" => "";
-    seeds_without_an_end_are_no_gate: "seeds = \"1..3\"" => "seeds = \"1..\"";
-    a_bug_that_nothing_may_catch_is_refused: "caught-by = [\"no-confirmed-loss\"]" => "caught-by = []";
+    an_unbounded_seed_range_is_refused: "seeds = \"1..3\"" => "seeds = \"1..\"";
+    an_empty_caught_by_is_refused: "caught-by = [\"no-confirmed-loss\"]" => "caught-by = []";
     a_budget_without_a_unit_is_refused: "\"10m\"" => "\"10\"";
-    an_unknown_bug_is_named_with_the_one_that_was_meant: "confirm-before-sync" => "confirm-before-sink";
-    an_unknown_invariant_is_named_with_the_one_that_was_meant: "no-confirmed-loss" => "no-confirmed-los";
-    an_unknown_metric_is_named_with_the_one_that_was_meant: "\"confirm.p99\"" => "\"confirm.p98\"";
+    an_unknown_bug_gets_a_suggestion: "confirm-before-sync" => "confirm-before-sink";
+    an_unknown_invariant_gets_a_suggestion: "no-confirmed-loss" => "no-confirmed-los";
+    an_unknown_metric_gets_a_suggestion: "\"confirm.p99\"" => "\"confirm.p98\"";
     a_limit_without_a_comparison_is_refused: "< 100ms" => "100ms";
-    a_baseline_that_is_not_there_tells_how_to_make_it: "base.json" => "bsae.json";
+    a_missing_baseline_error_explains_how_to_create_one: "base.json" => "bsae.json";
     a_tolerance_is_per_cent: "\"5%\"" => "\"5\"";
-    what_may_happen_is_a_known_name: "sometimes = [\"redelivered\"]" => "sometimes = [\"redelivred\"]";
+    an_unknown_sometimes_condition_is_refused: "sometimes = [\"redelivered\"]" => "sometimes = [\"redelivred\"]";
 }
 
 #[test]
@@ -292,7 +292,7 @@ fn the_policy_in_the_tree_is_valid_and_so_is_its_baseline() {
 }
 
 #[test]
-fn a_scenario_in_the_place_of_a_policy_is_told_in_one_line() {
+fn a_scenario_given_as_a_policy_gets_a_one_line_error() {
     let text = "version = 1\nname = \"a\"\nrun = { duration = \"1s\" }\nqueues = [{ name = \"q\" }]\ncluster = { nodes = 1 }\n";
     let problems = Policy::parse("a.toml", text).expect_err("it is a scenario");
     assert_eq!(problems.iter().map(|it| it.message.as_str()).collect::<Vec<_>>(), ["this is a scenario, not a policy"]);

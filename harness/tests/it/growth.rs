@@ -3,7 +3,7 @@
 use ferret::{history::EventKind, run::RunOutput};
 use ferret_reports::{Growth, Verdict};
 
-use super::play::{self, Play};
+use super::fixture::{self, TestScenario};
 
 /// A publisher of 30 messages of 10 KiB per second, with no consumer.
 const PUBLISHER: &str = "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\nrate = 30\nbody = \"10KiB\"";
@@ -11,15 +11,15 @@ const WITH_CONSUMER: &str = "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\
                              [[consumers]]\nname = \"con\"\nqueue = \"orders\"";
 const LIMITS: &str = "thresholds = { \"memory.max\" = \"< 400KiB\", \"queue-depth.max\" = \"< 40 messages\" }";
 
-fn grown(clients: &'static str) -> (RunOutput, Growth) {
-    let output = play::run(&Play { clients, expect: LIMITS, ..Play::default() }.scenario(), 1);
+fn measure_growth(clients: &'static str) -> (RunOutput, Growth) {
+    let output = fixture::run(&TestScenario { clients, expect: LIMITS, ..TestScenario::default() }.scenario(), 1);
     let growth = output.record.growth.clone().expect("simulated runs measure growth");
     (output, growth)
 }
 
 #[test]
-fn what_rests_in_a_queue_counts_in_memory_and_on_disk() {
-    let (output, growth) = grown(PUBLISHER);
+fn queued_messages_count_toward_memory_and_disk() {
+    let (output, growth) = measure_growth(PUBLISHER);
     let held = 10_240 * growth.queue_depth_max;
     assert!(growth.queue_depth_max > 100 && growth.queue_depth_max_queue == "orders", "{growth:?}");
     let memory = growth.memory_max_bytes.expect("it was measured");
@@ -30,15 +30,15 @@ fn what_rests_in_a_queue_counts_in_memory_and_on_disk() {
 }
 
 #[test]
-fn what_is_consumed_at_once_leaves_memory() {
-    let (output, growth) = grown(WITH_CONSUMER);
+fn consumed_messages_leave_memory() {
+    let (output, growth) = measure_growth(WITH_CONSUMER);
     assert!(growth.memory_max_bytes.is_some_and(|bytes| bytes < 400 << 10), "{growth:?}");
     assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
 }
 
 /// Runs a scenario that fans out 80 messages of 100 KiB to six queues within one second.
-fn flooded(cluster: &str) -> RunOutput {
-    let play = Play {
+fn run_flood(cluster: &str) -> RunOutput {
+    let play = TestScenario {
         run: "duration = \"1s\"",
         clients: r#"
 [[exchanges]]
@@ -52,15 +52,15 @@ exchange = "all"
 rate = 80
 body = "100KiB"
 "#,
-        ..Play::default()
+        ..TestScenario::default()
     };
     let queues = ["a", "b", "c", "d", "e"].map(|name| format!("[[queues]]\nname = \"{name}\"\n")).concat();
-    play::run(&play::parse(&(play.text().replace("nodes = 3", cluster) + &queues)), 1)
+    fixture::run(&fixture::parse(&(play.text().replace("nodes = 3", cluster) + &queues)), 1)
 }
 
 #[test]
 fn a_node_that_is_short_of_memory_stops_its_publishers_and_loses_nothing() {
-    let (limited, unlimited) = (flooded("nodes = 3\nmemory = \"1MiB\""), flooded("nodes = 3"));
+    let (limited, unlimited) = (run_flood("nodes = 3\nmemory = \"1MiB\""), run_flood("nodes = 3"));
     let stopped =
         |output: &RunOutput| output.history.events.iter().any(|event| matches!(event.kind, EventKind::Blocked { .. }));
     assert!(stopped(&limited) && !stopped(&unlimited));

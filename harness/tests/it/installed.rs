@@ -15,9 +15,9 @@ impl Installed {
     /// Runs `ferret ARGS` and returns the exit code, stdout and stderr.
     fn ferret(&self, args: &[&str]) -> (Option<i32>, String, String) {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
-        let done = command.current_dir(self.0.path()).args(args).output().expect("it runs");
+        let output = command.current_dir(self.0.path()).args(args).output().expect("it runs");
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("output is text");
-        (done.status.code(), text(done.stdout), text(done.stderr))
+        (output.status.code(), text(output.stdout), text(output.stderr))
     }
 }
 
@@ -26,11 +26,11 @@ fn code(code: u8) -> Option<i32> {
 }
 
 /// Counts the scenario files under `folder`, recursively.
-fn scenarios_in(folder: &Path) -> usize {
+fn count_scenarios(folder: &Path) -> usize {
     let entries = fs::read_dir(folder).expect("a folder of the tree").map(|entry| entry.expect("its entry").path());
     let count = |path: std::path::PathBuf| {
         if path.is_dir() {
-            scenarios_in(&path)
+            count_scenarios(&path)
         } else {
             usize::from(path.extension().is_some_and(|extension| extension == "toml") && !path.ends_with("gate.toml"))
         }
@@ -39,18 +39,18 @@ fn scenarios_in(folder: &Path) -> usize {
 }
 
 #[test]
-fn the_program_brings_all_scenarios_of_the_tree_and_a_run_of_one_has_the_trees_trace() {
+fn builtin_scenarios_match_the_repository() {
     let installed = Installed::new();
-    let (ended, all, err) = installed.ferret(&["check", "builtin:"]);
-    assert_eq!(ended, code(exit::PASS), "{err}");
+    let (status, all, err) = installed.ferret(&["check", "builtin:"]);
+    assert_eq!(status, code(exit::PASS), "{err}");
     let tree = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let valid = all.lines().filter(|line| line.starts_with("ok "));
-    assert_eq!(valid.count(), scenarios_in(&tree), "rebuild the binary: {all}");
+    assert_eq!(valid.count(), count_scenarios(&tree), "rebuild the binary: {all}");
     let file = "smoke/lapin-leader-change.toml";
     let (own, trees) = (format!("builtin:{file}"), tree.join(file));
     let traces = [&*own, &*trees.to_string_lossy()].map(|path| {
-        let (ended, out, err) = installed.ferret(&["run", path, "--message-format", "json"]);
-        assert_eq!(ended, code(exit::PASS), "{err}");
+        let (status, out, err) = installed.ferret(&["run", path, "--message-format", "json"]);
+        assert_eq!(status, code(exit::PASS), "{err}");
         let run: serde_json::Value = serde_json::from_str(&out).expect("an object");
         run["trace_hash"].clone()
     });
@@ -58,25 +58,25 @@ fn the_program_brings_all_scenarios_of_the_tree_and_a_run_of_one_has_the_trees_t
 }
 
 #[test]
-fn a_bug_is_hunted_in_the_programs_own_scenarios() {
+fn hunt_uses_the_builtin_scenarios() {
     let installed = Installed::new();
     let args = ["hunt", "--only", "redeliver-without-flag", "--seeds", "2", "--no-control"];
-    let (ended, out, err) = installed.ferret(&args);
-    assert_eq!(ended, code(exit::PASS), "{out}{err}");
+    let (status, out, err) = installed.ferret(&args);
+    assert_eq!(status, code(exit::PASS), "{out}{err}");
     assert!(out.contains("1 of 1 caught"), "{out}");
 }
 
 #[test]
-fn a_scenario_that_is_not_there_is_not_replaced_by_the_programs_own() {
+fn a_missing_scenario_does_not_fall_back_to_a_builtin() {
     let installed = Installed::new();
-    let (ended, _, err) = installed.ferret(&["run", "scenarios/smoke"]);
-    assert_eq!(ended, code(exit::INVALID_SCENARIO), "{err}");
+    let (status, _, err) = installed.ferret(&["run", "scenarios/smoke"]);
+    assert_eq!(status, code(exit::INVALID_SCENARIO), "{err}");
     assert!(err.contains("scenarios/smoke") && err.contains("builtin:smoke"), "{err}");
-    let (ended, _, err) = installed.ferret(&["run", "builtin:smok"]);
-    assert_eq!(ended, code(exit::INVALID_SCENARIO), "{err}");
+    let (status, _, err) = installed.ferret(&["run", "builtin:smok"]);
+    assert_eq!(status, code(exit::INVALID_SCENARIO), "{err}");
     assert!(err.contains("builtin:smoke"), "{err}");
-    let (ended, _, err) = installed.ferret(&["run", "builtin:smoke", "--save-failures"]);
-    assert_eq!(ended, code(exit::USAGE), "{err}");
+    let (status, _, err) = installed.ferret(&["run", "builtin:smoke", "--save-failures"]);
+    assert_eq!(status, code(exit::USAGE), "{err}");
 }
 
 #[test]
@@ -84,12 +84,12 @@ fn every_template_is_written_with_its_new_name_runs_and_passes() {
     let installed = Installed::new();
     for template in ["work-queue", "retry", "lock", "full-disk", "rolling-restart"] {
         let name = format!("mine/my-{template}");
-        let (ended, out, err) = installed.ferret(&["new", &name, "--template", template]);
-        assert_eq!(ended, code(exit::PASS), "{err}");
+        let (status, out, err) = installed.ferret(&["new", &name, "--template", template]);
+        assert_eq!(status, code(exit::PASS), "{err}");
         assert!(out.starts_with(&format!("wrote {name}.toml\n")), "{out}");
     }
-    let (ended, out, err) = installed.ferret(&["run", "mine", "--message-format", "json"]);
-    assert_eq!(ended, code(exit::PASS), "{out}{err}");
+    let (status, out, err) = installed.ferret(&["run", "mine", "--message-format", "json"]);
+    assert_eq!(status, code(exit::PASS), "{out}{err}");
     assert_eq!(out.matches("\"scenario\":\"my-").count(), 5, "{out}");
 }
 
@@ -97,21 +97,21 @@ fn every_template_is_written_with_its_new_name_runs_and_passes() {
 fn a_new_scenario_replaces_nothing_and_needs_a_name() {
     let installed = Installed::new();
     assert_eq!(installed.ferret(&["new", "orders.toml"]).0, code(exit::PASS));
-    let (ended, _, err) = installed.ferret(&["new", "orders", "--template", "lock"]);
-    assert_eq!((ended, &*err), (code(exit::USAGE), "ferret: orders.toml already exists; choose another name\n"));
+    let (status, _, err) = installed.ferret(&["new", "orders", "--template", "lock"]);
+    assert_eq!((status, &*err), (code(exit::USAGE), "ferret: orders.toml already exists; choose another name\n"));
     let written = fs::read_to_string(installed.0.path().join("orders.toml")).expect("it is there");
     assert!(written.contains("name = \"orders\"") && !written.contains("#:schema"), "{written}");
     for name in ["my orders", "n1", "gate", ""] {
-        let (ended, _, err) = installed.ferret(&["new", name]);
-        assert_eq!(ended, code(exit::USAGE), "{name}: {err}");
+        let (status, _, err) = installed.ferret(&["new", name]);
+        assert_eq!(status, code(exit::USAGE), "{name}: {err}");
     }
     assert_eq!(fs::read_dir(installed.0.path()).expect("the folder").count(), 1);
 }
 
 #[test]
 fn the_version_names_the_build() {
-    let (ended, out, _) = Installed::new().ferret(&["--version"]);
-    assert_eq!(ended, code(exit::PASS));
+    let (status, out, _) = Installed::new().ferret(&["--version"]);
+    assert_eq!(status, code(exit::PASS));
     let build = out.trim_end().strip_suffix(')').and_then(|rest| rest.rsplit_once("build ")).expect("a build");
     assert!(build.0.starts_with(&format!("ferret {} (", env!("CARGO_PKG_VERSION"))), "{out}");
     assert!(build.1.len() == 16 && build.1.bytes().all(|byte| byte.is_ascii_hexdigit()), "{out}");

@@ -1,7 +1,7 @@
 //! Tests for `ferret judge`, from history files to verdicts.
 
-mod refused;
-mod taken;
+mod formats;
+mod malformed;
 
 use std::{ffi::OsString, fs, sync::atomic::AtomicBool};
 
@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// A simulator stub, because `ferret judge` never simulates.
-struct Nothing;
+struct NoSimulator;
 
-impl Simulate for Nothing {
+impl Simulate for NoSimulator {
     type Event = String;
 
     fn simulate(&self, _: &Scenario, _: u64, _: &RunOptions, _: &AtomicBool, _: &Progress) -> Simulated<String> {
@@ -35,12 +35,12 @@ impl Simulate for Nothing {
 }
 
 /// Runs the command line in-process and returns the exit code, stdout and stderr.
-fn called(arguments: &[OsString]) -> (u8, String, String) {
+fn run_cli(arguments: &[OsString]) -> (u8, String, String) {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let mut streams =
         Streams { out: &mut out, err: &mut err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
     let line = ["ferret".into()].into_iter().chain(arguments.iter().cloned());
-    let code = cli::main(line, &Nothing, &Interrupt::default(), &mut streams);
+    let code = cli::main(line, &NoSimulator, &Interrupt::default(), &mut streams);
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text");
     (code, text(out), text(err))
 }
@@ -58,7 +58,7 @@ fn ferret_bytes(history: &[u8], arguments: &[&str]) -> (u8, String, String) {
     let mut line: Vec<OsString> = vec!["judge".into(), path.into()];
     line.extend(arguments.iter().map(OsString::from));
     line.extend(["--out".into(), folder.path().join("out").into()]);
-    let (code, out, err) = called(&line);
+    let (code, out, err) = run_cli(&line);
     let clean = |text: String| text.replace(&format!("{}/", folder.path().display()), "");
     if [0, 100, 102, 104].contains(&code) {
         let report = fs::read_to_string(folder.path().join("out/report.html")).expect("a report");
@@ -80,27 +80,27 @@ fn verdict(history: &str, options: &Options) -> Verdict {
     judge::judge("history", history, &read, options, &AtomicBool::new(false)).expect("operations of the model").verdict
 }
 
-fn plainly(history: &str) -> Verdict {
+fn default_verdict(history: &str) -> Verdict {
     verdict(history, &Options::default())
 }
 
-const STALE: &str = r#"{"process": 0, "kind": "register", "operation": "write", "value": 1, "start": 0, "end": 10, "outcome": "ok"}
+const STALE_READ: &str = r#"{"process": 0, "kind": "register", "operation": "write", "value": 1, "start": 0, "end": 10, "outcome": "ok"}
 {"process": 1, "kind": "register", "operation": "write", "value": 2, "start": 12, "end": 20, "outcome": "ok"}
 {"process": 2, "kind": "register", "operation": "read", "value": 1, "start": 21, "end": 30, "outcome": "ok"}
 "#;
 
 #[test]
 fn a_stale_read_is_shown_with_what_came_before() {
-    let (code, out, err) = ferret(STALE, &[]);
+    let (code, out, err) = ferret(STALE_READ, &[]);
     assert_eq!((code, err.as_str()), (100, ""));
     insta::assert_snapshot!(out);
     // If the read starts slightly earlier, it overlaps the second write and may precede it.
-    assert_eq!(plainly(&STALE.replace(r#""start": 21"#, r#""start": 20"#)), Verdict::Holds);
+    assert_eq!(default_verdict(&STALE_READ.replace(r#""start": 21"#, r#""start": 20"#)), Verdict::Holds);
 }
 
 #[test]
 fn json_is_one_object_and_nothing_else() {
-    let (code, out, _) = ferret(STALE, &["--message-format", "json"]);
+    let (code, out, _) = ferret(STALE_READ, &["--message-format", "json"]);
     let message: Value = serde_json::from_str(&out).expect("one object");
     assert_eq!(code, 100);
     insta::assert_snapshot!(serde_json::to_string_pretty(&message).expect("JSON"));
@@ -108,7 +108,7 @@ fn json_is_one_object_and_nothing_else() {
 
 #[test]
 fn a_history_that_holds_exits_with_0() {
-    let (code, out, _) = ferret(&STALE.replace(r#""start": 21"#, r#""start": 20"#), &[]);
+    let (code, out, _) = ferret(&STALE_READ.replace(r#""start": 21"#, r#""start": 20"#), &[]);
     assert_eq!(code, 0, "{out}");
     assert!(out.starts_with("holds  history  register: 3 operations, 0 of unknown outcome (jsonl)\n"), "{out}");
 }
@@ -116,30 +116,30 @@ fn a_history_that_holds_exits_with_0() {
 #[test]
 fn nothing_to_check_is_vacuous() {
     assert_eq!(ferret("", &[]).0, 104);
-    assert_eq!(ferret(&STALE.replace("\"ok\"", "\"fail\""), &[]).0, 104);
+    assert_eq!(ferret(&STALE_READ.replace("\"ok\"", "\"fail\""), &[]).0, 104);
 }
 
 #[test]
-fn a_history_from_which_nothing_came_back_proves_nothing() {
+fn a_history_without_a_completed_read_is_vacuous() {
     let written = line(0, "write", json!(1), 0, Some(1)) + &line(1, "read", json!(null), 2, None);
-    assert_eq!(plainly(&written), Verdict::Vacuous);
-    assert_eq!(plainly(&(written + &line(2, "read", json!(1), 3, Some(4)))), Verdict::Holds);
+    assert_eq!(default_verdict(&written), Verdict::Vacuous);
+    assert_eq!(default_verdict(&(written + &line(2, "read", json!(1), 3, Some(4)))), Verdict::Holds);
 }
 
 #[test]
-fn one_is_one_however_json_writes_it() {
+fn json_integers_equal_their_float_form() {
     let history = line(0, "write", json!([1, 2.5]), 0, Some(1)) + &line(1, "read", json!([1.0, 2.5]), 2, Some(3));
-    assert_eq!(plainly(&history), Verdict::Holds);
+    assert_eq!(default_verdict(&history), Verdict::Holds);
     let history = line(0, "write", json!(1), 0, Some(1)) + &line(1, "read", json!(1.5), 2, Some(3));
-    assert_eq!(plainly(&history), Verdict::Violated);
+    assert_eq!(default_verdict(&history), Verdict::Violated);
 }
 
 #[test]
-fn a_verdict_is_told_although_its_report_cannot_be_written() {
+fn the_verdict_is_printed_even_if_the_report_cannot_be_written() {
     let folder = TempDir::new().expect("a folder");
     let path = folder.path().join("history");
     fs::write(&path, line(0, "read", json!(1), 0, Some(1))).expect("a history file");
-    let (code, out, err) = called(&["judge".into(), path.clone().into(), "--out".into(), path.join("out").into()]);
+    let (code, out, err) = run_cli(&["judge".into(), path.clone().into(), "--out".into(), path.join("out").into()]);
     assert!(code == 2 && out.starts_with("violated"), "{code} {out}");
     assert!(err.starts_with("ferret: there is no report: "), "{err}");
 }
@@ -151,12 +151,12 @@ fn a_compare_and_set_that_was_refused_without_reason_is_rejected() {
             + &line(0, "cas", json!([1, to]), 2, Some(3))
             + &line(0, "cas", json!([2, 5]), 4, Some(5)).replace("\"ok\"", "\"ok\",\"result\":false")
     };
-    assert_eq!(plainly(&history(2)), Verdict::Violated);
-    assert_eq!(plainly(&history(3)), Verdict::Holds);
+    assert_eq!(default_verdict(&history(2)), Verdict::Violated);
+    assert_eq!(default_verdict(&history(3)), Verdict::Holds);
 }
 
 #[test]
-fn transactions_that_saw_each_other_half_are_rejected() {
+fn a_partially_visible_transaction_is_rejected() {
     let read = |x: u32, y: u32| json!([["r", "x", x], ["r", "y", y]]);
     let history = |x, y| {
         line(0, "txn", json!([["w", "x", 1], ["w", "y", 1]]), 0, Some(1))
@@ -164,19 +164,19 @@ fn transactions_that_saw_each_other_half_are_rejected() {
             + &line(1, "txn", read(x, y), 3, Some(4))
             + &line(2, "txn", json!([["w", "z", 1]]), 3, Some(4))
     };
-    assert_eq!(plainly(&history(1, 2)), Verdict::Violated);
-    assert_eq!(plainly(&history(2, 2)), Verdict::Holds);
-    assert_eq!(plainly(&history(1, 1)), Verdict::Holds);
+    assert_eq!(default_verdict(&history(1, 2)), Verdict::Violated);
+    assert_eq!(default_verdict(&history(2, 2)), Verdict::Holds);
+    assert_eq!(default_verdict(&history(1, 1)), Verdict::Holds);
 }
 
 #[test]
-fn registers_of_one_name_are_apart_if_their_keys_are() {
+fn registers_with_different_keys_are_independent() {
     let of = |key: &str, history: String| history.replace("{\"end\"", &format!("{{\"key\":\"{key}\",\"end\""));
     let written = of("a", line(1, "txn", json!([["w", "x", 1]]), 0, Some(1)));
     let seen = |key: &str, value: Value| of(key, line(1, "txn", json!([["r", "x", value]]), 2, Some(3)));
-    assert_eq!(plainly(&(written.clone() + &seen("b", Value::Null))), Verdict::Holds);
-    assert_eq!(plainly(&(written.clone() + &seen("a", Value::Null))), Verdict::Violated);
-    assert_eq!(plainly(&(written.clone() + &seen("b", json!(1)))), Verdict::Violated);
+    assert_eq!(default_verdict(&(written.clone() + &seen("b", Value::Null))), Verdict::Holds);
+    assert_eq!(default_verdict(&(written.clone() + &seen("a", Value::Null))), Verdict::Violated);
+    assert_eq!(default_verdict(&(written.clone() + &seen("b", json!(1)))), Verdict::Violated);
     let others = of("a", line(2, "txn", json!([["w", "y", 1]]), 0, Some(1))) + &seen("b", Value::Null);
     let (_, out, _) =
         ferret(&(written + &others + &seen("a", json!(2)).replace("\"process\":1", "\"process\":3")), &[]);
@@ -190,8 +190,8 @@ fn two_holders_of_a_lock_are_rejected() {
             + &line(1, "acquire", Value::Null, 2, Some(4))
             + &line(0, "release", Value::Null, release, Some(8))
     };
-    assert_eq!(plainly(&history(5)), Verdict::Violated);
-    assert_eq!(plainly(&history(3)), Verdict::Holds);
+    assert_eq!(default_verdict(&history(5)), Verdict::Violated);
+    assert_eq!(default_verdict(&history(3)), Verdict::Holds);
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn each_key_of_a_store_is_judged_apart() {
     };
     let get = |key: &str, value: u32, at: u64| put(key, value, at).replace("put", "get");
     let good = put("x", 1, 0) + &put("y", 2, 2) + &get("x", 1, 4) + &get("y", 2, 6);
-    assert_eq!(plainly(&good), Verdict::Holds);
+    assert_eq!(default_verdict(&good), Verdict::Holds);
     let (code, out, _) = ferret(&(good + &get("x", 2, 8)), &[]);
     assert_eq!(code, 100);
     assert!(out.contains("violated: x\n") && out.contains("on x:"), "{out}");
@@ -210,15 +210,15 @@ fn each_key_of_a_store_is_judged_apart() {
 #[test]
 fn an_unremoved_enqueue_followed_by_an_empty_dequeue_is_rejected() {
     let history = |end| line(0, "enqueue", json!(7), 0, Some(end)) + &line(1, "dequeue", Value::Null, 3, Some(4));
-    assert_eq!(plainly(&history(2)), Verdict::Violated);
-    assert_eq!(plainly(&history(3)), Verdict::Holds);
+    assert_eq!(default_verdict(&history(2)), Verdict::Violated);
+    assert_eq!(default_verdict(&history(3)), Verdict::Holds);
     // A dequeue with an unknown outcome may have removed the value.
-    assert_eq!(plainly(&(history(2) + &line(2, "dequeue", Value::Null, 1, None))), Verdict::Holds);
+    assert_eq!(default_verdict(&(history(2) + &line(2, "dequeue", Value::Null, 1, None))), Verdict::Holds);
     insta::assert_snapshot!(ferret(&history(2), &[]).1);
 }
 
 #[test]
-fn values_overtaken_in_a_queue_are_told_with_their_operations() {
+fn reordered_queue_values_are_shown_with_their_operations() {
     let history = line(0, "enqueue", json!(1), 0, Some(1))
         + &line(0, "enqueue", json!(2), 2, Some(3))
         + &line(1, "dequeue", json!(2), 4, Some(5));
@@ -234,28 +234,28 @@ fn drain(values: &str) -> String {
 
 #[test]
 fn a_drain_takes_everything_in_order() {
-    assert_eq!(plainly(&drain("[1, 2]")), Verdict::Holds);
+    assert_eq!(default_verdict(&drain("[1, 2]")), Verdict::Holds);
     for wrong in ["[2, 1]", "[1]", "[2]", "[]", "[1, 2, 3]", "[1, 1, 2]"] {
-        assert_eq!(plainly(&drain(wrong)), Verdict::Violated, "{wrong}");
+        assert_eq!(default_verdict(&drain(wrong)), Verdict::Violated, "{wrong}");
     }
     insta::assert_snapshot!(ferret(&drain("[2, 1]"), &[]).1 + &ferret(&drain("[1]"), &[]).1);
     // Duplicate values make the checker fall back to the general search.
     let twice = |values: &str| drain(values).replacen("\"value\":2", "\"value\":1", 1);
-    assert_eq!(plainly(&twice("[1, 1]")), Verdict::Holds);
-    assert_eq!(plainly(&twice("[1]")), Verdict::Violated);
+    assert_eq!(default_verdict(&twice("[1, 1]")), Verdict::Holds);
+    assert_eq!(default_verdict(&twice("[1]")), Verdict::Violated);
     insta::assert_snapshot!("a_drain_that_a_search_refutes", ferret(&twice("[1]"), &[]).1);
 }
 
 #[test]
-fn others_may_come_between_the_steps_of_a_drain() {
+fn other_operations_may_interleave_with_a_drain() {
     let other = |operation: &str, value: u32| line(2, operation, json!(value), 6, Some(7));
-    assert_eq!(plainly(&(drain("[1]") + &other("dequeue", 2))), Verdict::Holds);
-    assert_eq!(plainly(&(drain("[2]") + &other("dequeue", 1))), Verdict::Holds);
-    assert_eq!(plainly(&(drain("[2]") + &other("drain", 1).replace(":1}", ":[1]}"))), Verdict::Holds);
-    assert_eq!(plainly(&(drain("[1, 2, 3]") + &other("enqueue", 3))), Verdict::Holds);
-    assert_eq!(plainly(&(drain("[1, 3, 2]") + &other("enqueue", 3))), Verdict::Violated);
+    assert_eq!(default_verdict(&(drain("[1]") + &other("dequeue", 2))), Verdict::Holds);
+    assert_eq!(default_verdict(&(drain("[2]") + &other("dequeue", 1))), Verdict::Holds);
+    assert_eq!(default_verdict(&(drain("[2]") + &other("drain", 1).replace(":1}", ":[1]}"))), Verdict::Holds);
+    assert_eq!(default_verdict(&(drain("[1, 2, 3]") + &other("enqueue", 3))), Verdict::Holds);
+    assert_eq!(default_verdict(&(drain("[1, 3, 2]") + &other("enqueue", 3))), Verdict::Violated);
     // The enqueue may have taken effect after the drain found the queue empty.
-    assert_eq!(plainly(&(drain("[1, 2]") + &other("enqueue", 3))), Verdict::Holds);
+    assert_eq!(default_verdict(&(drain("[1, 2]") + &other("enqueue", 3))), Verdict::Holds);
 }
 
 #[test]
@@ -268,7 +268,7 @@ fn a_hundred_thousand_operations_with_drains_are_judged_within_the_budget() {
         let values: Vec<u64> = (0..100_000).filter(|value| value % 10 == drain).collect();
         history += &line(drain as u32, "drain", json!(values), 2_000_000, Some(3_000_000));
     }
-    assert_eq!(plainly(&history), Verdict::Holds);
+    assert_eq!(default_verdict(&history), Verdict::Holds);
 }
 
 #[test]
@@ -319,21 +319,21 @@ fn a_jepsen_history_is_recognized_and_judged() {
             "read → 3 (event 6 to 7)"
         ]
     );
-    assert_eq!(plainly(JEPSEN), Verdict::Holds);
+    assert_eq!(default_verdict(JEPSEN), Verdict::Holds);
     assert_eq!(
-        plainly(&JEPSEN.replace(":ok, :f :read, :value 3, :process 3", ":ok, :f :read, :value 4, :process 3")),
+        default_verdict(&JEPSEN.replace(":ok, :f :read, :value 3, :process 3", ":ok, :f :read, :value 4, :process 3")),
         Verdict::Violated
     );
 }
 
 #[test]
-fn values_of_independent_keys_are_told_from_plain_pairs() {
+fn keyed_values_are_distinguished_from_plain_pairs() {
     let keyed = "{:type :invoke :f :write :value [1 5] :process 0} {:type :ok :f :write :value [1 5] :process 0}
         {:type :invoke :f :cas :value [2 [nil 6]] :process 0} {:type :ok :f :cas :value [2 [nil 6]] :process 0}
         {:type :invoke :f :read :value [1 nil] :process 0} {:type :ok :f :read :value [1 5] :process 0}";
     let read = judge::read("history.edn", keyed, Format::JepsenEdn).expect("a history");
     assert_eq!(read.keys, ["1", "2"]);
-    assert_eq!(plainly(keyed), Verdict::Holds);
+    assert_eq!(default_verdict(keyed), Verdict::Holds);
     let plain = "{:type :invoke :f :cas :value [nil 5] :process 0} {:type :ok :f :cas :value [nil 5] :process 0}";
     assert!(judge::read("history.edn", plain, Format::JepsenEdn).expect("a history").keys.is_empty());
 }
@@ -355,8 +355,8 @@ fn a_compare_and_set_that_fails_in_a_log_has_found_another_value() {
     let (code, out, _) = ferret(LOG, &[]);
     assert_eq!(code, 100);
     insta::assert_snapshot!(out);
-    assert_eq!(plainly(&LOG.replace(":cas\t[2 1]", ":cas\t[4 1]")), Verdict::Holds);
-    assert_eq!(plainly(&LOG.replace("jepsen.util - ", "[jepsen worker 3] jepsen.util: ")), Verdict::Violated);
+    assert_eq!(default_verdict(&LOG.replace(":cas\t[2 1]", ":cas\t[4 1]")), Verdict::Holds);
+    assert_eq!(default_verdict(&LOG.replace("jepsen.util - ", "[jepsen worker 3] jepsen.util: ")), Verdict::Violated);
 }
 
 #[test]
@@ -367,12 +367,12 @@ fn a_compare_and_set_that_timed_out_in_a_log_has_found_nothing() {
 INFO  jepsen.util - 0\t:invoke\t:cas\t[1 2]\nINFO  jepsen.util - 0\t:fail\t:cas\t{failed}\n"
         )
     };
-    assert_eq!(plainly(&register(":timed-out")), Verdict::Vacuous);
-    assert_eq!(plainly(&register("[1 2]")), Verdict::Violated);
+    assert_eq!(default_verdict(&register(":timed-out")), Verdict::Vacuous);
+    assert_eq!(default_verdict(&register("[1 2]")), Verdict::Violated);
 }
 
 #[test]
-fn the_maps_among_porcupines_data_begin_with_empty_texts() {
+fn porcupine_map_values_start_as_empty_strings() {
     let log = "{:process 0, :type :invoke, :f :get, :key \"0\", :value nil}
 {:process 0, :type :ok, :f :get, :key \"0\", :value \"\"}
 {:process 1, :type :invoke, :f :append, :key \"0\", :value \"x 1 y\"}
@@ -382,13 +382,13 @@ fn the_maps_among_porcupines_data_begin_with_empty_texts() {
 {:process 0, :type :ok, :f :get, :key \"0\", :value \"x 2 yx 1 y\"}
 ";
     assert_eq!(judge::detect(log), Format::Porcupine);
-    assert_eq!(plainly(log), Verdict::Holds);
-    assert_eq!(plainly(&log.replace("\"x 2 yx 1 y\"", "\"x 2 y\"")), Verdict::Violated);
+    assert_eq!(default_verdict(log), Verdict::Holds);
+    assert_eq!(default_verdict(&log.replace("\"x 2 yx 1 y\"", "\"x 2 y\"")), Verdict::Violated);
 }
 
 #[test]
 fn a_history_of_two_kinds_can_be_judged_as_one_of_them() {
-    let mixed = STALE.replacen("\"register\"", "\"cas-register\"", 1);
+    let mixed = STALE_READ.replacen("\"register\"", "\"cas-register\"", 1);
     let (code, _, err) = ferret(&mixed, &[]);
     assert_eq!(code, 3);
     assert!(err.contains("--model"), "{err}");
@@ -409,7 +409,7 @@ fn a_missing_file_and_a_wrong_option_have_their_exit_codes() {
         progress: false,
     };
     let line = ["ferret", "judge", "there/is/no/such/file"].map(OsString::from);
-    assert_eq!(cli::main(line, &Nothing, &Interrupt::default(), &mut streams), 3);
+    assert_eq!(cli::main(line, &NoSimulator, &Interrupt::default(), &mut streams), 3);
 }
 
 #[test]

@@ -27,14 +27,14 @@ use crate::{machine, millis, run, seconds, world};
 
 #[test]
 fn messages_are_published_confirmed_consumed_and_acked() {
-    let told = simulate(Script::default(), async |client| {
+    let recorded = simulate(Script::default(), async |client| {
         let connection = client.connect(client.options()).await.unwrap();
-        work(&client, &connection).await;
+        publish_and_consume(&client, &connection).await;
         connection.close(200, "bye".into()).await.unwrap();
         drop(connection);
-        client.threads_end().await;
+        client.assert_threads_exit().await;
     });
-    let count = |what: &str| told.iter().filter(|(_, event)| event.contains(what)).count();
+    let count = |what: &str| recorded.iter().filter(|(_, event)| event.contains(what)).count();
     assert_eq!(count("broker: publish"), MESSAGES);
     assert_eq!(count("client: message"), MESSAGES);
     assert_eq!(count("client: confirmed"), MESSAGES);
@@ -47,36 +47,36 @@ fn the_same_seed_is_the_same_run() {
     let same = |seed, poll_every| {
         run_isolated(seed, move || {
             // Confirms with `multiple` are resolved in the order of lapin's hash maps.
-            let script = Script { confirms_together: 10, heartbeat: 4, ..Script::default() };
-            let (told, events) = simulate_world(config(seed), script, async move |client: Client| {
+            let script = Script { confirm_batch: 10, heartbeat: 4, ..Script::default() };
+            let (recorded, events) = simulate_world(config(seed), script, async move |client: Client| {
                 let connection = client.connect(Options { poll_every, ..client.options() }).await.unwrap();
-                work(&client, &connection).await;
+                publish_and_consume(&client, &connection).await;
                 drop(connection);
-                client.threads_end().await;
+                client.assert_threads_exit().await;
             });
-            (told.unwrap(), events)
+            (recorded.unwrap(), events)
         })
         .unwrap()
     };
     for poll_every in [None, Some(millis(1))] {
-        let (told, events) = same(1, poll_every);
+        let (recorded, events) = same(1, poll_every);
         for _ in 0..3 {
-            let (told_again, events_again) = same(1, poll_every);
+            let (recorded_again, events_again) = same(1, poll_every);
             assert_eq!(first_difference(&events, &events_again), None);
-            assert_eq!(told, told_again);
+            assert_eq!(recorded, recorded_again);
         }
-        assert_ne!(told, same(2, poll_every).0);
+        assert_ne!(recorded, same(2, poll_every).0);
     }
 }
 
 #[test]
 fn a_lost_connection_fails_its_confirms_in_an_order_of_the_seed() {
     let order = |seed| {
-        let script = Script { publishes_before_end: Some(30), confirms_together: 100, ..Script::default() };
-        let told = simulate_in(config(seed), script, async |client| {
+        let script = Script { publishes_before_end: Some(30), confirm_batch: 100, ..Script::default() };
+        let recorded = simulate_in(config(seed), script, async |client| {
             let connection = client.connect(Options { poll_every: None, ..client.options() }).await.unwrap();
             let publishing = async {
-                let channel = confirming(&connection).await;
+                let channel = confirm_channel(&connection).await;
                 for number in 0..30 {
                     let confirm = publish(&channel, b"lost").await.unwrap();
                     let waiting = client.clone();
@@ -87,29 +87,29 @@ fn a_lost_connection_fails_its_confirms_in_an_order_of_the_seed() {
                 }
             };
             connection.watch(publishing).await;
-            client.threads_end().await;
+            client.assert_threads_exit().await;
         });
-        told.into_iter().filter(|(_, event)| event.contains("unknown")).collect::<Told>()
+        recorded.into_iter().filter(|(_, event)| event.contains("unknown")).collect::<Events>()
     };
     let first = order(1);
     assert_eq!(first.len(), 30);
     assert_eq!(first, order(1));
-    let numbers = |told: Told| -> Vec<String> { told.into_iter().map(|(_, event)| event).collect() };
+    let numbers = |recorded: Events| -> Vec<String> { recorded.into_iter().map(|(_, event)| event).collect() };
     assert_ne!(numbers(first), numbers(order(2)), "lapin walks a hash map whose keys are the seed's");
 }
 
 #[test]
-fn a_paused_client_goes_on_where_it_stopped() {
+fn a_paused_client_resumes_where_it_stopped() {
     let confirmed = run_isolated(1, || {
         let world = world(config(1));
-        let diary = Diary::default();
-        machine(&world, "broker", move |platform| broker::serve(platform, Script::default(), Diary::default()));
-        let told = diary.clone();
+        let event_log = EventLog::default();
+        machine(&world, "broker", move |platform| broker::serve(platform, Script::default(), EventLog::default()));
+        let recorded = event_log.clone();
         let client = machine(&world, "client", move |platform| {
-            let client = Client::new(&platform, &Rc::default(), &told, &Threads::default());
+            let client = Client::new(&platform, &Rc::default(), &recorded, &Threads::default());
             async move {
                 let connection = client.connect(client.options()).await.unwrap();
-                work(&client, &connection).await;
+                publish_and_consume(&client, &connection).await;
             }
         });
         run(&world, millis(60));
@@ -117,9 +117,9 @@ fn a_paused_client_goes_on_where_it_stopped() {
         run(&world, seconds(5));
         world.resume(client);
         run(&world, seconds(5));
-        let told = diary.0.take();
+        let recorded = event_log.0.take();
         let confirmed_at = |number| {
-            let mut confirms = told.iter().filter(|(_, event)| event.contains("confirmed"));
+            let mut confirms = recorded.iter().filter(|(_, event)| event.contains("confirmed"));
             confirms.nth(number).unwrap().0
         };
         (confirmed_at(0), confirmed_at(MESSAGES - 1))
@@ -133,14 +133,14 @@ fn a_paused_client_goes_on_where_it_stopped() {
 fn a_confirm_fails_when_the_broker_hangs_up() {
     simulate(Script { publishes_before_end: Some(3), ..Script::default() }, async |client| {
         let connection = client.connect(client.options()).await.unwrap();
-        let channel = confirming(&connection).await;
+        let channel = confirm_channel(&connection).await;
         for _ in 0..2 {
             assert!(publish(&channel, b"kept").await.unwrap().await.unwrap().is_ack());
         }
         let confirm = publish(&channel, b"lost").await.unwrap();
         let error = confirm.await.unwrap_err();
         assert!(error.is_io_error(), "{error:?}");
-        client.threads_end().await;
+        client.assert_threads_exit().await;
         assert!(publish(&channel, b"late").await.is_err());
         assert!(connection.create_channel().await.is_err());
     });
@@ -148,22 +148,22 @@ fn a_confirm_fails_when_the_broker_hangs_up() {
 
 #[test]
 fn heartbeats_are_sent_at_their_virtual_time() {
-    let told = simulate(Script { heartbeat: 4, ..Script::default() }, async |client| {
+    let recorded = simulate(Script { heartbeat: 4, ..Script::default() }, async |client| {
         let _connection = client.connect(Options { poll_every: None, ..client.options() }).await.unwrap();
         client.platform.sleep(seconds(21)).await;
     });
     let beats: Vec<Duration> =
-        told.iter().filter(|(_, event)| event.contains("Heartbeat")).map(|(at, _)| *at).collect();
+        recorded.iter().filter(|(_, event)| event.contains("Heartbeat")).map(|(at, _)| *at).collect();
     assert_eq!(beats.len(), 10, "{beats:?}");
     assert!(beats.windows(2).all(|pair| (millis(1900)..millis(2100)).contains(&(pair[1] - pair[0]))), "{beats:?}");
 }
 
 #[test]
-fn a_silent_broker_is_given_up_after_two_heartbeats_without_an_answer() {
-    let config = WorldConfig { streams: patient_streams(), ..config(1) };
-    let told = simulate_in(config, Script { heartbeat: 4, ..Script::default() }, async |client| {
+fn a_silent_broker_times_out_after_two_heartbeats() {
+    let config = WorldConfig { streams: long_tcp_timeouts(), ..config(1) };
+    let recorded = simulate_in(config, Script { heartbeat: 4, ..Script::default() }, async |client| {
         let connection = client.connect(client.options()).await.unwrap();
-        let channel = confirming(&connection).await;
+        let channel = confirm_channel(&connection).await;
         client.note("silence".to_owned());
         client.cut_off();
         client.platform.sleep(millis(2)).await;
@@ -173,9 +173,9 @@ fn a_silent_broker_is_given_up_after_two_heartbeats_without_an_answer() {
         assert!(matches!(error.kind(), ErrorKind::MissingHeartbeatError), "{error:?}");
         let waited = client.platform.now() - silent_from;
         assert!((seconds(8)..seconds(11)).contains(&waited), "{waited:?}");
-        client.threads_end().await;
+        client.assert_threads_exit().await;
     });
-    assert!(told.iter().any(|(_, event)| event.contains("silence")));
+    assert!(recorded.iter().any(|(_, event)| event.contains("silence")));
 }
 
 #[test]
@@ -186,23 +186,23 @@ fn a_handshake_into_a_partition_fails_with_its_stream() {
         client.platform.sleep(millis(2)).await;
         let error = lock_step::connect(&client.platform, stream, client.options()).await.unwrap_err();
         assert!(error.is_io_error(), "{error:?}");
-        client.threads_end().await;
+        client.assert_threads_exit().await;
     });
 }
 
 #[test]
 fn a_handshake_without_an_answer_ends_when_it_is_cancelled() {
-    let told = simulate(Script { silent: true, ..Script::default() }, async |client| {
+    let recorded = simulate(Script { silent: true, ..Script::default() }, async |client| {
         tokio::select! {
             _ = client.connect(client.options()) => panic!("the broker is silent"),
             () = client.platform.sleep(seconds(15)) => {}
         }
-        client.threads_end().await;
+        client.assert_threads_exit().await;
     });
-    let told: Vec<&str> = told.iter().map(|(_, event)| event.as_str()).collect();
-    assert_eq!(told.len(), 2, "{told:?}");
-    assert!(told[0].contains("ProtocolHeader"));
-    assert_eq!(told[1], "broker: end of stream");
+    let recorded: Vec<&str> = recorded.iter().map(|(_, event)| event.as_str()).collect();
+    assert_eq!(recorded.len(), 2, "{recorded:?}");
+    assert!(recorded[0].contains("ProtocolHeader"));
+    assert_eq!(recorded[1], "broker: end of stream");
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn a_broker_that_hangs_up_at_once_is_an_error_and_ends_the_thread() {
     simulate(Script { hangs_up: true, ..Script::default() }, async |client| {
         let error = client.connect(client.options()).await.unwrap_err();
         assert!(error.is_io_error(), "{error:?}");
-        client.threads_end().await;
+        client.assert_threads_exit().await;
     });
 }
 
@@ -219,22 +219,22 @@ fn a_refused_login_is_an_error_and_ends_the_thread() {
     simulate(Script { refuses_login: true, ..Script::default() }, async |client| {
         let error = client.connect(client.options()).await.unwrap_err();
         assert!(matches!(error.kind(), ErrorKind::ProtocolError(_)), "{error:?}");
-        client.threads_end().await;
+        client.assert_threads_exit().await;
     });
 }
 
 #[test]
 fn an_aborted_connection_sends_no_close_and_ends_the_thread() {
-    let told = simulate(Script::default(), async |client| {
+    let recorded = simulate(Script::default(), async |client| {
         let connection = client.connect(client.options()).await.unwrap();
-        let channel = confirming(&connection).await;
+        let channel = confirm_channel(&connection).await;
         let confirm = publish(&channel, b"unknown").await.unwrap();
         connection.abort();
         confirm.await.unwrap_err();
-        client.threads_end().await;
+        client.assert_threads_exit().await;
     });
-    assert!(!told.iter().any(|(_, event)| event.contains("Close")), "{told:#?}");
-    assert!(told.iter().any(|(_, event)| event == "broker: end of stream"), "{told:#?}");
+    assert!(!recorded.iter().any(|(_, event)| event.contains("Close")), "{recorded:#?}");
+    assert!(recorded.iter().any(|(_, event)| event == "broker: end of stream"), "{recorded:#?}");
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn a_call_outside_watch_waits_for_the_next_poll_and_a_watched_one_does_not() {
 fn a_large_message_comes_back_as_it_was() {
     simulate(Script::default(), async |client| {
         let connection = client.connect(client.options()).await.unwrap();
-        let channel = confirming(&connection).await;
+        let channel = confirm_channel(&connection).await;
         let mut consumer = channel
             .basic_consume("q".into(), "c".into(), BasicConsumeOptions::default(), FieldTable::default())
             .await
@@ -274,18 +274,18 @@ fn a_large_message_comes_back_as_it_was() {
 }
 
 #[test]
-fn a_killed_client_and_one_without_power_take_their_threads_with_them() {
+fn a_kill_or_power_loss_ends_the_clients_threads() {
     let ended = run_isolated(1, || {
         let world = world(config(1));
-        let diary = Diary::default();
-        machine(&world, "broker", move |platform| broker::serve(platform, Script::default(), diary.clone()));
+        let event_log = EventLog::default();
+        machine(&world, "broker", move |platform| broker::serve(platform, Script::default(), event_log.clone()));
         let threads = Threads::default();
-        let told = threads.clone();
+        let recorded = threads.clone();
         let client = machine(&world, "client", move |platform| {
-            let client = Client::new(&platform, &Rc::default(), &Diary::default(), &told);
+            let client = Client::new(&platform, &Rc::default(), &EventLog::default(), &recorded);
             async move {
                 let connection = client.connect(client.options()).await.unwrap();
-                let channel = confirming(&connection).await;
+                let channel = confirm_channel(&connection).await;
                 publish(&channel, b"never waited for").await.unwrap().await.unwrap();
                 std::future::pending::<()>().await;
             }
@@ -312,11 +312,11 @@ fn a_killed_client_and_one_without_power_take_their_threads_with_them() {
 #[test]
 fn a_panic_on_lapins_thread_fails_the_run() {
     let failed = run_isolated(1, || {
-        let told = simulate_world(config(1), Script::default(), async |client: Client| {
+        let recorded = simulate_world(config(1), Script::default(), async |client: Client| {
             let options = Options { on_thread: Some(Arc::new(|| panic!("on purpose"))), ..client.options() };
             let _never = client.connect(options).await;
         });
-        told.0.unwrap_err()
+        recorded.0.unwrap_err()
     });
     let SimError::Panic { machine, message, .. } = failed.unwrap() else { panic!("not a panic of a task") };
     assert_eq!(machine.as_deref(), Some("client"));
@@ -328,7 +328,7 @@ const MESSAGES: usize = 50;
 
 /// Publishes with confirms in one task and consumes with acks in another, on one connection. All calls go through
 /// `Connection::watch`.
-async fn work(client: &Client, connection: &Connection) {
+async fn publish_and_consume(client: &Client, connection: &Connection) {
     let (done, finished) = tokio::sync::oneshot::channel();
     let consuming = client.clone();
     let channel = connection.watch(connection.create_channel()).await.unwrap();
@@ -346,7 +346,7 @@ async fn work(client: &Client, connection: &Connection) {
     };
     client.platform.spawn("consumer", connection.watch(consumer));
     let publisher = async {
-        let channel = confirming(connection).await;
+        let channel = confirm_channel(connection).await;
         channel.queue_declare("q".into(), QueueDeclareOptions::default(), FieldTable::default()).await.unwrap();
         for number in 0..MESSAGES {
             client.platform.sleep(Duration::from_micros(700)).await;
@@ -365,7 +365,7 @@ async fn work(client: &Client, connection: &Connection) {
     client.platform.sleep(seconds(1)).await;
 }
 
-async fn confirming(connection: &Connection) -> Channel {
+async fn confirm_channel(connection: &Connection) -> Channel {
     let channel = connection.create_channel().await.unwrap();
     channel.confirm_select(ConfirmSelectOptions::default()).await.unwrap();
     channel
@@ -377,13 +377,13 @@ async fn publish(channel: &Channel, body: &[u8]) -> lapin::Result<PublisherConfi
 }
 
 /// Event descriptions with their virtual times.
-type Told = Vec<(Duration, String)>;
+type Events = Vec<(Duration, String)>;
 
 /// An event log shared by the client and the broker.
 #[derive(Clone, Default)]
-struct Diary(Rc<RefCell<Told>>);
+struct EventLog(Rc<RefCell<Events>>);
 
-impl Diary {
+impl EventLog {
     fn note(&self, platform: &SimPlatform, event: String) {
         self.0.borrow_mut().push((platform.now(), event));
     }
@@ -411,14 +411,14 @@ impl Threads {
 struct Client {
     platform: SimPlatform,
     cut_off: Rc<Cell<bool>>,
-    diary: Diary,
+    event_log: EventLog,
     threads: Threads,
 }
 
 impl Client {
-    fn new(platform: &SimPlatform, cut_off: &Rc<Cell<bool>>, diary: &Diary, threads: &Threads) -> Self {
-        let (cut_off, diary, threads) = (cut_off.clone(), diary.clone(), threads.clone());
-        Self { platform: platform.clone(), cut_off, diary, threads }
+    fn new(platform: &SimPlatform, cut_off: &Rc<Cell<bool>>, event_log: &EventLog, threads: &Threads) -> Self {
+        let (cut_off, event_log, threads) = (cut_off.clone(), event_log.clone(), threads.clone());
+        Self { platform: platform.clone(), cut_off, event_log, threads }
     }
 
     fn options(&self) -> Options {
@@ -436,7 +436,7 @@ impl Client {
     }
 
     fn note(&self, event: String) {
-        self.diary.note(&self.platform, format!("client: {event}"));
+        self.event_log.note(&self.platform, format!("client: {event}"));
     }
 
     /// Partitions the client from the broker, starting with the next tick.
@@ -445,7 +445,7 @@ impl Client {
     }
 
     /// Gives lapin time to shut down, then asserts that its threads have exited.
-    async fn threads_end(&self) {
+    async fn assert_threads_exit(&self) {
         self.platform.sleep(seconds(1)).await;
         self.threads.assert_ended();
     }
@@ -456,17 +456,17 @@ fn config(seed: u64) -> WorldConfig {
 }
 
 /// Returns TCP timeouts long enough that the heartbeat timeout always fires first.
-fn patient_streams() -> ferret::sim::StreamConfig {
-    let patience = seconds(1000);
-    ferret::sim::StreamConfig { user_timeout: patience, keep_alive_idle: patience, ..Default::default() }
+fn long_tcp_timeouts() -> ferret::sim::StreamConfig {
+    let timeout = seconds(1000);
+    ferret::sim::StreamConfig { user_timeout: timeout, keep_alive_idle: timeout, ..Default::default() }
 }
 
 /// Runs `client` to completion against a broker that follows `script`, and returns the events of both.
-fn simulate(script: Script, client: impl AsyncFn(Client) + Copy + Send + 'static) -> Told {
+fn simulate(script: Script, client: impl AsyncFn(Client) + Copy + Send + 'static) -> Events {
     simulate_in(config(1), script, client)
 }
 
-fn simulate_in(config: WorldConfig, script: Script, client: impl AsyncFn(Client) + Copy + Send + 'static) -> Told {
+fn simulate_in(config: WorldConfig, script: Script, client: impl AsyncFn(Client) + Copy + Send + 'static) -> Events {
     run_isolated(config.seed, move || simulate_world(config, script, client).0.expect("no task panics")).unwrap()
 }
 
@@ -475,15 +475,15 @@ fn simulate_world(
     config: WorldConfig,
     script: Script,
     main: impl AsyncFn(Client) + Copy + 'static,
-) -> (Result<Told, SimError>, Vec<TraceEvent>) {
+) -> (Result<Events, SimError>, Vec<TraceEvent>) {
     let world = world(config);
-    let (diary, threads) = (Diary::default(), Threads::default());
-    let broker_diary = diary.clone();
-    machine(&world, "broker", move |platform| broker::serve(platform, script.clone(), broker_diary.clone()));
-    let (cut_off, client_diary) = (Rc::<Cell<bool>>::default(), diary.clone());
+    let (event_log, threads) = (EventLog::default(), Threads::default());
+    let broker_log = event_log.clone();
+    machine(&world, "broker", move |platform| broker::serve(platform, script.clone(), broker_log.clone()));
+    let (cut_off, client_log) = (Rc::<Cell<bool>>::default(), event_log.clone());
     let cut_asked = cut_off.clone();
     let client = machine(&world, "client", move |platform| {
-        let client = Client::new(&platform, &cut_off, &client_diary, &threads);
+        let client = Client::new(&platform, &cut_off, &client_log, &threads);
         async move { main(client).await }
     });
     let ended = world.run_until(seconds(120), || {
@@ -494,9 +494,9 @@ fn simulate_world(
         }
         world.has_exited(client)
     });
-    let told = ended.map(|ended| {
+    let recorded = ended.map(|ended| {
         assert!(ended, "the client did not finish");
-        diary.0.take()
+        event_log.0.take()
     });
-    (told, world.take_trace())
+    (recorded, world.take_trace())
 }

@@ -54,9 +54,9 @@ fn live(folder: &Path, scenario: &str, args: &[&str]) -> Command {
 }
 
 /// A child process that is killed on drop, even if the test panics.
-struct Running(Child);
+struct ChildGuard(Child);
 
-impl Deref for Running {
+impl Deref for ChildGuard {
     type Target = Child;
 
     fn deref(&self) -> &Child {
@@ -64,25 +64,25 @@ impl Deref for Running {
     }
 }
 
-impl DerefMut for Running {
+impl DerefMut for ChildGuard {
     fn deref_mut(&mut self) -> &mut Child {
         &mut self.0
     }
 }
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         // The process may already have exited.
         let _ = self.0.kill().and_then(|()| self.0.wait());
     }
 }
 
-fn told(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
 /// Returns the PIDs of the nodes whose data directory is under `folder`.
-fn nodes(folder: &Path) -> Vec<u32> {
+fn node_pids(folder: &Path) -> Vec<u32> {
     let data = format!("--data={}", folder.display());
     let processes = fs::read_dir("/proc").expect("a list of processes").flatten();
     let numbers = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -93,35 +93,35 @@ fn nodes(folder: &Path) -> Vec<u32> {
 }
 
 #[test]
-fn a_killed_node_costs_nothing_and_no_process_outlives_the_call() {
+fn a_killed_node_loses_nothing_and_no_process_is_left_running() {
     let folder = tempfile::tempdir().expect("a folder");
     let killed =
         format!("{SCENARIO}timeline = {{ steps = [{{ at = \"1s\", kill = {{ node = \"leader:orders\" }} }}] }}\n");
     let output = live(folder.path(), &killed, &[]).output().expect("it runs");
-    assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", told(&output));
+    assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", output_text(&output));
     let record = fs::read_to_string(folder.path().join("out/short/seed-1/run.json")).expect("a record");
     assert!(record.contains("killed the process of n"), "{record}");
     let record: RunRecord = serde_json::from_str(&record).expect("a record");
     let growth = record.growth.expect("growth is measured for managed nodes");
     assert!(growth.disk_max_bytes > 0 && growth.memory_max_bytes > Some(1 << 20), "{growth:?}");
     assert!(growth.queue_depth_max_queue.is_empty(), "live runs do not measure queue depth: {growth:?}");
-    assert_eq!(nodes(folder.path()), Vec::<u32>::new());
+    assert_eq!(node_pids(folder.path()), Vec::<u32>::new());
 }
 
 #[test]
-fn what_vanishes_from_real_disks_without_a_fault_is_a_loss() {
+fn data_deleted_outside_the_timeline_is_reported_as_lost() {
     let folder = tempfile::tempdir().expect("a folder");
     // The command prints the broker address and runs until the test closes its stdin.
     let command = ["--", "sh", "-c", "echo $AMQP_HOST:$AMQP_PORT; read -r over; true"];
     let mut running = live(folder.path(), SCENARIO, &command);
-    let mut running = running.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map(Running).expect("it runs");
+    let mut running = running.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map(ChildGuard).expect("it runs");
     let mut lines = BufReader::new(running.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
     publish(&lines.next().expect("an address"), folder.path());
-    destroy(&folder);
+    destroy_cluster(&folder);
     drop(running.stdin.take());
-    let told: Vec<String> = lines.collect();
-    assert_eq!(running.wait().expect("it ends").code(), Some(100), "{told:?}");
-    assert!(told.iter().any(|line| line.contains("confirmed messages were lost")), "{told:?}");
+    let printed: Vec<String> = lines.collect();
+    assert_eq!(running.wait().expect("it ends").code(), Some(100), "{printed:?}");
+    assert!(printed.iter().any(|line| line.contains("confirmed messages were lost")), "{printed:?}");
 }
 
 /// Publishes two messages, waits until the broker has confirmed them, and declares some queues.
@@ -156,10 +156,10 @@ fn publish(address: &str, folder: &Path) {
 }
 
 /// Kills all nodes and deletes their data, bypassing the fault timeline.
-fn destroy(folder: &TempDir) {
+fn destroy_cluster(folder: &TempDir) {
     let data = folder.path().join("out/short/seed-1/nodes");
-    assert_eq!(nodes(folder.path()).len(), 3);
-    for process in nodes(folder.path()) {
+    assert_eq!(node_pids(folder.path()).len(), 3);
+    for process in node_pids(folder.path()) {
         assert!(Command::new("kill").args(["-9", &process.to_string()]).status().expect("kill runs").success());
     }
     for node in ["n1", "n2", "n3"] {
@@ -168,10 +168,10 @@ fn destroy(folder: &TempDir) {
 }
 
 #[test]
-fn a_test_breaks_things_itself_and_asks_what_was_lost() {
+fn the_http_api_injects_faults_and_returns_verdicts() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut running =
-        live(folder.path(), SCENARIO, &["--serve"]).stdout(Stdio::piped()).spawn().map(Running).expect("it runs");
+        live(folder.path(), SCENARIO, &["--serve"]).stdout(Stdio::piped()).spawn().map(ChildGuard).expect("it runs");
     let mut lines = BufReader::new(running.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
     let mut next = |name: &str| {
         let value = lines.find_map(|line| line.strip_prefix(name).map(str::to_owned));
@@ -181,41 +181,41 @@ fn a_test_breaks_things_itself_and_asks_what_was_lost() {
     let ferret = next("FERRET_URL=http://");
     publish(&address, folder.path());
     let kill = r#"{"kill": {"node": "leader:orders"}, "for": "1s"}"#;
-    let (status, killed) = ask(&ferret, "POST /faults", kill, "");
+    let (status, killed) = http_request(&ferret, "POST /faults", kill, "");
     assert!(status == 200 && killed.contains("(leader of orders)"), "{status} {killed}");
     let node = killed.split(' ').nth(1).expect("it is named");
-    let (status, why) = ask(&ferret, "POST /faults", &format!(r#"{{"kill": {{"node": "{node}"}}}}"#), "");
-    assert!(status == 422 && why.contains("is not running"), "{status} {why}");
-    let (status, why) = ask(&ferret, "POST /faults", r#"{"kil": {"node": "n1"}}"#, "");
-    assert!(status == 422 && why.contains("unknown key `kil`"), "{status} {why}");
-    assert_eq!(ask(&ferret, "POST /faults", kill, "Origin: http://example.org\r\n").0, 403);
-    let (_, verdict) = ask(&ferret, "GET /verdict", "", "");
+    let (status, body) = http_request(&ferret, "POST /faults", &format!(r#"{{"kill": {{"node": "{node}"}}}}"#), "");
+    assert!(status == 422 && body.contains("is not running"), "{status} {body}");
+    let (status, body) = http_request(&ferret, "POST /faults", r#"{"kil": {"node": "n1"}}"#, "");
+    assert!(status == 422 && body.contains("unknown key `kil`"), "{status} {body}");
+    assert_eq!(http_request(&ferret, "POST /faults", kill, "Origin: http://example.org\r\n").0, 403);
+    let (_, verdict) = http_request(&ferret, "GET /verdict", "", "");
     assert!(verdict.contains(r#""verdict":"pass""#), "{verdict}");
     publish(&address, folder.path());
-    destroy(&folder);
-    let (_, verdict) = ask(&ferret, "GET /verdict", "", "");
+    destroy_cluster(&folder);
+    let (_, verdict) = http_request(&ferret, "GET /verdict", "", "");
     assert!(verdict.contains("2 confirmed messages were lost"), "{verdict}");
-    assert_eq!(ask(&ferret, "POST /end", "", "").0, 200);
+    assert_eq!(http_request(&ferret, "POST /end", "", "").0, 200);
     assert_eq!(running.wait().expect("it ends").code(), Some(100));
 }
 
 #[test]
-fn a_test_that_asks_for_a_verdict_hears_that_a_node_cannot_start() {
+fn a_verdict_request_reports_a_node_that_cannot_start() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut running =
-        live(folder.path(), SCENARIO, &["--serve"]).stdout(Stdio::piped()).spawn().map(Running).expect("it runs");
+        live(folder.path(), SCENARIO, &["--serve"]).stdout(Stdio::piped()).spawn().map(ChildGuard).expect("it runs");
     let mut lines = BufReader::new(running.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
     let ferret = lines.find_map(|line| line.strip_prefix("FERRET_URL=http://").map(str::to_owned));
-    destroy(&folder);
+    destroy_cluster(&folder);
     let data = folder.path().join("out/short/seed-1/nodes/n2");
     fs::create_dir(&data).and_then(|()| fs::create_dir(data.join("lock"))).expect("its lock is no file");
-    let (status, why) = ask(&ferret.expect("it is printed"), "GET /verdict", "", "");
-    assert!(status == 500 && why.contains("n2 exited before it accepted clients"), "{status} {why}");
+    let (status, body) = http_request(&ferret.expect("it is printed"), "GET /verdict", "", "");
+    assert!(status == 500 && body.contains("n2 exited before it accepted clients"), "{status} {body}");
     assert!(!running.wait().expect("it ends").success());
 }
 
 /// Sends an HTTP request and returns the response status and body.
-fn ask(address: &str, request: &str, body: &str, header: &str) -> (u16, String) {
+fn http_request(address: &str, request: &str, body: &str, header: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).expect("it listens");
     let length = body.len();
     write!(
@@ -233,15 +233,19 @@ fn ask(address: &str, request: &str, body: &str, header: &str) -> (u16, String) 
 fn a_command_that_is_not_there_or_never_connects_is_named() {
     let folder = tempfile::tempdir().expect("a folder");
     let output = live(folder.path(), SCENARIO, &["--", "no-such-program"]).output().expect("it runs");
-    assert_eq!(output.status.code(), Some(i32::from(exit::USAGE)), "{}", told(&output));
-    assert!(told(&output).contains("cannot start no-such-program: there is no such program"), "{}", told(&output));
+    assert_eq!(output.status.code(), Some(i32::from(exit::USAGE)), "{}", output_text(&output));
+    assert!(
+        output_text(&output).contains("cannot start no-such-program: there is no such program"),
+        "{}",
+        output_text(&output)
+    );
     // A daemon that the command starts in a new session is killed too.
     let daemon = "setsid sleep 1000 > /dev/null 2>&1 & echo daemon $!";
     let output = live(folder.path(), SCENARIO, &["--", "sh", "-c", daemon]).output().expect("it runs");
-    let told = told(&output);
-    assert_eq!(output.status.code(), Some(100), "{told}");
-    assert!(told.contains("the command never connected to the cluster"), "{told}");
-    let daemon = told.lines().find_map(|line| line.strip_prefix("daemon ")).expect("its number");
+    let printed = output_text(&output);
+    assert_eq!(output.status.code(), Some(100), "{printed}");
+    assert!(printed.contains("the command never connected to the cluster"), "{printed}");
+    let daemon = printed.lines().find_map(|line| line.strip_prefix("daemon ")).expect("its number");
     assert!(!is_running(daemon), "{daemon}");
 }
 
@@ -265,7 +269,7 @@ steps = [
 "#
     );
     let output = live(folder.path(), &disturbed, &[]).output().expect("it runs");
-    assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", told(&output));
+    assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", output_text(&output));
     let record = fs::read_to_string(folder.path().join("out/short/seed-1/run.json")).expect("a record");
     for effect in ["slowed", "skewed", "held", "delayed", "crashed 1 client", "unsynced bytes"] {
         assert!(record.contains(effect), "{effect}: {record}");
@@ -274,7 +278,7 @@ steps = [
 }
 
 #[test]
-fn nodes_of_an_older_program_come_back_as_this_one_with_their_data() {
+fn a_restart_upgrades_old_nodes_and_keeps_their_data() {
     let folder = tempfile::tempdir().expect("a folder");
     // A wrapper script that logs each start and then executes the current binary.
     let older = folder.path().join("older");
@@ -282,13 +286,13 @@ fn nodes_of_an_older_program_come_back_as_this_one_with_their_data() {
     fs::write(&older, script).expect("a script is written");
     fs::set_permissions(&older, Permissions::from_mode(0o755)).expect("it may be started");
     let calm = live(folder.path(), SCENARIO, &["--from", "older"]).output().expect("it runs");
-    assert!(told(&calm).contains("`short` restarts no node"), "{}", told(&calm));
+    assert!(output_text(&calm).contains("`short` restarts no node"), "{}", output_text(&calm));
     let step = r#"{ at = "500ms", rolling-restart = { node = "all", down = "100ms", pause = "1s" } }"#;
     let upgrade = format!("{SCENARIO}timeline = {{ steps = [{step}] }}\n");
     let from = older.display().to_string();
     let output = live(folder.path(), &upgrade, &["--from", &from]).output().expect("it runs");
-    assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", told(&output));
-    assert!(told(&output).contains("older and then Warren"), "{}", told(&output));
+    assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", output_text(&output));
+    assert!(output_text(&output).contains("older and then Warren"), "{}", output_text(&output));
     let starts = fs::read_to_string(folder.path().join("starts")).expect("it was started");
     assert_eq!(starts.lines().count(), 3, "{starts}");
     let record = fs::read_to_string(folder.path().join("out/short/seed-1/run.json")).expect("a record");
@@ -296,30 +300,30 @@ fn nodes_of_an_older_program_come_back_as_this_one_with_their_data() {
 }
 
 #[test]
-fn applications_speak_tls_if_they_like() {
+fn applications_can_connect_with_tls() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut running =
-        live(folder.path(), SCENARIO, &["--serve"]).stdout(Stdio::piped()).spawn().map(Running).expect("it runs");
+        live(folder.path(), SCENARIO, &["--serve"]).stdout(Stdio::piped()).spawn().map(ChildGuard).expect("it runs");
     let lines = BufReader::new(running.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
-    let told: BTreeMap<String, String> = lines
+    let printed: BTreeMap<String, String> = lines
         .filter_map(|line| line.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())))
         .take(8)
         .collect();
-    assert!(told["AMQPS_URL"].starts_with("amqps://guest:guest@127.0.0.1:"), "{told:?}");
-    let address = format!("{}:{}", told["AMQP_HOST"], told["AMQP_PORT"]);
+    assert!(printed["AMQPS_URL"].starts_with("amqps://guest:guest@127.0.0.1:"), "{printed:?}");
+    let address = format!("{}:{}", printed["AMQP_HOST"], printed["AMQP_PORT"]);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let first = runtime.block_on(async {
-        let mut stream = greet(&address, &told["AMQPS_CA"]).await;
+        let mut stream = connect_tls(&address, &printed["AMQPS_CA"]).await;
         tokio::io::AsyncWriteExt::write_all(&mut stream, b"AMQP\0\0\x09\x01").await.expect("it is sent");
         tokio::io::AsyncReadExt::read_u8(&mut stream).await.expect("an answer")
     });
     assert_eq!(first, 1, "connection.start comes in a method frame");
-    ask(told["FERRET_URL"].trim_start_matches("http://"), "POST /end", "", "");
+    http_request(printed["FERRET_URL"].trim_start_matches("http://"), "POST /end", "", "");
     assert_eq!(running.wait().expect("it ends").code(), Some(104), "nothing was published");
 }
 
 /// Opens a TLS connection that trusts only the CA certificate in the file `authority`.
-async fn greet(address: &str, authority: &str) -> impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin {
+async fn connect_tls(address: &str, authority: &str) -> impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(authority).expect("a certificate")).expect("a CA certificate");
     #[expect(deprecated, reason = "the provider with post-quantum algorithms cannot be built with a linker alone")]
@@ -340,24 +344,24 @@ fn is_running(process: &str) -> bool {
 }
 
 #[test]
-fn whoever_kills_this_program_ends_what_it_has_started() {
+fn killing_ferret_kills_its_child_processes() {
     let folder = tempfile::tempdir().expect("a folder");
     let command = ["--", "sh", "-c", "setsid sleep 1000 & echo $!; echo $$; exec sleep 1000"];
     let mut running =
-        live(folder.path(), SCENARIO, &command).stdout(Stdio::piped()).spawn().map(Running).expect("it runs");
+        live(folder.path(), SCENARIO, &command).stdout(Stdio::piped()).spawn().map(ChildGuard).expect("it runs");
     let mut lines = BufReader::new(running.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
     let commands = [lines.next().expect("the daemon's number"), lines.next().expect("its own")];
     assert!(commands.iter().all(|command| Path::new("/proc").join(command).exists()), "{commands:?}");
-    assert_eq!(nodes(folder.path()).len(), 3);
+    assert_eq!(node_pids(folder.path()).len(), 3);
     running.kill().and_then(|()| running.wait()).expect("it is killed");
-    let runs = || commands.iter().any(|command| is_running(command)) || !nodes(folder.path()).is_empty();
+    let runs = || commands.iter().any(|command| is_running(command)) || !node_pids(folder.path()).is_empty();
     for _ in 0..100 {
         if !runs() {
             return;
         }
         Command::new("sleep").arg("0.1").status().expect("time passes");
     }
-    panic!("something runs still: {commands:?}, {:?}", nodes(folder.path()));
+    panic!("something runs still: {commands:?}, {:?}", node_pids(folder.path()));
 }
 
 #[test]
@@ -371,7 +375,7 @@ fn a_broken_disk_ends_its_node_and_a_full_one_refuses_writes() {
 "#
     );
     let output = live(folder.path(), &broken, &[]).output().expect("it runs");
-    assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", told(&output));
+    assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", output_text(&output));
     let record = fs::read_to_string(folder.path().join("out/short/seed-1/run.json")).expect("a record");
     let RunRecord { faults, timeline, .. } = serde_json::from_str(&record).expect("a record");
     assert_eq!(faults[0].effect, "failed 1 disk operation");
@@ -381,16 +385,16 @@ fn a_broken_disk_ends_its_node_and_a_full_one_refuses_writes() {
 }
 
 #[test]
-fn steps_that_nobody_can_do_to_a_process_are_named_before_anything_starts() {
+fn unsupported_steps_are_reported_before_anything_starts() {
     let folder = tempfile::tempdir().expect("a folder");
     let stalled = format!(
         "{SCENARIO}timeline = {{ steps = [{{ at = \"1s\", misdirect = {{ node = \"n1\" }} }}] }}\n\
          expect = {{ thresholds = {{ \"disk.max\" = \"< 9MiB\" }} }}\n[swarm]\n"
     );
     let output = live(folder.path(), &stalled, &[]).output().expect("it runs");
-    assert_eq!(output.status.code(), Some(i32::from(exit::USAGE)), "{}", told(&output));
-    assert!(told(&output).contains("short.toml:7: misdirect"), "{}", told(&output));
-    assert!(told(&output).contains("short.toml: the limit on disk.max"), "{}", told(&output));
-    assert!(told(&output).contains("short.toml: [swarm]"), "{}", told(&output));
+    assert_eq!(output.status.code(), Some(i32::from(exit::USAGE)), "{}", output_text(&output));
+    assert!(output_text(&output).contains("short.toml:7: misdirect"), "{}", output_text(&output));
+    assert!(output_text(&output).contains("short.toml: the limit on disk.max"), "{}", output_text(&output));
+    assert!(output_text(&output).contains("short.toml: [swarm]"), "{}", output_text(&output));
     assert!(!folder.path().join("out").exists());
 }

@@ -10,7 +10,7 @@ use ferret::{
 use ferret_reports::{InvariantResult, InvariantVerdict, Verdict};
 use warren::platform::Sabotage;
 
-use super::play::{self, Play};
+use super::fixture::{self, TestScenario};
 
 const GETTERS: &str = r#"
 [[lockers]]
@@ -29,7 +29,7 @@ hold = "50ms..150ms"
 "#;
 
 /// Lockers that hold the lock for longer than the cluster takes to declare a node dead.
-const SLEEPERS: &str = r#"
+const SLOW_HOLDERS: &str = r#"
 [[lockers]]
 name = "holder"
 count = 3
@@ -38,7 +38,7 @@ take = "consume"
 hold = "7s..8s"
 "#;
 
-fn of(output: &RunOutput, invariant: &str) -> InvariantResult {
+fn result_of(output: &RunOutput, invariant: &str) -> InvariantResult {
     let found = output.record.invariants.iter().find(|result| result.name == invariant);
     found.expect("every invariant is judged").clone()
 }
@@ -68,12 +68,12 @@ fn takers(output: &RunOutput) -> (BTreeSet<String>, BTreeSet<String>) {
 }
 
 #[test]
-fn the_lock_goes_round_and_ends_where_it_began() {
+fn every_locker_gets_the_lock_and_returns_it() {
     let (native, lapin) = ("duration = \"8s\"", "duration = \"8s\"\nclient = \"lapin\"");
     for (run, clients) in [(native, GETTERS), (native, CONSUMERS), (lapin, GETTERS), (lapin, CONSUMERS)] {
-        let output = Play { run, clients, ..Play::default() }.run();
+        let output = TestScenario { run, clients, ..TestScenario::default() }.run();
         assert_eq!(output.record.verdict, Verdict::Pass, "{run} {clients}: {:?}", output.record.reasons);
-        let lock = of(&output, "lock");
+        let lock = result_of(&output, "lock");
         assert!(lock.required && lock.checked > 15, "{run} {clients}: {lock:?}");
         assert_eq!(lock.explanation, None, "no holder was isolated");
         let (takers, ways) = takers(&output);
@@ -83,17 +83,18 @@ fn the_lock_goes_round_and_ends_where_it_began() {
 }
 
 /// Returns a scenario that isolates the leader for long enough to be declared dead.
-fn cut_off(clients: &'static str) -> Scenario {
+fn with_isolated_leader(clients: &'static str) -> Scenario {
     let step = r#"{ at = "1s", partition = { isolate = "leader:orders" }, for = "8s" }"#;
-    Play { run: "duration = \"12s\"", clients, ..Play::of(step) }.scenario()
+    TestScenario { run: "duration = \"12s\"", clients, ..TestScenario::with_steps(step) }.scenario()
 }
 
 #[test]
-fn a_holder_that_is_cut_off_believes_in_its_lock_and_that_is_no_violation() {
-    let holds =
-        (1..=8).map(|seed| play::run(&cut_off(SLEEPERS), seed)).find(|output| of(output, "lock").explanation.is_some());
+fn a_stale_isolated_holder_is_not_a_violation() {
+    let holds = (1..=8)
+        .map(|seed| fixture::run(&with_isolated_leader(SLOW_HOLDERS), seed))
+        .find(|output| result_of(output, "lock").explanation.is_some());
     let output = holds.expect("the lock is with the node that is cut off now and then");
-    let lock = of(&output, "lock");
+    let lock = result_of(&output, "lock");
     assert_eq!(lock.verdict, InvariantVerdict::Holds);
     assert!(lock.explanation.as_deref().is_some_and(|remark| remark.contains("another still believed")), "{lock:?}");
     let overlap = output.record.sometimes.iter().find(|result| result.name == "lock-overlap");
@@ -101,10 +102,10 @@ fn a_holder_that_is_cut_off_believes_in_its_lock_and_that_is_no_violation() {
 }
 
 #[test]
-fn two_sides_that_decide_alone_both_give_the_lock_away() {
-    let alone = Scenario { sabotage: Some(Sabotage::CommitAlone), ..cut_off(GETTERS) };
+fn a_split_brain_grants_the_lock_twice() {
+    let alone = Scenario { sabotage: Some(Sabotage::CommitAlone), ..with_isolated_leader(GETTERS) };
     // Try several seeds, because the isolated side must have had the lock.
-    let violated = (1..=8).map(|seed| of(&play::run(&alone, seed), "lock")).find(|lock| {
+    let violated = (1..=8).map(|seed| result_of(&fixture::run(&alone, seed), "lock")).find(|lock| {
         assert_ne!(lock.verdict, InvariantVerdict::Vacuous);
         lock.verdict == InvariantVerdict::Violated
     });

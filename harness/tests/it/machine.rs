@@ -6,12 +6,12 @@ use ferret::sim::{ClockRate, MachineId, SimError, World, WorldConfig, entropy::E
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use warren::platform::{Disk, File, Listener, Observation, OpenMode, Platform};
 
-use crate::{Seen, machine, millis, run, seconds, world};
+use crate::{Recorded, machine, millis, run, seconds, world};
 
 #[test]
 fn a_pause_holds_every_poll_and_lets_timers_fire_late() {
     let world = world(WorldConfig::default());
-    let ticks = Seen::new();
+    let ticks = Recorded::new();
     let seen = ticks.clone();
     let a = machine(&world, "a", move |platform| {
         let seen = seen.clone();
@@ -37,9 +37,9 @@ fn a_pause_holds_every_poll_and_lets_timers_fire_late() {
 }
 
 #[test]
-fn the_kernel_of_a_paused_process_goes_on_acknowledging_until_its_window_is_full() {
+fn a_paused_process_receives_tcp_data_until_its_window_is_full() {
     let world = world(WorldConfig::default());
-    let (written, received) = (Seen::new(), Seen::new());
+    let (written, received) = (Recorded::new(), Recorded::new());
     let seen = received.clone();
     let b = machine(&world, "b", move |platform| {
         let seen = seen.clone();
@@ -114,9 +114,9 @@ fn a_kill_drops_the_process_at_once_and_a_start_boots_a_fresh_one() {
 }
 
 #[test]
-fn a_process_that_ends_by_itself_has_exited_and_takes_its_tasks_and_ports_along() {
+fn an_exit_drops_all_tasks_and_frees_their_ports() {
     let world = world(WorldConfig::default());
-    let ticks = Seen::new();
+    let ticks = Recorded::new();
     let seen = ticks.clone();
     let a = machine(&world, "a", move |platform| {
         let seen = seen.clone();
@@ -143,7 +143,7 @@ fn a_process_that_ends_by_itself_has_exited_and_takes_its_tasks_and_ports_along(
 #[test]
 fn a_killed_reader_with_unread_data_resets_its_peer() {
     let world = world(WorldConfig::default());
-    let failed = Seen::new();
+    let failed = Recorded::new();
     let b = machine(&world, "b", |platform| async move {
         let mut listener = platform.listen("b:5000").await.unwrap();
         let _held = listener.accept().await.unwrap();
@@ -191,7 +191,7 @@ fn a_power_loss_sends_nothing_not_even_from_destructors() {
 #[test]
 fn a_process_restarted_after_a_kill_finds_its_unsynced_data() {
     let world = world(WorldConfig::default());
-    let found = Seen::new();
+    let found = Recorded::new();
     let seen = found.clone();
     let a = machine(&world, "a", move |platform| {
         let seen = seen.clone();
@@ -229,7 +229,7 @@ fn a_panic_in_any_task_ends_the_simulation_with_its_message_and_machine() {
 
 #[test]
 fn observations_reach_the_sink_with_time_and_node() {
-    let seen = Seen::new();
+    let seen = Recorded::new();
     let sink = seen.clone();
     let world = World::new(WorldConfig::default(), Rc::new(move |at, node, fact| sink.push((at.0, node.0, fact))));
     world.add_machine("n3", warren::platform::NodeId(3), |platform| {
@@ -247,8 +247,8 @@ fn observations_reach_the_sink_with_time_and_node() {
 }
 
 /// Starts a process with two tasks: one yields ten times per work item, and the other ticks every 10 ms.
-fn worker_and_ticker(world: &World) -> (MachineId, Seen<Duration>, Seen<Duration>) {
-    let (worked, ticked) = (Seen::new(), Seen::new());
+fn worker_and_ticker(world: &World) -> (MachineId, Recorded<Duration>, Recorded<Duration>) {
+    let (worked, ticked) = (Recorded::new(), Recorded::new());
     let (work, ticks) = (worked.clone(), ticked.clone());
     let id = machine(world, "a", move |platform| {
         let (work, ticks) = (work.clone(), ticks.clone());
@@ -324,9 +324,9 @@ fn a_process_killed_on_a_slow_processor_starts_again_slowly() {
 }
 
 /// Starts a process that records its monotonic and wall clocks every 100 ms of its local time.
-fn clock_watcher(world: &World) -> (MachineId, Seen<(Duration, Duration)>) {
-    let told = Seen::new();
-    let seen = told.clone();
+fn clock_watcher(world: &World) -> (MachineId, Recorded<(Duration, Duration)>) {
+    let readings = Recorded::new();
+    let seen = readings.clone();
     let id = machine(world, "a", move |platform| {
         let seen = seen.clone();
         async move {
@@ -336,34 +336,34 @@ fn clock_watcher(world: &World) -> (MachineId, Seen<(Duration, Duration)>) {
             }
         }
     });
-    (id, told)
+    (id, readings)
 }
 
 #[test]
-fn a_clock_that_drifts_takes_its_timers_along() {
+fn clock_drift_affects_timers() {
     let world = world(WorldConfig::default());
-    let (a, told) = clock_watcher(&world);
+    let (a, readings) = clock_watcher(&world);
     run(&world, seconds(10));
-    let before = told.len();
+    let before = readings.len();
     world.set_clock_rate(a, ClockRate::Drift(500_000));
     run(&world, seconds(10));
-    let fast = told.len() - before;
+    let fast = readings.len() - before;
     assert!((140..=150).contains(&fast), "{fast}");
-    assert!((millis(24_800)..millis(25_100)).contains(&told.last().unwrap().0), "{:?}", told.last());
+    assert!((millis(24_800)..millis(25_100)).contains(&readings.last().unwrap().0), "{:?}", readings.last());
     world.set_clock_rate(a, ClockRate::Drift(-500_000));
     run(&world, seconds(10));
-    let slow = told.len() - before - fast;
+    let slow = readings.len() - before - fast;
     assert!((48..=51).contains(&slow), "{slow}");
     let counters = world.machine_counters(a).clock;
     assert!(counters.monotonic_skewed > 190 && counters.timers_skewed > 190, "{counters:?}");
-    assert!(told.all().windows(2).all(|pair| pair[0].0 < pair[1].0), "monotonic time never goes back");
+    assert!(readings.all().windows(2).all(|pair| pair[0].0 < pair[1].0), "monotonic time never goes back");
 }
 
 #[test]
 fn a_change_of_rate_reaches_a_timer_that_was_already_set() {
     for (gain, expected) in [(1_000_000, 5_500), (-500_000, 19_000)] {
         let world = world(WorldConfig::default());
-        let woke = Seen::new();
+        let woke = Recorded::new();
         let seen = woke.clone();
         let a = machine(&world, "a", move |platform| {
             let seen = seen.clone();
@@ -382,34 +382,34 @@ fn a_change_of_rate_reaches_a_timer_that_was_already_set() {
 }
 
 #[test]
-fn a_frozen_clock_holds_its_timers_until_it_goes_on() {
+fn a_frozen_clock_holds_its_timers_until_it_resumes() {
     let world = world(WorldConfig::default());
-    let (a, told) = clock_watcher(&world);
+    let (a, readings) = clock_watcher(&world);
     run(&world, millis(1_050));
     world.set_clock_rate(a, ClockRate::Frozen);
-    let before = told.len();
+    let before = readings.len();
     run(&world, seconds(30));
-    assert_eq!(told.len(), before);
+    assert_eq!(readings.len(), before);
     world.set_clock_rate(a, ClockRate::Drift(0));
     run(&world, seconds(1));
-    assert!((9..=11).contains(&(told.len() - before)), "{}", told.len() - before);
-    assert!(told.last().unwrap().0 < seconds(3), "the time of the freeze is missing from then on");
+    assert!((9..=11).contains(&(readings.len() - before)), "{}", readings.len() - before);
+    assert!(readings.last().unwrap().0 < seconds(3), "the time of the freeze is missing from then on");
 }
 
 #[test]
-fn a_wall_clock_jumps_and_stands_still_without_the_monotonic_one() {
+fn wall_clock_faults_do_not_affect_the_monotonic_clock() {
     let world = world(WorldConfig::default());
-    let (a, told) = clock_watcher(&world);
+    let (a, readings) = clock_watcher(&world);
     run(&world, millis(1_050));
     assert_eq!(world.machine_counters(a).clock.wall_skewed, 0);
     world.jump_wall_clock(a, -300_000_000_000);
     run(&world, seconds(1));
-    let (monotonic, wall) = told.last().unwrap();
+    let (monotonic, wall) = readings.last().unwrap();
     assert_eq!(wall + seconds(300), EPOCH + monotonic, "five minutes back");
     world.set_wall_clock_right(a);
     world.freeze_wall_clock(a, true);
     run(&world, seconds(1));
-    let (monotonic, wall) = told.last().unwrap();
+    let (monotonic, wall) = readings.last().unwrap();
     assert!(monotonic > seconds(3) - millis(100) && (millis(2_040)..millis(2_060)).contains(&(wall - EPOCH)));
     assert!((18..=21).contains(&world.machine_counters(a).clock.wall_skewed));
 }

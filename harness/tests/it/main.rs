@@ -1,46 +1,46 @@
 //! Ferret's integration tests, built as one binary.
 
+mod availability;
+mod banned_words;
 mod chaos;
 mod cli;
+mod client_behavior;
 mod combinations;
+mod degrading_faults;
 mod demo;
 mod determinism;
 mod disk;
 mod end_to_end;
+mod explain;
 mod export;
 mod faults;
+mod fixture;
 mod gate;
 mod growth;
-mod habits;
 mod installed;
 mod judge;
 mod lapin_lockstep;
-mod leftovers;
 mod live;
 mod locks;
-mod long;
+mod long_runs;
 mod machine;
 mod manual;
 mod membership;
-mod more_faults;
+mod output_dir;
 mod planted;
-mod play;
 mod publisher_faults;
 mod replay;
 mod reproducer;
 mod scenario_errors;
 mod serve;
-mod service;
 mod shells;
 mod streams;
 mod style;
 mod swarm;
 mod sweep;
-mod tell;
 mod triggers;
 mod warnings;
 mod watchdog;
-mod words;
 mod workspace;
 
 use std::{cell::RefCell, future::Future, rc::Rc, time::Duration};
@@ -63,15 +63,15 @@ fn machine<F: Future<Output = ()> + 'static>(
 }
 
 /// A shared list in which a simulated process records values for the test.
-struct Seen<T>(Rc<RefCell<Vec<T>>>);
+struct Recorded<T>(Rc<RefCell<Vec<T>>>);
 
-impl<T> Clone for Seen<T> {
+impl<T> Clone for Recorded<T> {
     fn clone(&self) -> Self {
         Self(Rc::clone(&self.0))
     }
 }
 
-impl<T: Clone> Seen<T> {
+impl<T: Clone> Recorded<T> {
     fn new() -> Self {
         Self(Rc::default())
     }

@@ -68,7 +68,7 @@ fn every_link_of_the_manual_leads_somewhere() {
 }
 
 #[test]
-fn the_manual_quotes_traces_that_runs_have() {
+fn the_manual_quotes_current_trace_hashes() {
     let pages = pages();
     let traces = include_str!("../../../scenarios/smoke/traces.txt");
     let known: BTreeSet<&str> = traces.lines().filter_map(|line| line.rsplit(' ').next()).collect();

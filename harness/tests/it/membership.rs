@@ -10,12 +10,12 @@ use ferret::{
 use ferret_reports::{FaultRecord, Verdict};
 use warren::platform::{GroupId, NodeId, Observation, Sabotage};
 
-use super::play::{SECOND, began, ended, leader, parse};
+use super::fixture::{SECOND, began, ended, leader, parse};
 
 const ORDERS: GroupId = GroupId(2);
 
 /// Returns a scenario with four nodes and a spare, a queue with `size` voters, and the timeline `steps`.
-fn text(size: u64, steps: &str) -> String {
+fn scenario_text(size: u64, steps: &str) -> String {
     format!(
         r#"
 version = 1
@@ -47,15 +47,15 @@ steps = [{steps}]
 }
 
 fn play(size: u64, steps: &str) -> RunOutput {
-    super::play::run(&parse(&text(size, steps)), 1)
+    super::fixture::run(&parse(&scenario_text(size, steps)), 1)
 }
 
-fn passed(output: &RunOutput) {
+fn assert_passed(output: &RunOutput) {
     assert_eq!(output.record.verdict, Verdict::Pass, "{:?} {:?}", output.record.reasons, output.record.faults);
 }
 
 /// Returns the first fault of `kind`, asserting that it had an effect whose description starts with `effect`.
-fn bitten<'a>(output: &'a RunOutput, kind: &str, effect: &str) -> &'a FaultRecord {
+fn assert_effect<'a>(output: &'a RunOutput, kind: &str, effect: &str) -> &'a FaultRecord {
     let fault = output.record.faults.iter().find(|fault| fault.kind == kind).expect("there is such a step");
     assert!(fault.bit && fault.effect.starts_with(effect), "{fault:?}");
     fault
@@ -78,7 +78,7 @@ fn voters(output: &RunOutput, at: u64) -> BTreeSet<Vec<NodeId>> {
 fn a_transfer_makes_the_named_follower_the_leader() {
     let step = r#"{ at = "1s", transfer-leader = { queue = "orders", to = "one-follower:orders" } }"#;
     let output = play(3, step);
-    let fault = bitten(&output, "transfer-leader", "changed 1 leader; ");
+    let fault = assert_effect(&output, "transfer-leader", "changed 1 leader; ");
     let (before, after) = (leader(&output, began(fault)), leader(&output, ended(fault)));
     assert_ne!(before, after);
     assert!(
@@ -87,31 +87,31 @@ fn a_transfer_makes_the_named_follower_the_leader() {
     );
     assert!(fault.effect.ends_with(&format!("the leader changed from {before} to {after}")), "{fault:?}");
     assert!(ended(fault) - began(fault) < SECOND, "a transfer needs no election timeout");
-    passed(&output);
+    assert_passed(&output);
 }
 
 #[test]
 fn a_queue_grows_by_a_learner_on_every_replica() {
     let output = play(3, r#"{ at = "1s", grow = { queue = "orders", node = "one-learner:orders" } }"#);
-    let fault = bitten(&output, "grow", "changed 1 group; ");
+    let fault = assert_effect(&output, "grow", "changed 1 group; ");
     let before = voters(&output, began(fault));
     assert!(before.len() == 1 && before.first().is_some_and(|voters| voters.len() == 3), "{before:?}");
     assert!(fault.effect.ends_with(" to n1, n2, n3, n4"), "{fault:?}");
     assert_eq!(voters(&output, ended(fault) + SECOND), BTreeSet::from([[1, 2, 3, 4].map(NodeId).to_vec()]));
-    passed(&output);
+    assert_passed(&output);
 }
 
 #[test]
-fn a_queue_that_shrinks_by_its_leader_gets_another_one_first() {
+fn removing_the_leader_transfers_leadership_first() {
     let output = play(3, r#"{ at = "1s", shrink = { queue = "orders", node = "leader:orders" } }"#);
-    let fault = bitten(&output, "shrink", "changed 1 group; ");
+    let fault = assert_effect(&output, "shrink", "changed 1 group; ");
     let (before, after) = (leader(&output, began(fault)), leader(&output, ended(fault)));
     assert_ne!(before, after);
     let voters = voters(&output, ended(fault) + SECOND);
     let [left] = &voters.iter().collect::<Vec<_>>()[..] else { panic!("the nodes disagree on the voters: {voters:?}") };
     assert_eq!(left.len(), 2);
     assert!(!left.iter().any(|node| node.to_string() == before), "{before} does not vote any more: {left:?}");
-    passed(&output);
+    assert_passed(&output);
 }
 
 #[test]
@@ -119,10 +119,10 @@ fn members_outlive_the_power_loss_of_all_nodes() {
     let steps = r#"{ at = "500ms", grow = { queue = "orders", node = "one-learner:orders" } },
                    { at = "1s", power-loss = { node = "all" }, for = "500ms" }"#;
     let output = play(1, steps);
-    bitten(&output, "grow", "changed 1 group; ");
+    assert_effect(&output, "grow", "changed 1 group; ");
     let at_the_end = voters(&output, u64::MAX);
     assert!(at_the_end.len() == 1 && at_the_end.first().is_some_and(|voters| voters.len() == 2), "{at_the_end:?}");
-    passed(&output);
+    assert_passed(&output);
 }
 
 #[test]
@@ -143,16 +143,16 @@ fn a_request_that_the_cluster_refuses_had_no_effect_and_says_why() {
 }
 
 #[test]
-fn a_cut_off_voter_can_still_be_taken_out_and_the_rest_decides() {
+fn a_partitioned_voter_can_be_removed() {
     let steps = r#"{ at = "1s", partition = { isolate = "n1" }, for = "3s" },
                    { at = "1200ms", shrink = { queue = "orders", node = "n1" } }"#;
     let output = play(4, steps);
-    bitten(&output, "shrink", "changed 1 group; ");
-    passed(&output);
+    assert_effect(&output, "shrink", "changed 1 group; ");
+    assert_passed(&output);
 }
 
 /// Returns the most recently observed voters and learners of the metadata group.
-fn cluster(output: &RunOutput) -> [Vec<NodeId>; 2] {
+fn cluster_members(output: &RunOutput) -> [Vec<NodeId>; 2] {
     let newest = output.history.events.iter().rev().find_map(|event| match &event.kind {
         EventKind::Observed {
             observation: Observation::Members { group: GroupId::META, voters, learners, .. },
@@ -166,10 +166,10 @@ fn cluster(output: &RunOutput) -> [Vec<NodeId>; 2] {
 #[test]
 fn a_spare_joins_the_metadata_as_a_voter_and_the_queue_as_a_learner() {
     let output = play(3, r#"{ at = "1s", add-member = { node = "spare" } }"#);
-    let fault = bitten(&output, "add-member", "changed 1 cluster; ");
+    let fault = assert_effect(&output, "add-member", "changed 1 cluster; ");
     assert_eq!(fault.description, "add n5 to the cluster");
     assert!(fault.effect.ends_with("the members changed from n1, n2, n3, n4 to n1, n2, n3, n4, n5"), "{fault:?}");
-    assert_eq!(cluster(&output), [[1, 2, 3, 4, 5].map(NodeId).to_vec(), Vec::new()]);
+    assert_eq!(cluster_members(&output), [[1, 2, 3, 4, 5].map(NodeId).to_vec(), Vec::new()]);
     let follows = output.history.events.iter().any(|event| {
         matches!(&event.kind, EventKind::Observed {
             node: NodeId(5),
@@ -177,14 +177,14 @@ fn a_spare_joins_the_metadata_as_a_voter_and_the_queue_as_a_learner() {
         } if learners.contains(&NodeId(5)))
     });
     assert!(follows, "n5 has a replica of the queue");
-    passed(&output);
+    assert_passed(&output);
 }
 
 #[test]
-fn each_spare_that_is_to_join_is_another_one() {
+fn each_add_member_step_uses_a_different_spare() {
     let steps = r#"{ at = "1s", add-member = { node = "n6" } }, { at = "2s", add-member = { node = "spare" } },
                    { at = "3s", add-member = { node = "spare" } }"#;
-    let scenario = parse(&text(3, steps).replace("spares = 1", "spares = 3"));
+    let scenario = parse(&scenario_text(3, steps).replace("spares = 1", "spares = 3"));
     let joining = scenario.steps.iter().map(|step| match &step.action {
         Action::Operate { node, .. } => node[..].to_vec(),
         other => panic!("{other:?}"),
@@ -193,20 +193,20 @@ fn each_spare_that_is_to_join_is_another_one() {
 }
 
 #[test]
-fn a_spare_that_nobody_adds_does_nothing_and_owes_nothing() {
+fn an_unused_spare_stays_idle() {
     let output = play(3, r#"{ at = "1s", transfer-leader = { queue = "orders", to = "one-follower:orders" } }"#);
-    let told =
+    let observed =
         output.history.events.iter().any(|event| matches!(event.kind, EventKind::Observed { node: NodeId(5), .. }));
-    assert!(!told);
-    passed(&output);
+    assert!(!observed);
+    assert_passed(&output);
 }
 
 #[test]
-fn a_leader_that_leaves_is_replaced_by_a_learner_and_ends_and_what_it_held_comes_back() {
+fn a_removed_leader_exits_and_a_learner_is_promoted() {
     let output = play(3, r#"{ at = "1s", remove-member = { node = "leader:orders" } }"#);
-    let fault = bitten(&output, "remove-member", "changed 1 cluster; ");
+    let fault = assert_effect(&output, "remove-member", "changed 1 cluster; ");
     let left = leader(&output, began(fault)).to_owned();
-    let [voters, learners] = cluster(&output);
+    let [voters, learners] = cluster_members(&output);
     assert!(voters.len() == 3 && learners.is_empty() && !voters.iter().any(|node| node.to_string() == left));
     let newest = output.history.events.iter().rev().find_map(|event| match &event.kind {
         EventKind::Observed { observation: Observation::Members { group: ORDERS, voters, .. }, .. } => Some(voters),
@@ -219,46 +219,46 @@ fn a_leader_that_leaves_is_replaced_by_a_learner_and_ends_and_what_it_held_comes
     );
     let down = output.record.timeline.down.iter().filter(|span| span.node == left).collect::<Vec<_>>();
     assert!(down.len() == 1 && down[0].how == "exited by itself" && down[0].to_ns.is_none(), "{down:?}");
-    passed(&output);
+    assert_passed(&output);
 }
 
 #[test]
-fn an_errand_under_way_when_the_load_stops_is_still_told() {
+fn an_admin_request_pending_when_the_load_stops_is_recorded() {
     // The reply takes several round trips, so it arrives after the load stops at 4 s.
     let output = play(3, r#"{ at = "3998ms", remove-member = { node = "n4" } }"#);
-    let fault = bitten(&output, "remove-member", "changed 1 cluster; ");
+    let fault = assert_effect(&output, "remove-member", "changed 1 cluster; ");
     let stopped = output.history.events.iter().find(|event| event.kind == EventKind::LoadStopped).expect("it ends");
     assert!(began(fault) < stopped.at.0 && stopped.at.0 < ended(fault), "{fault:?}");
-    passed(&output);
+    assert_passed(&output);
 }
 
 #[test]
-fn a_heal_does_not_call_the_operator_back_nor_start_who_was_removed() {
+fn a_heal_neither_cancels_a_removal_nor_restarts_the_node() {
     let steps = r#"{ at = "1s", remove-member = { node = "n4" } }, { at = "1002ms", heal = "all", may-miss = true }"#;
     let output = play(3, steps);
-    let fault = bitten(&output, "remove-member", "changed 1 cluster; ");
+    let fault = assert_effect(&output, "remove-member", "changed 1 cluster; ");
     let [_, heal] = &output.record.faults[..] else { panic!("two steps: {:?}", output.record.faults) };
     assert!(began(heal) < ended(fault), "{heal:?}");
     assert!(!heal.bit, "there was nothing to heal: {heal:?}");
     let starts = |event: &&ferret::history::Event| event.kind == EventKind::NodeUp { node: NodeId(4) };
     assert_eq!(output.history.events.iter().filter(starts).count(), 1, "n4 began once, and left");
-    passed(&output);
+    assert_passed(&output);
 }
 
 #[test]
-fn a_removed_node_that_comes_back_is_told_so_and_ends() {
+fn a_removed_node_exits_again_after_a_restart() {
     let steps = r#"{ at = "500ms", remove-member = { node = "n2" } },
                    { at = "3500ms", restart = { node = "n2" } }"#;
     let output = play(3, steps);
-    bitten(&output, "remove-member", "changed 1 cluster; ");
-    bitten(&output, "restart", "started 1 node");
+    assert_effect(&output, "remove-member", "changed 1 cluster; ");
+    assert_effect(&output, "restart", "started 1 node");
     let ends = output.record.timeline.down.iter().filter(|span| span.node == "n2" && span.how == "exited by itself");
     assert_eq!(ends.count(), 2, "{:?}", output.record.timeline.down);
-    passed(&output);
+    assert_passed(&output);
 }
 
 #[test]
-fn mistakes_in_an_operators_steps_are_told() {
+fn invalid_operator_steps_are_reported() {
     for (step, message, help) in [
         (r#"grow = { queue = "order", node = "n1" }"#, "unknown queue `order`", Some("did you mean `orders`?")),
         (
@@ -282,7 +282,7 @@ fn mistakes_in_an_operators_steps_are_told() {
         (r#"remove-member = { node = "minority" }"#, "this action requires a single node", None),
         (r#"transfer-leder = { queue = "orders", to = "n1" }"#, "unknown key `transfer-leder`", None),
     ] {
-        let text = text(3, &format!(r#"{{ at = "1s", {step} }}"#));
+        let text = scenario_text(3, &format!(r#"{{ at = "1s", {step} }}"#));
         let problems = Scenario::parse("members.toml", &text).expect_err(step);
         assert_eq!(problems[0].message, message, "{step}");
         if help.is_some() {
@@ -292,20 +292,20 @@ fn mistakes_in_an_operators_steps_are_told() {
 }
 
 #[test]
-fn without_a_spare_nobody_can_join() {
-    let text = text(3, r#"{ at = "1s", add-member = { node = "spare" } }"#).replace("spares = 1\n", "");
+fn add_member_requires_a_spare() {
+    let text = scenario_text(3, r#"{ at = "1s", add-member = { node = "spare" } }"#).replace("spares = 1\n", "");
     let problems = Scenario::parse("members.toml", &text).expect_err("there is no spare");
     assert_eq!(problems[0].message, "there is no spare");
     assert_eq!(problems[0].help.as_deref(), Some("write `spares = 1` under `[cluster]`"));
 }
 
 #[test]
-fn planted_bugs_of_membership_are_caught_and_their_weather_alone_is_not_reported() {
-    for (weather, bugs) in [
+fn planted_membership_bugs_are_caught_without_false_positives() {
+    for (name, bugs) in [
         ("membership", &["learners-count", "forget-membership", "members-from-declaration", "changes-overlap"][..]),
         ("turnover", &["removed-keeps-held"][..]),
     ] {
-        let path = format!("../scenarios/hunt/{weather}.toml");
+        let path = format!("../scenarios/hunt/{name}.toml");
         let file = std::fs::read_to_string(&path).expect("the scenario file exists");
         let scenario = Scenario::parse(&path, &file).expect("it is valid");
         let violated = |sabotage: Option<Sabotage>, seed| {
@@ -313,7 +313,7 @@ fn planted_bugs_of_membership_are_caught_and_their_weather_alone_is_not_reported
             let output = run::run(&scenario, seed, &options, &false.into(), &ferret::progress::Progress::default());
             output.record.verdict == Verdict::Violated
         };
-        assert!(!violated(None, 1), "{weather}");
+        assert!(!violated(None, 1), "{name}");
         for bug in bugs {
             assert!((1..=6).any(|seed| violated(Sabotage::from_name(bug), seed)), "{bug}");
         }

@@ -10,14 +10,14 @@ use ferret::{
 use ferret_reports::{InvariantVerdict, Verdict};
 use warren::platform::{Observation, Sabotage};
 
-use super::play::{Play, began, ended, fault, parse, run};
+use super::fixture::{TestScenario, began, ended, fault, parse, run};
 
-fn passed(output: &RunOutput) {
+fn assert_passed(output: &RunOutput) {
     assert_eq!(output.record.verdict, Verdict::Pass, "{:?} {:?}", output.record.reasons, output.record.faults);
 }
 
 /// Returns the close reasons of the channels lost during the run's only fault.
-fn ends(output: &RunOutput) -> Vec<&str> {
+fn close_reasons(output: &RunOutput) -> Vec<&str> {
     let (fault, ..) = fault(output);
     let ends = output.history.events.iter().filter(|event| (began(fault)..=ended(fault)).contains(&event.at.0));
     let reasons = ends.filter_map(|event| match &event.kind {
@@ -46,24 +46,24 @@ fn verdict(output: &RunOutput, invariant: Invariant) -> InvariantVerdict {
 }
 
 #[test]
-fn a_channel_that_its_client_closes_comes_back_on_the_same_connection_under_the_same_number() {
+fn a_client_reopens_a_closed_channel_on_the_same_connection() {
     let step = r#"{ at = "1s", channel-close = { client = "pub", every = "400ms" }, for = "2s" }"#;
-    let output = Play::of(step).run();
+    let output = TestScenario::with_steps(step).run();
     let (fault, ..) = fault(&output);
     assert_eq!(fault.description, "close the channels of the pub clients every 400ms for 2s");
     assert_eq!(fault.effect, "ended 15 channels");
-    assert_eq!(ends(&output), ["closed by its client"; 15]);
+    assert_eq!(close_reasons(&output), ["closed by its client"; 15]);
     let sockets = sockets(&output);
     assert_eq!((sockets.len(), sockets.iter().collect::<BTreeSet<_>>().len()), (6, 1), "{sockets:?}");
     assert!(!output.record.sometimes.iter().any(|one| one.name == "reconnected" && one.count > 0));
-    passed(&output);
+    assert_passed(&output);
 }
 
 #[test]
-fn of_two_faults_that_end_the_same_channels_side_by_side_the_second_is_told_that_the_first_did_it() {
+fn a_duplicate_channel_close_fault_has_no_effect() {
     let step = r#"{ at = "1s", channel-close = { client = "pub", every = "400ms" }, for = "2s" },
                   { at = "1s", channel-close = { client = "pub", every = "400ms" }, for = "2s" }"#;
-    let output = Play::of(step).run();
+    let output = TestScenario::with_steps(step).run();
     let [first, second] = &output.record.faults[..] else { panic!("two steps") };
     assert_eq!(first.effect, "ended 15 channels");
     assert_eq!(
@@ -73,18 +73,18 @@ fn of_two_faults_that_end_the_same_channels_side_by_side_the_second_is_told_that
 }
 
 #[test]
-fn a_channel_that_the_broker_closes_takes_the_publishes_behind_with_it_and_comes_back() {
+fn a_channel_error_drops_later_publishes_and_the_channel_reopens() {
     let step = r#"{ at = "1s", channel-close = { client = "pub", every = "400ms", how = "error" }, for = "2s" }"#;
-    let play = Play {
+    let play = TestScenario {
         clients: "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\nrate = 2000\n\
                   [[consumers]]\nname = \"con\"\nqueue = \"orders\"",
-        ..Play::of(step)
+        ..TestScenario::with_steps(step)
     };
     let output = play.run();
     let (fault, ..) = fault(&output);
     assert_eq!(fault.description, "cause channel errors on the pub clients every 400ms for 2s");
     assert!(fault.bit && fault.effect.starts_with("ended "), "{fault:?}");
-    let ends = ends(&output);
+    let ends = close_reasons(&output);
     assert!(!ends.is_empty() && ends.iter().all(|reason| reason.starts_with("channel closed: 404 ")), "{ends:?}");
     assert_eq!(sockets(&output).iter().collect::<BTreeSet<_>>().len(), 1);
     // The broker keeps publishes sent before the channel error, confirmed or not, and drops those sent after it.
@@ -97,46 +97,46 @@ fn a_channel_that_the_broker_closes_takes_the_publishes_behind_with_it_and_comes
         }
     }
     assert!(unknown.difference(&seen).count() >= ends.len(), "{} unknown, {} seen", unknown.len(), seen.len());
-    passed(&output);
+    assert_passed(&output);
 }
 
 #[test]
-fn a_message_that_breaks_off_costs_its_connection_and_reaches_nobody() {
+fn a_truncated_publish_closes_the_connection_and_is_not_delivered() {
     let step = r#"{ at = "1s", channel-close = { client = "pub", every = "400ms", how = "half" }, for = "2s" }"#;
-    let output = Play::of(step).run();
+    let output = TestScenario::with_steps(step).run();
     let (fault, ..) = fault(&output);
     assert_eq!(fault.description, "truncate messages of the pub clients every 400ms for 2s");
     assert!(fault.bit && fault.effect.starts_with("ended "), "{fault:?}");
-    let ends = ends(&output);
+    let ends = close_reasons(&output);
     assert!(!ends.is_empty() && ends.iter().all(|reason| reason.starts_with("connection closed: 505 ")), "{ends:?}");
     let sockets = sockets(&output);
     assert_eq!(sockets.len(), sockets.iter().collect::<BTreeSet<_>>().len(), "each time another connection");
-    passed(&output);
+    assert_passed(&output);
 }
 
 #[test]
-fn a_channel_that_counts_on_from_the_one_before_it_is_found_out() {
+fn confirm_tags_carried_over_to_a_new_channel_are_detected() {
     let step = r#"{ at = "1s", channel-close = { client = "pub", every = "400ms" }, for = "2s" }"#;
-    let output = run(&with_bug(Play::of(step).scenario(), Sabotage::TagsGoOn), 1);
+    let output = run(&with_bug(TestScenario::with_steps(step).scenario(), Sabotage::TagsGoOn), 1);
     assert_eq!(verdict(&output, Invariant::ConfirmProtocol), InvariantVerdict::Violated);
 }
 
 /// Returns a scenario with one fast publisher that allows `window` unconfirmed publishes. The broker blocks it at a
 /// backlog of 64 KiB.
-fn behind(steps: &'static str, window: &str) -> Scenario {
-    let play = Play {
+fn backpressure_scenario(steps: &'static str, window: &str) -> Scenario {
+    let play = TestScenario {
         run: "duration = \"4s\"",
         clients: "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\nrate = 1000\nbody = \"1KiB\"\n\
                   [[consumers]]\nname = \"con\"\nqueue = \"orders\"",
         steps,
-        ..Play::default()
+        ..TestScenario::default()
     };
     let text = play.text().replace("nodes = 3", "nodes = 3\nbacklog = \"64KiB\"");
     parse(&text.replace("rate = 1000", &format!("rate = 1000\nin-flight = {window}")))
 }
 
 /// Counts the publishes made during the disk stall.
-fn published_meanwhile(output: &RunOutput) -> usize {
+fn published_during_stall(output: &RunOutput) -> usize {
     let stall = &output.record.faults[0];
     let meanwhile = output.history.events.iter().filter(|event| (began(stall)..ended(stall)).contains(&event.at.0));
     meanwhile.filter(|event| matches!(event.kind, EventKind::Publish { .. })).count()
@@ -147,44 +147,45 @@ const STALL_AND_FLOOD: &str = r#"{ at = "1s", disk-stall = { node = "all" }, for
     { at = "1s", ignore-flow = { client = "pub" }, for = "1s" }"#;
 
 #[test]
-fn a_publisher_holds_back_when_the_broker_asks_it_to_and_goes_on_if_it_ignores_that() {
-    let obedient = run(&behind(STALL, "100000"), 1);
-    let meanwhile = published_meanwhile(&obedient);
+fn a_blocked_publisher_pauses_unless_it_ignores_flow() {
+    let compliant = run(&backpressure_scenario(STALL, "100000"), 1);
+    let meanwhile = published_during_stall(&compliant);
     assert!((30..100).contains(&meanwhile), "64 KiB and what was under way, not {meanwhile} messages");
-    passed(&obedient);
-    let ignorant = run(&behind(STALL_AND_FLOOD, "100000"), 1);
-    assert!(published_meanwhile(&ignorant) > 900, "a thousand a second, despite flow control");
-    let fault = &ignorant.record.faults[1];
+    assert_passed(&compliant);
+    let flooding = run(&backpressure_scenario(STALL_AND_FLOOD, "100000"), 1);
+    assert!(published_during_stall(&flooding) > 900, "a thousand a second, despite flow control");
+    let fault = &flooding.record.faults[1];
     assert_eq!(fault.description, "make the pub clients ignore backpressure for 1s");
     assert!(fault.bit && fault.effect.starts_with("forced 9"), "{fault:?}");
-    passed(&ignorant);
+    assert_passed(&flooding);
 }
 
 #[test]
 fn a_publisher_that_ignores_flow_ignores_its_own_window_too() {
-    let patient = run(&behind(STALL, "5"), 1);
-    assert!(published_meanwhile(&patient) <= 10);
-    let output = run(&behind(STALL_AND_FLOOD, "5"), 1);
-    assert!(published_meanwhile(&output) > 900);
-    passed(&output);
+    let windowed = run(&backpressure_scenario(STALL, "5"), 1);
+    assert!(published_during_stall(&windowed) <= 10);
+    let output = run(&backpressure_scenario(STALL_AND_FLOOD, "5"), 1);
+    assert!(published_during_stall(&output) > 900);
+    assert_passed(&output);
 }
 
 #[test]
-fn a_publisher_that_need_not_hold_back_has_nothing_to_ignore() {
-    let output = run(&behind(r#"{ at = "1s", ignore-flow = { client = "pub" }, for = "1s" }"#, "100000"), 1);
+fn ignore_flow_has_no_effect_without_backpressure() {
+    let output =
+        run(&backpressure_scenario(r#"{ at = "1s", ignore-flow = { client = "pub" }, for = "1s" }"#, "100000"), 1);
     let (fault, ..) = fault(&output);
     assert_eq!((fault.bit, fault.effect.as_str()), (false, "nothing: no client of the group was under backpressure"));
     assert_eq!(output.record.verdict, Verdict::Vacuous);
 }
 
 #[test]
-fn a_publisher_that_is_blocked_for_ever_is_missed() {
-    let output = run(&with_bug(behind(STALL, "100000"), Sabotage::UnblockedSwallowed), 1);
+fn a_permanently_blocked_publisher_violates_liveness() {
+    let output = run(&with_bug(backpressure_scenario(STALL, "100000"), Sabotage::UnblockedSwallowed), 1);
     assert_eq!(verdict(&output, Invariant::Liveness), InvariantVerdict::Violated);
 }
 
 #[test]
-fn a_broker_that_drops_what_waits_for_a_blocked_channel_is_found_out() {
-    let output = run(&with_bug(behind(STALL_AND_FLOOD, "100000"), Sabotage::BlockedDropped), 1);
+fn publishes_dropped_on_a_blocked_channel_are_detected() {
+    let output = run(&with_bug(backpressure_scenario(STALL_AND_FLOOD, "100000"), Sabotage::BlockedDropped), 1);
     assert_eq!(verdict(&output, Invariant::NoConfirmedLoss), InvariantVerdict::Violated);
 }

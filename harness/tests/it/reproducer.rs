@@ -46,7 +46,7 @@ invariants = ["prefetch"]
 "#;
 
 /// A step that kills the leader, so that an election appears in the trace.
-const KILL: &str = r#"{ at = "1s", kill = { node = "leader:orders" }, for = "500ms" },"#;
+const KILL_LEADER: &str = r#"{ at = "1s", kill = { node = "leader:orders" }, for = "500ms" },"#;
 
 /// Runs `ferret ARGS` in-process and returns the exit code and the combined stdout and stderr.
 pub fn ferret(args: &[&str]) -> (u8, String) {
@@ -85,7 +85,7 @@ impl Folder {
     }
 }
 
-fn text(path: &Path) -> &str {
+fn path_str(path: &Path) -> &str {
     path.to_str().expect("a plain name")
 }
 
@@ -93,10 +93,10 @@ fn text(path: &Path) -> &str {
 fn a_failing_seed_is_shrunk_to_a_concrete_scenario_that_replays_to_the_byte() {
     let folder = Folder::new();
     let (file, repro) = (folder.path("greedy.toml"), folder.path("small.repro.toml"));
-    let shrink = ["shrink", text(&file), "--seed", "2", "--sabotage", "prefetch-plus-one", "--budget", "40s"];
-    let (code, told) = ferret(&[&shrink[..], &["--out", text(&repro)]].concat());
-    assert_eq!(code, 100, "{told}");
-    assert!(told.contains("2 faults → 0, "), "{told}");
+    let shrink = ["shrink", path_str(&file), "--seed", "2", "--sabotage", "prefetch-plus-one", "--budget", "40s"];
+    let (code, printed) = ferret(&[&shrink[..], &["--out", path_str(&repro)]].concat());
+    assert_eq!(code, 100, "{printed}");
+    assert!(printed.contains("2 faults → 0, "), "{printed}");
 
     let written = fs::read_to_string(&repro).expect("the reproducer is written");
     let small = Scenario::parse("small.repro.toml", &written).expect("it is valid");
@@ -106,51 +106,53 @@ fn a_failing_seed_is_shrunk_to_a_concrete_scenario_that_replays_to_the_byte() {
     assert_eq!(repro_of.violates, "prefetch");
     assert!(repro_of.found_by.ends_with("greedy.toml --seed 2 --sabotage prefetch-plus-one"), "{written}");
 
-    let (code, told) = ferret(&["replay", text(&repro)]);
-    assert_eq!(code, 100, "{told}");
-    assert!(told.contains("reproduced to the byte: prefetch is violated again"), "{told}");
-    assert!(told.contains(&repro_of.trace) && !told.contains("not deterministic"), "{told}");
+    let (code, printed) = ferret(&["replay", path_str(&repro)]);
+    assert_eq!(code, 100, "{printed}");
+    assert!(printed.contains("reproduced to the byte: prefetch is violated again"), "{printed}");
+    assert!(printed.contains(&repro_of.trace) && !printed.contains("not deterministic"), "{printed}");
 
     folder.edited("small.repro.toml", "text-hash =", "");
-    let (code, told) = ferret(&["replay", text(&folder.edited("edited.repro.toml", "trace =", "trace = \"0\""))]);
-    assert_eq!(code, 103, "the same build and another trace: {told}");
-    assert!(told.contains("not deterministic, or the file was edited"), "{told}");
+    let (code, printed) =
+        ferret(&["replay", path_str(&folder.edited("edited.repro.toml", "trace =", "trace = \"0\""))]);
+    assert_eq!(code, 103, "the same build and another trace: {printed}");
+    assert!(printed.contains("not deterministic, or the file was edited"), "{printed}");
 
     folder.edited("small.repro.toml", "text-hash =", "");
     folder.edited("edited.repro.toml", "build =", "build = \"before\"");
-    let (code, told) = ferret(&["replay", text(&folder.edited("edited.repro.toml", "trace =", "trace = \"0\""))]);
-    assert_eq!(code, 100, "{told}");
-    assert!(told.contains("the code has changed since") && told.contains("still violated"), "{told}");
-    let (code, told) = ferret(&["replay", text(&folder.edited("edited.repro.toml", "sabotage =", ""))]);
-    assert_eq!(code, exit::PASS, "without its bug: {told}");
-    assert!(told.contains("prefetch is not violated any more"), "{told}");
+    let (code, printed) =
+        ferret(&["replay", path_str(&folder.edited("edited.repro.toml", "trace =", "trace = \"0\""))]);
+    assert_eq!(code, 100, "{printed}");
+    assert!(printed.contains("the code has changed since") && printed.contains("still violated"), "{printed}");
+    let (code, printed) = ferret(&["replay", path_str(&folder.edited("edited.repro.toml", "sabotage =", ""))]);
+    assert_eq!(code, exit::PASS, "without its bug: {printed}");
+    assert!(printed.contains("prefetch is not violated any more"), "{printed}");
 
-    let (_, told) = ferret(&["replay", text(&repro), "--node", "n1", "--log", "--until", "500ms"]);
-    assert!(told.contains("n1        is running as incarnation "), "{told}");
-    assert!(told.contains("INFO  clients are accepted once this node has caught up"), "{told}");
-    assert!(!told.lines().any(|line| line.contains(" s  n2 ")), "only the node that was named: {told}");
-    assert!(told.ends_with("stopped at 0.500 s, as asked; nothing is judged\n"), "{told}");
+    let (_, printed) = ferret(&["replay", path_str(&repro), "--node", "n1", "--log", "--until", "500ms"]);
+    assert!(printed.contains("n1        is running as incarnation "), "{printed}");
+    assert!(printed.contains("INFO  clients are accepted once this node has caught up"), "{printed}");
+    assert!(!printed.lines().any(|line| line.contains(" s  n2 ")), "only the node that was named: {printed}");
+    assert!(printed.ends_with("stopped at 0.500 s, as asked; nothing is judged\n"), "{printed}");
 }
 
 #[test]
 fn a_seed_that_does_not_fail_leaves_nothing_to_shrink_and_no_file() {
     let folder = Folder::new();
     let (file, repro) = (folder.path("greedy.toml"), folder.path("small.repro.toml"));
-    let (code, told) = ferret(&["shrink", text(&file), "--seed", "2", "--out", text(&repro)]);
+    let (code, printed) = ferret(&["shrink", path_str(&file), "--seed", "2", "--out", path_str(&repro)]);
     assert_eq!(
-        (code, told.as_str()),
+        (code, printed.as_str()),
         (exit::PASS, "greedy with seed 2: nothing is violated, there is nothing to shrink\n")
     );
     assert!(!repro.exists());
-    let (code, told) = ferret(&["replay", text(&file)]);
+    let (code, printed) = ferret(&["replay", path_str(&file)]);
     assert_eq!(code, exit::USAGE);
-    assert!(told.contains("is not a reproducer (it has no [repro])"), "{told}");
+    assert!(printed.contains("is not a reproducer (it has no [repro])"), "{printed}");
 }
 
 /// The start time and nodes of each fault, sorted by time, and the trace hash.
-type Shown = (Vec<(Option<u64>, Vec<String>)>, String);
+type RunSummary = (Vec<(Option<u64>, Vec<String>)>, String);
 
-fn concrete_and_drawn(text: &str, seed: u64) -> [Shown; 2] {
+fn concrete_and_drawn(text: &str, seed: u64) -> [RunSummary; 2] {
     let scenario = Scenario::parse("greedy.toml", text).expect("the scenario is valid");
     let run = |scenario: &Scenario| {
         run::run(scenario, seed, &RunOptions::default(), &AtomicBool::new(false), &Progress::default())
@@ -160,12 +162,12 @@ fn concrete_and_drawn(text: &str, seed: u64) -> [Shown; 2] {
     assert_eq!(concrete.steps.len(), 2);
     let concrete = Scenario::parse("concrete.toml", &concrete.to_toml()).expect("it is valid");
     assert!(concrete.steps.iter().all(|step| step.at.min == step.at.max && step.trigger.is_none()));
-    let told = |output: RunOutput| {
+    let summarize = |output: RunOutput| {
         let mut faults: Vec<_> = output.record.faults.into_iter().map(|fault| (fault.began_ns, fault.nodes)).collect();
         faults.sort();
         (faults, output.record.trace_hash)
     };
-    [told(run(&concrete)), told(drawn)]
+    [summarize(run(&concrete)), summarize(drawn)]
 }
 
 #[test]
@@ -178,16 +180,16 @@ fn the_concrete_timeline_of_a_seed_gives_the_trace_of_the_seed() {
 }
 
 #[test]
-fn a_step_that_waited_begins_at_the_same_tick_and_hits_the_same_node_once_it_is_concrete() {
+fn a_concrete_triggered_step_keeps_its_time_and_node() {
     // The concrete scenario renumbers the faults in time order, so the trace hash differs and is not compared.
     let [(concrete, _), (drawn, _)] = concrete_and_drawn(SCENARIO, 2);
     assert_eq!(concrete, drawn);
 }
 
 #[test]
-fn a_broker_that_draws_from_the_systems_entropy_is_not_deterministic_and_its_first_different_event_is_shown() {
+fn system_entropy_in_the_broker_is_reported_as_nondeterminism() {
     let folder = Folder::new();
-    let text = SCENARIO.replace("steps = [", &format!("steps = [\n  {KILL}"));
+    let text = SCENARIO.replace("steps = [", &format!("steps = [\n  {KILL_LEADER}"));
     fs::write(folder.path("greedy.toml"), text).expect("a scenario is written");
     let (file, out) = (folder.path("greedy.toml"), folder.path("out"));
     // Two runs may match by chance, but ten pairs are very unlikely to.
@@ -197,13 +199,16 @@ fn a_broker_that_draws_from_the_systems_entropy_is_not_deterministic_and_its_fir
         let all: Vec<&str> = options.iter().map(String::as_str).chain(["--verify-determinism"]).collect();
         ferret(&[&all[..], more].concat())
     };
-    let (code, told) = twice(&[]);
-    assert_eq!(code, exit::PASS, "{told}");
-    let (code, told) = twice(&["--sabotage", "unseeded-election"]);
-    assert_eq!(code, Verdict::NotDeterministic.exit_code(), "{told}");
-    assert!(told.contains("the same seed gave two different runs: event "), "{told}");
-    let both = told.lines().filter(|line| line.trim_start().starts_with("both ")).count();
-    assert!(both >= 5, "what came before is shown: {told}");
-    assert!(told.contains("    first  ") && told.contains("    second  "), "{told}");
-    assert!(told.contains("--sabotage unseeded-election --verify-determinism"), "the replay shows it again: {told}");
+    let (code, printed) = twice(&[]);
+    assert_eq!(code, exit::PASS, "{printed}");
+    let (code, printed) = twice(&["--sabotage", "unseeded-election"]);
+    assert_eq!(code, Verdict::NotDeterministic.exit_code(), "{printed}");
+    assert!(printed.contains("the same seed gave two different runs: event "), "{printed}");
+    let both = printed.lines().filter(|line| line.trim_start().starts_with("both ")).count();
+    assert!(both >= 5, "what came before is shown: {printed}");
+    assert!(printed.contains("    first  ") && printed.contains("    second  "), "{printed}");
+    assert!(
+        printed.contains("--sabotage unseeded-election --verify-determinism"),
+        "the replay shows it again: {printed}"
+    );
 }

@@ -36,7 +36,7 @@ invariants = ["all"]
 "#;
 
 /// Returns the rendered errors for `VALID` with `good` replaced by `bad`.
-fn broken(good: &str, bad: &str) -> String {
+fn errors_with(good: &str, bad: &str) -> String {
     assert!(VALID.contains(good), "the valid scenario has no {good:?}");
     messages(&VALID.replacen(good, bad, 1))
 }
@@ -48,7 +48,7 @@ fn messages(text: &str) -> String {
 }
 
 #[test]
-fn the_scenario_that_the_mistakes_are_made_in_is_valid() {
+fn the_base_scenario_is_valid() {
     assert!(Scenario::parse("sample.toml", VALID).is_ok());
 }
 
@@ -57,23 +57,23 @@ macro_rules! mistakes {
         $(
             #[test]
             fn $test() {
-                insta::assert_snapshot!(broken($good, $bad));
+                insta::assert_snapshot!(errors_with($good, $bad));
             }
         )+
     };
 }
 
 mistakes! {
-    a_body_without_room_for_a_name_is_refused: "rate = 100" => "rate = 100\nbody = \"32B..1KiB\"";
-    a_misspelt_key_is_named_with_the_key_that_was_meant: "rate = 100" => "raet = 100";
-    a_misspelt_table_is_named_with_the_table_that_was_meant: "[[publishers]]" => "[[publisher]]";
+    a_body_too_small_for_the_message_id_is_refused: "rate = 100" => "rate = 100\nbody = \"32B..1KiB\"";
+    a_misspelt_key_gets_a_suggestion: "rate = 100" => "raet = 100";
+    a_misspelt_table_gets_a_suggestion: "[[publishers]]" => "[[publisher]]";
     a_misspelt_action_is_named_once: "partition =" => "partitoin =";
-    an_unknown_key_lists_what_is_known: "nodes = 3" => "nodes = 3\nzebra = true";
+    an_unknown_key_lists_the_valid_keys: "nodes = 3" => "nodes = 3\nzebra = true";
     a_wrong_duration_is_shown_as_it_should_be_written: "at = \"5s\"" => "at = \"5 sec\"";
     a_duration_without_a_unit_is_refused: "duration = \"60s\"" => "duration = \"60\"";
     a_number_where_a_duration_belongs_is_refused: "duration = \"60s\"" => "duration = 60";
     a_range_that_ends_before_it_begins_is_refused: "at = \"5s\"" => "at = \"5s..3s\"";
-    an_unknown_target_is_named_with_the_target_that_was_meant: "leader:orders" => "leder:orders";
+    an_unknown_target_gets_a_suggestion: "leader:orders" => "leder:orders";
     a_target_without_its_queue_is_completed: "leader:orders" => "leader";
     a_node_beyond_the_cluster_is_refused: "leader:orders" => "n4";
     an_unknown_queue_in_a_target_is_refused: "leader:orders" => "leader:ordres";
@@ -89,10 +89,10 @@ mistakes! {
     a_number_out_of_range_is_refused: "nodes = 3" => "nodes = 9";
     a_group_larger_than_the_cluster_is_refused: "name = \"orders\"" => "name = \"orders\"\ngroup-size = 5";
     a_negative_rate_is_refused: "rate = 100" => "rate = -5";
-    a_heal_cannot_last: "partition = { isolate = \"leader:orders\" }" => "heal = \"all\"";
-    an_unknown_invariant_is_named_with_the_one_that_was_meant: "[\"all\"]" => "[\"no-confirmed-los\"]";
+    a_heal_with_a_duration_is_refused: "partition = { isolate = \"leader:orders\" }" => "heal = \"all\"";
+    an_unknown_invariant_gets_a_suggestion: "[\"all\"]" => "[\"no-confirmed-los\"]";
     a_step_after_the_end_of_the_run_is_refused: "at = \"5s\"" => "at = \"75s\"";
-    a_restart_of_nothing_is_refused:
+    a_restart_without_a_down_node_is_refused:
         "partition = { isolate = \"leader:orders\" }, for = \"6s\"" => "restart = { node = \"n1\" }";
     a_wrong_type_is_refused: "nodes = 3" => "nodes = \"three\"";
     a_missing_key_is_named_with_an_example: "rate = 100\n" => "";
@@ -100,24 +100,24 @@ mistakes! {
     an_unknown_version_is_refused: "version = 1" => "version = 2";
     a_threshold_without_a_comparison_is_refused:
         "invariants = [\"all\"]" => "thresholds = { \"confirm.p99\" = \"400ms\" }";
-    an_unknown_metric_is_named_with_the_one_that_was_meant:
+    an_unknown_metric_gets_a_suggestion:
         "invariants = [\"all\"]" => "thresholds = { \"confirm.p98\" = \"< 400ms\" }";
     a_reset_of_an_unknown_client_is_refused:
         "partition = { isolate = \"leader:orders\" }, for = \"6s\"" => "reset = { client = \"pubs\" }";
-    what_is_expected_to_hold_cannot_be_expected_to_be_violated:
+    an_invariant_cannot_be_both_required_and_expected_violated:
         "invariants = [\"all\"]" => "invariants = [\"prefetch\"]\nviolated = [\"prefetch\"]";
     a_step_that_never_begins_is_refused: "at = \"5s\", " => "";
     a_step_with_two_beginnings_is_refused: "at = \"5s\"" => "at = \"5s\", when = \"leader-changed:orders\"";
-    an_unknown_event_is_named_with_the_one_that_was_meant: "at = \"5s\"" => "when = \"leader-chnged:orders\"";
-    an_event_without_whom_it_happens_to_is_completed: "at = \"5s\"" => "when = \"redelivered\"";
+    an_unknown_event_gets_a_suggestion: "at = \"5s\"" => "when = \"leader-chnged:orders\"";
+    an_event_without_a_subject_gets_a_suggestion: "at = \"5s\"" => "when = \"redelivered\"";
     an_event_of_an_unknown_queue_is_refused: "at = \"5s\"" => "when = \"leader-changed:ordres\"";
     an_event_of_a_node_beyond_the_cluster_is_refused: "at = \"5s\"" => "when = \"restarted:n5\"";
     an_event_of_an_unknown_client_is_refused: "at = \"5s\"" => "when = \"reconnected:cno\"";
-    a_count_of_nothing_is_refused: "at = \"5s\"" => "after = {}";
-    a_count_of_two_things_is_refused: "at = \"5s\"" => "after = { confirmed = 5, acked = 5 }";
-    a_count_of_something_unknown_is_named_with_what_was_meant: "at = \"5s\"" => "after = { confirms = 5 }";
+    an_empty_after_trigger_is_refused: "at = \"5s\"" => "after = {}";
+    an_after_trigger_with_two_counters_is_refused: "at = \"5s\"" => "after = { confirmed = 5, acked = 5 }";
+    an_unknown_counter_gets_a_suggestion: "at = \"5s\"" => "after = { confirms = 5 }";
     a_trigger_is_not_repeated: "at = \"5s\"" => "after = { confirmed = 5 }, every = \"5s\"";
-    a_time_has_no_delay: "at = \"5s\"" => "at = \"5s\", delay = \"1s\"";
+    a_delay_on_a_timed_step_is_refused: "at = \"5s\"" => "at = \"5s\", delay = \"1s\"";
     a_count_without_every_is_refused: "at = \"5s\"" => "at = \"5s\", count = 3";
     more_repetitions_than_fit_are_refused: "at = \"5s\"" => "at = \"5s\", every = \"10s\", count = 7";
     a_step_repeated_all_the_time_is_refused: "at = \"5s\"" => "every = \"1ms\"";
@@ -125,13 +125,13 @@ mistakes! {
         "at = \"5s\"" => "at = \"5s\", every = \"1s\", until = \"4s\"";
     a_lock_that_others_use_is_refused:
         "[timeline]" => "[[lockers]]\nname = \"locker\"\nqueue = \"orders\"\n\n[timeline]";
-    a_consumer_of_a_lock_does_not_try_again:
+    retry_on_a_consuming_locker_is_refused:
         "[[publishers]]" => "[[queues]]\nname = \"lock\"\n[[lockers]]\nname = \"locker\"\nqueue = \"lock\"\ntake = \"consume\"\nretry = \"1s\"\n\n[[publishers]]";
-    an_unknown_way_to_take_a_lock_is_named_with_the_one_that_was_meant:
+    an_unknown_lock_method_gets_a_suggestion:
         "[[publishers]]" => "[[queues]]\nname = \"lock\"\n[[lockers]]\nname = \"locker\"\nqueue = \"lock\"\ntake = \"cosume\"\n\n[[publishers]]";
-    an_unknown_matching_bug_is_named_with_the_one_that_was_meant:
+    an_unknown_matching_bug_gets_a_suggestion:
         "name = \"sample\"" => "name = \"sample\"\nmatching-sabotage = \"commit-alne\"";
-    an_unknown_fault_of_the_swarm_is_named_with_the_one_that_was_meant:
+    an_unknown_swarm_fault_gets_a_suggestion:
         "[timeline]" => "[swarm]\nfaults = [\"partition\", \"power-los\"]\n[timeline]";
     a_swarm_that_can_draw_nothing_beside_own_steps_is_refused:
         "[timeline]" => "[swarm]\nfaults = [\"bit-rot\"]\n[timeline]";
@@ -146,16 +146,16 @@ mistakes! {
     ways_to_settle_that_could_have_no_effect_are_refused:
         "[[consumers]]" => "[[consumers]]\nany-order = true\nreject-by-nack = true\non-cancel = \"nack\"";
     a_swarm_without_faults_is_refused: "[timeline]" => "[swarm]\nfaults = [\"kill\"]\nwithout = [\"kill\"]\n[timeline]";
-    a_mistake_of_syntax_has_its_place: "name = \"sample\"" => "name = \"sample";
+    a_syntax_error_has_its_location: "name = \"sample\"" => "name = \"sample";
 }
 
 #[test]
-fn an_empty_file_is_answered_with_the_least_scenario() {
+fn an_empty_file_suggests_a_minimal_scenario() {
     insta::assert_snapshot!(messages("# nothing yet\n"));
 }
 
 #[test]
-fn the_least_scenario_that_is_suggested_is_valid() {
+fn the_suggested_minimal_scenario_is_valid() {
     let text = messages("");
     let start = text.find("version = 1").expect("the suggestion begins with its version");
     let lines: Vec<&str> = text[start..].lines().map(str::trim).filter(|line| !line.is_empty()).collect();
@@ -180,44 +180,44 @@ fn all_mistakes_of_a_file_are_reported_in_its_order() {
 }
 
 #[test]
-fn what_a_mistake_quotes_gives_no_orders_to_a_terminal() {
-    let orders = "ev\\u001b[31mil\\u001b]0;pwn\\u0007\\u009b2J\\u202E\\nnext";
+fn errors_escape_terminal_control_characters() {
+    let escapes = "ev\\u001b[31mil\\u001b]0;pwn\\u0007\\u009b2J\\u202E\\nnext";
     let shown = r"ev\u{1b}[31mil\u{1b}]0;pwn\u{7}\u{9b}2J\u{202e}\nnext";
     for (good, bad) in [
-        ("name = \"sample\"", format!("name = \"{orders}\"")),
-        ("name = \"orders\"", format!("name = \"{orders}\"")),
-        ("name = \"pub\"", format!("name = \"{orders}\"")),
-        ("rate = 100", format!("rate = 100\n\"{orders}\" = 1")),
-        ("at = \"5s\"", format!("at = \"5{orders}\"")),
-        ("[\"all\"]", format!("[\"{orders}\"]")),
-        ("[\"all\"]", format!("[\"all\"]\nsometimes = [\"{orders}\"]")),
+        ("name = \"sample\"", format!("name = \"{escapes}\"")),
+        ("name = \"orders\"", format!("name = \"{escapes}\"")),
+        ("name = \"pub\"", format!("name = \"{escapes}\"")),
+        ("rate = 100", format!("rate = 100\n\"{escapes}\" = 1")),
+        ("at = \"5s\"", format!("at = \"5{escapes}\"")),
+        ("[\"all\"]", format!("[\"{escapes}\"]")),
+        ("[\"all\"]", format!("[\"all\"]\nsometimes = [\"{escapes}\"]")),
     ] {
-        let told = broken(good, &bad);
-        assert!(told.contains(shown), "{bad}: {told}");
-        assert!(!told.contains(|c: char| c != '\n' && c.is_control() || c == '\u{202e}'), "{bad}: {told:?}");
+        let errors = errors_with(good, &bad);
+        assert!(errors.contains(shown), "{bad}: {errors}");
+        assert!(!errors.contains(|c: char| c != '\n' && c.is_control() || c == '\u{202e}'), "{bad}: {errors:?}");
     }
     for raw in ['\u{1b}', '\u{7}', '\u{9b}', '\u{202e}'] {
-        let told = broken("nodes = 3", &format!("nodes = 9 # {raw} a comment\nzebra = true"));
-        assert!(told.contains("zebra") && !told.contains(raw), "the line is shown too: {told:?}");
+        let errors = errors_with("nodes = 3", &format!("nodes = 9 # {raw} a comment\nzebra = true"));
+        assert!(errors.contains("zebra") && !errors.contains(raw), "the line is shown too: {errors:?}");
     }
 }
 
 #[test]
-fn no_size_is_suggested_that_would_be_refused_in_turn() {
+fn suggested_sizes_are_valid() {
     for (bad, refused) in [("-5", "-5B"), ("0", "0B"), ("\"0\"", "0B"), ("\"-5B\"", "`\"-5")] {
-        let told = broken("nodes = 3", &format!("nodes = 3\nbacklog = {bad}"));
-        assert!(told.contains("1KiB") && !told.contains(refused), "{bad}: {told}");
+        let errors = errors_with("nodes = 3", &format!("nodes = 3\nbacklog = {bad}"));
+        assert!(errors.contains("1KiB") && !errors.contains(refused), "{bad}: {errors}");
     }
     for (bad, meant) in [("5", "\"5KiB\""), ("\"5\"", "\"5KiB\"")] {
-        let told = broken("nodes = 3", &format!("nodes = 3\nbacklog = {bad}"));
-        assert!(told.contains(meant), "{bad}: {told}");
+        let errors = errors_with("nodes = 3", &format!("nodes = 3\nbacklog = {bad}"));
+        assert!(errors.contains(meant), "{bad}: {errors}");
     }
-    let told = broken("nodes = 3", "nodes = 3\nbacklog = [1]");
-    assert!(told.contains("expected a size, found a list"), "{told}");
+    let errors = errors_with("nodes = 3", "nodes = 3\nbacklog = [1]");
+    assert!(errors.contains("expected a size, found a list"), "{errors}");
 }
 
 #[test]
 fn less_memory_than_a_real_node_accepts_is_refused() {
-    let told = broken("nodes = 3", "nodes = 3\nmemory = \"1023KiB\"");
-    assert!(told.contains("must be at least 1MiB"), "{told}");
+    let errors = errors_with("nodes = 3", "nodes = 3\nmemory = \"1023KiB\"");
+    assert!(errors.contains("must be at least 1MiB"), "{errors}");
 }

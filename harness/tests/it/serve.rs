@@ -15,7 +15,7 @@ use ferret::cli::{self, Interrupt, Streams, Style, exit};
 use ferret_reports::{PAGE_POLICY, Verdict};
 use tempfile::TempDir;
 
-use crate::cli::{Script, named};
+use crate::cli::{FakeSimulator, named};
 
 const OLD: &str = "20260419-142501-1f3c";
 const NEW: &str = "20260420-080000-aaaa";
@@ -25,8 +25,8 @@ const NEW: &str = "20260420-080000-aaaa";
 fn store() -> TempDir {
     let folder = tempfile::tempdir().expect("a folder for the test");
     let root = folder.path().join("store");
-    run(&folder, &root.join(OLD), &["calm"], &[], &Script::default());
-    let script = Script { bad: Some((2, Verdict::Violated)), ..Script::default() };
+    run(&folder, &root.join(OLD), &["calm"], &[], &FakeSimulator::default());
+    let script = FakeSimulator { bad: Some((2, Verdict::Violated)), ..FakeSimulator::default() };
     run(&folder, &root.join(NEW), &["calm", "rough"], &["--sabotage", "forget-vote"], &script);
     fs::write(folder.path().join("secret.txt"), "secret").expect("a file");
     symlink("../secret.txt", root.join("link.txt")).expect("a link");
@@ -35,7 +35,7 @@ fn store() -> TempDir {
     folder
 }
 
-fn run(folder: &TempDir, out: &Path, scenarios: &[&str], options: &[&str], script: &Script) {
+fn run(folder: &TempDir, out: &Path, scenarios: &[&str], options: &[&str], script: &FakeSimulator) {
     let mut args: Vec<OsString> = vec!["ferret".into(), "run".into()];
     for name in scenarios {
         let file = folder.path().join(format!("{name}.toml"));
@@ -47,7 +47,7 @@ fn run(folder: &TempDir, out: &Path, scenarios: &[&str], options: &[&str], scrip
     ferret(args, script);
 }
 
-fn ferret(args: Vec<OsString>, script: &Script) {
+fn ferret(args: Vec<OsString>, script: &FakeSimulator) {
     let (mut printed, mut err) = (Vec::new(), Vec::new());
     let (out, err) = (&mut printed, &mut err);
     let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
@@ -60,7 +60,7 @@ struct Server {
     _folder: TempDir,
 }
 
-struct Answer {
+struct Response {
     status: u16,
     head: String,
     body: String,
@@ -81,15 +81,15 @@ impl Server {
         Self { child, address, _folder: folder }
     }
 
-    fn get(&self, path: &str) -> Answer {
-        self.ask("GET", path, "localhost")
+    fn get(&self, path: &str) -> Response {
+        self.request("GET", path, "localhost")
     }
 
-    fn ask(&self, method: &str, path: &str, host: &str) -> Answer {
+    fn request(&self, method: &str, path: &str, host: &str) -> Response {
         self.send(&format!("{method} {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"))
     }
 
-    fn send(&self, request: &str) -> Answer {
+    fn send(&self, request: &str) -> Response {
         let mut stream = TcpStream::connect(self.address).expect("it listens");
         stream.write_all(request.as_bytes()).expect("it takes the request");
         let mut bytes = Vec::new();
@@ -97,7 +97,7 @@ impl Server {
         let text = String::from_utf8_lossy(&bytes).into_owned();
         let (head, body) = text.split_once("\r\n\r\n").expect("an answer has a head");
         let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
-        Answer { status, head: head.to_lowercase(), body: body.to_owned() }
+        Response { status, head: head.to_lowercase(), body: body.to_owned() }
     }
 
     fn interrupt(mut self) -> Option<i32> {
@@ -121,13 +121,13 @@ fn serve(store: &Path, listen: &str) -> Command {
 }
 
 /// Runs a `ferret serve` that is expected to fail, and returns its exit code and stderr.
-fn mistake(store: &Path, listen: &str) -> (Option<i32>, String) {
-    let done = serve(store, listen).output().expect("it runs");
-    (done.status.code(), String::from_utf8_lossy(&done.stderr).into_owned())
+fn startup_error(store: &Path, listen: &str) -> (Option<i32>, String) {
+    let output = serve(store, listen).output().expect("it runs");
+    (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 #[test]
-fn calls_are_listed_newest_first_with_what_failed_and_links_to_the_reports() {
+fn sweeps_are_listed_newest_first_with_failures_and_report_links() {
     let server = Server::of(store());
     let list = server.get("/");
     assert_eq!(list.status, 200);
@@ -148,13 +148,13 @@ fn calls_are_listed_newest_first_with_what_failed_and_links_to_the_reports() {
 }
 
 #[test]
-fn a_new_call_is_there_on_reload() {
+fn a_new_sweep_appears_on_reload() {
     let folder = store();
     let root = folder.path().join("store");
     let server = Server::of(folder);
     assert!(!server.get("/").body.contains("later-call"));
     let scratch = tempfile::tempdir().expect("a folder for the test");
-    run(&scratch, &root.join("later-call"), &["calm"], &[], &Script::default());
+    run(&scratch, &root.join("later-call"), &["calm"], &[], &FakeSimulator::default());
     assert!(server.get("/").body.contains("later-call"));
 }
 
@@ -178,7 +178,7 @@ fn the_list_is_filtered_by_text_verdict_and_tag() {
 }
 
 #[test]
-fn two_calls_are_compared_run_by_run_and_two_runs_event_by_event() {
+fn sweeps_are_compared_by_run_and_runs_by_event() {
     let server = Server::of(store());
     let calls = server.get(&format!("/compare?a={OLD}&b={NEW}"));
     assert_eq!(calls.status, 200);
@@ -201,7 +201,7 @@ fn two_calls_are_compared_run_by_run_and_two_runs_event_by_event() {
 fn runs_that_kept_no_history_are_compared_by_their_records_and_say_why() {
     let folder = store();
     let root = folder.path().join("store");
-    run(&folder, &root.join("gated"), &["calm"], &["--keep", "failed"], &Script::default());
+    run(&folder, &root.join("gated"), &["calm"], &["--keep", "failed"], &FakeSimulator::default());
     let server = Server::of(folder);
     let page = server.get("/compare?a=gated/calm/seed-1&b=gated/calm/seed-2");
     assert_eq!(page.status, 200);
@@ -209,7 +209,7 @@ fn runs_that_kept_no_history_are_compared_by_their_records_and_say_why() {
 }
 
 #[test]
-fn scenarios_of_one_name_are_compared_each_with_its_own() {
+fn scenarios_with_the_same_name_are_paired_correctly() {
     let folder = store();
     let root = folder.path().join("store");
     for place in ["here", "there"] {
@@ -220,7 +220,7 @@ fn scenarios_of_one_name_are_compared_each_with_its_own() {
     for call in ["before", "after"] {
         let mut args: Vec<OsString> = vec!["ferret".into(), "run".into(), "--out".into(), root.join(call).into()];
         args.extend(twins.iter().map(OsString::from));
-        ferret(args, &Script::default());
+        ferret(args, &FakeSimulator::default());
     }
     let page = Server::of(folder).get("/compare?a=before&b=after").body;
     assert!(page.contains("4 runs in both"), "two scenarios, two seeds each: {page}");
@@ -231,7 +231,7 @@ fn scenarios_of_one_name_are_compared_each_with_its_own() {
 }
 
 #[test]
-fn a_scenario_is_shown_over_all_calls() {
+fn a_scenario_is_shown_across_all_sweeps() {
     let server = Server::of(store());
     let page = server.get("/scenario?name=calm");
     assert_eq!(page.status, 200);
@@ -244,7 +244,7 @@ fn a_scenario_is_shown_over_all_calls() {
 }
 
 #[test]
-fn a_damaged_call_is_no_pass_and_no_link_leads_to_a_report_that_is_not_there() {
+fn a_damaged_sweep_is_incomplete_and_has_no_dead_links() {
     let folder = store();
     let old = folder.path().join("store").join(OLD);
     fs::write(old.join("calm/seed-1/run.json"), "{").expect("it is damaged");
@@ -261,7 +261,7 @@ fn a_damaged_call_is_no_pass_and_no_link_leads_to_a_report_that_is_not_there() {
 }
 
 #[test]
-fn a_call_whose_files_say_otherwise_than_it_did_is_no_pass() {
+fn a_sweep_with_inconsistent_files_does_not_pass() {
     let folder = store();
     let old = folder.path().join("store").join(OLD);
     let edit = |name: &str, change: &dyn Fn(&mut serde_json::Value)| {
@@ -314,9 +314,9 @@ fn nothing_outside_the_store_is_read() {
         "/compare?a=../store&b=..",
         "/compare?a=up&b=up",
     ] {
-        let answer = server.get(wrong);
-        assert_eq!(answer.status, 404, "{wrong}");
-        assert!(!answer.body.contains("secret\n") && !answer.body.contains("root:"), "{wrong}");
+        let response = server.get(wrong);
+        assert_eq!(response.status, 404, "{wrong}");
+        assert!(!response.body.contains("secret\n") && !response.body.contains("root:"), "{wrong}");
     }
     assert_eq!(server.get(&format!("/files/{OLD}/report%2Ehtml")).status, 200);
     assert_eq!(server.get("/files/latest/report.html").status, 200, "a link within the store may be followed");
@@ -338,9 +338,9 @@ fn a_link_in_the_place_of_a_record_is_not_followed() {
 fn only_loopback_hosts_and_reading_are_answered() {
     let server = Server::of(store());
     for host in ["evil.example", "localhost.evil.example", "10.0.0.1", "", "127.0.0.1.nip.io"] {
-        let answer = server.ask("GET", "/", host);
-        assert_eq!(answer.status, 403, "{host}");
-        assert!(!answer.body.contains(NEW), "{host}");
+        let response = server.request("GET", "/", host);
+        assert_eq!(response.status, 403, "{host}");
+        assert!(!response.body.contains(NEW), "{host}");
     }
     assert_eq!(server.send("GET / HTTP/1.1\r\nConnection: close\r\n\r\n").status, 403, "no host at all");
     let two = "GET / HTTP/1.1\r\nHost: localhost\r\nHost: evil.example\r\nConnection: close\r\n\r\n";
@@ -348,40 +348,40 @@ fn only_loopback_hosts_and_reading_are_answered() {
     let proxied = "GET http://evil.example/ HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
     assert_eq!(server.send(proxied).status, 403);
     for host in ["localhost", "127.0.0.1:1", "[::1]:7979"] {
-        assert_eq!(server.ask("GET", "/", host).status, 200, "{host}");
+        assert_eq!(server.request("GET", "/", host).status, 200, "{host}");
     }
     for method in ["POST", "PUT", "DELETE", "OPTIONS", "PATCH"] {
-        let answer = server.ask(method, "/", "localhost");
-        assert_eq!(answer.status, 405, "{method}");
-        assert!(answer.head.contains("allow: get, head"), "{method}");
+        let response = server.request(method, "/", "localhost");
+        assert_eq!(response.status, 405, "{method}");
+        assert!(response.head.contains("allow: get, head"), "{method}");
     }
-    let head = server.ask("HEAD", "/", "localhost");
+    let head = server.request("HEAD", "/", "localhost");
     assert_eq!((head.status, head.body.as_str()), (200, ""));
     for path in ["/", &format!("/files/{OLD}/report.html"), "/nowhere"] {
-        let answer = server.get(path);
+        let response = server.get(path);
         let policy = format!("content-security-policy: {}", PAGE_POLICY.to_lowercase());
-        assert!(answer.head.contains(&policy), "{}", answer.head);
-        assert!(answer.head.contains("x-content-type-options: nosniff"), "{}", answer.head);
+        assert!(response.head.contains(&policy), "{}", response.head);
+        assert!(response.head.contains("x-content-type-options: nosniff"), "{}", response.head);
     }
 }
 
 #[test]
-fn a_page_that_is_a_file_runs_as_a_stranger_to_the_stores_own() {
+fn stored_files_are_served_in_a_sandbox() {
     let folder = store();
     fs::write(folder.path().join("store").join(OLD).join("foreign.html"), "<script>open('/')</script>")
         .expect("a file");
     let server = Server::of(folder);
-    let boxed = |path: &str| {
+    let sandbox_rule = |path: &str| {
         let head = server.get(path).head;
         let policies = head.lines().filter_map(|line| line.strip_prefix("content-security-policy: "));
         policies.flat_map(|policy| policy.split("; ")).find(|rule| rule.starts_with("sandbox")).map(str::to_owned)
     };
     for file in ["report.html", "foreign.html", "summary.md", "calm/seed-1/run.json"] {
-        let rule = boxed(&format!("/files/{OLD}/{file}")).unwrap_or_else(|| panic!("{file} is not sandboxed"));
+        let rule = sandbox_rule(&format!("/files/{OLD}/{file}")).unwrap_or_else(|| panic!("{file} is not sandboxed"));
         assert!(rule.contains("allow-scripts") && !rule.contains("allow-same-origin"), "{file}: {rule}");
     }
     for own in ["/", "/scenario?name=calm", &format!("/compare?a={OLD}&b={NEW}")] {
-        assert_eq!(boxed(own), None, "{own} needs its storage");
+        assert_eq!(sandbox_rule(own), None, "{own} needs its storage");
     }
 }
 
@@ -412,7 +412,7 @@ fn names_that_look_like_markup_stay_text() {
 }
 
 #[test]
-fn ctrl_c_ends_it_although_no_more_connections_can_be_taken() {
+fn ctrl_c_stops_a_server_that_is_out_of_file_descriptors() {
     let folder = store();
     let root = folder.path().join("store");
     // Limit file descriptors to a few more than the server needs to start.
@@ -439,20 +439,23 @@ fn ctrl_c_ends_it_although_no_more_connections_can_be_taken() {
 }
 
 #[test]
-fn what_cannot_be_served_is_said_with_the_mend() {
+fn startup_errors_suggest_a_fix() {
     let folder = store();
     let root = folder.path().join("store");
     let usage = Some(i32::from(exit::USAGE));
-    let (code, told) = mistake(&root, "0.0.0.0:7979");
+    let (code, stderr) = startup_error(&root, "0.0.0.0:7979");
     assert_eq!(code, usage);
-    assert!(told.contains("0.0.0.0 is not a loopback address"), "{told}");
+    assert!(stderr.contains("0.0.0.0 is not a loopback address"), "{stderr}");
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("it has an address").to_string();
-    let (code, told) = mistake(&root, &address);
+    let (code, stderr) = startup_error(&root, &address);
     assert_eq!(code, usage);
-    assert!(told.contains(&format!("cannot listen on {address}")) && told.contains("--listen 127.0.0.1:0"), "{told}");
+    assert!(
+        stderr.contains(&format!("cannot listen on {address}")) && stderr.contains("--listen 127.0.0.1:0"),
+        "{stderr}"
+    );
     let nowhere: PathBuf = root.join("nowhere");
-    let (code, told) = mistake(&nowhere, "127.0.0.1:0");
+    let (code, stderr) = startup_error(&nowhere, "127.0.0.1:0");
     assert_eq!(code, usage);
-    assert!(told.contains("cannot serve") && told.contains("ferret demo"), "{told}");
+    assert!(stderr.contains("cannot serve") && stderr.contains("ferret demo"), "{stderr}");
 }

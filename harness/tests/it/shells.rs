@@ -23,7 +23,7 @@ fn ferret(args: &[&str]) -> String {
 }
 
 /// Runs `command` and returns its output, or `None` if the program is not installed.
-fn tool(command: &mut Command) -> Option<Output> {
+fn run_if_installed(command: &mut Command) -> Option<Output> {
     match command.output() {
         Ok(output) => Some(output),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -40,7 +40,7 @@ fn assert_silent(output: &Output) {
 }
 
 #[test]
-fn each_shell_is_told_of_every_verb() {
+fn completions_include_commands_options_and_values() {
     for (shell, mark) in [("bash", "complete -F _ferret"), ("zsh", "#compdef ferret"), ("fish", "complete -c ferret")] {
         let script = ferret(&["completions", shell]);
         assert!(script.contains(mark), "{shell}");
@@ -51,39 +51,39 @@ fn each_shell_is_told_of_every_verb() {
 }
 
 #[test]
-fn shells_take_their_completions() {
+fn shells_accept_their_completions() {
     let folder = tempfile::tempdir().expect("a folder for the test");
     for shell in ["bash", "zsh", "fish"] {
         let file = folder.path().join(shell);
         fs::write(&file, ferret(&["completions", shell])).expect("it can be written");
-        if let Some(checked) = tool(Command::new(shell).arg("-n").arg(&file)) {
+        if let Some(checked) = run_if_installed(Command::new(shell).arg("-n").arg(&file)) {
             assert_silent(&checked);
         }
     }
     let bash = folder.path().join("bash");
     let asked = "source \"$1\"; COMP_WORDS=(ferret run --sabotage confirm-before-s); COMP_CWORD=3; \
                  _ferret ferret confirm-before-s --sabotage; echo \"${COMPREPLY[*]}\"";
-    if let Some(completed) = tool(Command::new("bash").args(["--norc", "-c", asked, "bash"]).arg(&bash)) {
+    if let Some(completed) = run_if_installed(Command::new("bash").args(["--norc", "-c", asked, "bash"]).arg(&bash)) {
         assert_eq!(String::from_utf8_lossy(&completed.stdout).trim(), "confirm-before-sync");
     }
 }
 
 #[test]
-fn every_verb_has_a_page_that_man_can_show() {
+fn every_command_has_a_valid_man_page() {
     let folder = tempfile::tempdir().expect("a folder for the test");
     let pages = folder.path().join("pages");
-    let told = ferret(&["man", pages.to_str().expect("a plain name")]);
+    let printed = ferret(&["man", pages.to_str().expect("a plain name")]);
     let names: Vec<String> = fs::read_dir(&pages)
         .expect("the folder is there")
         .map(|entry| entry.expect("an entry").file_name().to_string_lossy().into_owned())
         .collect();
-    assert!(told.starts_with(&format!("{} pages written to ", names.len())), "{told}");
+    assert!(printed.starts_with(&format!("{} pages written to ", names.len())), "{printed}");
     for verb in cli::verbs() {
         assert!(names.contains(&format!("ferret-{verb}.1")), "{verb} in {names:?}");
     }
     assert!(names.contains(&"ferret.1".to_owned()) && names.contains(&"ferret-baseline-save.1".to_owned()));
     for name in &names {
-        is_well_formed(&pages.join(name));
+        assert_well_formed(&pages.join(name));
     }
     let page = fs::read_to_string(pages.join("ferret-run.1")).expect("a page");
     for (file, synopsis) in [
@@ -99,8 +99,8 @@ fn every_verb_has_a_page_that_man_can_show() {
     assert!(page.contains("ferret run scenarios/smoke \\-\\-seeds 1..100 \\-\\-verify\\-determinism\n"), "{page}");
 }
 
-fn is_well_formed(page: &Path) {
-    if let Some(checked) = tool(Command::new("mandoc").args(["-T", "lint", "-W", "error"]).arg(page)) {
+fn assert_well_formed(page: &Path) {
+    if let Some(checked) = run_if_installed(Command::new("mandoc").args(["-T", "lint", "-W", "error"]).arg(page)) {
         assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stdout));
     }
     // Use groff directly, because `man` is only a stub on minimal systems.

@@ -1,6 +1,6 @@
 //! Tests the behavior of a simulated TCP stream at both ends, under each kind of failure.
 
-mod weather;
+mod impairments;
 
 use std::{cell::RefCell, io::ErrorKind, rc::Rc, time::Duration};
 
@@ -8,7 +8,7 @@ use ferret::sim::{MachineId, SimPlatform, SimStream, StreamConfig, World, WorldC
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use warren::platform::{Listener, Platform};
 
-use crate::{Seen, machine, millis, run, seconds, world};
+use crate::{Recorded, machine, millis, run, seconds, world};
 
 /// Accepts streams on port 5000 for ever and serves each with `serve`.
 async fn accept_all<F: Future<Output = ()> + 'static>(
@@ -29,15 +29,15 @@ struct Ticker {
     a: MachineId,
     b: MachineId,
     /// The numbers that b received, with their arrival times.
-    received: Seen<(u64, Duration)>,
-    failed_at_a: Seen<(ErrorKind, Duration)>,
-    failed_at_b: Seen<(ErrorKind, Duration)>,
+    received: Recorded<(u64, Duration)>,
+    failed_at_a: Recorded<(ErrorKind, Duration)>,
+    failed_at_b: Recorded<(ErrorKind, Duration)>,
 }
 
 /// Starts a [`Ticker`]. If `interval` is zero, a sends one number and then blocks on a read.
 fn ticker(config: WorldConfig, interval: Duration) -> Ticker {
     let world = world(config);
-    let (received, failed_at_a, failed_at_b) = (Seen::new(), Seen::new(), Seen::new());
+    let (received, failed_at_a, failed_at_b) = (Recorded::new(), Recorded::new(), Recorded::new());
     let (seen, failed) = (received.clone(), failed_at_b.clone());
     let b = machine(&world, "b", move |platform| {
         let (seen, failed) = (seen.clone(), failed.clone());
@@ -88,7 +88,7 @@ fn heal(world: &World, a: MachineId, b: MachineId) {
     world.uncut(b, a);
 }
 
-fn assert_consecutive(received: &Seen<(u64, Duration)>) {
+fn assert_consecutive(received: &Recorded<(u64, Duration)>) {
     for (position, (word, _)) in received.all().iter().enumerate() {
         assert_eq!(*word, position as u64, "every word arrives once and in order");
     }
@@ -142,7 +142,7 @@ fn a_stream_with_a_longer_user_timeout_resumes_after_30_s_within_the_capped_back
 }
 
 #[test]
-fn with_the_way_back_cut_data_still_arrives_until_the_sender_and_then_the_starved_side_time_out() {
+fn with_acks_cut_data_arrives_until_both_sides_time_out() {
     let ticker = ticker(WorldConfig::default(), millis(10));
     run(&ticker.world, seconds(1));
     let before = ticker.received.len();
@@ -158,7 +158,7 @@ fn with_the_way_back_cut_data_still_arrives_until_the_sender_and_then_the_starve
 }
 
 #[test]
-fn a_side_that_only_waits_notices_a_cut_by_its_keep_alive() {
+fn an_idle_side_detects_a_cut_by_keep_alive() {
     let ticker = ticker(WorldConfig::default(), Duration::ZERO);
     run(&ticker.world, seconds(60));
     assert_eq!(ticker.failed_at_a.all(), [], "an idle stream lives on");
@@ -168,7 +168,7 @@ fn a_side_that_only_waits_notices_a_cut_by_its_keep_alive() {
 }
 
 #[test]
-fn a_cut_drops_what_is_under_way_as_well_and_counts_it() {
+fn a_cut_drops_and_counts_packets_in_flight() {
     let config = WorldConfig { latency: millis(100)..millis(100), ..WorldConfig::default() };
     let ticker = ticker(config, millis(10));
     run(&ticker.world, seconds(2));
@@ -202,7 +202,7 @@ fn loss_works_in_one_direction_and_is_counted_apart_from_cuts() {
 }
 
 #[test]
-fn what_an_earlier_life_sent_never_reaches_a_stream_of_the_next() {
+fn segments_from_before_a_restart_never_reach_a_new_stream() {
     // The latency is long enough for segments sent before a restart to arrive after it.
     let config = WorldConfig { latency: millis(50)..millis(400), ..WorldConfig::default() };
     let ticker = ticker(config, millis(10));
@@ -213,8 +213,8 @@ fn what_an_earlier_life_sent_never_reaches_a_stream_of_the_next() {
     }
     run(&ticker.world, seconds(5));
     let words: Vec<u64> = ticker.received.all().into_iter().map(|(word, _)| word).collect();
-    let lives = words.split(|word| *word == 0).skip(1).collect::<Vec<_>>();
-    assert!(lives.len() >= 15, "{} streams were received", lives.len());
+    let incarnations = words.split(|word| *word == 0).skip(1).collect::<Vec<_>>();
+    assert!(incarnations.len() >= 15, "{} streams were received", incarnations.len());
     // Streams from before and after a restart may interleave at the receiver, but each must be in order.
     let mut tails: Vec<u64> = Vec::new();
     for word in words {
@@ -232,7 +232,7 @@ fn what_an_earlier_life_sent_never_reaches_a_stream_of_the_next() {
 fn exchange(config: WorldConfig, length: usize, disturb: impl Fn(&World, MachineId, MachineId)) {
     let world = world(config);
     let pattern = Rc::new((0..length).map(|at| (at * 31 + at / 251) as u8).collect::<Vec<u8>>());
-    let intact = Seen::new();
+    let intact = Recorded::new();
     let both = {
         let (pattern, intact) = (Rc::clone(&pattern), intact.clone());
         move |platform: SimPlatform, stream: SimStream| {
@@ -303,7 +303,7 @@ fn short_cuts_in_either_direction_at_any_time_leave_the_byte_stream_intact() {
 }
 
 #[test]
-fn a_killed_peer_says_goodbye_at_once() {
+fn a_killed_peer_sends_fin_or_rst_immediately() {
     let ticker = ticker(WorldConfig::default(), millis(10));
     run(&ticker.world, seconds(1));
     ticker.world.kill(ticker.a);
@@ -343,7 +343,7 @@ fn a_restarted_machine_resets_a_stale_stream_at_its_next_segment() {
 /// Connects from machine a to `address`, expecting failure. Returns the error and the elapsed time.
 fn dial(address: &'static str, prepare: impl Fn(&World, MachineId, MachineId)) -> (ErrorKind, Duration) {
     let world = world(WorldConfig::default());
-    let seen = Seen::new();
+    let seen = Recorded::new();
     let b = machine(&world, "b", |_| std::future::pending());
     let result = seen.clone();
     let a = machine(&world, "a", move |platform| {
@@ -381,7 +381,7 @@ fn a_dial_to_a_dead_or_cut_machine_hangs_until_the_connect_timeout() {
 #[test]
 fn a_slow_reader_stops_its_writer_with_bounded_memory_and_loses_nothing() {
     let world = world(WorldConfig::default());
-    let (written, read) = (Seen::new(), Seen::new());
+    let (written, read) = (Recorded::new(), Recorded::new());
     let go = Rc::new(tokio::sync::Notify::new());
     let (seen, wait) = (read.clone(), Rc::clone(&go));
     machine(&world, "b", move |platform| {
@@ -465,7 +465,7 @@ fn a_half_closed_stream_still_carries_data_the_other_way_and_refuses_writes() {
 #[test]
 fn a_process_can_dial_its_own_machine() {
     let world = world(WorldConfig::default());
-    let seen = Seen::new();
+    let seen = Recorded::new();
     let result = seen.clone();
     machine(&world, "a", move |platform| {
         let result = result.clone();

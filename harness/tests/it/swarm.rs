@@ -10,14 +10,14 @@ use std::{
 
 use ferret::{
     check::Invariant,
-    scenario::{Action, AdminAction, Request, Scenario, SwarmKind, Target, Trouble},
+    scenario::{Action, AdminAction, MachineFault, Request, Scenario, SwarmKind, Target},
 };
 use ferret_reports::Verdict;
 
-use super::play::{Play, parse, run};
+use super::fixture::{TestScenario, parse, run};
 
 /// Parses every scenario in the repository.
-pub(super) fn tree() -> Vec<Scenario> {
+pub(super) fn all_scenarios() -> Vec<Scenario> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let mut scenarios = Vec::new();
     for folder in fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()) {
@@ -31,12 +31,12 @@ pub(super) fn tree() -> Vec<Scenario> {
     scenarios
 }
 
-pub(super) fn combines(scenario: &Scenario) -> bool {
+pub(super) fn has_combinations(scenario: &Scenario) -> bool {
     scenario.swarm.as_ref().is_some_and(|swarm| swarm.combinations)
 }
 
 fn swarmed(mut scenario: Scenario, seed: u64) -> Scenario {
-    scenario.let_swarm();
+    scenario.enable_swarm();
     scenario.drawn_by_swarm(seed)
 }
 
@@ -45,12 +45,12 @@ pub(super) fn kinds(scenario: &Scenario) -> BTreeSet<&'static str> {
 }
 
 pub(super) fn with_swarm(swarm: &str, steps: &'static str) -> String {
-    Play::of(steps).text().replace("[timeline]", &format!("[swarm]\n{swarm}\n[timeline]"))
+    TestScenario::with_steps(steps).text().replace("[timeline]", &format!("[swarm]\n{swarm}\n[timeline]"))
 }
 
 #[test]
 fn every_scenario_of_the_tree_can_be_swarmed_with_steps_that_a_file_can_hold() {
-    for scenario in tree().into_iter().filter(|scenario| !combines(scenario)) {
+    for scenario in all_scenarios().into_iter().filter(|scenario| !has_combinations(scenario)) {
         for seed in 0..12 {
             let drawn = swarmed(scenario.clone(), seed);
             let concrete = Scenario::parse("drawn.toml", &drawn.text).expect("what is drawn is valid");
@@ -72,15 +72,16 @@ fn every_scenario_of_the_tree_can_be_swarmed_with_steps_that_a_file_can_hold() {
 }
 
 #[test]
-fn each_seed_has_a_random_part_of_all_faults_and_together_they_have_all() {
-    let scenario = tree().into_iter().find(|scenario| scenario.name == "many-queues").expect("it is in the gate");
+fn each_seed_uses_a_subset_of_faults_and_all_seeds_cover_them() {
+    let scenario =
+        all_scenarios().into_iter().find(|scenario| scenario.name == "many-queues").expect("it is in the gate");
     let drawn: Vec<Scenario> = (1..=300).map(|seed| swarmed(scenario.clone(), seed)).collect();
     let all: BTreeSet<&str> = drawn.iter().flat_map(kinds).collect();
     let known: BTreeSet<&str> = SwarmKind::ALL.into_iter().map(SwarmKind::name).collect();
     let opt_in = BTreeSet::from(["lose-file", "back-up", "restore"]);
     assert_eq!(&known - &all, opt_in, "every other kind is drawn by some seed");
     let mut named = scenario.clone();
-    named.let_swarm();
+    named.enable_swarm();
     named.swarm.as_mut().expect("it has one").faults =
         opt_in.iter().filter_map(|name| SwarmKind::from_name(name)).collect();
     let named: BTreeSet<&str> = (1..=30).flat_map(|seed| kinds(&named.clone().drawn_by_swarm(seed))).collect();
@@ -96,61 +97,64 @@ fn each_seed_has_a_random_part_of_all_faults_and_together_they_have_all() {
 }
 
 #[test]
-fn synced_data_is_taken_from_one_node_at_most_and_in_a_calm() {
-    let scenario = tree().into_iter().find(|scenario| scenario.name == "many-queues").expect("it is in the gate");
+fn at_most_one_node_loses_synced_data_and_only_in_a_quiet_period() {
+    let scenario =
+        all_scenarios().into_iter().find(|scenario| scenario.name == "many-queues").expect("it is in the gate");
     let mut losses = 0;
     for seed in 1..=300 {
         let drawn = swarmed(scenario.clone(), seed);
         let victims = |action: &Action<Vec<Target>>| match action {
             Action::Wipe { node }
-            | Action::Trouble { node, trouble: Trouble::BitRot { .. } | Trouble::Misdirect { .. } } => node.clone(),
+            | Action::Trouble { node, trouble: MachineFault::BitRot { .. } | MachineFault::Misdirect { .. } } => {
+                node.clone()
+            }
             _ => Vec::new(),
         };
         let of_loss: Vec<_> = drawn.steps.iter().filter(|step| !victims(&step.action).is_empty()).collect();
         let (Some(first), Some(last)) = (of_loss.first(), of_loss.last()) else { continue };
         losses += 1;
-        let whom: Vec<Target> = of_loss.iter().flat_map(|step| victims(&step.action)).collect();
-        assert!(whom.iter().all(|one| *one == whom[0] && matches!(one, Target::Node(_))), "{whom:?}");
+        let hit_nodes: Vec<Target> = of_loss.iter().flat_map(|step| victims(&step.action)).collect();
+        assert!(hit_nodes.iter().all(|one| *one == hit_nodes[0] && matches!(one, Target::Node(_))), "{hit_nodes:?}");
         let ends = last.at.max + last.lasts.expect("a node comes back").max;
-        let calm = first.at.min - Duration::from_secs(3)..ends + Duration::from_secs(5);
+        let quiet_period = first.at.min - Duration::from_secs(3)..ends + Duration::from_secs(5);
         for step in &drawn.steps {
-            let own = |nodes: &Vec<Target>| nodes == &whom[..1];
+            let own = |nodes: &Vec<Target>| nodes == &hit_nodes[..1];
             let of_victim = match &step.action {
                 Action::Kill { node } | Action::PowerLoss { node } => own(node) && step.at.min > first.at.min,
                 action => !victims(action).is_empty(),
             };
             let over = step.at.max + step.lasts.map_or(Duration::ZERO, |lasts| lasts.max);
-            let apart = over <= calm.start || step.at.min >= calm.end;
-            assert!(of_victim || apart, "seed {seed}: {step:?} overlaps the quiet period {calm:?}");
+            let apart = over <= quiet_period.start || step.at.min >= quiet_period.end;
+            assert!(of_victim || apart, "seed {seed}: {step:?} overlaps the quiet period {quiet_period:?}");
         }
     }
     assert!(losses > 50, "it is tried often enough");
 }
 
 #[test]
-fn the_cluster_changes_by_steps_that_a_correct_one_survives() {
+fn generated_membership_changes_are_survivable() {
     let (mut joins, mut leaves) = (0, 0);
-    for scenario in tree() {
+    for scenario in all_scenarios() {
         for seed in 0..40 {
             let drawn = swarmed(scenario.clone(), seed);
             let founders = drawn.cluster.nodes;
-            let (mut there, mut joined, mut gone) = (founders, BTreeSet::new(), BTreeSet::new());
+            let (mut members, mut joined, mut gone) = (founders, BTreeSet::new(), BTreeSet::new());
             let mut removed = 0;
             for step in drawn.steps.iter().filter(|step| step.trigger.is_none()) {
                 let Action::Operate { node, admin_action } = &step.action else { continue };
                 match (admin_action, &node[..]) {
                     (AdminAction::AddMember, [Target::Node(node)]) => {
                         assert!(node.0 > founders && joined.insert(*node), "{node} joins once: {}", drawn.text);
-                        there += 1;
+                        members += 1;
                     }
                     (AdminAction::RemoveMember, [target]) => {
                         if let Target::Node(node) = target {
                             assert!(node.0 <= founders || joined.contains(node), "{node} is there: {}", drawn.text);
                             assert!(gone.insert(*node), "{node} leaves once: {}", drawn.text);
                         }
-                        there -= 1;
+                        members -= 1;
                         removed += 1;
-                        assert!(there >= 3, "{}", drawn.text);
+                        assert!(members >= 3, "{}", drawn.text);
                     }
                     _ => {}
                 }
@@ -167,29 +171,29 @@ fn the_cluster_changes_by_steps_that_a_correct_one_survives() {
 }
 
 #[test]
-fn every_errand_of_an_operator_is_drawn_and_most_bite() {
-    let errands = ["transfer-leader", "grow", "shrink", "add-member", "remove-member"];
-    let swarm = format!("faults = {errands:?}\nintensity = 90\nweather = false");
+fn every_admin_action_is_generated_and_often_has_an_effect() {
+    let actions = ["transfer-leader", "grow", "shrink", "add-member", "remove-member"];
+    let swarm = format!("faults = {actions:?}\nintensity = 90\nweather = false");
     // With more nodes than voters, a queue can grow.
     let scenario = parse(&with_swarm(&swarm, "").replace("nodes = 3", "nodes = 4"));
-    let mut bitten: BTreeMap<String, (u32, u32)> = BTreeMap::new();
+    let mut effective: BTreeMap<String, (u32, u32)> = BTreeMap::new();
     for seed in 1..=24 {
         let output = run(&scenario, seed);
         let verdict = output.record.verdict;
         assert!(matches!(verdict, Verdict::Pass | Verdict::Vacuous), "seed {seed}: {:?}", output.record.reasons);
         for fault in &output.record.faults {
-            let (bit, all) = bitten.entry(fault.kind.clone()).or_default();
+            let (bit, all) = effective.entry(fault.kind.clone()).or_default();
             (*bit, *all) = (*bit + u32::from(fault.bit), *all + 1);
         }
     }
-    for admin_action in errands {
-        let (bit, all) = bitten.get(admin_action).copied().unwrap_or_default();
-        assert!(bit >= 5 && 3 * bit >= all, "{admin_action}: {bit} of {all} had an effect; all: {bitten:?}");
+    for admin_action in actions {
+        let (bit, all) = effective.get(admin_action).copied().unwrap_or_default();
+        assert!(bit >= 5 && 3 * bit >= all, "{admin_action}: {bit} of {all} had an effect; all: {effective:?}");
     }
 }
 
 #[test]
-fn a_small_cluster_loses_a_member_only_once_another_was_asked_in() {
+fn a_small_cluster_removes_a_member_only_after_adding_one() {
     let drawn = |swarm| {
         let scenario = parse(&with_swarm(swarm, ""));
         (0..20).map(|seed| kinds(&scenario.clone().drawn_by_swarm(seed))).collect::<Vec<_>>()
@@ -201,7 +205,7 @@ fn a_small_cluster_loses_a_member_only_once_another_was_asked_in() {
 }
 
 #[test]
-fn what_is_drawn_beside_own_steps_uses_other_spares_and_counts_nobody_out_who_may_be_gone() {
+fn generated_steps_do_not_conflict_with_explicit_membership_steps() {
     let own = r#"{ at = "1s", add-member = { node = "spare" } }, { at = "2s", remove-member = { node = "n4" } }"#;
     let swarm = "faults = [\"add-member\", \"remove-member\"]";
     let scenario = parse(&with_swarm(swarm, own).replace("nodes = 3", "nodes = 3\nspares = 1"));
@@ -218,7 +222,7 @@ fn what_is_drawn_beside_own_steps_uses_other_spares_and_counts_nobody_out_who_ma
 }
 
 #[test]
-fn every_fault_but_what_mends_can_be_drawn() {
+fn every_action_except_heal_and_restart_can_be_generated() {
     let known: BTreeSet<&str> = SwarmKind::ALL.into_iter().map(SwarmKind::name).collect();
     let listed: BTreeSet<&str> = ferret::faults::CATALOGUE.iter().map(|listed| listed.kind).collect();
     assert_eq!(&listed - &known, BTreeSet::from(["heal", "restart"]));
@@ -226,15 +230,15 @@ fn every_fault_but_what_mends_can_be_drawn() {
 }
 
 #[test]
-fn what_is_drawn_runs_again_without_the_swarm() {
+fn a_generated_scenario_replays_without_the_swarm() {
     let changes = "faults = [\"add-member\", \"remove-member\", \"grow\", \"kill\"]\nintensity = 60";
-    runs_again(&parse(&with_swarm("intensity = 60", "")), 3);
+    assert_replays_without_swarm(&parse(&with_swarm("intensity = 60", "")), 3);
     let scenario = parse(&with_swarm(changes, ""));
     let replaces = |seed: &u64| kinds(&scenario.clone().drawn_by_swarm(*seed)).contains("remove-member");
-    runs_again(&scenario, (0..50).find(replaces).expect("some seed replaces a member"));
+    assert_replays_without_swarm(&scenario, (0..50).find(replaces).expect("some seed replaces a member"));
 }
 
-pub(super) fn runs_again(scenario: &Scenario, seed: u64) {
+pub(super) fn assert_replays_without_swarm(scenario: &Scenario, seed: u64) {
     let swarmed = run(scenario, seed);
     assert!(swarmed.record.replay.ends_with(&format!("--swarm --seed {seed}")), "{}", swarmed.record.replay);
     let text = &swarmed.record.scenario.text;
@@ -251,7 +255,7 @@ pub(super) fn runs_again(scenario: &Scenario, seed: u64) {
 }
 
 #[test]
-fn a_seed_of_faults_that_may_find_nothing_to_do_has_one_that_always_does_something() {
+fn a_seed_whose_faults_may_all_miss_gets_a_reliable_one() {
     let idle = ["grow", "shrink", "transfer-leader", "clock-jump", "clock-drift", "clock-freeze", "slow-consumer"];
     let never_idle = ["kill", "power-loss", "rolling-restart"];
     let drawn = |faults: &[&str]| {
@@ -272,7 +276,7 @@ fn a_seed_of_faults_that_may_find_nothing_to_do_has_one_that_always_does_somethi
 }
 
 #[test]
-fn a_run_in_which_no_drawn_fault_bites_is_no_pass() {
+fn a_run_without_an_effective_fault_is_vacuous() {
     // No queue has a backlog, so no publisher is blocked and `ignore-flow` has no effect.
     let output = run(&parse(&with_swarm("faults = [\"ignore-flow\"]", "")), 1);
     assert_eq!(output.record.verdict, Verdict::Vacuous, "{:?}", output.record.faults);
@@ -283,7 +287,7 @@ fn a_run_in_which_no_drawn_fault_bites_is_no_pass() {
 }
 
 #[test]
-fn a_section_allows_and_denies_and_keeps_the_timeline() {
+fn a_swarm_table_filters_faults_and_keeps_the_timeline() {
     let step = r#"{ at = "1s", kill = { node = "n1" }, for = "1s" }"#;
     let scenario = parse(&with_swarm("faults = [\"pause\", \"reset\", \"kill\"]\nwithout = [\"kill\"]", step));
     let mut seen = BTreeSet::new();
@@ -311,8 +315,9 @@ fn a_clock_that_drifts_never_runs_at_the_right_rate() {
 }
 
 #[test]
-fn without_a_section_the_timeline_and_what_it_is_for_are_replaced() {
-    let scenario = tree().into_iter().find(|scenario| scenario.name == "quorum-leader-loss").expect("the gate has it");
+fn without_a_swarm_table_the_timeline_and_its_expectations_are_replaced() {
+    let scenario =
+        all_scenarios().into_iter().find(|scenario| scenario.name == "quorum-leader-loss").expect("the gate has it");
     assert!(!scenario.expect.thresholds.is_empty() && !scenario.expect.sometimes.is_empty());
     let drawn = swarmed(scenario.clone(), 1);
     assert!(drawn.expect.thresholds.is_empty() && drawn.expect.sometimes.is_empty());
@@ -326,8 +331,9 @@ fn without_a_section_the_timeline_and_what_it_is_for_are_replaced() {
 }
 
 #[test]
-fn some_clusters_grow_from_few_founders_and_any_member_may_lose_its_disk_then() {
-    let scenario = tree().into_iter().find(|scenario| scenario.name == "quorum-leader-loss").expect("the gate has it");
+fn some_clusters_start_small_and_any_member_may_be_wiped() {
+    let scenario =
+        all_scenarios().into_iter().find(|scenario| scenario.name == "quorum-leader-loss").expect("the gate has it");
     let (mut founders, mut wiped_founders, mut wiped_others) = (BTreeSet::new(), 0, 0);
     for seed in 0..400 {
         let drawn = swarmed(scenario.clone(), seed);
@@ -346,8 +352,9 @@ fn some_clusters_grow_from_few_founders_and_any_member_may_lose_its_disk_then() 
 }
 
 #[test]
-fn clients_behave_differently_from_seed_to_seed_and_a_file_that_has_a_say_keeps_it() {
-    let scenario = tree().into_iter().find(|scenario| scenario.name == "quorum-leader-loss").expect("the gate has it");
+fn client_options_vary_by_seed_unless_set_explicitly() {
+    let scenario =
+        all_scenarios().into_iter().find(|scenario| scenario.name == "quorum-leader-loss").expect("the gate has it");
     let drawn: Vec<Scenario> = (0..60).map(|seed| swarmed(scenario.clone(), seed)).collect();
     let some = |what: &str, has: fn(&Scenario) -> bool| {
         let count = drawn.iter().filter(|drawn| has(drawn)).count();
@@ -367,28 +374,29 @@ fn clients_behave_differently_from_seed_to_seed_and_a_file_that_has_a_say_keeps_
 
 #[test]
 fn some_consumers_share_their_prefetch_over_two_queues() {
-    let scenario = tree().into_iter().find(|scenario| scenario.name == "many-queues").expect("it is in the gate");
+    let scenario =
+        all_scenarios().into_iter().find(|scenario| scenario.name == "many-queues").expect("it is in the gate");
     let shares = |seed| swarmed(scenario.clone(), seed).consumers.iter().any(|group| !group.also.is_empty());
     let count = (0..60).filter(|seed| shares(*seed)).count();
     assert!((5..55).contains(&count), "{count} of 60");
 }
 
 #[test]
-fn what_is_drawn_for_clients_runs_again_without_the_swarm() {
-    let mut scenario = parse(&Play::of("").text());
-    scenario.let_swarm();
+fn generated_clients_replay_without_the_swarm() {
+    let mut scenario = parse(&TestScenario::with_steps("").text());
+    scenario.enable_swarm();
     let differs = |seed: &u64| {
         let drawn = scenario.clone().drawn_by_swarm(*seed);
         !drawn.admins.is_empty() && drawn.needs_setup()
     };
-    runs_again(&scenario, (0..100).find(differs).expect("some seed has admins"));
+    assert_replays_without_swarm(&scenario, (0..100).find(differs).expect("some seed has admins"));
 }
 
 #[test]
-fn where_every_message_may_be_delayed_nobody_asks_for_their_order() {
+fn publisher_order_is_not_required_if_all_publishes_are_delayed() {
     let mut delayed = 0;
     for seed in 0..400 {
-        let drawn = swarmed(parse(&Play::default().text()), seed);
+        let drawn = swarmed(parse(&TestScenario::default().text()), seed);
         if drawn.publishers.iter().all(|group| group.delay.is_some()) {
             delayed += 1;
             assert!(!drawn.expect.invariants.contains(&Invariant::PublisherOrder), "seed {seed}");
@@ -398,9 +406,11 @@ fn where_every_message_may_be_delayed_nobody_asks_for_their_order() {
 }
 
 #[test]
-fn whoever_declares_a_queue_anew_binds_it_to_the_drawn_exchange() {
+fn an_admin_that_redeclares_a_queue_also_rebinds_it() {
     let (mut own, mut drawn) = (0, 0);
-    for scenario in tree().into_iter().filter(|scenario| scenario.exchanges.is_empty() && !combines(scenario)) {
+    for scenario in
+        all_scenarios().into_iter().filter(|scenario| scenario.exchanges.is_empty() && !has_combinations(scenario))
+    {
         let own_admins = scenario.admins.len();
         for seed in 0..30 {
             let scenario = swarmed(scenario.clone(), seed);

@@ -10,7 +10,7 @@ use ferret::{
 };
 use ferret_reports::{RunRecord, Verdict};
 
-use crate::cli::{Script, ferret};
+use crate::cli::{FakeSimulator, ferret};
 
 const HEAD: &str = "version = 1\nname = 's'\nrun = { duration = '2s', liveness = '2s' }\ncluster.nodes = 1\n";
 
@@ -35,7 +35,7 @@ fn a_setting_that_loses_messages_is_a_warning_unless_the_scenario_makes_it_fail(
     let fanout = scenario("", "max-length = 1", Some(""))
         .replace("rate = 50", "rate = 50\nexchange = 'all'")
         .replace("[expect]", "[[exchanges]]\nname = 'all'\ntype = 'fanout'\nqueues = ['q', 'dead']\n[expect]");
-    for (text, name, said) in [
+    for (text, name, expected) in [
         (scenario("type = 'classic'", "", None), "app-durability", "`q` is a classic queue"),
         (scenario("", "", Some("ack = 'auto'")), "app-acks", "`con` reads `q` with automatic acks"),
         (scenario("delivery-limit = 2", "", poison), "app-poison", "5 messages were dropped"),
@@ -48,12 +48,12 @@ fn a_setting_that_loses_messages_is_a_warning_unless_the_scenario_makes_it_fail(
         let warned = simulate(&text, None);
         let [warning] = warned.warnings().collect::<Vec<_>>()[..] else { panic!("not one warning: {text}") };
         assert_eq!((warned.verdict, warning.name.as_str()), (Verdict::Pass, name), "{:?}", warned.reasons);
-        assert!(warning.warning_text().contains(said), "{warning:?}");
+        assert!(warning.warning_text().contains(expected), "{warning:?}");
         // This run prunes its history, as a long run does.
         let failed = simulate(&format!("{text}findings.{name} = 'fail'"), Some(20));
         assert_eq!((failed.verdict, &failed.trace_hash), (Verdict::Violated, &warned.trace_hash), "{text}");
         assert_eq!(failed.violated().next().unwrap().explanation, warning.explanation);
-        let checked = ferret("check", &[("s.toml", &text)], &[], &Script::default());
+        let checked = ferret("check", &[("s.toml", &text)], &[], &FakeSimulator::default());
         assert!(checked.code == exit::PASS && checked.out.contains(&format!("warning: {name}")), "{}", checked.out);
     }
 }
@@ -95,7 +95,7 @@ fn the_terminal_shows_a_warning_once_for_all_seeds() {
 fn check_fails_for_a_finding_that_would_fail_every_run() {
     let code = |queue| {
         let text = scenario(queue, "", None) + "findings = { app-durability = 'fail', app-drops = 'fail' }";
-        ferret("check", &[("s.toml", &text)], &[], &Script::default()).code
+        ferret("check", &[("s.toml", &text)], &[], &FakeSimulator::default()).code
     };
     assert_eq!((code("type = 'classic'"), code("ttl = '1s'")), (Verdict::Violated.exit_code(), exit::PASS));
 }
@@ -104,7 +104,7 @@ fn check_fails_for_a_finding_that_would_fail_every_run() {
 fn check_accepts_a_scenario_that_needs_an_application_and_run_refuses_it() {
     let standstill = scenario("", "", None) + "thresholds.'standstill.max' = '< 5s'";
     for text in [format!("{HEAD}queues = [{{ name = 'q' }}]"), standstill] {
-        let call = |verb| ferret(verb, &[("s.toml", &text)], &[], &Script::default());
+        let call = |verb| ferret(verb, &[("s.toml", &text)], &[], &FakeSimulator::default());
         let checked = call("check");
         assert!(checked.code == exit::PASS && checked.out.contains("needs an application"), "{}", checked.err);
         assert_eq!(call("run").code, exit::INVALID_SCENARIO);

@@ -17,14 +17,14 @@ use crate::{machine, millis, run, seconds, world};
 
 /// Runs a machine under the watchdog. If `stuck`, the machine loops forever after one virtual second, yielding on each
 /// iteration if `yields`.
-fn looping(stuck: bool, yields: bool, patience: Duration) -> Result<(), SimError> {
+fn looping(stuck: bool, yields: bool, timeout: Duration) -> Result<(), SimError> {
     let stuck = Arc::new(AtomicBool::new(stuck));
-    let theirs = Arc::clone(&stuck);
+    let shared = Arc::clone(&stuck);
     let simulate = move || {
         let world = world(WorldConfig::default());
         machine(&world, "idle", async |platform| platform.sleep(seconds(60)).await);
         machine(&world, "a", move |platform| {
-            let stuck = Arc::clone(&theirs);
+            let stuck = Arc::clone(&shared);
             async move {
                 platform.sleep(seconds(1)).await;
                 while stuck.load(Ordering::Relaxed) {
@@ -42,13 +42,13 @@ fn looping(stuck: bool, yields: bool, patience: Duration) -> Result<(), SimError
         });
         run(&world, millis(1_500));
     };
-    let result = run_watched(1, patience, simulate, || {});
+    let result = run_watched(1, timeout, simulate, || {});
     stuck.store(false, Ordering::Relaxed);
     result
 }
 
 #[test]
-fn an_endless_loop_is_given_up_with_the_name_of_its_machine_whether_it_yields_or_not() {
+fn an_endless_loop_is_aborted_and_its_machine_is_named() {
     for yields in [false, true] {
         let Err(SimError::Stuck { last, .. }) = looping(true, yields, seconds(3)) else { panic!("it is stuck") };
         assert!(last.starts_with("task `") && last.ends_with("` of a"), "{last}");
@@ -61,20 +61,20 @@ fn the_same_run_without_the_loop_ends() {
 }
 
 #[test]
-fn a_run_may_take_longer_than_the_patience_while_its_ticks_end() {
+fn a_run_may_exceed_the_timeout_while_virtual_time_advances() {
     let enough = Arc::new(AtomicBool::new(false));
-    let theirs = Arc::clone(&enough);
+    let shared = Arc::clone(&enough);
     let simulate = move || {
         let world = world(WorldConfig::default());
-        while !theirs.load(Ordering::Relaxed) {
+        while !shared.load(Ordering::Relaxed) {
             run(&world, millis(1));
         }
     };
     // Each watchdog poll counts as 20 ms, so 160 polls exceed the 3 s timeout.
-    let mut looks = 0;
+    let mut polls = 0;
     let result = run_watched(1, seconds(3), simulate, || {
-        looks += 1;
-        enough.store(looks > 160, Ordering::Relaxed);
+        polls += 1;
+        enough.store(polls > 160, Ordering::Relaxed);
     });
     assert_eq!(result, Ok(()));
 }

@@ -5,12 +5,12 @@ use std::{ffi::OsString, fs, path::PathBuf};
 use ferret::cli::{self, Streams, Style};
 use tempfile::TempDir;
 
-use crate::cli::Script;
+use crate::cli::FakeSimulator;
 
 pub struct Workspace(TempDir);
 
-/// The exit code and output of a command, with the workspace path replaced by `FOLDER`.
-pub struct Said {
+/// The exit code and output of a command, with the workspace path replaced by `DEFAULT_FOLDER`.
+pub struct CommandOutput {
     pub code: u8,
     pub out: String,
     pub err: String,
@@ -40,7 +40,7 @@ impl Workspace {
     }
 
     /// Runs `ferret ARGS` in-process. An argument that starts with `@` is a path in the workspace.
-    pub fn ferret(&self, args: &[&str], script: &Script) -> Said {
+    pub fn ferret(&self, args: &[&str], script: &FakeSimulator) -> CommandOutput {
         let argument = |text: &&str| match text.strip_prefix('@') {
             Some(name) => self.path(name).into_os_string(),
             None => OsString::from(text),
@@ -57,7 +57,7 @@ impl Workspace {
             let text = String::from_utf8(bytes).expect("output is text");
             without_hash(&text.replace(&*self.0.path().to_string_lossy(), "FOLDER"))
         };
-        Said { code, out: text(out), err: text(err) }
+        CommandOutput { code, out: text(out), err: text(err) }
     }
 }
 

@@ -42,23 +42,23 @@ impl Problem {
 pub const NOT_TOML: &str = "this is not TOML";
 
 /// A file with at least this many syntax errors is assumed to be in another format.
-const NOT_TOML_MANY: usize = 20;
+const SYNTAX_ERROR_THRESHOLD: usize = 20;
 
 /// Tables that only scenarios have.
 const TABLES: [&str; 4] = ["run", "cluster", "queues", "timeline"];
 
 /// Valid TOML with at most this many problems counts as an incomplete scenario, even if it has none of [`TABLES`].
-const MISTAKES_MANY: usize = 3;
+const PROBLEM_THRESHOLD: usize = 3;
 
 /// Returns whether the problems suggest that the file is not a scenario at all: it has many syntax errors, or none of
 /// the scenario tables.
-pub fn is_no_scenario(problems: &[Problem]) -> bool {
+pub fn is_unrelated_file(problems: &[Problem]) -> bool {
     let Some(first) = problems.first() else { return false };
     let syntax = problems.iter().filter(|problem| problem.message == NOT_TOML).count();
     let key = |line: &str| line.trim_start_matches([' ', '[']).split([']', ' ', '=', '.']).next().map(str::to_owned);
     let known = |line: &str| key(line).is_some_and(|key| TABLES.contains(&key.as_str()));
-    let strange = syntax > 0 || problems.len() > MISTAKES_MANY;
-    syntax >= NOT_TOML_MANY || strange && !first.source_code.inner().lines().any(known)
+    let strange = syntax > 0 || problems.len() > PROBLEM_THRESHOLD;
+    syntax >= SYNTAX_ERROR_THRESHOLD || strange && !first.source_code.inner().lines().any(known)
 }
 
 /// Collects the problems of one file.
@@ -69,7 +69,7 @@ pub struct Problems {
 
 impl Problems {
     pub fn new(path: &str, text: &str) -> Self {
-        let source = NamedSource::new(visible::line(path), visible::same_length(text));
+        let source = NamedSource::new(visible::escape_line(path), visible::mask_controls(text));
         Self { source: Arc::new(source), found: Vec::new() }
     }
 
@@ -83,11 +83,11 @@ impl Problems {
         help: Option<String>,
     ) {
         self.found.push(Problem {
-            message: visible::line(&message.into()),
+            message: visible::escape_line(&message.into()),
             source_code: self.source.clone(),
             span: (span.start, span.len()).into(),
-            label: visible::line(&label.into()),
-            help: help.map(|help| help.split('\n').map(visible::line).collect::<Vec<_>>().join("\n")),
+            label: visible::escape_line(&label.into()),
+            help: help.map(|help| help.split('\n').map(visible::escape_line).collect::<Vec<_>>().join("\n")),
         });
     }
 
@@ -108,20 +108,20 @@ impl Problems {
 }
 
 /// Returns the known name most similar to `input`, if it is close enough to suggest a typo.
-pub fn closest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let plain = |text: &str| text.to_lowercase().replace('_', "-");
-    let wrong = plain(wrong);
+pub fn closest<'a>(input: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let normalize = |text: &str| text.to_lowercase().replace('_', "-");
+    let input = normalize(input);
     known
         .into_iter()
-        .map(|name| (strsim::damerau_levenshtein(&wrong, &plain(name)), name))
+        .map(|name| (strsim::damerau_levenshtein(&input, &normalize(name)), name))
         .filter(|(distance, name)| *distance <= 1 + name.len() / 4)
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, name)| name)
 }
 
 /// Returns a help text: "did you mean `x`?", or else the list of known names.
-pub fn suggestion(wrong: &str, known: &[&str]) -> String {
-    match closest(wrong, known.iter().copied()) {
+pub fn suggestion(input: &str, known: &[&str]) -> String {
+    match closest(input, known.iter().copied()) {
         Some(name) => format!("did you mean `{name}`?"),
         None if known.is_empty() => "none is defined so far".into(),
         None => format!("known here: {}", known.join(", ")),

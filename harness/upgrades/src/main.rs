@@ -5,9 +5,9 @@ mod world;
 
 use std::process::ExitCode;
 
-use ferret::{cli, run::bring_releases};
+use ferret::{cli, run::register_releases};
 
 fn main() -> ExitCode {
-    bring_releases(vec![release::RELEASE]);
+    register_releases(vec![release::RELEASE]);
     cli::run_program(Vec::new())
 }

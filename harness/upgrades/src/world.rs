@@ -62,7 +62,7 @@ impl older::Platform for OlderPlatform {
     }
 
     fn observe(&self, observation: older::Observation) {
-        self.world.observe(as_today(&observation));
+        self.world.observe(to_current(&observation));
     }
 
     fn chance(&self, point: older::Chaos) -> bool {
@@ -77,7 +77,7 @@ impl older::Platform for OlderPlatform {
 
 /// Converts an older observation to the current type by re-encoding it. Both enums must list their shared variants in
 /// the same order.
-fn as_today(observation: &older::Observation) -> Observation {
+fn to_current(observation: &older::Observation) -> Observation {
     let bytes = postcard::to_stdvec(observation).expect("numbers, strings and lists always encode");
     postcard::from_bytes(&bytes).expect("every older observation exists in the current version")
 }

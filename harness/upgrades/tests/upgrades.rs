@@ -6,7 +6,7 @@ use warren::platform as today;
 use warren_4a93df2::platform as older;
 
 /// Runs the upgrade scenarios with seed 1 and returns the exit code and stdout.
-fn upgraded(options: &[&str]) -> (Option<i32>, String) {
+fn run_upgrades(options: &[&str]) -> (Option<i32>, String) {
     let scenarios = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scenarios/upgrades");
     let program = Command::new(env!("CARGO_BIN_EXE_ferret-upgrades"))
         .args(["run", scenarios, "--seed", "1"])
@@ -17,16 +17,16 @@ fn upgraded(options: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn nodes_of_both_versions_share_a_cluster_unless_new_things_come_too_soon() {
-    let (code, told) = upgraded(&[]);
-    assert_eq!(code, Some(0), "{told}");
-    let (code, told) = upgraded(&["--sabotage", "matching"]);
-    assert_eq!((code, told.contains("replica-agreement")), (Some(100), true), "{told}");
+fn a_mixed_version_cluster_works_unless_new_features_start_early() {
+    let (code, stdout) = run_upgrades(&[]);
+    assert_eq!(code, Some(0), "{stdout}");
+    let (code, stdout) = run_upgrades(&["--sabotage", "matching"]);
+    assert_eq!((code, stdout.contains("replica-agreement")), (Some(100), true), "{stdout}");
 }
 
 /// Observations of older nodes are converted through their encoding, so both versions must encode them identically.
 #[test]
-fn what_nodes_tell_means_the_same_in_both() {
+fn observations_encode_identically_in_both_versions() {
     fn encoded(observation: impl serde::Serialize + Debug) -> Vec<u8> {
         postcard::to_stdvec(&observation).expect("it has no map of unknown length")
     }

@@ -11,18 +11,20 @@ use ferret_history::{Change, ChangeOutcome, EventKind, ExchangeId, QueueId};
 use warren_platform::Platform;
 
 use super::{
-    Busy, Floor, OpenChannel, PHASE_POLL, Phase, RECONNECT_PAUSE, Role,
+    BusyGuard, ClientConfig, OpenChannel, PHASE_POLL, Phase, RECONNECT_DELAY, WorkloadState,
     link::{Link, LinkEvent, LinkSetup},
     native::{Binding, Request},
-    reopened,
+    wait_for_channel,
 };
+#[doc(hidden)]
+pub use crate::compat::admin::*;
 
 /// If a change gets no reply within this time, its outcome is unknown and the connection is dropped.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The declarations of the scenario's queues and exchanges, indexed by their ids.
 #[derive(Clone)]
-pub struct Names {
+pub struct TopologySetup {
     pub queues: Vec<LinkSetup>,
     pub exchanges: Vec<ExchangeSetup>,
 }
@@ -45,11 +47,11 @@ pub struct ExchangeSetup {
 pub struct BindingSetup {
     pub key: String,
     pub arguments: FieldTable,
-    pub leads: Leads,
+    pub leads: BindingTarget,
 }
 
 #[derive(Clone)]
-pub enum Leads {
+pub enum BindingTarget {
     ToQueue,
     /// Binds to an intermediate exchange that is already bound to the queue.
     ToExchange(String),
@@ -57,7 +59,7 @@ pub enum Leads {
     ByDeclaration,
 }
 
-impl Names {
+impl TopologySetup {
     fn request(&self, change: Change) -> Request {
         let queue = |queue: QueueId| self.queues[queue.0 as usize].queue.clone();
         let exchange = |exchange: ExchangeId| &self.exchanges[exchange.0 as usize];
@@ -68,15 +70,15 @@ impl Names {
         let plain = |of: ExchangeId, to: QueueId| BindingSetup {
             key: exchange(of).key.clone().unwrap_or_else(|| queue(to)),
             arguments: FieldTable::default(),
-            leads: Leads::ToQueue,
+            leads: BindingTarget::ToQueue,
         };
         let binding = |of: ExchangeId, to: QueueId, number, request: fn(Binding) -> Request| {
             let known = exchange(of).bindings.get(&(to, number)).cloned();
             let BindingSetup { key, arguments, leads } = known.unwrap_or_else(|| plain(of, to));
             let (to, is_exchange) = match leads {
-                Leads::ToQueue => (queue(to), false),
-                Leads::ToExchange(next) => (next, true),
-                Leads::ByDeclaration => return declare(of),
+                BindingTarget::ToQueue => (queue(to), false),
+                BindingTarget::ToExchange(next) => (next, true),
+                BindingTarget::ByDeclaration => return declare(of),
             };
             request(Binding { exchange: exchange(of).name.clone(), to, is_exchange, key, arguments })
         };
@@ -98,8 +100,8 @@ impl Names {
 pub struct AdminPlan {
     /// When the client stops making changes, measured from the start of the load. `None` means at the end of the load.
     pub until: Option<Duration>,
-    pub role: Role,
-    pub names: Rc<Names>,
+    pub role: ClientConfig,
+    pub names: Rc<TopologySetup>,
     /// The changes that the client requests in a loop during the load.
     pub changes: Vec<Change>,
     /// Time from one request to the next; a slow answer delays the next one.
@@ -111,67 +113,67 @@ pub struct AdminPlan {
 }
 
 /// Declares the scenario's initial topology, then unblocks the clients that depend on it.
-pub async fn prepare<P: Platform>(platform: P, plan: AdminPlan, floor: Rc<Floor>) {
-    let admin = Admin { platform, plan, floor };
-    if !admin.floor.prepared.get() {
+pub async fn prepare<P: Platform>(platform: P, plan: AdminPlan, workload: Rc<WorkloadState>) {
+    let admin = Admin { platform, plan, workload };
+    if !admin.workload.prepared.get() {
         admin.work(Phase::Load).await;
-        admin.floor.prepared.set(true);
+        admin.workload.prepared.set(true);
     }
 }
 
 /// Runs an admin client, which changes the topology until the load ends.
-pub async fn run<P: Platform>(platform: P, plan: AdminPlan, floor: Rc<Floor>) {
-    let _busy = Busy::new(&floor);
-    Admin { platform, plan, floor }.work(Phase::Settle).await;
+pub async fn run<P: Platform>(platform: P, plan: AdminPlan, workload: Rc<WorkloadState>) {
+    let _busy = BusyGuard::new(&workload);
+    Admin { platform, plan, workload }.work(Phase::Settle).await;
 }
 
 struct Admin<P: Platform> {
     platform: P,
     plan: AdminPlan,
-    floor: Rc<Floor>,
+    workload: Rc<WorkloadState>,
 }
 
 impl<P: Platform> Admin<P> {
     /// Requests changes, reconnecting as needed. From phase `end` on, applies the plan's final changes and returns.
     async fn work(&self, end: Phase) {
-        let (role, floor) = (&self.plan.role, &self.floor);
-        let (mut hop, mut left) = (0, 0);
+        let (role, workload) = (&self.plan.role, &self.workload);
+        let (mut attempt, mut completed) = (0, 0);
         while let Some((mut link, mut channel, node)) =
-            role.connect(&self.platform, floor, &mut hop, Phase::Drain).await
+            role.connect(&self.platform, workload, &mut attempt, Phase::Drain).await
         {
             loop {
-                let open = OpenChannel::new(floor, channel);
-                let over = self.work_over(&mut link, end, &mut left).await;
-                let refused = matches!(over, Over::Refused(_));
-                let (Over::Refused(reason) | Over::Lost(reason) | Over::Done(reason)) = over;
-                open.lost(reason);
-                if left == self.plan.last.len() {
+                let open = OpenChannel::new(workload, channel);
+                let over = self.work_on_channel(&mut link, end, &mut completed).await;
+                let refused = matches!(over, ChannelExit::Refused(_));
+                let (ChannelExit::Refused(reason) | ChannelExit::Lost(reason) | ChannelExit::Done(reason)) = over;
+                open.record_lost(reason);
+                if completed == self.plan.last.len() {
                     return;
                 }
                 if !refused {
                     break;
                 }
                 link.reopen(&role.setup);
-                if !reopened(&self.platform, &mut link).await {
+                if !wait_for_channel(&self.platform, &mut link).await {
                     break;
                 }
-                channel = floor.recorder.channel_reopened(role.client, node);
+                channel = workload.recorder.channel_reopened(role.client, node);
             }
             drop(link);
-            self.platform.sleep(RECONNECT_PAUSE).await;
+            self.platform.sleep(RECONNECT_DELAY).await;
         }
     }
 
-    async fn work_over(&self, link: &mut Link, end: Phase, left: &mut usize) -> Over {
+    async fn work_on_channel(&self, link: &mut Link, end: Phase, completed: &mut usize) -> ChannelExit {
         let mut due = self.platform.now() + self.plan.interval;
         loop {
-            let ending = self.floor.phase.get() >= end || self.floor.is_past(self.plan.until);
+            let ending = self.workload.phase.get() >= end || self.workload.is_past(self.plan.until);
             let change = if ending {
-                match self.plan.last.get(*left) {
+                match self.plan.last.get(*completed) {
                     Some(change) => *change,
                     None => {
                         link.close().await;
-                        return Over::Done("done changing".into());
+                        return ChannelExit::Done("done changing".into());
                     }
                 }
             } else {
@@ -179,7 +181,7 @@ impl<P: Platform> Admin<P> {
                 if due > now {
                     // Between requests, the only relevant event is the connection closing.
                     if let Some(reason) = self.closed_within(link, (due - now).min(PHASE_POLL)).await {
-                        return Over::Lost(reason);
+                        return ChannelExit::Lost(reason);
                     }
                     continue;
                 }
@@ -188,54 +190,54 @@ impl<P: Platform> Admin<P> {
                 self.plan.asked.set(asked + 1);
                 self.plan.changes[asked % self.plan.changes.len()]
             };
-            if let Some(over) = self.change(link, change).await {
+            if let Some(over) = self.request_change(link, change).await {
                 return over;
             }
             if ending {
-                *left += 1;
+                *completed += 1;
             }
         }
     }
 
     /// Requests one change and waits for the reply. Returns `Some` if the channel was closed.
-    async fn change(&self, link: &mut Link, change: Change) -> Option<Over> {
-        let id = self.floor.recorder.change_asked(self.plan.role.client, change);
+    async fn request_change(&self, link: &mut Link, change: Change) -> Option<ChannelExit> {
+        let id = self.workload.recorder.change_asked(self.plan.role.client, change);
         link.ask(&self.plan.names.request(change));
-        let late = self.platform.sleep(ANSWER_TIMEOUT);
-        tokio::pin!(late);
+        let timeout = self.platform.sleep(REPLY_TIMEOUT);
+        tokio::pin!(timeout);
         let (outcome, over) = loop {
             let event = tokio::select! {
                 biased;
                 event = link.next() => event,
-                () = &mut late => LinkEvent::Closed(format!("no answer within {ANSWER_TIMEOUT:?}")),
+                () = &mut timeout => LinkEvent::Closed(format!("no answer within {REPLY_TIMEOUT:?}")),
             };
             match event {
                 LinkEvent::Changed => break (ChangeOutcome::Done, None),
-                LinkEvent::Refused(reason) => break (ChangeOutcome::Refused, Some(Over::Refused(reason))),
-                LinkEvent::Closed(reason) => break (ChangeOutcome::Unknown, Some(Over::Lost(reason))),
+                LinkEvent::Refused(reason) => break (ChangeOutcome::Refused, Some(ChannelExit::Refused(reason))),
+                LinkEvent::Closed(reason) => break (ChangeOutcome::Unknown, Some(ChannelExit::Lost(reason))),
                 _ => {}
             }
         };
-        self.floor.recorder.record(EventKind::ChangeAnswered { id, outcome });
+        self.workload.recorder.record(EventKind::ChangeAnswered { id, outcome });
         over
     }
 
     /// Waits for `time`. Returns the close reason if the connection closes first.
     async fn closed_within(&self, link: &mut Link, time: Duration) -> Option<String> {
-        let over = self.platform.sleep(time);
-        tokio::pin!(over);
+        let timeout = self.platform.sleep(time);
+        tokio::pin!(timeout);
         loop {
             tokio::select! {
                 biased;
                 event = link.next() => if let LinkEvent::Closed(reason) = event { return Some(reason) },
-                () = &mut over => return None,
+                () = &mut timeout => return None,
             }
         }
     }
 }
 
 /// Why the admin client stopped using a channel.
-enum Over {
+enum ChannelExit {
     /// The broker refused a change and closed the channel. The connection stays open.
     Refused(String),
     Lost(String),

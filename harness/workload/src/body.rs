@@ -14,6 +14,9 @@ use ferret_history::{ClientId, MessageId};
 pub use ferret_scenario::BODY_BYTES_MIN;
 use xxhash_rust::xxh3::xxh3_64;
 
+#[doc(hidden)]
+pub use crate::compat::body::*;
+
 const PLAIN: &str = "ferret";
 const WITH_PROPERTIES: &str = "ferret+";
 
@@ -33,7 +36,7 @@ pub fn encode_with_properties(message: MessageId, size: usize) -> (BasicProperti
 }
 
 /// Returns whether the received properties match those that the body implies, and contain no `BCC` header.
-pub fn has_its_properties(body: &[u8], received: &BasicProperties) -> bool {
+pub fn has_expected_properties(body: &[u8], received: &BasicProperties) -> bool {
     if received.headers().as_ref().is_some_and(|headers| headers.contains_key("BCC")) {
         return false;
     }
@@ -107,7 +110,7 @@ mod tests {
     const MESSAGE: MessageId = MessageId { publisher: ClientId(3), sequence: 417, attempt: 2 };
 
     #[test]
-    fn the_longest_name_has_room_in_the_shortest_body() {
+    fn the_longest_id_fits_in_the_shortest_body() {
         // The worst case: 1,000 machines, a publisher's maximum message count, and as many attempts.
         let message = MessageId { publisher: ClientId(999), sequence: 1_000_000_000, attempt: 1_000_000_000 };
         let (_, body) = encode_with_properties(message, BODY_BYTES_MIN);
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_names_its_message_at_any_size() {
+    fn message_id_round_trips_at_any_body_size() {
         for size in [0, BODY_BYTES_MIN, 1024] {
             assert_eq!(decode(&encode(MESSAGE, size)), Some(MESSAGE));
         }
@@ -135,16 +138,16 @@ mod tests {
     }
 
     #[test]
-    fn properties_must_arrive_as_they_were_sent_beside_what_the_broker_adds() {
+    fn properties_must_match_except_for_broker_headers() {
         let (sent, body) = encode_with_properties(MESSAGE, 128);
         assert_eq!(decode(&body), Some(MESSAGE));
         let mut headers = sent.headers().clone().expect("it has headers");
         headers.insert("x-delivery-count".into(), AMQPValue::LongLongInt(2));
-        assert!(has_its_properties(&body, &sent.clone().with_headers(headers.clone())));
+        assert!(has_expected_properties(&body, &sent.clone().with_headers(headers.clone())));
         headers.insert("sequence".into(), AMQPValue::LongLongInt(0));
-        assert!(!has_its_properties(&body, &sent.clone().with_headers(headers)));
-        assert!(!has_its_properties(&body, &sent.with_priority(9)));
-        assert!(!has_its_properties(&body, &persistent()));
-        assert!(has_its_properties(&encode(MESSAGE, 128), &persistent()));
+        assert!(!has_expected_properties(&body, &sent.clone().with_headers(headers)));
+        assert!(!has_expected_properties(&body, &sent.with_priority(9)));
+        assert!(!has_expected_properties(&body, &persistent()));
+        assert!(has_expected_properties(&encode(MESSAGE, 128), &persistent()));
     }
 }

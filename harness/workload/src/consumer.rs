@@ -14,26 +14,28 @@ use std::{
 };
 
 use ferret_history::{ChannelId, EventKind, MessageId, PublishOutcome, QueueId, Settle};
-use ferret_scenario::{Habits, Leave, OnCancel, Spread};
+use ferret_scenario::{ConsumerBehavior, DisconnectMode, OnCancel, Spread};
 use rand::RngExt;
 use rand_pcg::Pcg64;
 use warren_platform::Platform;
 
 use super::{
-    Floor, OpenChannel, PHASE_POLL, Phase, RECONNECT_PAUSE, Role, beside, body, delivery,
-    letters::is_poison,
+    ClientConfig, OpenChannel, PHASE_POLL, Phase, RECONNECT_DELAY, WorkloadState, body,
+    dead_letters::is_poison,
+    delivery,
     link::{Incoming, Link, LinkEvent, Route},
-    publisher::{Outstanding, Waiting},
+    publisher::{Outstanding, PendingPublish},
+    spawn_joinable,
 };
 
 /// The maximum time that an ack waits for its batch to fill.
 const ACK_DELAY_MAX: Duration = Duration::from_millis(100);
 /// The delay between a completed cancel and the next subscription.
-const CANCELLED_PAUSE: Duration = Duration::from_millis(100);
+const RESUBSCRIBE_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub struct ConsumerPlan {
-    pub role: Role,
+    pub role: ClientConfig,
     /// Deliveries count as settled when sent; the client never acks.
     pub no_ack: bool,
     /// The processing time, from a delivery to its ack, nack or reject.
@@ -44,7 +46,7 @@ pub struct ConsumerPlan {
     pub reject: f64,
     /// The fraction of messages that are poison: every consumer requeues them on every delivery.
     pub poison: f64,
-    pub habits: Habits,
+    pub habits: ConsumerBehavior,
     /// The latest time, from the start of the load, at which the consumer may disconnect silently. The broker needs
     /// time to detect this and requeue the messages before the run is checked.
     pub vanish_until: Duration,
@@ -61,25 +63,27 @@ pub struct ConsumerPlan {
 }
 
 /// Consumes until the drain begins. `unplug` silently drops all connections of the client's machine.
-pub async fn run<P: Platform>(platform: P, plan: ConsumerPlan, floor: Rc<Floor>, unplug: impl Fn()) {
-    let mut hop = 0;
+pub async fn run<P: Platform>(platform: P, plan: ConsumerPlan, workload: Rc<WorkloadState>, unplug: impl Fn()) {
+    let mut attempt = 0;
     let plan = Rc::new(plan);
-    while let Some((mut link, channel, node)) = plan.role.connect(&platform, &floor, &mut hop, Phase::Drain).await {
-        let siblings = plan.role.siblings(&platform, &floor, &link, node, plan.channels).await;
+    while let Some((mut link, channel, node)) =
+        plan.role.connect(&platform, &workload, &mut attempt, Phase::Drain).await
+    {
+        let siblings = plan.role.open_extra_channels(&platform, &workload, &link, node, plan.channels).await;
         let siblings: Vec<_> = siblings
             .into_iter()
             .map(|(mut link, channel)| {
-                let mut consumer = Consumer::new(&platform, &plan, &floor, channel);
+                let mut consumer = Consumer::new(&platform, &plan, &workload, channel);
                 // Only the first channel's consumer disconnects, which ends all channels of the connection.
-                consumer.leaves = None;
-                let open = OpenChannel::new(&floor, channel);
-                beside(&platform, async move { open.lost(consumer.consume(&mut link, &|| ()).await) })
+                consumer.disconnect_at = None;
+                let open = OpenChannel::new(&workload, channel);
+                spawn_joinable(&platform, async move { open.record_lost(consumer.consume(&mut link, &|| ()).await) })
             })
             .collect();
-        let open = OpenChannel::new(&floor, channel);
-        let reason = Consumer::new(&platform, &plan, &floor, channel).consume(&mut link, &unplug).await;
-        open.lost(reason);
-        if !is_over(&floor, &plan.role) {
+        let open = OpenChannel::new(&workload, channel);
+        let reason = Consumer::new(&platform, &plan, &workload, channel).consume(&mut link, &unplug).await;
+        open.record_lost(reason);
+        if !should_stop(&workload, &plan.role) {
             link.hang_up();
         }
         drop(link);
@@ -87,12 +91,12 @@ pub async fn run<P: Platform>(platform: P, plan: ConsumerPlan, floor: Rc<Floor>,
             // An error also means that the task has ended.
             let _ = sibling.await;
         }
-        platform.sleep(RECONNECT_PAUSE).await;
+        platform.sleep(RECONNECT_DELAY).await;
     }
 }
 
-fn is_over(floor: &Floor, role: &Role) -> bool {
-    floor.phase.get() >= Phase::Drain || floor.is_past(role.until)
+fn should_stop(workload: &WorkloadState, role: &ClientConfig) -> bool {
+    workload.phase.get() >= Phase::Drain || workload.is_past(role.until)
 }
 
 /// The subscription state of a consumer that periodically cancels and resubscribes.
@@ -101,50 +105,50 @@ enum State {
     Consuming,
     Cancelling,
     /// The consumer is cancelled, and resubscribes at this time.
-    Resting(Duration),
+    Cancelled(Duration),
 }
 
 struct Consumer<P: Platform> {
     platform: P,
     plan: Rc<ConsumerPlan>,
-    floor: Rc<Floor>,
+    workload: Rc<WorkloadState>,
     channel: ChannelId,
-    chance: Pcg64,
+    rng: Pcg64,
     /// Deliveries being processed, as (finish time, tag, settle), sorted by finish time.
     work: VecDeque<(Duration, u64, Settle)>,
     /// Processed deliveries that await a batched ack, as (count, last tag, start time of the batch).
-    done: Option<(u32, u64, Duration)>,
+    ack_batch: Option<(u32, u64, Duration)>,
     /// The tags of settles whose commit is not answered yet.
     committing: VecDeque<u64>,
     /// Forwarded publishes that await an outcome. `source_tags` maps their tags to the original delivery tags.
     published: Outstanding,
-    made_of: BTreeMap<u64, u64>,
+    source_tags: BTreeMap<u64, u64>,
     state: State,
     /// When the consumer next cancels its subscription.
-    cancels: Option<Duration>,
-    leaves: Option<Duration>,
+    cancel_at: Option<Duration>,
+    disconnect_at: Option<Duration>,
 }
 
 impl<P: Platform> Consumer<P> {
-    fn new(platform: &P, plan: &Rc<ConsumerPlan>, floor: &Rc<Floor>, channel: ChannelId) -> Self {
-        let mut chance = Pcg64::new(u128::from(platform.random()), 0);
+    fn new(platform: &P, plan: &Rc<ConsumerPlan>, workload: &Rc<WorkloadState>, channel: ChannelId) -> Self {
+        let mut rng = Pcg64::new(u128::from(platform.random()), 0);
         let now = platform.now();
-        let mut next = |every: Option<Spread<Duration>>| every.map(|every| now + every.draw(&mut chance));
-        let (cancels, leaves) = (next(plan.habits.cancel_every), next(plan.habits.leave_every));
+        let mut next = |every: Option<Spread<Duration>>| every.map(|every| now + every.draw(&mut rng));
+        let (cancel_at, disconnect_at) = (next(plan.habits.cancel_every), next(plan.habits.leave_every));
         Self {
             platform: platform.clone(),
             plan: Rc::clone(plan),
-            floor: Rc::clone(floor),
+            workload: Rc::clone(workload),
             channel,
-            chance,
+            rng,
             work: VecDeque::new(),
-            done: None,
+            ack_batch: None,
             committing: VecDeque::new(),
-            published: Outstanding::new(floor),
-            made_of: BTreeMap::new(),
+            published: Outstanding::new(workload),
+            source_tags: BTreeMap::new(),
             state: State::Consuming,
-            cancels,
-            leaves,
+            cancel_at,
+            disconnect_at,
         }
     }
 
@@ -152,66 +156,66 @@ impl<P: Platform> Consumer<P> {
     async fn consume(mut self, link: &mut Link, unplug: &impl Fn()) -> String {
         let priority = self.plan.habits.priority;
         if priority != 0 {
-            self.floor.recorder.record(EventKind::ConsumerPriority { channel: self.channel, priority });
+            self.workload.recorder.record(EventKind::ConsumerPriority { channel: self.channel, priority });
             link.set_consumer_priority(priority);
         }
-        let (platform, plan, floor) = (self.platform.clone(), Rc::clone(&self.plan), Rc::clone(&self.floor));
+        let (platform, plan, workload) = (self.platform.clone(), Rc::clone(&self.plan), Rc::clone(&self.workload));
         let channel = self.channel;
         let role = &plan.role;
-        self.subscribe_too(link);
+        self.subscribe_extra_queues(link);
         self.subscribe(link);
         loop {
             let now = platform.now();
-            self.settle_what_is_due(link, now);
-            if is_over(&floor, role) {
-                self.ack_done(link);
+            self.send_due_settles(link, now);
+            if should_stop(&workload, role) {
+                self.flush_acks(link);
                 link.close().await;
                 return "done consuming".into();
             }
-            let loading = floor.phase.get() == Phase::Load;
-            if loading && self.leaves.is_some_and(|leaves| leaves <= now) {
-                return self.leave(link, unplug).await;
+            let loading = workload.phase.get() == Phase::Load;
+            if loading && self.disconnect_at.is_some_and(|disconnect_at| disconnect_at <= now) {
+                return self.disconnect(link, unplug).await;
             }
             if self.published.oldest().is_some_and(|since| now - since > plan.timeout) {
                 return format!("no outcome within {:?}", plan.timeout);
             }
-            self.cancel_or_return(link, now);
+            self.cancel_or_resubscribe(link, now);
             tokio::select! {
                 biased;
                 event = link.next() => match event {
                     LinkEvent::Delivered(incoming) => {
                         let (queue, delivery) = (self.queue_of(incoming.consumer), delivery(&incoming));
-                        floor.recorder.record(EventKind::Deliver { channel, queue, delivery });
-                        floor.note_letter(channel, &incoming);
+                        workload.recorder.record(EventKind::Deliver { channel, queue, delivery });
+                        workload.record_dead_letter(channel, &incoming);
                         match &plan.forward {
                             Some((queue, route)) => self.forward(link, *queue, route, &incoming, now),
-                            None if !plan.no_ack => self.work_on(&incoming, delivery.message, now),
+                            None if !plan.no_ack => self.schedule_settle(&incoming, delivery.message, now),
                             None => {}
                         }
                     }
-                    LinkEvent::Outcome { tag, outcome } => self.forwarded(link, tag, outcome),
-                    LinkEvent::Returned(body) => self.published.returned(body::decode(&body)),
+                    LinkEvent::Outcome { tag, outcome } => self.on_forward_outcome(link, tag, outcome),
+                    LinkEvent::Returned(body) => self.published.mark_returned(body::decode(&body)),
                     LinkEvent::Consuming(consumer) => {
-                        floor.recorder.record(EventKind::Subscribed { channel, queue: self.queue_of(consumer) });
+                        workload.recorder.record(EventKind::Subscribed { channel, queue: self.queue_of(consumer) });
                     }
                     LinkEvent::Cancelled(consumer) => {
-                        floor.recorder.record(EventKind::Unsubscribed { channel, queue: self.queue_of(consumer) });
+                        workload.recorder.record(EventKind::Unsubscribed { channel, queue: self.queue_of(consumer) });
                         if consumer == 0 {
                             if self.state == State::Cancelling {
-                                self.give_back(link);
+                                self.requeue_unsettled(link);
                             }
-                            self.state = State::Resting(platform.now() + CANCELLED_PAUSE);
+                            self.state = State::Cancelled(platform.now() + RESUBSCRIBE_DELAY);
                         }
                     }
                     LinkEvent::Committed => {
                         if let Some(tag) = self.committing.pop_front() {
-                            floor.recorder.record(EventKind::SettleCommitted { channel, tag });
+                            workload.recorder.record(EventKind::SettleCommitted { channel, tag });
                         }
                     }
                     LinkEvent::Closed(reason) => return reason,
                     _ => {}
                 },
-                () = platform.sleep(self.pause(now)) => {}
+                () = platform.sleep(self.time_until_next_action(now)) => {}
             }
         }
     }
@@ -223,22 +227,22 @@ impl<P: Platform> Consumer<P> {
     }
 
     /// Subscribes to the plan's additional queues.
-    fn subscribe_too(&mut self, link: &mut Link) {
+    fn subscribe_extra_queues(&mut self, link: &mut Link) {
         let ConsumerPlan { also, role, .. } = &*self.plan;
         let (channel, prefetch) = (self.channel, role.setup.prefetch);
         if !also.is_empty() {
-            self.floor.recorder.record(EventKind::SharedPrefetch { channel, prefetch });
+            self.workload.recorder.record(EventKind::SharedPrefetch { channel, prefetch });
         }
         for (number, (queue, name)) in (1..).zip(also) {
             let subscribe = EventKind::Subscribe { channel, queue: *queue, prefetch: 0, no_ack: false };
-            self.floor.recorder.record(subscribe);
+            self.workload.recorder.record(subscribe);
             link.consume_too(number, name);
         }
     }
 
     fn subscribe(&mut self, link: &mut Link) {
         let role = &self.plan.role;
-        self.floor.recorder.record(EventKind::Subscribe {
+        self.workload.recorder.record(EventKind::Subscribe {
             channel: self.channel,
             queue: role.queue,
             prefetch: if role.setup.shares_prefetch { 0 } else { role.setup.prefetch },
@@ -249,22 +253,22 @@ impl<P: Platform> Consumer<P> {
     }
 
     /// Returns how long to sleep until the next settle, disconnect or phase check.
-    fn pause(&self, now: Duration) -> Duration {
+    fn time_until_next_action(&self, now: Duration) -> Duration {
         let work = self.work.front().map(|(until, ..)| *until);
-        let ack = self.done.map(|(_, _, since)| since + ACK_DELAY_MAX);
-        let leaves = self.leaves.filter(|_| self.floor.phase.get() == Phase::Load);
-        let due = work.into_iter().chain(ack).chain(leaves).min();
+        let ack = self.ack_batch.map(|(_, _, since)| since + ACK_DELAY_MAX);
+        let disconnect_at = self.disconnect_at.filter(|_| self.workload.phase.get() == Phase::Load);
+        let due = work.into_iter().chain(ack).chain(disconnect_at).min();
         due.map_or(PHASE_POLL, |due| due.saturating_sub(now).min(PHASE_POLL))
     }
 
-    fn work_on(&mut self, incoming: &Incoming, message: Option<MessageId>, now: Duration) {
+    fn schedule_settle(&mut self, incoming: &Incoming, message: Option<MessageId>, now: Duration) {
         let ConsumerPlan { requeue, reject, poison, .. } = *self.plan;
         let poison = message.is_some_and(|message| is_poison(message, poison));
-        let back = !incoming.redelivered && self.chance.random_bool(requeue);
-        let refused = reject > 0.0 && !incoming.redelivered && self.chance.random_bool(reject);
+        let requeues = !incoming.redelivered && self.rng.random_bool(requeue);
+        let refused = reject > 0.0 && !incoming.redelivered && self.rng.random_bool(reject);
         let settle = if poison {
             Settle::Reject { requeue: true }
-        } else if back {
+        } else if requeues {
             Settle::Nack { requeue: true, multiple: false }
         } else if refused && self.plan.habits.nacks {
             Settle::Nack { requeue: false, multiple: false }
@@ -273,60 +277,60 @@ impl<P: Platform> Consumer<P> {
         } else {
             Settle::Ack { multiple: false }
         };
-        let after = self.plan.work.draw(&mut self.chance);
+        let after = self.plan.work.draw(&mut self.rng);
         let before = self.work.back().filter(|_| !self.plan.habits.any_order);
         let until = before.map_or(now + after, |(last, ..)| (now + after).max(*last));
         self.work.insert(self.work.partition_point(|(other, ..)| *other <= until), (until, incoming.tag, settle));
     }
 
-    fn settle_what_is_due(&mut self, link: &mut Link, now: Duration) {
+    fn send_due_settles(&mut self, link: &mut Link, now: Duration) {
         while self.work.front().is_some_and(|(until, ..)| *until <= now) {
             let (_, tag, settle) = self.work.pop_front().expect("the queue is not empty");
             let waits = self.plan.habits.ack_every > 1 && settle == (Settle::Ack { multiple: false });
             if !waits {
-                self.ack_done(link);
+                self.flush_acks(link);
                 self.settle(link, tag, settle);
                 continue;
             }
-            let (count, _, since) = self.done.unwrap_or((0, tag, now));
-            self.done = Some((count + 1, tag, since));
+            let (count, _, since) = self.ack_batch.unwrap_or((0, tag, now));
+            self.ack_batch = Some((count + 1, tag, since));
             if count + 1 == self.plan.habits.ack_every {
-                self.ack_done(link);
+                self.flush_acks(link);
             }
         }
-        if self.done.is_some_and(|(_, _, since)| since + ACK_DELAY_MAX <= now) {
-            self.ack_done(link);
+        if self.ack_batch.is_some_and(|(_, _, since)| since + ACK_DELAY_MAX <= now) {
+            self.flush_acks(link);
         }
     }
 
     /// Acks the current batch with a single ack. Deliveries finish in tag order, so `multiple` covers no unfinished
     /// delivery.
-    fn ack_done(&mut self, link: &mut Link) {
-        if let Some((count, tag, _)) = self.done.take() {
+    fn flush_acks(&mut self, link: &mut Link) {
+        if let Some((count, tag, _)) = self.ack_batch.take() {
             self.settle(link, tag, Settle::Ack { multiple: count > 1 });
         }
     }
 
     /// Requeues the unfinished deliveries after a cancel, unless the consumer is configured to finish them. No more
     /// deliveries can be in flight at this point.
-    fn give_back(&mut self, link: &mut Link) {
+    fn requeue_unsettled(&mut self, link: &mut Link) {
         let how = self.plan.habits.on_cancel;
         let Some(tag) = self.work.iter().map(|(_, tag, _)| *tag).max().filter(|_| how != OnCancel::Finish) else {
             return;
         };
-        self.ack_done(link);
+        self.flush_acks(link);
         self.work.clear();
         let all = Settle::Nack { requeue: true, multiple: true };
         if how == OnCancel::Nack {
             return self.settle(link, tag, all);
         }
-        self.floor.recorder.record(EventKind::Settle { channel: self.channel, tag, settle: all });
+        self.workload.recorder.record(EventKind::Settle { channel: self.channel, tag, settle: all });
         link.recover();
     }
 
     fn settle(&mut self, link: &mut Link, tag: u64, settle: Settle) {
         self.committing.extend(self.plan.habits.transactions.then_some(tag));
-        self.floor.recorder.record(EventKind::Settle { channel: self.channel, tag, settle });
+        self.workload.recorder.record(EventKind::Settle { channel: self.channel, tag, settle });
         link.settle(tag, settle);
     }
 
@@ -335,17 +339,17 @@ impl<P: Platform> Consumer<P> {
         let sequence = self.plan.sequence_last.get() + 1;
         self.plan.sequence_last.set(sequence);
         let message = MessageId { publisher: self.plan.role.client, sequence, attempt: 1 };
-        self.floor.recorder.record(EventKind::Publish { message, queue, channel: self.channel });
+        self.workload.recorder.record(EventKind::Publish { message, queue, channel: self.channel });
         let (properties, body) = body::encode_with_properties(message, incoming.body.len());
         let tag = link.publish(route, properties, body);
-        self.published.insert(tag, Waiting::new(message, now));
-        self.made_of.insert(tag, incoming.tag);
+        self.published.insert(tag, PendingPublish::new(message, now));
+        self.source_tags.insert(tag, incoming.tag);
     }
 
     /// Acks the original delivery if the forwarded publish was confirmed, and requeues it otherwise.
-    fn forwarded(&mut self, link: &mut Link, tag: u64, outcome: PublishOutcome) {
-        let Some(outcome) = self.published.answered(tag, outcome, self.channel) else { return };
-        let Some(delivery) = self.made_of.remove(&tag) else { return };
+    fn on_forward_outcome(&mut self, link: &mut Link, tag: u64, outcome: PublishOutcome) {
+        let Some(outcome) = self.published.record_outcome(tag, outcome, self.channel) else { return };
+        let Some(delivery) = self.source_tags.remove(&tag) else { return };
         let settle = match outcome {
             PublishOutcome::Confirmed => Settle::Ack { multiple: false },
             _ => Settle::Nack { requeue: true, multiple: false },
@@ -354,38 +358,38 @@ impl<P: Platform> Consumer<P> {
     }
 
     /// Cancels the subscription when a cancel is due, or resubscribes once the delay after a cancel has passed.
-    fn cancel_or_return(&mut self, link: &mut Link, now: Duration) {
-        match (self.state, self.cancels) {
-            (State::Consuming, Some(cancels)) if cancels <= now && self.floor.phase.get() == Phase::Load => {
+    fn cancel_or_resubscribe(&mut self, link: &mut Link, now: Duration) {
+        match (self.state, self.cancel_at) {
+            (State::Consuming, Some(cancel_at)) if cancel_at <= now && self.workload.phase.get() == Phase::Load => {
                 let queue = self.plan.role.queue;
-                self.floor.recorder.record(EventKind::Cancel { channel: self.channel, queue });
+                self.workload.recorder.record(EventKind::Cancel { channel: self.channel, queue });
                 link.cancel();
                 self.state = State::Cancelling;
                 let every = self.plan.habits.cancel_every.expect("a cancel is scheduled only if `cancel_every` is set");
-                self.cancels = Some(now + every.draw(&mut self.chance));
+                self.cancel_at = Some(now + every.draw(&mut self.rng));
             }
-            (State::Resting(until), Some(_)) if until <= now => self.subscribe(link),
+            (State::Cancelled(until), Some(_)) if until <= now => self.subscribe(link),
             _ => {}
         }
     }
 
-    async fn leave(&mut self, link: &mut Link, unplug: &impl Fn()) -> String {
-        let in_time = !self.floor.is_past(Some(self.plan.vanish_until));
+    async fn disconnect(&mut self, link: &mut Link, unplug: &impl Fn()) -> String {
+        let in_time = !self.workload.is_past(Some(self.plan.vanish_until));
         let vanishes = match self.plan.habits.leave {
-            Leave::Close => false,
-            Leave::Vanish => true,
-            Leave::Either => self.chance.random_bool(0.5),
+            DisconnectMode::Close => false,
+            DisconnectMode::Vanish => true,
+            DisconnectMode::Either => self.rng.random_bool(0.5),
         };
         if vanishes && in_time {
             unplug();
             return "its cable was pulled".into();
         }
         let held = mem::take(&mut self.work).into_iter().map(|(_, tag, _)| tag).max();
-        if let Some(tag) = held.or(self.done.take().map(|(_, tag, _)| tag)) {
+        if let Some(tag) = held.or(self.ack_batch.take().map(|(_, tag, _)| tag)) {
             self.settle(link, tag, Settle::Ack { multiple: true });
         }
         if link.close().await {
-            self.floor.recorder.record(EventKind::ClosedInOrder { channel: self.channel });
+            self.workload.recorder.record(EventKind::ClosedInOrder { channel: self.channel });
         }
         "left".into()
     }

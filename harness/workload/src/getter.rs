@@ -6,13 +6,13 @@ use ferret_history::{ChannelId, EventKind, Settle};
 use warren_platform::Platform;
 
 use super::{
-    Floor, OpenChannel, PHASE_POLL, Phase, RECONNECT_PAUSE, Role, delivery,
+    ClientConfig, OpenChannel, PHASE_POLL, Phase, RECONNECT_DELAY, WorkloadState, delivery,
     link::{Link, LinkEvent},
 };
 
 #[derive(Clone)]
 pub struct GetterPlan {
-    pub role: Role,
+    pub role: ClientConfig,
     /// Whether to use auto-ack mode, in which a message is settled as soon as the broker sends it.
     pub no_ack: bool,
     /// Time from one get to the next; a slow answer delays the next one.
@@ -22,55 +22,55 @@ pub struct GetterPlan {
 }
 
 /// Polls until the drain begins.
-pub async fn run<P: Platform>(platform: P, plan: GetterPlan, floor: Rc<Floor>) {
-    let mut hop = 0;
-    while let Some((mut link, channel, _)) = plan.role.connect(&platform, &floor, &mut hop, Phase::Drain).await {
-        let open = OpenChannel::new(&floor, channel);
-        let reason = poll_over(&platform, &plan, &floor, &mut link, channel).await;
-        open.lost(reason);
+pub async fn run<P: Platform>(platform: P, plan: GetterPlan, workload: Rc<WorkloadState>) {
+    let mut attempt = 0;
+    while let Some((mut link, channel, _)) = plan.role.connect(&platform, &workload, &mut attempt, Phase::Drain).await {
+        let open = OpenChannel::new(&workload, channel);
+        let reason = poll_channel(&platform, &plan, &workload, &mut link, channel).await;
+        open.record_lost(reason);
         drop(link);
-        platform.sleep(RECONNECT_PAUSE).await;
+        platform.sleep(RECONNECT_DELAY).await;
     }
 }
 
-async fn poll_over<P: Platform>(
+async fn poll_channel<P: Platform>(
     platform: &P,
     plan: &GetterPlan,
-    floor: &Floor,
+    workload: &WorkloadState,
     link: &mut Link,
     channel: ChannelId,
 ) -> String {
     let queue = plan.role.queue;
     let mut due = platform.now();
-    let mut asked: Option<Duration> = None;
+    let mut requested_at: Option<Duration> = None;
     loop {
         let now = platform.now();
-        match asked {
-            None if floor.phase.get() >= Phase::Drain || floor.is_past(plan.role.until) => {
+        match requested_at {
+            None if workload.phase.get() >= Phase::Drain || workload.is_past(plan.role.until) => {
                 link.close().await;
                 return "done polling".into();
             }
             None if due <= now => {
-                floor.recorder.record(EventKind::Get { channel, queue, no_ack: plan.no_ack });
+                workload.recorder.record(EventKind::Get { channel, queue, no_ack: plan.no_ack });
                 link.get(&plan.role.setup.queue, plan.no_ack);
-                asked = Some(now);
+                requested_at = Some(now);
                 due = now + plan.interval;
             }
             Some(since) if now - since > plan.timeout => return format!("no answer within {:?}", plan.timeout),
             _ => {}
         }
-        let pause = if asked.is_some() { PHASE_POLL } else { due.saturating_sub(now).min(PHASE_POLL) };
+        let pause = if requested_at.is_some() { PHASE_POLL } else { due.saturating_sub(now).min(PHASE_POLL) };
         tokio::select! {
             biased;
             event = link.next() => match event {
                 LinkEvent::Got(got) => {
-                    asked = None;
+                    requested_at = None;
                     let delivery = got.as_ref().map(delivery);
-                    floor.recorder.record(EventKind::GetReply { channel, queue, delivery });
-                    got.iter().for_each(|incoming| floor.note_letter(channel, incoming));
+                    workload.recorder.record(EventKind::GetReply { channel, queue, delivery });
+                    got.iter().for_each(|incoming| workload.record_dead_letter(channel, incoming));
                     if let Some(incoming) = got.filter(|_| !plan.no_ack) {
                         let settle = Settle::Ack { multiple: false };
-                        floor.recorder.record(EventKind::Settle { channel, tag: incoming.tag, settle });
+                        workload.recorder.record(EventKind::Settle { channel, tag: incoming.tag, settle });
                         link.settle(incoming.tag, settle);
                     }
                 }

@@ -147,11 +147,11 @@ impl<P: Platform> Worker<P> {
         while let Some(command) = commands.recv().await {
             let last = matches!(command, Command::Close);
             if let Err(error) = self.execute(command).await {
-                self.tell(LinkEvent::Closed(error.to_string()));
+                self.emit(LinkEvent::Closed(error.to_string()));
                 return;
             }
             if last {
-                self.tell(LinkEvent::Closed("closed".into()));
+                self.emit(LinkEvent::Closed("closed".into()));
                 return;
             }
         }
@@ -183,7 +183,7 @@ impl<P: Platform> Worker<P> {
             }
             Command::Get { queue, no_ack } => {
                 let got = self.channel.basic_get(queue.into(), BasicGetOptions { no_ack }).await?;
-                self.tell(LinkEvent::Got(got.map(|got| incoming(got.delivery))));
+                self.emit(LinkEvent::Got(got.map(|got| incoming(got.delivery))));
             }
             Command::Settle { tag, settle } => match settle {
                 Settle::Ack { multiple } => self.channel.basic_ack(tag, BasicAckOptions { multiple }).await?,
@@ -197,7 +197,7 @@ impl<P: Platform> Worker<P> {
         Ok(())
     }
 
-    fn tell(&self, event: LinkEvent) {
+    fn emit(&self, event: LinkEvent) {
         let _ = self.sink.send(event);
     }
 }

@@ -5,18 +5,19 @@
 
 pub mod admin;
 pub mod body;
-pub mod conduct;
+mod compat;
 pub mod consumer;
+pub mod dead_letters;
 pub mod drain;
 pub mod getter;
 pub mod lapin;
 pub mod lapin_link;
-pub mod letters;
 pub mod link;
 pub mod lock;
 pub mod native;
 pub mod policies;
 pub mod publisher;
+pub mod publisher_faults;
 pub mod subscriber;
 
 use std::{cell::Cell, rc::Rc, time::Duration};
@@ -29,9 +30,11 @@ use tokio::sync::oneshot;
 use warren_platform::{NodeId, Platform};
 
 use self::link::{Link, LinkEvent, LinkSetup};
+#[doc(hidden)]
+pub use crate::compat::root::*;
 
 /// How long a client waits before it connects to the next node.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 /// If a channel does not open within this time, the client drops the connection.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a client checks whether the run's phase has changed.
@@ -49,7 +52,7 @@ pub enum Phase {
 }
 
 /// The state shared by all workload clients.
-pub struct Floor {
+pub struct WorkloadState {
     pub recorder: Rc<Recorder>,
     pub phase: Cell<Phase>,
     /// The number of clients, such as publishers and the drain, that have unfinished work.
@@ -62,30 +65,30 @@ pub struct Floor {
     pub records_changes: bool,
 }
 
-impl Floor {
+impl WorkloadState {
     /// Returns whether the load has been running for at least `until`. Returns `false` for `None`.
     fn is_past(&self, until: Option<Duration>) -> bool {
-        until.is_some_and(|until| self.load_began.get().is_some() && self.load_lasts() >= until)
+        until.is_some_and(|until| self.load_began.get().is_some() && self.load_elapsed() >= until)
     }
 
     /// Returns the time since the load started, or zero before then.
-    fn load_lasts(&self) -> Duration {
+    fn load_elapsed(&self) -> Duration {
         let began = self.load_began.get();
         began.map_or(Duration::ZERO, |began| Duration::from_nanos(self.recorder.now().0.saturating_sub(began.0)))
     }
 }
 
 /// Counts a client in [`WorkloadState::busy`] until it is dropped, at the latest when the client's process ends.
-struct Busy(Rc<Floor>);
+struct BusyGuard(Rc<WorkloadState>);
 
-impl Busy {
-    fn new(floor: &Rc<Floor>) -> Self {
-        floor.busy.set(floor.busy.get() + 1);
-        Self(Rc::clone(floor))
+impl BusyGuard {
+    fn new(workload: &Rc<WorkloadState>) -> Self {
+        workload.busy.set(workload.busy.get() + 1);
+        Self(Rc::clone(workload))
     }
 }
 
-impl Drop for Busy {
+impl Drop for BusyGuard {
     fn drop(&mut self) {
         self.0.busy.set(self.0.busy.get() - 1);
     }
@@ -93,7 +96,7 @@ impl Drop for Busy {
 
 /// A client's identity, queue and connection settings.
 #[derive(Clone)]
-pub struct Role {
+pub struct ClientConfig {
     pub client: ClientId,
     pub queue: QueueId,
     pub setup: LinkSetup,
@@ -107,77 +110,77 @@ pub struct Role {
     pub choose: Rc<dyn Fn(usize) -> (NodeId, String)>,
 }
 
-impl Role {
+impl ClientConfig {
     /// Tries one node after another until a connection succeeds. Returns `None` once the run reaches phase `until`.
     async fn connect<P: Platform>(
         &self,
         platform: &P,
-        floor: &Floor,
-        hop: &mut usize,
+        workload: &WorkloadState,
+        attempt: &mut usize,
         until: Phase,
     ) -> Option<(Link, ChannelId, NodeId)> {
-        while floor.phase.get() < until && !floor.is_past(self.until) {
-            if self.relies && !floor.prepared.get() {
+        while workload.phase.get() < until && !workload.is_past(self.until) {
+            if self.relies && !workload.prepared.get() {
                 platform.sleep(PHASE_POLL).await;
                 continue;
             }
-            let (node, address) = (self.choose)(*hop);
-            *hop += 1;
-            match self.open(platform, floor, &address).await {
-                Ok(link) => return Some((link, floor.recorder.channel_opened(self.client, node), node)),
+            let (node, address) = (self.choose)(*attempt);
+            *attempt += 1;
+            match self.open(platform, workload, &address).await {
+                Ok(link) => return Some((link, workload.recorder.channel_opened(self.client, node), node)),
                 Err(reason) => {
                     tracing::debug!(client = self.client.0, node = node.0, reason, "could not connect");
-                    platform.sleep(RECONNECT_PAUSE).await;
+                    platform.sleep(RECONNECT_DELAY).await;
                 }
             }
         }
         None
     }
 
-    async fn open<P: Platform>(&self, platform: &P, floor: &Floor, address: &str) -> Result<Link, String> {
-        let declaring = self.declaring(floor);
+    async fn open<P: Platform>(&self, platform: &P, workload: &WorkloadState, address: &str) -> Result<Link, String> {
+        let declaring = self.record_declare_request(workload);
         let link = Link::open(self.kind, platform, address, &self.setup).await;
-        declared(floor, declaring, link.is_ok());
+        record_declare_outcome(workload, declaring, link.is_ok());
         link
     }
 
     /// Records that the client is about to declare its queue. Returns `None` if it declares no queue or changes are not
     /// recorded.
-    fn declaring(&self, floor: &Floor) -> Option<ChangeId> {
+    fn record_declare_request(&self, workload: &WorkloadState) -> Option<ChangeId> {
         let change = Change::DeclareQueue { queue: self.queue };
-        (floor.records_changes && self.setup.declare).then(|| floor.recorder.change_asked(self.client, change))
+        (workload.records_changes && self.setup.declare).then(|| workload.recorder.change_asked(self.client, change))
     }
 }
 
-impl Role {
+impl ClientConfig {
     /// Opens more channels on `link`'s connection, one at a time, until there are `count` including the first.
-    async fn siblings<P: Platform>(
+    async fn open_extra_channels<P: Platform>(
         &self,
         platform: &P,
-        floor: &Floor,
+        workload: &WorkloadState,
         link: &Link,
         node: NodeId,
         count: u32,
     ) -> Vec<(Link, ChannelId)> {
         let mut siblings = Vec::new();
         for _ in 1..count {
-            let declaring = self.declaring(floor);
+            let declaring = self.record_declare_request(workload);
             let mut sibling = link.sibling(&self.setup);
-            let ready = reopened(platform, &mut sibling).await;
-            declared(floor, declaring, ready);
+            let ready = wait_for_channel(platform, &mut sibling).await;
+            record_declare_outcome(workload, declaring, ready);
             if !ready {
                 break;
             }
-            siblings.push((sibling, floor.recorder.channel_reopened(self.client, node)));
+            siblings.push((sibling, workload.recorder.channel_reopened(self.client, node)));
         }
         siblings
     }
 }
 
 /// Waits for a requested channel to open. Returns `false` on timeout or if the connection closes.
-async fn reopened<P: Platform>(platform: &P, link: &mut Link) -> bool {
-    let late = platform.sleep(REOPEN_TIMEOUT);
-    tokio::pin!(late);
+async fn wait_for_channel<P: Platform>(platform: &P, link: &mut Link) -> bool {
+    let timeout = platform.sleep(REOPEN_TIMEOUT);
+    tokio::pin!(timeout);
     loop {
         tokio::select! {
             biased;
@@ -186,13 +189,13 @@ async fn reopened<P: Platform>(platform: &P, link: &mut Link) -> bool {
                 LinkEvent::Closed(_) => return false,
                 _ => {}
             },
-            () = &mut late => return false,
+            () = &mut timeout => return false,
         }
     }
 }
 
 /// Spawns `task`, and returns a receiver that completes when the task ends.
-fn beside<P: Platform>(platform: &P, task: impl Future<Output = ()> + 'static) -> oneshot::Receiver<()> {
+fn spawn_joinable<P: Platform>(platform: &P, task: impl Future<Output = ()> + 'static) -> oneshot::Receiver<()> {
     let (done, end) = oneshot::channel();
     platform.spawn("client channel", async move {
         task.await;
@@ -203,28 +206,28 @@ fn beside<P: Platform>(platform: &P, task: impl Future<Output = ()> + 'static) -
 }
 
 /// Records the outcome of a queue declaration: done, or otherwise unknown.
-fn declared(floor: &Floor, declaring: Option<ChangeId>, done: bool) {
+fn record_declare_outcome(workload: &WorkloadState, declaring: Option<ChangeId>, done: bool) {
     if let Some(id) = declaring {
         let outcome = if done { ChangeOutcome::Done } else { ChangeOutcome::Unknown };
-        floor.recorder.record(EventKind::ChangeAnswered { id, outcome });
+        workload.recorder.record(EventKind::ChangeAnswered { id, outcome });
     }
 }
 
 /// A guard that records the end of a channel, either through [`Self::record_lost`] or on drop if the client crashes.
 struct OpenChannel {
-    floor: Rc<Floor>,
+    workload: Rc<WorkloadState>,
     id: ChannelId,
     is_lost: bool,
 }
 
 impl OpenChannel {
-    fn new(floor: &Rc<Floor>, id: ChannelId) -> Self {
-        Self { floor: Rc::clone(floor), id, is_lost: false }
+    fn new(workload: &Rc<WorkloadState>, id: ChannelId) -> Self {
+        Self { workload: Rc::clone(workload), id, is_lost: false }
     }
 
-    fn lost(mut self, reason: String) {
+    fn record_lost(mut self, reason: String) {
         self.is_lost = true;
-        self.floor.recorder.record(EventKind::ChannelLost { channel: self.id, reason });
+        self.workload.recorder.record(EventKind::ChannelLost { channel: self.id, reason });
     }
 }
 
@@ -232,7 +235,7 @@ impl Drop for OpenChannel {
     fn drop(&mut self) {
         if !self.is_lost {
             let reason = "the client crashed".into();
-            self.floor.recorder.record(EventKind::ChannelLost { channel: self.id, reason });
+            self.workload.recorder.record(EventKind::ChannelLost { channel: self.id, reason });
         }
     }
 }
@@ -241,7 +244,7 @@ impl Drop for OpenChannel {
 fn delivery(incoming: &link::Incoming) -> Delivery {
     Delivery {
         message: body::decode(&incoming.body)
-            .filter(|_| body::has_its_properties(&incoming.body, &incoming.properties)),
+            .filter(|_| body::has_expected_properties(&incoming.body, &incoming.properties)),
         redelivered: incoming.redelivered,
         delivery_count: incoming.delivery_count,
         tag: incoming.tag,

@@ -8,20 +8,20 @@
 use std::{rc::Rc, time::Duration};
 
 use ferret_history::{ChannelId, EventKind, MessageId, PublishOutcome, Settle};
-use ferret_scenario::{Spread, Take};
+use ferret_scenario::{AcquireMode, Spread};
 use rand::RngExt;
 use rand_pcg::Pcg64;
 use warren_platform::Platform;
 
 use super::{
-    Floor, OpenChannel, PHASE_POLL, Phase, RECONNECT_PAUSE, Role, body, delivery,
+    ClientConfig, OpenChannel, PHASE_POLL, Phase, RECONNECT_DELAY, WorkloadState, body, delivery,
     link::{Incoming, Link, LinkEvent, Route},
 };
 
 #[derive(Clone)]
 pub struct LockerPlan {
-    pub role: Role,
-    pub take: Take,
+    pub role: ClientConfig,
+    pub take: AcquireMode,
     /// How long the client holds the lock.
     pub hold: Spread<Duration>,
     /// The delay before the next get, after an empty reply or after releasing the lock.
@@ -34,12 +34,14 @@ pub struct LockerPlan {
 const LOCK_BYTES: usize = 80;
 
 /// Publishes the lock message once and records the outcome.
-pub async fn seed<P: Platform>(platform: P, role: Role, floor: Rc<Floor>) {
-    let mut hop = 0;
-    let Some((mut link, channel, _)) = role.connect(&platform, &floor, &mut hop, Phase::Settle).await else { return };
-    let open = OpenChannel::new(&floor, channel);
+pub async fn seed<P: Platform>(platform: P, role: ClientConfig, workload: Rc<WorkloadState>) {
+    let mut attempt = 0;
+    let Some((mut link, channel, _)) = role.connect(&platform, &workload, &mut attempt, Phase::Settle).await else {
+        return;
+    };
+    let open = OpenChannel::new(&workload, channel);
     let message = MessageId { publisher: role.client, sequence: 1, attempt: 1 };
-    floor.recorder.record(EventKind::Publish { message, queue: role.queue, channel });
+    workload.recorder.record(EventKind::Publish { message, queue: role.queue, channel });
     link.publish(&Route::to(&role.setup.queue), body::persistent(), body::encode(message, LOCK_BYTES));
     let (outcome, reason) = loop {
         match link.next().await {
@@ -48,24 +50,25 @@ pub async fn seed<P: Platform>(platform: P, role: Role, floor: Rc<Floor>) {
             _ => {}
         }
     };
-    floor.recorder.record(EventKind::PublishOutcome { message, outcome });
+    workload.recorder.record(EventKind::PublishOutcome { message, outcome });
     if reason.is_none() {
         link.close().await;
     }
-    open.lost(reason.unwrap_or_else(|| "the lock is in its queue".into()));
+    open.record_lost(reason.unwrap_or_else(|| "the lock is in its queue".into()));
 }
 
 /// Acquires and releases the lock repeatedly until the load ends.
-pub async fn run<P: Platform>(platform: P, plan: LockerPlan, floor: Rc<Floor>) {
-    let mut hop = 0;
-    while let Some((mut link, channel, _)) = plan.role.connect(&platform, &floor, &mut hop, Phase::Settle).await {
-        let open = OpenChannel::new(&floor, channel);
-        let chance = Pcg64::new(u128::from(platform.random()), 0);
-        let locker = Locker { platform: &platform, plan: &plan, floor: &floor, channel, chance };
+pub async fn run<P: Platform>(platform: P, plan: LockerPlan, workload: Rc<WorkloadState>) {
+    let mut attempt = 0;
+    while let Some((mut link, channel, _)) = plan.role.connect(&platform, &workload, &mut attempt, Phase::Settle).await
+    {
+        let open = OpenChannel::new(&workload, channel);
+        let rng = Pcg64::new(u128::from(platform.random()), 0);
+        let locker = Locker { platform: &platform, plan: &plan, workload: &workload, channel, rng };
         let reason = locker.work(&mut link).await;
-        open.lost(reason);
+        open.record_lost(reason);
         drop(link);
-        platform.sleep(RECONNECT_PAUSE).await;
+        platform.sleep(RECONNECT_DELAY).await;
     }
 }
 
@@ -76,10 +79,10 @@ enum State {
     Free {
         until: Duration,
     },
-    Asked {
+    Requested {
         since: Duration,
     },
-    Holds {
+    Holding {
         tag: u64,
         until: Duration,
     },
@@ -88,9 +91,9 @@ enum State {
 struct Locker<'a, P: Platform> {
     platform: &'a P,
     plan: &'a LockerPlan,
-    floor: &'a Floor,
+    workload: &'a WorkloadState,
     channel: ChannelId,
-    chance: Pcg64,
+    rng: Pcg64,
 }
 
 impl<P: Platform> Locker<'_, P> {
@@ -98,58 +101,58 @@ impl<P: Platform> Locker<'_, P> {
     async fn work(mut self, link: &mut Link) -> String {
         let (channel, queue) = (self.channel, self.plan.role.queue);
         let name = &self.plan.role.setup.queue;
-        if self.plan.take == Take::Consume {
+        if self.plan.take == AcquireMode::Consume {
             let prefetch = self.plan.role.setup.prefetch;
-            self.floor.recorder.record(EventKind::Subscribe { channel, queue, prefetch, no_ack: false });
+            self.workload.recorder.record(EventKind::Subscribe { channel, queue, prefetch, no_ack: false });
             link.consume(name, false);
         }
         let mut state = State::Free { until: self.platform.now() };
         loop {
             let now = self.platform.now();
-            let ending = self.floor.phase.get() >= Phase::Settle;
+            let ending = self.workload.phase.get() >= Phase::Settle;
             match state {
-                State::Holds { tag, .. } if ending => {
-                    self.give_back(link, tag);
-                    return self.leave(link).await;
+                State::Holding { tag, .. } if ending => {
+                    self.release(link, tag);
+                    return self.disconnect(link).await;
                 }
-                State::Free { .. } if ending => return self.leave(link).await,
-                State::Holds { tag, until } if until <= now => {
-                    self.give_back(link, tag);
-                    state = State::Free { until: now + self.plan.retry.draw(&mut self.chance) };
+                State::Free { .. } if ending => return self.disconnect(link).await,
+                State::Holding { tag, until } if until <= now => {
+                    self.release(link, tag);
+                    state = State::Free { until: now + self.plan.retry.draw(&mut self.rng) };
                 }
-                State::Free { until } if until <= now && self.plan.take == Take::Get => {
-                    self.floor.recorder.record(EventKind::Get { channel, queue, no_ack: false });
+                State::Free { until } if until <= now && self.plan.take == AcquireMode::Get => {
+                    self.workload.recorder.record(EventKind::Get { channel, queue, no_ack: false });
                     link.get(name, false);
-                    state = State::Asked { since: now };
+                    state = State::Requested { since: now };
                 }
-                State::Asked { since } if now - since > self.plan.timeout => {
+                State::Requested { since } if now - since > self.plan.timeout => {
                     return format!("no answer within {:?}", self.plan.timeout);
                 }
                 _ => {}
             }
             let pause = match state {
-                State::Free { until } if self.plan.take == Take::Get => until.saturating_sub(now),
-                State::Holds { until, .. } => until.saturating_sub(now),
-                State::Free { .. } | State::Asked { .. } => PHASE_POLL,
+                State::Free { until } if self.plan.take == AcquireMode::Get => until.saturating_sub(now),
+                State::Holding { until, .. } => until.saturating_sub(now),
+                State::Free { .. } | State::Requested { .. } => PHASE_POLL,
             };
             tokio::select! {
                 biased;
                 event = link.next() => match event {
                     LinkEvent::Got(got) => {
                         let delivery = got.as_ref().map(delivery);
-                        self.floor.recorder.record(EventKind::GetReply { channel, queue, delivery });
+                        self.workload.recorder.record(EventKind::GetReply { channel, queue, delivery });
                         let now = self.platform.now();
                         state = match got {
-                            Some(incoming) => self.taken(&incoming),
-                            None => State::Free { until: now + self.plan.retry.draw(&mut self.chance) },
+                            Some(incoming) => self.on_acquired(&incoming),
+                            None => State::Free { until: now + self.plan.retry.draw(&mut self.rng) },
                         };
                     }
                     LinkEvent::Delivered(incoming) => {
                         let delivery = delivery(&incoming);
-                        self.floor.recorder.record(EventKind::Deliver { channel, queue, delivery });
+                        self.workload.recorder.record(EventKind::Deliver { channel, queue, delivery });
                         // If the client already holds the lock, the broker has requeued and redelivered the message.
                         // The new delivery replaces the old one.
-                        state = self.taken(&incoming);
+                        state = self.on_acquired(&incoming);
                     }
                     LinkEvent::Closed(reason) => return reason,
                     _ => {}
@@ -159,21 +162,21 @@ impl<P: Platform> Locker<'_, P> {
         }
     }
 
-    async fn leave(&self, link: &mut Link) -> String {
+    async fn disconnect(&self, link: &mut Link) -> String {
         link.close().await;
         "done locking".into()
     }
 
-    fn taken(&mut self, incoming: &Incoming) -> State {
-        State::Holds { tag: incoming.tag, until: self.platform.now() + self.plan.hold.draw(&mut self.chance) }
+    fn on_acquired(&mut self, incoming: &Incoming) -> State {
+        State::Holding { tag: incoming.tag, until: self.platform.now() + self.plan.hold.draw(&mut self.rng) }
     }
 
-    fn give_back(&mut self, link: &mut Link, tag: u64) {
-        let settle = match self.chance.random_bool(0.5) {
+    fn release(&mut self, link: &mut Link, tag: u64) {
+        let settle = match self.rng.random_bool(0.5) {
             true => Settle::Nack { requeue: true, multiple: false },
             false => Settle::Reject { requeue: true },
         };
-        self.floor.recorder.record(EventKind::Settle { channel: self.channel, tag, settle });
+        self.workload.recorder.record(EventKind::Settle { channel: self.channel, tag, settle });
         link.settle(tag, settle);
     }
 }

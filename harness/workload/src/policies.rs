@@ -5,10 +5,10 @@ use ferret_scenario::{QueueKind, Scenario};
 use serde_json::{Map, Value as Json, json};
 use warren_platform::NodeId;
 
-use super::letters::{DECLARED_ONLY, words};
+use super::dead_letters::{DECLARED_ONLY, rule_arguments};
 
 /// A length or byte limit that no test queue reaches, so it has no effect.
-const NEVER_REACHED: u64 = 1 << 50;
+const UNREACHABLE_LIMIT: u64 = 1 << 50;
 
 /// The policy keys that make RabbitMQ mirror a classic queue. Warren ignores them because its queues are always
 /// replicated.
@@ -22,12 +22,12 @@ pub fn policies(scenario: &Scenario, node: NodeId) -> Vec<(String, Json)> {
     let names: Vec<String> = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
     let ruled = scenario.queues.iter().filter(|queue| queue.rules.by_policy);
     let policy = ruled.map(|queue| {
-        let of_policies = words(&queue.rules, &names).filter(|(name, _)| !DECLARED_ONLY.contains(name));
+        let of_policies = rule_arguments(&queue.rules, &names).filter(|(name, _)| !DECLARED_ONLY.contains(name));
         let mut definition: Map<String, Json> =
             of_policies.map(|(name, value)| (name.trim_start_matches("x-").to_owned(), json(&value))).collect();
         let free = ["max-length-bytes", "max-length"].into_iter().find(|name| !definition.contains_key(*name));
         if let Some(limit) = free {
-            definition.insert(limit.to_owned(), (NEVER_REACHED + node.0).into());
+            definition.insert(limit.to_owned(), (UNREACHABLE_LIMIT + node.0).into());
         }
         if queue.kind == QueueKind::Mirrored {
             definition.extend(MIRRORED.map(|(key, value)| (key.to_owned(), value.into())));
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_policy_says_what_the_declaration_leaves_out() {
+    fn a_policy_holds_the_rules_omitted_from_the_declaration() {
         let text = r#"
             version = 1
             name = "policies"
@@ -81,11 +81,11 @@ mod tests {
         assert_eq!((name.as_str(), &policy["pattern"]), ("ferret-jobs.new", &json!("^jobs\\.new$")));
         let definition = json!({
             "message-ttl": 1000, "dead-letter-exchange": "", "dead-letter-routing-key": "old",
-            "max-length-bytes": NEVER_REACHED + 2,
+            "max-length-bytes": UNREACHABLE_LIMIT + 2,
         });
         assert_eq!(policy["definition"], definition);
         let names: Vec<String> = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
-        let declared = super::super::letters::arguments(&scenario.queues[0].rules, &names);
+        let declared = super::super::dead_letters::arguments(&scenario.queues[0].rules, &names);
         assert_eq!(declared.inner().keys().map(|name| name.as_str()).collect::<Vec<_>>(), ["x-max-priority"]);
     }
 }

@@ -22,19 +22,19 @@ use warren_platform::{NodeId, Platform};
 
 use self::stalled::StalledChannel;
 use super::{
-    Busy, Floor, OpenChannel, PHASE_POLL, Phase, RECONNECT_PAUSE, REOPEN_TIMEOUT, Role, beside, body,
+    BusyGuard, ClientConfig, OpenChannel, PHASE_POLL, Phase, RECONNECT_DELAY, REOPEN_TIMEOUT, WorkloadState, body,
     body::BODY_BYTES_MIN,
-    conduct::Conduct,
-    declared,
     link::{Link, LinkEvent, Route},
+    publisher_faults::PublisherFaults,
+    record_declare_outcome, spawn_joinable,
 };
 
 /// After a delay, a publisher catches up on at most this much of its schedule in one burst.
-const ARREARS_MAX: Duration = Duration::from_millis(100);
+const CATCH_UP_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub struct PublisherPlan {
-    pub role: Role,
+    pub role: ClientConfig,
     pub route: Route,
     /// The route's exchange, unless it is the default one.
     pub exchange: Option<ExchangeId>,
@@ -66,13 +66,13 @@ pub struct PublisherPlan {
     pub timeout: Duration,
     /// The last sequence number published. Preserved across client restarts, so numbers are not reused.
     pub sequence_last: Rc<Cell<u64>>,
-    pub conduct: Rc<Conduct>,
+    pub conduct: Rc<PublisherFaults>,
 }
 
 impl PublisherPlan {
     /// Copies the routing key into a `BCC` header. With `only`, also clears the routing key, so that only the header
     /// routes the message.
-    pub fn copy_blindly(&mut self, only: bool) {
+    pub fn route_via_bcc(&mut self, only: bool) {
         let keys = vec![AMQPValue::LongString(self.route.key.as_str().into())];
         self.headers.insert("BCC".into(), AMQPValue::FieldArray(keys.into()));
         if only {
@@ -82,21 +82,21 @@ impl PublisherPlan {
 }
 
 /// Publishes until the load phase ends, then waits for the last outcomes.
-pub async fn run<P: Platform>(platform: P, plan: PublisherPlan, floor: Rc<Floor>) {
-    let _busy = Busy::new(&floor);
-    let chance = Pcg64::new(u128::from(platform.random()), 0);
-    let (again, leaving) = Default::default();
-    let mut publisher = Publisher { platform, plan, floor, chance, again, blocked: false, leaving };
+pub async fn run<P: Platform>(platform: P, plan: PublisherPlan, workload: Rc<WorkloadState>) {
+    let _busy = BusyGuard::new(&workload);
+    let rng = Pcg64::new(u128::from(platform.random()), 0);
+    let (retries, leaving) = Default::default();
+    let mut publisher = Publisher { platform, plan, workload, rng, retries, blocked: false, leaving };
     publisher.run().await;
 }
 
 struct Publisher<P: Platform> {
     platform: P,
     plan: PublisherPlan,
-    floor: Rc<Floor>,
-    chance: Pcg64,
+    workload: Rc<WorkloadState>,
+    rng: Pcg64,
     /// Publishes to retry, as (sequence number, next attempt).
-    again: VecDeque<(u64, u32)>,
+    retries: VecDeque<(u64, u32)>,
     /// Whether the broker has blocked the connection (`connection.blocked`).
     blocked: bool,
     /// The first channel has stalled, so the others must leave the connection too.
@@ -104,7 +104,7 @@ struct Publisher<P: Platform> {
 }
 
 /// Why the publisher stopped using a channel.
-enum Over {
+enum ChannelExit {
     /// The channel closed, but the connection is still open.
     Channel(String),
     Connection(String),
@@ -124,60 +124,65 @@ enum LinkEnd {
 /// Publishes that await an outcome, by tag. On drop, such as in a client crash, the remaining outcomes are recorded as
 /// unknown.
 pub(super) struct Outstanding {
-    floor: Rc<Floor>,
-    by_tag: BTreeMap<u64, Waiting>,
+    workload: Rc<WorkloadState>,
+    by_tag: BTreeMap<u64, PendingPublish>,
 }
 
 impl Outstanding {
-    pub(super) fn new(floor: &Rc<Floor>) -> Self {
-        Self { floor: Rc::clone(floor), by_tag: BTreeMap::new() }
+    pub(super) fn new(workload: &Rc<WorkloadState>) -> Self {
+        Self { workload: Rc::clone(workload), by_tag: BTreeMap::new() }
     }
 
-    pub(super) fn insert(&mut self, tag: u64, waiting: Waiting) {
-        self.by_tag.insert(tag, waiting);
+    pub(super) fn insert(&mut self, tag: u64, pending: PendingPublish) {
+        self.by_tag.insert(tag, pending);
     }
 
     /// Returns when the oldest outstanding publish was sent.
     pub(super) fn oldest(&self) -> Option<Duration> {
-        self.by_tag.first_key_value().map(|(_, waiting)| waiting.since)
+        self.by_tag.first_key_value().map(|(_, pending)| pending.since)
     }
 
     /// Marks a publish as returned (unroutable). Its confirm arrives later.
-    pub(super) fn returned(&mut self, message: Option<MessageId>) {
-        let waiting = self.by_tag.values_mut().find(|waiting| Some(waiting.message) == message);
-        waiting.into_iter().for_each(|waiting| waiting.returned = true);
+    pub(super) fn mark_returned(&mut self, message: Option<MessageId>) {
+        let pending = self.by_tag.values_mut().find(|pending| Some(pending.message) == message);
+        pending.into_iter().for_each(|pending| pending.returned = true);
     }
 
     /// Records and returns the outcome of the publish with `tag`. If no such publish is outstanding, records a stray
     /// reply and returns `None`.
-    pub(super) fn answered(&mut self, tag: u64, outcome: PublishOutcome, channel: ChannelId) -> Option<PublishOutcome> {
-        let Some(Waiting { message, returned, .. }) = self.by_tag.remove(&tag) else {
-            self.floor.recorder.record(EventKind::Stray { channel, what: Stray::Outcome { tag, outcome } });
+    pub(super) fn record_outcome(
+        &mut self,
+        tag: u64,
+        outcome: PublishOutcome,
+        channel: ChannelId,
+    ) -> Option<PublishOutcome> {
+        let Some(PendingPublish { message, returned, .. }) = self.by_tag.remove(&tag) else {
+            self.workload.recorder.record(EventKind::Stray { channel, what: Stray::Outcome { tag, outcome } });
             return None;
         };
         let outcome = if returned && outcome == PublishOutcome::Confirmed { PublishOutcome::Returned } else { outcome };
-        self.floor.recorder.record(EventKind::PublishOutcome { message, outcome });
+        self.workload.recorder.record(EventKind::PublishOutcome { message, outcome });
         Some(outcome)
     }
 }
 
 impl Drop for Outstanding {
     fn drop(&mut self) {
-        for waiting in mem::take(&mut self.by_tag).into_values() {
+        for pending in mem::take(&mut self.by_tag).into_values() {
             let outcome = PublishOutcome::Unknown;
-            self.floor.recorder.record(EventKind::PublishOutcome { message: waiting.message, outcome });
+            self.workload.recorder.record(EventKind::PublishOutcome { message: pending.message, outcome });
         }
     }
 }
 
-pub(super) struct Waiting {
+pub(super) struct PendingPublish {
     message: MessageId,
     since: Duration,
     /// Whether the broker returned the message as unroutable.
     returned: bool,
 }
 
-impl Waiting {
+impl PendingPublish {
     pub(super) fn new(message: MessageId, since: Duration) -> Self {
         Self { message, since, returned: false }
     }
@@ -185,24 +190,26 @@ impl Waiting {
 
 impl<P: Platform> Publisher<P> {
     async fn run(&mut self) {
-        while self.floor.phase.get() == Phase::Load
-            && self.plan.start.is_some_and(|start| !self.floor.is_past(Some(start)))
+        while self.workload.phase.get() == Phase::Load
+            && self.plan.start.is_some_and(|start| !self.workload.is_past(Some(start)))
         {
             self.platform.sleep(PHASE_POLL).await;
         }
-        let mut hop = 0;
+        let mut attempt = 0;
         let role = self.plan.role.clone();
-        let floor = self.floor.clone();
+        let workload = self.workload.clone();
         let platform = self.platform.clone();
-        while let Some((mut link, channel, node)) = role.connect(&platform, &floor, &mut hop, Phase::Settle).await {
+        while let Some((mut link, channel, node)) =
+            role.connect(&platform, &workload, &mut attempt, Phase::Settle).await
+        {
             self.blocked = false;
             self.leaving.set(false);
-            let siblings = role.siblings(&platform, &floor, &link, node, self.plan.channels).await;
+            let siblings = role.open_extra_channels(&platform, &workload, &link, node, self.plan.channels).await;
             let siblings: Vec<_> = siblings
                 .into_iter()
                 .map(|(mut link, channel)| {
                     let mut publisher = self.sibling();
-                    beside(&platform, async move {
+                    spawn_joinable(&platform, async move {
                         if let LinkEnd::Stalled(stalled) = publisher.work(&mut link, channel, node).await {
                             stalled.watch(&publisher.platform, link);
                         }
@@ -224,7 +231,7 @@ impl<P: Platform> Publisher<P> {
                 // An error also means that the task has ended.
                 let _ = sibling.await;
             }
-            platform.sleep(RECONNECT_PAUSE).await;
+            platform.sleep(RECONNECT_DELAY).await;
         }
     }
 
@@ -233,9 +240,9 @@ impl<P: Platform> Publisher<P> {
         Self {
             platform: self.platform.clone(),
             plan: self.plan.clone(),
-            floor: Rc::clone(&self.floor),
-            chance: Pcg64::new(u128::from(self.platform.random()), 0),
-            again: VecDeque::new(),
+            workload: Rc::clone(&self.workload),
+            rng: Pcg64::new(u128::from(self.platform.random()), 0),
+            retries: VecDeque::new(),
             blocked: self.blocked,
             leaving: Rc::clone(&self.leaving),
         }
@@ -243,52 +250,52 @@ impl<P: Platform> Publisher<P> {
 
     /// Publishes until the connection ends, and reopens the channel whenever it closes.
     async fn work(&mut self, link: &mut Link, mut channel: ChannelId, node: NodeId) -> LinkEnd {
-        let floor = self.floor.clone();
+        let workload = self.workload.clone();
         loop {
-            let open = OpenChannel::new(&floor, channel);
-            let over = self.publish_over(link, channel).await;
+            let open = OpenChannel::new(&workload, channel);
+            let exit = self.publish_on_channel(link, channel).await;
             if link.has_ended() {
-                self.plan.conduct.channel_ended();
+                self.plan.conduct.count_closed_channel();
             }
-            match over {
-                Over::Done => {
-                    open.lost("load stopped".into());
+            match exit {
+                ChannelExit::Done => {
+                    open.record_lost("load stopped".into());
                     return LinkEnd::Done;
                 }
-                Over::Connection(reason) => {
-                    open.lost(reason);
+                ChannelExit::Connection(reason) => {
+                    open.record_lost(reason);
                     return LinkEnd::Broken;
                 }
-                Over::Stalled(outstanding, reason) => {
-                    outstanding.by_tag.values().for_each(|waiting| self.retry(waiting.message));
+                ChannelExit::Stalled(outstanding, reason) => {
+                    outstanding.by_tag.values().for_each(|pending| self.retry(pending.message));
                     return LinkEnd::Stalled(StalledChannel { outstanding, channel: open, reason });
                 }
-                Over::Channel(reason) => open.lost(reason),
+                ChannelExit::Channel(reason) => open.record_lost(reason),
             }
             if !self.reopen(link, channel).await {
                 return LinkEnd::Broken;
             }
-            channel = floor.recorder.channel_reopened(self.plan.role.client, node);
+            channel = workload.recorder.channel_reopened(self.plan.role.client, node);
         }
     }
 
     /// Opens a new channel to replace `ended`. Returns whether that succeeded.
     async fn reopen(&mut self, link: &mut Link, ended: ChannelId) -> bool {
-        let declaring = self.plan.role.declaring(&self.floor);
+        let declaring = self.plan.role.record_declare_request(&self.workload);
         link.reopen(&self.plan.role.setup);
-        let reopened = self.reopened(link, ended).await;
-        declared(&self.floor, declaring, reopened);
+        let reopened = self.wait_for_reopen(link, ended).await;
+        record_declare_outcome(&self.workload, declaring, reopened);
         reopened
     }
 
-    async fn reopened(&mut self, link: &mut Link, ended: ChannelId) -> bool {
-        let late = self.platform.sleep(REOPEN_TIMEOUT);
-        tokio::pin!(late);
+    async fn wait_for_reopen(&mut self, link: &mut Link, ended: ChannelId) -> bool {
+        let timeout = self.platform.sleep(REOPEN_TIMEOUT);
+        tokio::pin!(timeout);
         loop {
             let event = tokio::select! {
                 biased;
                 event = link.next() => event,
-                () = &mut late => return false,
+                () = &mut timeout => return false,
             };
             match event {
                 LinkEvent::Reopened => return true,
@@ -296,46 +303,46 @@ impl<P: Platform> Publisher<P> {
                 LinkEvent::Blocked => self.blocked = true,
                 LinkEvent::Unblocked => self.blocked = false,
                 // The closed channel has no outstanding publishes, so any reply is a stray.
-                LinkEvent::Outcome { tag, outcome } => self.stray(ended, Stray::Outcome { tag, outcome }),
-                LinkEvent::Returned(body) => self.stray(ended, Stray::Return { message: body::decode(&body) }),
+                LinkEvent::Outcome { tag, outcome } => self.record_stray(ended, Stray::Outcome { tag, outcome }),
+                LinkEvent::Returned(body) => self.record_stray(ended, Stray::Return { message: body::decode(&body) }),
                 _ => {}
             }
         }
     }
 
     /// Publishes on one channel until it closes or the load ends. Returns the reason.
-    async fn publish_over(&mut self, link: &mut Link, channel: ChannelId) -> Over {
-        let mut left = Outstanding::new(&self.floor);
-        let outstanding = &mut left.by_tag;
+    async fn publish_on_channel(&mut self, link: &mut Link, channel: ChannelId) -> ChannelExit {
+        let mut unconfirmed = Outstanding::new(&self.workload);
+        let outstanding = &mut unconfirmed.by_tag;
         let mut due = self.platform.now();
         let mut ending_since = None;
         let timeout = self.plan.conduct.stall_timeout().unwrap_or(self.plan.timeout);
         if self.blocked {
-            self.floor.recorder.record(EventKind::Blocked { channel });
+            self.workload.recorder.record(EventKind::Blocked { channel });
         }
-        let over = loop {
+        let exit = loop {
             let now = self.platform.now();
-            let loading = self.floor.phase.get() == Phase::Load && !self.floor.is_past(self.plan.role.until);
+            let loading = self.workload.phase.get() == Phase::Load && !self.workload.is_past(self.plan.role.until);
             // A blocked publisher waits for `connection.unblocked`, at most until the drain begins.
-            let held_back = self.blocked && self.floor.phase.get() < Phase::Drain;
+            let held_back = self.blocked && self.workload.phase.get() < Phase::Drain;
             if !loading && outstanding.is_empty() && !held_back {
                 link.close().await;
-                return Over::Done;
+                return ChannelExit::Done;
             }
             if outstanding.first_key_value().is_some_and(|(_, first)| now - first.since > timeout) {
                 let reason = format!("no outcome within {timeout:?}");
                 match self.plan.conduct.stall_timeout() {
-                    Some(_) => return Over::Stalled(left, reason),
-                    None => break Over::Connection(reason),
+                    Some(_) => return ChannelExit::Stalled(unconfirmed, reason),
+                    None => break ChannelExit::Connection(reason),
                 }
             }
             if self.leaving.get() {
-                return Over::Stalled(left, "hung up by its client".into());
+                return ChannelExit::Stalled(unconfirmed, "hung up by its client".into());
             }
             if ending_since.is_some_and(|since| now - since > timeout) {
-                break Over::Connection(format!("the channel was not closed within {timeout:?}"));
+                break ChannelExit::Connection(format!("the channel was not closed within {timeout:?}"));
             }
-            due = due.max(now.saturating_sub(ARREARS_MAX));
+            due = due.max(now.saturating_sub(CATCH_UP_MAX));
             while loading
                 && self.has_more()
                 && due <= now
@@ -343,16 +350,18 @@ impl<P: Platform> Publisher<P> {
                 && self.will_publish(outstanding.len())
             {
                 if !self.may_publish(outstanding.len()) {
-                    self.plan.conduct.forced_one();
+                    self.plan.conduct.count_forced_publish();
                 }
                 let (tag, message) = self.publish(link, channel);
                 if self.plan.role.setup.confirms {
-                    outstanding.insert(tag, Waiting::new(message, now));
+                    outstanding.insert(tag, PendingPublish::new(message, now));
                 } else {
-                    self.floor.recorder.record(EventKind::PublishOutcome { message, outcome: PublishOutcome::Unknown });
+                    self.workload
+                        .recorder
+                        .record(EventKind::PublishOutcome { message, outcome: PublishOutcome::Unknown });
                 }
                 due += self.interval() * self.plan.channels;
-                if ending_since.is_none() && self.end_channel_if_bidden(link, now) {
+                if ending_since.is_none() && self.close_channel_if_due(link, now) {
                     ending_since = Some(now);
                 }
             }
@@ -363,45 +372,45 @@ impl<P: Platform> Publisher<P> {
                 biased;
                 event = link.next() => match event {
                     LinkEvent::Outcome { tag, outcome } => match outstanding.remove(&tag) {
-                        Some(Waiting { message, returned: true, .. }) if outcome == PublishOutcome::Confirmed => {
+                        Some(PendingPublish { message, returned: true, .. }) if outcome == PublishOutcome::Confirmed => {
                             self.settle(message, PublishOutcome::Returned);
                         }
-                        Some(waiting) => self.settle(waiting.message, outcome),
-                        None => self.stray(channel, Stray::Outcome { tag, outcome }),
+                        Some(pending) => self.settle(pending.message, outcome),
+                        None => self.record_stray(channel, Stray::Outcome { tag, outcome }),
                     },
                     LinkEvent::Returned(body) => {
                         let message = body::decode(&body);
-                        match outstanding.values_mut().find(|waiting| Some(waiting.message) == message) {
-                            Some(waiting) => waiting.returned = true,
+                        match outstanding.values_mut().find(|pending| Some(pending.message) == message) {
+                            Some(pending) => pending.returned = true,
                             // Without confirms nothing is outstanding.
                             None if !self.plan.role.setup.confirms => {}
-                            None => self.stray(channel, Stray::Return { message }),
+                            None => self.record_stray(channel, Stray::Return { message }),
                         }
                     }
                     LinkEvent::Blocked => {
                         self.blocked = true;
-                        self.floor.recorder.record(EventKind::Blocked { channel });
+                        self.workload.recorder.record(EventKind::Blocked { channel });
                     }
                     LinkEvent::Unblocked => {
                         self.blocked = false;
-                        self.floor.recorder.record(EventKind::Unblocked { channel });
+                        self.workload.recorder.record(EventKind::Unblocked { channel });
                     }
-                    LinkEvent::Closed(reason) => break Over::Connection(reason),
-                    LinkEvent::ChannelClosed(reason) => break Over::Channel(reason),
+                    LinkEvent::Closed(reason) => break ChannelExit::Connection(reason),
+                    LinkEvent::ChannelClosed(reason) => break ChannelExit::Channel(reason),
                     _ => {}
                 },
                 () = self.platform.sleep(pause) => {}
             }
         };
-        for waiting in mem::take(outstanding).into_values() {
-            self.settle(waiting.message, PublishOutcome::Unknown);
+        for pending in mem::take(outstanding).into_values() {
+            self.settle(pending.message, PublishOutcome::Unknown);
         }
-        over
+        exit
     }
 
     /// Returns the time between publishes, which is longer during the ramp-up.
     fn interval(&self) -> Duration {
-        let since = self.floor.load_lasts().saturating_sub(self.plan.start.unwrap_or_default());
+        let since = self.workload.load_elapsed().saturating_sub(self.plan.start.unwrap_or_default());
         match self.plan.ramp {
             Some(ramp) if since < ramp => {
                 self.plan.interval.div_f64((since.as_secs_f64() / ramp.as_secs_f64()).max(0.1))
@@ -423,8 +432,8 @@ impl<P: Platform> Publisher<P> {
 
     /// Starts closing the channel if a fault requires it now, and returns whether it did. Called right after a publish,
     /// so that at least one publish is unconfirmed.
-    fn end_channel_if_bidden(&self, link: &mut Link, now: Duration) -> bool {
-        let Some(how) = self.plan.conduct.take_end(now) else { return false };
+    fn close_channel_if_due(&self, link: &mut Link, now: Duration) -> bool {
+        let Some(how) = self.plan.conduct.take_due_close(now) else { return false };
         // The truncated message is not recorded as published, so any delivery of it is a violation.
         let sequence = self.plan.sequence_last.get() + 1;
         let message = MessageId { publisher: self.plan.role.client, sequence, attempt: 0 };
@@ -434,11 +443,11 @@ impl<P: Platform> Publisher<P> {
 
     /// Whether there is anything left to publish.
     fn has_more(&self) -> bool {
-        !self.again.is_empty() || self.plan.messages.is_none_or(|messages| self.plan.sequence_last.get() < messages)
+        !self.retries.is_empty() || self.plan.messages.is_none_or(|messages| self.plan.sequence_last.get() < messages)
     }
 
     fn publish(&mut self, link: &mut Link, channel: ChannelId) -> (u64, MessageId) {
-        let (sequence, attempt) = self.again.pop_front().unwrap_or_else(|| {
+        let (sequence, attempt) = self.retries.pop_front().unwrap_or_else(|| {
             let sequence = self.plan.sequence_last.get() + 1;
             self.plan.sequence_last.set(sequence);
             (sequence, 1)
@@ -447,10 +456,10 @@ impl<P: Platform> Publisher<P> {
         let message = MessageId { publisher: role.client, sequence, attempt };
         if self.plan.exchange.is_some() || !self.plan.route.mandatory {
             let (exchange, mandatory) = (self.plan.exchange, self.plan.route.mandatory);
-            self.floor.recorder.record(EventKind::Routed { message, exchange, mandatory });
+            self.workload.recorder.record(EventKind::Routed { message, exchange, mandatory });
         }
-        self.floor.recorder.record(EventKind::Publish { message, queue: role.queue, channel });
-        let bytes = usize::try_from(self.plan.body.draw(&mut self.chance)).expect("a body fits in memory");
+        self.workload.recorder.record(EventKind::Publish { message, queue: role.queue, channel });
+        let bytes = usize::try_from(self.plan.body.draw(&mut self.rng)).expect("a body fits in memory");
         let (properties, body) = match self.plan.properties {
             true => body::encode_with_properties(message, bytes),
             false if self.plan.priority > 0 => {
@@ -458,13 +467,13 @@ impl<P: Platform> Publisher<P> {
             }
             false => (body::persistent(), body::encode(message, bytes)),
         };
-        let properties = self.with_requests(properties);
+        let properties = self.add_headers_and_expiration(properties);
         let tag = link.publish(&self.plan.route, properties, body);
         (tag, message)
     }
 
     /// Adds the plan's headers and per-message TTL to `properties`.
-    fn with_requests(&self, mut properties: BasicProperties) -> BasicProperties {
+    fn add_headers_and_expiration(&self, mut properties: BasicProperties) -> BasicProperties {
         if !self.plan.headers.inner().is_empty() {
             let mut headers = properties.headers().clone().unwrap_or_default();
             for (name, value) in self.plan.headers.inner() {
@@ -478,20 +487,20 @@ impl<P: Platform> Publisher<P> {
         }
     }
 
-    fn stray(&self, channel: ChannelId, what: Stray) {
-        self.floor.recorder.record(EventKind::Stray { channel, what });
+    fn record_stray(&self, channel: ChannelId, what: Stray) {
+        self.workload.recorder.record(EventKind::Stray { channel, what });
     }
 
     fn settle(&mut self, message: MessageId, outcome: PublishOutcome) {
-        self.floor.recorder.record(EventKind::PublishOutcome { message, outcome });
+        self.workload.recorder.record(EventKind::PublishOutcome { message, outcome });
         if matches!(outcome, PublishOutcome::Unknown | PublishOutcome::Nacked) {
             self.retry(message);
         }
     }
 
     fn retry(&mut self, message: MessageId) {
-        if self.plan.retry && self.floor.phase.get() == Phase::Load {
-            self.again.push_back((message.sequence, message.attempt + 1));
+        if self.plan.retry && self.workload.phase.get() == Phase::Load {
+            self.retries.push_back((message.sequence, message.attempt + 1));
         }
     }
 }

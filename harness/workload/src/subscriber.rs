@@ -26,7 +26,7 @@ use rand_pcg::Pcg64;
 use warren_platform::Platform;
 
 use super::{
-    Busy, Floor, PHASE_POLL, Phase, RECONNECT_PAUSE, Role, body,
+    BusyGuard, ClientConfig, PHASE_POLL, Phase, RECONNECT_DELAY, WorkloadState, body,
     link::{Incoming, LinkEvent, Route},
     native::{Binding, NativeLink, Request},
 };
@@ -40,7 +40,7 @@ const EXCHANGE: &str = "amq.direct";
 
 #[derive(Clone)]
 pub struct SubscriberPlan {
-    pub role: Role,
+    pub role: ClientConfig,
     /// Whether to wait until another client's first publish starts the load.
     pub awaits_load: bool,
     /// The kinds of temporary queue to use. Each round picks one at random.
@@ -53,26 +53,26 @@ pub struct SubscriberPlan {
 }
 
 /// Creates and uses one temporary queue after another until the load ends.
-pub async fn run<P: Platform>(platform: P, plan: SubscriberPlan, floor: Rc<Floor>) {
-    let _busy = Busy::new(&floor);
-    let Role { choose, setup, .. } = &plan.role;
-    let mut chance = Pcg64::new(u128::from(platform.random()), 0);
-    while plan.awaits_load && floor.load_began.get().is_none() {
+pub async fn run<P: Platform>(platform: P, plan: SubscriberPlan, workload: Rc<WorkloadState>) {
+    let _busy = BusyGuard::new(&workload);
+    let ClientConfig { choose, setup, .. } = &plan.role;
+    let mut rng = Pcg64::new(u128::from(platform.random()), 0);
+    while plan.awaits_load && workload.load_began.get().is_none() {
         platform.sleep(PHASE_POLL).await;
     }
-    for hop in (0..).take_while(|_| floor.phase.get() < Phase::Settle) {
-        let ((node, address), (other, other_address)) = (choose(hop), choose(hop + 1));
+    for attempt in (0..).take_while(|_| workload.phase.get() < Phase::Settle) {
+        let ((node, address), (other, other_address)) = (choose(attempt), choose(attempt + 1));
         if let Ok(owner) = NativeLink::open(&platform, &address, setup).await
             && let Ok(sender) = NativeLink::open(&platform, &other_address, setup).await
         {
-            let kind = plan.kinds[chance.random_range(0..plan.kinds.len())];
-            let mut round = Round { platform: &platform, plan: &plan, floor: &floor, kind, owner, sender };
+            let kind = plan.kinds[rng.random_range(0..plan.kinds.len())];
+            let mut round = Round { platform: &platform, plan: &plan, workload: &workload, kind, owner, sender };
             round.record(Step::Began { kind, node, other });
-            if let Err(reason) = round.play(&mut chance).await {
+            if let Err(reason) = round.run(&mut rng).await {
                 round.record(Step::Broken(reason));
             }
         }
-        platform.sleep(RECONNECT_PAUSE).await;
+        platform.sleep(RECONNECT_DELAY).await;
     }
 }
 
@@ -80,23 +80,22 @@ pub async fn run<P: Platform>(platform: P, plan: SubscriberPlan, floor: Rc<Floor
 struct Round<'a, P: Platform> {
     platform: &'a P,
     plan: &'a SubscriberPlan,
-    floor: &'a Floor,
+    workload: &'a WorkloadState,
     kind: Kind,
     owner: NativeLink,
     sender: NativeLink,
 }
 
 impl<P: Platform> Round<'_, P> {
-    async fn play(&mut self, chance: &mut Pcg64) -> Result<(), String> {
+    async fn run(&mut self, rng: &mut Pcg64) -> Result<(), String> {
         let name = match self.kind {
             Kind::DirectReply => self.reply_address().await?,
-            _ => self.subscribe(chance.random()).await?,
+            _ => self.subscribe(rng.random()).await?,
         };
         self.record(Step::Ready);
         // RabbitMQ returns a mandatory direct reply although it delivers it.
-        let mut route =
-            Route { mandatory: self.kind != Kind::DirectReply && chance.random_bool(0.5), ..Route::to(&name) };
-        if self.kind != Kind::DirectReply && chance.random_bool(0.5) {
+        let mut route = Route { mandatory: self.kind != Kind::DirectReply && rng.random_bool(0.5), ..Route::to(&name) };
+        if self.kind != Kind::DirectReply && rng.random_bool(0.5) {
             route.exchange = EXCHANGE.to_owned();
             let (exchange, to, key) = (route.exchange.clone(), name.clone(), name.clone());
             self.owner.ask(&Request::Bind(Binding {
@@ -106,26 +105,26 @@ impl<P: Platform> Round<'_, P> {
                 key,
                 arguments: FieldTable::default(),
             }));
-            answer(&mut self.owner, |event| matches!(event, LinkEvent::Changed).then_some(())).await?;
+            wait_for(&mut self.owner, |event| matches!(event, LinkEvent::Changed).then_some(())).await?;
         }
         // A passive declare resets the expiry timer. Probe an expiring queue first, so that afterwards only its
         // consumer keeps it alive.
         if self.kind.expires() {
             self.probe(&name).await?;
         }
-        self.publish_and_receive(&route, self.plan.stay.draw(chance)).await?;
+        self.publish_and_receive(&route, self.plan.stay.draw(rng)).await?;
         if !self.kind.expires() {
             self.probe(&name).await?;
         }
         self.record(Step::Leaving);
         if self.kind == Kind::Transient {
             self.delete(&name).await?;
-        } else if chance.random_bool(0.5) && self.owner.close().await {
+        } else if rng.random_bool(0.5) && self.owner.close().await {
             self.record(Step::Closed);
         }
         self.owner.hang_up();
         let (first, pause) =
-            if self.kind.expires() { (EXPIRES / 4, 2 * EXPIRES) } else { (Duration::ZERO, RECONNECT_PAUSE) };
+            if self.kind.expires() { (EXPIRES / 4, 2 * EXPIRES) } else { (Duration::ZERO, RECONNECT_DELAY) };
         self.platform.sleep(first).await;
         while self.probe(&name).await? != Found::Missing {
             self.platform.sleep(pause).await;
@@ -135,7 +134,7 @@ impl<P: Platform> Round<'_, P> {
 
     /// Declares the queue, starts consuming from it and returns its name.
     async fn subscribe(&mut self, suffix: u64) -> Result<String, String> {
-        let Role { client, setup, .. } = &self.plan.role;
+        let ClientConfig { client, setup, .. } = &self.plan.role;
         let name = match self.kind {
             Kind::ServerNamed => String::new(),
             Kind::Exclusive => format!("{}.temporary-{}", setup.queue, client.0),
@@ -153,7 +152,7 @@ impl<P: Platform> Round<'_, P> {
             arguments,
             ..Declare::default()
         };
-        let name = declared(&mut self.owner, declare).await?;
+        let name = declare_queue(&mut self.owner, declare).await?;
         self.consume(&name).await?;
         Ok(name)
     }
@@ -162,11 +161,11 @@ impl<P: Platform> Round<'_, P> {
     /// request to itself.
     async fn reply_address(&mut self) -> Result<String, String> {
         self.consume(DIRECT_REPLY).await?;
-        let requests = declared(&mut self.owner, Declare { exclusive: true, ..Declare::default() }).await?;
+        let requests = declare_queue(&mut self.owner, Declare { exclusive: true, ..Declare::default() }).await?;
         self.owner.consume(1, &requests, true);
         self.owner.publish(&Route::to(&requests), body::persistent().with_reply_to(DIRECT_REPLY.into()), b"request");
         loop {
-            match alive(self.owner.next().await)? {
+            match fail_if_closed(self.owner.next().await)? {
                 LinkEvent::Blocked => self.record(Step::Blocked),
                 LinkEvent::Delivered(request) => {
                     let address = request.properties.reply_to().as_ref().map(ToString::to_string);
@@ -179,7 +178,7 @@ impl<P: Platform> Round<'_, P> {
 
     async fn consume(&mut self, name: &str) -> Result<(), String> {
         self.owner.consume(0, name, self.kind == Kind::DirectReply);
-        answer(&mut self.owner, |event| matches!(event, LinkEvent::Consuming(_)).then_some(())).await
+        wait_for(&mut self.owner, |event| matches!(event, LinkEvent::Consuming(_)).then_some(())).await
     }
 
     /// Publishes for `stay`, then waits for the delivery of every message that was not nacked. If a message is
@@ -190,7 +189,7 @@ impl<P: Platform> Round<'_, P> {
         let (mut unanswered, mut awaited, mut returned) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         loop {
             let now = self.platform.now();
-            let stopped = now > until || self.floor.phase.get() >= Phase::Settle;
+            let stopped = now > until || self.workload.phase.get() >= Phase::Settle;
             if stopped && unanswered.is_empty() && awaited.is_empty() {
                 return Ok(());
             }
@@ -204,14 +203,14 @@ impl<P: Platform> Round<'_, P> {
             }
             tokio::select! {
                 biased;
-                event = self.owner.next() => if let LinkEvent::Delivered(incoming) = alive(event)?
+                event = self.owner.next() => if let LinkEvent::Delivered(incoming) = fail_if_closed(event)?
                     && let Some(number) = self.receive(&incoming)
                 {
                     awaited.remove(&number);
                 },
-                event = self.sender.next() => match alive(event)? {
+                event = self.sender.next() => match fail_if_closed(event)? {
                     LinkEvent::Blocked => self.record(Step::Blocked),
-                    LinkEvent::Returned(body) => returned.extend(self.number_in(&body)),
+                    LinkEvent::Returned(body) => returned.extend(self.message_number(&body)),
                     LinkEvent::Outcome { tag, outcome } => {
                         let number = unanswered.remove(&tag).ok_or("an outcome came for no open publish")?;
                         let outcome = if returned.remove(&number) { PublishOutcome::Returned } else { outcome };
@@ -237,7 +236,7 @@ impl<P: Platform> Round<'_, P> {
     }
 
     fn receive(&mut self, incoming: &Incoming) -> Option<u64> {
-        let number = self.number_in(&incoming.body);
+        let number = self.message_number(&incoming.body);
         self.record(Step::Received { number, redelivered: incoming.redelivered });
         if self.kind != Kind::DirectReply {
             self.owner.settle(incoming.tag, Settle::Ack { multiple: false });
@@ -245,20 +244,20 @@ impl<P: Platform> Round<'_, P> {
         number
     }
 
-    fn number_in(&self, bytes: &[u8]) -> Option<u64> {
+    fn message_number(&self, bytes: &[u8]) -> Option<u64> {
         body::decode(bytes).filter(|message| message.publisher == self.plan.role.client).map(|message| message.sequence)
     }
 
     /// Deletes the queue through the second connection, and waits until the broker cancels the consumer.
     async fn delete(&mut self, name: &str) -> Result<(), String> {
         self.sender.ask(&Request::DeleteQueue { queue: name.to_owned(), if_empty: false, if_unused: false });
-        answer(&mut self.sender, |event| matches!(event, LinkEvent::Changed).then_some(())).await?;
-        answer(&mut self.owner, |event| matches!(event, LinkEvent::Cancelled(_)).then_some(())).await
+        wait_for(&mut self.sender, |event| matches!(event, LinkEvent::Changed).then_some(())).await?;
+        wait_for(&mut self.owner, |event| matches!(event, LinkEvent::Cancelled(_)).then_some(())).await
     }
 
     async fn probe(&mut self, name: &str) -> Result<Found, String> {
         let passive = Declare { queue: name.into(), passive: true, ..Declare::default() };
-        let found = match declared(&mut self.sender, passive).await {
+        let found = match declare_queue(&mut self.sender, passive).await {
             Ok(_) => Found::Open,
             Err(reason) if reason.starts_with("404 ") => Found::Missing,
             Err(reason) if reason.starts_with("405 ") => Found::Locked,
@@ -267,13 +266,13 @@ impl<P: Platform> Round<'_, P> {
         self.record(Step::Probed(found));
         if found != Found::Open {
             self.sender.reopen(&self.plan.role.setup);
-            answer(&mut self.sender, |event| matches!(event, LinkEvent::Reopened).then_some(())).await?;
+            wait_for(&mut self.sender, |event| matches!(event, LinkEvent::Reopened).then_some(())).await?;
         }
         Ok(found)
     }
 
     fn record(&self, step: Step) {
-        self.floor.recorder.record(EventKind::Temporary { client: self.plan.role.client, step });
+        self.workload.recorder.record(EventKind::Temporary { client: self.plan.role.client, step });
     }
 }
 
@@ -284,21 +283,21 @@ impl<P: Platform> Drop for Round<'_, P> {
 }
 
 /// Declares a queue, and returns the name in the broker's reply.
-async fn declared(link: &mut NativeLink, declare: Declare) -> Result<String, String> {
+async fn declare_queue(link: &mut NativeLink, declare: Declare) -> Result<String, String> {
     link.declare(declare);
-    answer(link, |event| if let LinkEvent::Declared(name) = event { Some(name) } else { None }).await
+    wait_for(link, |event| if let LinkEvent::Declared(name) = event { Some(name) } else { None }).await
 }
 
 /// Waits for the event that `pick` accepts.
-async fn answer<T>(link: &mut NativeLink, pick: impl Fn(LinkEvent) -> Option<T>) -> Result<T, String> {
+async fn wait_for<T>(link: &mut NativeLink, pick: impl Fn(LinkEvent) -> Option<T>) -> Result<T, String> {
     loop {
-        if let Some(found) = pick(alive(link.next().await)?) {
+        if let Some(found) = pick(fail_if_closed(link.next().await)?) {
             return Ok(found);
         }
     }
 }
 
-fn alive(event: LinkEvent) -> Result<LinkEvent, String> {
+fn fail_if_closed(event: LinkEvent) -> Result<LinkEvent, String> {
     match event {
         LinkEvent::Closed(reason) | LinkEvent::Refused(reason) => Err(reason),
         event => Ok(event),

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Availability, Event, OUTAGE_MIN_NS, OutageTracker, Service};
+use super::{Availability, AvailabilityByQueue, Event, OUTAGE_MIN_NS, OutageTracker};
 use crate::Outcome;
 
-/// Builds a [`Service`] incrementally. A short outage is kept only if it is the longest so far, or the first after the
-/// end of a fault or of the load.
+/// Builds a [`AvailabilityByQueue`] incrementally. A short outage is kept only if it is the longest so far, or the
+/// first after the end of a fault or of the load.
 #[derive(Default)]
-pub struct ServiceWatch {
+pub struct AvailabilityTracker {
     now: u64,
     /// The events at `now`, each with its queue (`None` for all queues). They are sorted before they are applied.
     pending: Vec<(Event, Option<u32>)>,
@@ -27,7 +27,7 @@ struct Queue {
     confirmed: Option<u64>,
 }
 
-impl ServiceWatch {
+impl AvailabilityTracker {
     pub fn published(&mut self, at_ns: u64, queue: u32) {
         self.push(at_ns, Event::Published, Some(queue));
     }
@@ -62,7 +62,7 @@ impl ServiceWatch {
         self.push(at_ns, Event::LoadStopped, None);
     }
 
-    pub fn finish(mut self, end_ns: u64) -> Service {
+    pub fn finish(mut self, end_ns: u64) -> AvailabilityByQueue {
         self.flush();
         let load_stopped = self.load_stopped.unwrap_or(u64::MAX);
         let availability = |(number, Queue { mut tracker, .. })| {
@@ -70,7 +70,7 @@ impl ServiceWatch {
             let OutageTracker { silences, confirms, waited_until, .. } = tracker;
             (number, Availability { silences, confirms, waited_until, load_stopped })
         };
-        Service { queues: self.queues.into_iter().map(availability).collect() }
+        AvailabilityByQueue { queues: self.queues.into_iter().map(availability).collect() }
     }
 
     fn push(&mut self, at: u64, event: Event, queue: Option<u32>) {
@@ -159,7 +159,7 @@ mod tests {
             ended in vec(time(), 0..4),
             stopped in option::of(time()),
         ) {
-            type Call<'a> = Box<dyn Fn(&mut ServiceWatch) + 'a>;
+            type Call<'a> = Box<dyn Fn(&mut AvailabilityTracker) + 'a>;
             let mut calls: Vec<(u64, Call<'_>)> = Vec::new();
             for &(queue, Attempt { client, at_ns, outcome }) in &attempts {
                 calls.push((at_ns, Box::new(move |tracker| tracker.published(at_ns, queue))));
@@ -177,9 +177,9 @@ mod tests {
                 calls.push((at, Box::new(move |tracker| tracker.load_stopped(at))));
             }
             calls.sort_by_key(|(at, _)| *at);
-            let mut tracker = ServiceWatch::default();
+            let mut tracker = AvailabilityTracker::default();
             calls.iter().for_each(|(_, call)| call(&mut tracker));
-            let metrics = |service: Service| {
+            let metrics = |service: AvailabilityByQueue| {
                 let of_queue = |(queue, result): (u32, &Availability)| {
                     let long = result.silences.iter().filter(|it| it.to_ns - it.from_ns >= OUTAGE_MIN_NS);
                     let long: Vec<_> = long.copied().collect();
@@ -187,7 +187,7 @@ mod tests {
                 };
                 service.queues().map(of_queue).collect::<Vec<_>>()
             };
-            prop_assert_eq!(metrics(tracker.finish(END)), metrics(Service::new(attempts, connected, stopped, END)));
+            prop_assert_eq!(metrics(tracker.finish(END)), metrics(AvailabilityByQueue::new(attempts, connected, stopped, END)));
         }
     }
 }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 pub(crate) use pack::Packed;
 
-use crate::{Quantiles, Service};
+use crate::{AvailabilityByQueue, Quantiles};
 
 /// The events of one run. Each table is in time order.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -30,17 +30,17 @@ pub struct EventLog {
     /// Whether the final drain emptied every queue. If so, a confirmed message that was not received is lost.
     pub drained: bool,
     /// `None` if no events were pruned.
-    pub gaps: Option<Gaps>,
+    pub gaps: Option<PrunedSummary>,
 }
 
 /// A summary of the pruned part of a long run. Events of settled messages and of old log entries are pruned.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Gaps {
+pub struct PrunedSummary {
     /// The log is complete from this time on.
     pub until_ns: u64,
     pub events: u64,
     /// Availability over the whole run, including the pruned part.
-    pub service: Service,
+    pub service: AvailabilityByQueue,
     /// The reason why pruning was suspended, if it was.
     pub objection: Option<String>,
     /// Delivery latency for each latency bucket of the record. `depths` has each group's peak message count per bucket;

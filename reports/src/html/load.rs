@@ -8,7 +8,7 @@ use super::{
     svg_figure, tenths,
 };
 use crate::{
-    load::{LoadRecord, LoadTurn, compared},
+    load::{LoadRecord, LoadRound, load_comparison},
     quantity::count,
 };
 
@@ -19,7 +19,7 @@ const MARGIN: f64 = 64.0;
 const FOOT: f64 = 20.0;
 
 /// Selects the per-second counts that a chart plots.
-type Series = fn(&LoadTurn) -> &[u64];
+type Series = fn(&LoadRound) -> &[u64];
 
 /// Renders a measurement as one self-contained HTML page.
 pub fn render_load_html(record: &LoadRecord) -> String {
@@ -48,7 +48,7 @@ fn table(record: &LoadRecord) -> Markup {
                 @for other in record.brokers.iter().skip(1) { th.r { "ratio of first to " (other.name) } }
             } }
             tbody {
-                @for (name, cells) in compared(&record.brokers) {
+                @for (name, cells) in load_comparison(&record.brokers) {
                     tr { td { (name) } @for cell in cells { td.r { (cell) } } }
                 }
             }
@@ -102,7 +102,7 @@ mod tests {
     use crate::load::{LOAD_VERSION, LoadUnit, LoadedBroker};
 
     fn broker(name: &str, confirmed: u64) -> LoadedBroker {
-        let turn = LoadTurn { confirmed: vec![confirmed; 3], confirm_gap_ns: 5_000_000, ..LoadTurn::default() };
+        let turn = LoadRound { confirmed: vec![confirmed; 3], confirm_gap_ns: 5_000_000, ..LoadRound::default() };
         LoadedBroker { name: name.to_owned(), product: "Some <b>roker".to_owned(), turns: vec![turn] }
     }
 

@@ -28,7 +28,7 @@ use maud::{Markup, Render, html};
 pub use store::{render_calls_html, render_difference_html, render_scenario_html, render_store_html};
 
 use crate::{
-    EventLog, InvariantResult, InvariantVerdict, MessageLedger, Publish, RunRecord, Unmade, Verdict, finding,
+    EventLog, InvariantResult, InvariantVerdict, MessageLedger, Publish, RunRecord, SkippedRuns, Verdict, finding,
     quantity::instant,
 };
 
@@ -59,7 +59,7 @@ pub fn rejudge_run_html(page: &str, run: &RunRecord) -> Option<String> {
 }
 
 /// Renders the overview of a sweep: its `verdict`, the failures by cause, and the results of each seed.
-pub fn render_overview_html(runs: &[LinkedRun<'_>], unmade: &Unmade, verdict: Verdict) -> String {
+pub fn render_overview_html(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdict: Verdict) -> String {
     let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
     let title = finding::overall(&records, unmade, verdict);
     layout::page(&title, layout::Kind::Overview, overview::overview(runs, unmade, verdict))

@@ -6,14 +6,14 @@ use maud::{Markup, html};
 
 use super::{LinkedRun, badge, excess, join, layout, run::sentence, sweep, tone, verdict_icon, witness};
 use crate::{
-    RunRecord, ScenarioWarning, Unmade, Verdict, finding,
+    RunRecord, ScenarioWarning, SkippedRuns, Verdict, finding,
     quantity::{count, plural, seconds, speed},
 };
 
 /// The maximum number of seeds that are listed for one cause.
 const SEEDS_MAX: usize = 60;
 
-pub(super) fn overview(runs: &[LinkedRun<'_>], unmade: &Unmade, verdict: Verdict) -> Markup {
+pub(super) fn overview(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdict: Verdict) -> Markup {
     let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
     let is_empty = runs.is_empty() && verdict == Verdict::Pass;
     html! {
@@ -165,7 +165,7 @@ fn title(cause: &Cause<'_>) -> String {
 }
 
 /// The page title without the verdict, which the badge shows.
-fn heading(runs: &[&RunRecord], unmade: &Unmade, verdict: Verdict) -> String {
+fn heading(runs: &[&RunRecord], unmade: &SkippedRuns, verdict: Verdict) -> String {
     let text = finding::overall(runs, unmade, verdict);
     match text.split_once(": ") {
         Some((_, rest)) => capitalize(rest),

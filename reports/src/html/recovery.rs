@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::{column, fault_id, join, number_column, time_link};
 use crate::{
-    Attempt, EventLog, FaultRecord, Outcome, Recovery, RunRecord, Service, Silence,
+    Attempt, AvailabilityByQueue, EventLog, FaultRecord, OutageSpan, Outcome, Recovery, RunRecord,
     availability::OUTAGE_MIN_NS,
     quantity::{duration, instant},
 };
@@ -17,7 +17,7 @@ const OUTAGE_LATENCY_FACTOR: u64 = 5;
 #[derive(Clone, Copy)]
 pub(super) struct QueueOutage {
     pub(super) queue: u32,
-    pub(super) span: Silence,
+    pub(super) span: OutageSpan,
 }
 
 impl QueueOutage {
@@ -27,7 +27,7 @@ impl QueueOutage {
 }
 
 /// Computes availability with the definition that thresholds use.
-fn service(run: &RunRecord, log: &EventLog) -> Service {
+fn service(run: &RunRecord, log: &EventLog) -> AvailabilityByQueue {
     if let Some(gaps) = &log.gaps {
         return gaps.service.clone();
     }
@@ -37,7 +37,7 @@ fn service(run: &RunRecord, log: &EventLog) -> Service {
     let connected = (0..)
         .zip(&run.timeline.clients)
         .flat_map(|(client, lane)| lane.connections.iter().map(move |connection| (connection.from_ns, client)));
-    Service::new(attempts, connected, run.timeline.load_stopped_ns, run.timeline.end_ns)
+    AvailabilityByQueue::new(attempts, connected, run.timeline.load_stopped_ns, run.timeline.end_ns)
 }
 
 /// The significant outages for the timeline, in time order. One that lies within another queue's outage is omitted.
@@ -53,11 +53,12 @@ pub(super) fn outages(run: &RunRecord, log: &EventLog) -> Vec<QueueOutage> {
     outages
 }
 
-fn significant_outages(run: &RunRecord, service: &Service) -> Vec<QueueOutage> {
+fn significant_outages(run: &RunRecord, service: &AvailabilityByQueue) -> Vec<QueueOutage> {
     let median = run.latency.confirm.map_or(0, |confirm| confirm.p50_ns);
     let min = OUTAGE_MIN_NS.max(median.saturating_mul(OUTAGE_LATENCY_FACTOR));
-    let of =
-        |queue, outages: &[Silence]| outages.iter().map(|span| QueueOutage { queue, span: *span }).collect::<Vec<_>>();
+    let of = |queue, outages: &[OutageSpan]| {
+        outages.iter().map(|span| QueueOutage { queue, span: *span }).collect::<Vec<_>>()
+    };
     let all = service.queues().flat_map(|(queue, availability)| of(queue, &availability.silences));
     let mut long: Vec<QueueOutage> = all.filter(|outage| outage.length() >= min).collect();
     long.sort_by_key(|outage| (outage.span.from_ns, outage.queue));
@@ -112,7 +113,7 @@ fn queue_name(log: &EventLog, queue: u32) -> &str {
 }
 
 /// For each fault, the time from its end to the next confirm of the slowest queue.
-fn recovery_table(run: &RunRecord, log: &EventLog, service: &Service, number: usize) -> Markup {
+fn recovery_table(run: &RunRecord, log: &EventLog, service: &AvailabilityByQueue, number: usize) -> Markup {
     let ended: Vec<_> =
         (1..).zip(&run.faults).filter_map(|(position, fault)| Some((position, fault, fault.ended_ns?))).collect();
     if ended.is_empty() {
@@ -160,7 +161,7 @@ fn recovery_cells(log: &EventLog, slowest: Option<(u32, Recovery)>) -> Markup {
     }
 }
 
-fn overlapping_faults(run: &RunRecord, span: &Silence, number: usize) -> Markup {
+fn overlapping_faults(run: &RunRecord, span: &OutageSpan, number: usize) -> Markup {
     let overlapping = (1..).zip(&run.faults).filter(|(_, fault)| {
         let ended = fault.ended_ns.unwrap_or(u64::MAX);
         fault.began_ns.is_some_and(|began| began <= span.to_ns) && ended >= span.from_ns

@@ -8,7 +8,7 @@ use super::{
     tables, tone, witness,
 };
 use crate::{
-    EventLog, Gaps, InvariantResult, InvariantVerdict, Quantiles, RunRecord,
+    EventLog, InvariantResult, InvariantVerdict, PrunedSummary, Quantiles, RunRecord,
     escape::json_in_script,
     events::Packed,
     finding,
@@ -52,7 +52,7 @@ impl Events {
 }
 
 /// Per-bucket chart data for the period in which events were pruned.
-fn pruned_summary(run: &RunRecord, gaps: &Gaps) -> serde_json::Value {
+fn pruned_summary(run: &RunRecord, gaps: &PrunedSummary) -> serde_json::Value {
     let quantiles = |of: &Option<Quantiles>| of.map(|of| [of.p50_ns, of.p99_ns, of.max_ns]);
     let buckets = || run.latency.buckets.iter();
     let objection =

@@ -1,7 +1,7 @@
 //! Tests of gate verdicts in each format, of annotations, and of JUnit cases for groups of seeds.
 
 use ferret_reports::{
-    GATE_VERSION, GateCheck, GateRecord, MARKDOWN_BYTES_MAX, MetricMove, RunRecord, Unmade, Verdict,
+    GATE_VERSION, GateCheck, GateRecord, MARKDOWN_BYTES_MAX, MetricMove, RunRecord, SkippedRuns, Verdict,
     render_annotations, render_gate_junit, render_gate_markdown, render_junit,
 };
 
@@ -47,11 +47,11 @@ fn hostile_text() -> String {
 
 #[test]
 fn hostile_text_in_a_gate_is_escaped_in_every_format() {
-    let markdown = render_gate_markdown(&[], &Unmade::default(), Verdict::Pass, &gate(&hostile_text()));
+    let markdown = render_gate_markdown(&[], &SkippedRuns::default(), Verdict::Pass, &gate(&hostile_text()));
     assert!(!markdown.contains("<script"), "markup was not escaped");
     let row = markdown.lines().nth(4).expect("the first check");
     assert_eq!(row.replace("\\|", "").matches('|').count(), 5, "{row}");
-    let xml = render_gate_junit(&[hostile()], &Unmade::default(), &gate(&hostile_text()));
+    let xml = render_gate_junit(&[hostile()], &SkippedRuns::default(), &gate(&hostile_text()));
     assert!(xml.chars().all(|c| c == '\n' || c >= ' ') && !xml.contains("<script") && !xml.contains("]]>"));
     let annotations = render_annotations(&[hostile()], Some(&gate(&hostile_text())));
     assert!(annotations.lines().all(|line| line.starts_with("::error ")), "{annotations}");
@@ -61,7 +61,7 @@ fn hostile_text_in_a_gate_is_escaped_in_every_format() {
 fn the_summary_of_a_large_gate_stays_below_the_limit_and_shows_failures() {
     let runs = vec![sample::violated(1); 2_000];
     for text in ["<".repeat(10_000), "é|".repeat(5_000), "x".to_owned()] {
-        let markdown = render_gate_markdown(&runs, &Unmade::default(), Verdict::Violated, &gate(&text));
+        let markdown = render_gate_markdown(&runs, &SkippedRuns::default(), Verdict::Violated, &gate(&text));
         assert!(markdown.len() <= MARKDOWN_BYTES_MAX, "{} bytes", markdown.len());
         assert!(markdown.contains("70 more checks are not shown here") && markdown.contains("Replay"));
     }
@@ -105,11 +105,11 @@ fn many_seeds_are_grouped_into_cases_with_stable_names() {
     let names = |xml: &str| -> Vec<String> {
         xml.lines().filter_map(|line| Some(line.split("name=\"seed").nth(1)?.split('"').next()?.to_owned())).collect()
     };
-    let xml = render_junit(&runs(60), &Unmade::default());
+    let xml = render_junit(&runs(60), &SkippedRuns::default());
     assert_eq!(names(&xml), ["s 1 to 25", "s 26 to 50", "s 51 to 75"]);
-    assert_eq!(names(&render_junit(&runs(100), &Unmade::default()))[..3], names(&xml)[..]);
+    assert_eq!(names(&render_junit(&runs(100), &SkippedRuns::default()))[..3], names(&xml)[..]);
     assert!(xml.contains("tests=\"3\" skipped=\"0\" failures=\"1\""));
     let replay = sample::violated(30).replay;
     assert!(xml.contains(&format!("Replay: {replay}")) && xml.contains("1 of 25 seeds"), "{xml}");
-    assert_eq!(names(&render_junit(&runs(3), &Unmade::default())).len(), 3, "few seeds have a case each");
+    assert_eq!(names(&render_junit(&runs(3), &SkippedRuns::default())).len(), 3, "few seeds have a case each");
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use ferret_reports::{
-    EventLog, HistoryOperation, HistoryRecord, InvariantResult, InvariantVerdict, LinkedRun, RunRecord, Unmade,
-    UnmadeRun, Verdict, WitnessEvent, WitnessKind, rejudge_run_html, render_history_html, render_overview_html,
+    EventLog, HistoryOperation, HistoryRecord, InvariantResult, InvariantVerdict, LinkedRun, RunRecord, SkippedRun,
+    SkippedRuns, Verdict, WitnessEvent, WitnessKind, rejudge_run_html, render_history_html, render_overview_html,
     render_run_html,
 };
 
@@ -18,7 +18,7 @@ fn overview(runs: &[RunRecord]) -> String {
     let pages: Vec<String> = (1..=runs.len()).map(|number| format!("run-{number}.html")).collect();
     let linked: Vec<_> = runs.iter().zip(&pages).map(|(record, page)| LinkedRun { record, page }).collect();
     let worst = runs.iter().map(|run| run.verdict).max().unwrap_or(Verdict::Pass);
-    render_overview_html(&linked, &Unmade::default(), worst)
+    render_overview_html(&linked, &SkippedRuns::default(), worst)
 }
 
 #[test]
@@ -31,12 +31,12 @@ fn equal_records_give_equal_pages() {
 fn an_overview_reports_skipped_runs_in_its_header() {
     let runs = [sample::passing(1), sample::passing(2)];
     let linked: Vec<_> = runs.iter().map(|record| LinkedRun { record, page: "run.html" }).collect();
-    let run = UnmadeRun { scenario: "<b>".into(), path: "a.toml".into(), seed: 3 };
-    let unmade = Unmade { why: "the <budget> is spent".into(), runs: vec![run] };
+    let run = SkippedRun { scenario: "<b>".into(), path: "a.toml".into(), seed: 3 };
+    let unmade = SkippedRuns { why: "the <budget> is spent".into(), runs: vec![run] };
     let page = render_overview_html(&linked, &unmade, Verdict::Incomplete);
     assert!(page.contains("hero warn") && page.contains("2 of 3 runs pass, 1 skipped"), "{page}");
     assert!(page.contains("Skipped: 1 run; the &lt;budget&gt; is spent."), "{page}");
-    let page = render_overview_html(&[], &Unmade::default(), Verdict::Incomplete);
+    let page = render_overview_html(&[], &SkippedRuns::default(), Verdict::Incomplete);
     assert!(page.contains("hero warn") && page.contains("Nothing was run"), "{page}");
 }
 

@@ -1,6 +1,6 @@
 //! Tests of the JUnit XML output.
 
-use ferret_reports::{Unmade, UnmadeRun, Verdict, render_junit};
+use ferret_reports::{SkippedRun, SkippedRuns, Verdict, render_junit};
 
 use crate::{degenerate, hostile, sample};
 
@@ -8,14 +8,14 @@ use crate::{degenerate, hostile, sample};
 fn a_suite_per_scenario_and_a_case_per_seed() {
     let mut runs = vec![sample::passing(1), sample::violated(2), sample::passing(1)];
     runs[2].scenario.name = "leader-partition".into();
-    insta::assert_snapshot!(render_junit(&runs, &Unmade::default()));
+    insta::assert_snapshot!(render_junit(&runs, &SkippedRuns::default()));
 }
 
 #[test]
 fn a_bug_of_the_harness_is_an_error_and_undecided_is_a_failure() {
     let mut undecided = sample::passing(2);
     undecided.verdict = Verdict::Undecided;
-    let xml = render_junit(&[degenerate(), undecided], &Unmade::default());
+    let xml = render_junit(&[degenerate(), undecided], &SkippedRuns::default());
     assert!(xml.contains("tests=\"2\" skipped=\"0\" failures=\"1\" errors=\"1\""));
     let has = |element, attribute| xml.lines().any(|line| line.contains(element) && line.contains(attribute));
     assert!(has("<error ", "type=\"Internal error\"") && has("<failure ", "type=\"Undecided\""));
@@ -23,7 +23,7 @@ fn a_bug_of_the_harness_is_an_error_and_undecided_is_a_failure() {
 
 #[test]
 fn no_text_breaks_the_xml() {
-    let xml = render_junit(&[hostile()], &Unmade::default());
+    let xml = render_junit(&[hostile()], &SkippedRuns::default());
     assert!(xml.chars().all(|c| c == '\n' || c >= ' '), "a control character is not XML");
     assert!(!xml.contains("<script") && !xml.contains("]]>") && !xml.contains("<!--"));
     for (line, text) in xml.lines().enumerate() {
@@ -36,17 +36,17 @@ fn no_text_breaks_the_xml() {
 
 #[test]
 fn no_runs_are_an_empty_report() {
-    assert!(render_junit(&[], &Unmade::default()).contains("<testsuites name=\"ferret\" tests=\"0\""));
+    assert!(render_junit(&[], &SkippedRuns::default()).contains("<testsuites name=\"ferret\" tests=\"0\""));
 }
 
 #[test]
 fn seeds_that_did_not_run_are_skipped_and_hide_no_failure() {
-    let unmade = |seeds: std::ops::RangeInclusive<u64>| Unmade {
+    let unmade = |seeds: std::ops::RangeInclusive<u64>| SkippedRuns {
         why: "the budget is spent".into(),
         runs: seeds
             .map(|seed| {
                 let info = sample::violated(seed).scenario;
-                UnmadeRun { scenario: info.name, path: info.path, seed }
+                SkippedRun { scenario: info.name, path: info.path, seed }
             })
             .collect(),
     };
@@ -62,7 +62,7 @@ fn seeds_that_did_not_run_are_skipped_and_hide_no_failure() {
 fn a_group_with_one_seed_keeps_the_group_name() {
     let names = |last: u64| {
         let runs: Vec<_> = (1..=last).map(sample::passing).collect();
-        let xml = render_junit(&runs, &Unmade::default());
+        let xml = render_junit(&runs, &SkippedRuns::default());
         let names = xml.split("<testcase ").skip(1).map(|case| case.split("name=\"").nth(1).unwrap_or_default());
         names.map(|name| name.split('"').next().unwrap_or_default().to_owned()).collect::<Vec<_>>()
     };
@@ -77,7 +77,7 @@ fn scenario_files_that_share_a_name_get_distinct_suite_names() {
     (runs[0].scenario.path, runs[1].scenario.path) = ("gate/a.toml".into(), "soak/a.toml".into());
     runs[2].scenario.name = "leader-partition".into();
     let name = runs[0].scenario.name.clone();
-    let xml = render_junit(&runs, &Unmade::default());
+    let xml = render_junit(&runs, &SkippedRuns::default());
     for path in ["gate/a.toml", "soak/a.toml"] {
         assert_eq!(xml.matches(&format!("<testsuite name=\"{name} ({path})\"")).count(), 1, "{xml}");
         assert_eq!(xml.matches(&format!("name=\"seed 1\" classname=\"{name} ({path})\"")).count(), 1, "{xml}");
@@ -89,6 +89,6 @@ fn scenario_files_that_share_a_name_get_distinct_suite_names() {
 fn attributes_keep_whitespace_and_show_forbidden_characters() {
     let mut run = sample::passing(1);
     run.replay = "a\u{0}b\u{1b}[31mc\u{fffe}\u{ffff}\u{202e}\n\t".into();
-    let xml = render_junit(&[run], &Unmade::default());
+    let xml = render_junit(&[run], &SkippedRuns::default());
     assert!(xml.contains("\"a\u{2400}b\u{241b}[31mc\u{fffd}\u{fffd}\u{fffd}&#10;&#9;\""), "{xml}");
 }

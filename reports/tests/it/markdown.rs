@@ -1,19 +1,19 @@
 //! Tests of the Markdown summary of a CI step.
 
 use ferret_reports::{
-    MARKDOWN_BYTES_MAX, RunRecord, Unmade, UnmadeRun, Verdict, WitnessEvent, WitnessKind, render_markdown,
+    MARKDOWN_BYTES_MAX, RunRecord, SkippedRun, SkippedRuns, Verdict, WitnessEvent, WitnessKind, render_markdown,
 };
 
 use crate::{degenerate, hostile, sample};
 
 #[test]
 fn a_table_of_all_runs_and_the_details_of_the_failed() {
-    insta::assert_snapshot!(render_markdown(&sample::twelve(), &Unmade::default(), Verdict::Violated));
+    insta::assert_snapshot!(render_markdown(&sample::twelve(), &SkippedRuns::default(), Verdict::Violated));
 }
 
 #[test]
 fn hostile_text_stays_within_its_table_row() {
-    let summary = render_markdown(&[hostile()], &Unmade::default(), Verdict::Violated);
+    let summary = render_markdown(&[hostile()], &SkippedRuns::default(), Verdict::Violated);
     // The replay command is in a code block, which needs no escaping.
     let outside: String = summary.split("```").step_by(2).collect();
     assert!(!outside.contains("<script"), "markup was not escaped");
@@ -31,7 +31,7 @@ fn the_summary_stays_below_its_limit_and_reports_omissions() {
         WitnessEvent { at_ns: u64::MAX, who: "<".repeat(3_000), kind: WitnessKind::Client, what: "|".repeat(3_000) };
     run.invariants[0].witness = vec![event; 100];
     for runs in [vec![run.clone()], vec![run; 150], vec![sample::violated(1); 2_000]] {
-        let summary = render_markdown(&runs, &Unmade::default(), Verdict::Violated);
+        let summary = render_markdown(&runs, &SkippedRuns::default(), Verdict::Violated);
         assert!(summary.len() <= MARKDOWN_BYTES_MAX, "{} bytes", summary.len());
         assert!(runs.len() == 1 || summary.contains("are not shown here"));
         assert!(summary.contains("Replay"), "the first failure has its details");
@@ -41,10 +41,10 @@ fn the_summary_stays_below_its_limit_and_reports_omissions() {
 #[test]
 fn empty_sweeps_and_internal_errors_are_reported() {
     for verdict in [Verdict::Pass, Verdict::Incomplete] {
-        assert!(render_markdown(&[], &Unmade::default(), verdict).starts_with("## ⚠️ Nothing was run\n"));
+        assert!(render_markdown(&[], &SkippedRuns::default(), verdict).starts_with("## ⚠️ Nothing was run\n"));
     }
     assert!(
-        render_markdown(&[degenerate()], &Unmade::default(), Verdict::Internal)
+        render_markdown(&[degenerate()], &SkippedRuns::default(), Verdict::Internal)
             .contains("the harness failed, not the broker")
     );
 }
@@ -52,7 +52,7 @@ fn empty_sweeps_and_internal_errors_are_reported() {
 #[test]
 fn the_heading_shows_the_sweep_verdict_even_if_all_runs_pass() {
     let heading = |runs: &[RunRecord], verdict| {
-        let unmade = Unmade::default();
+        let unmade = SkippedRuns::default();
         render_markdown(runs, &unmade, verdict).lines().next().expect("it has one").to_owned()
     };
     let passing = [sample::passing(1), sample::passing(2)];
@@ -63,14 +63,14 @@ fn the_heading_shows_the_sweep_verdict_even_if_all_runs_pass() {
 
 #[test]
 fn skipped_seeds_are_listed_as_ranges() {
-    let run = |(scenario, seed): (&str, u64)| UnmadeRun { scenario: scenario.into(), path: "a.toml".into(), seed };
+    let run = |(scenario, seed): (&str, u64)| SkippedRun { scenario: scenario.into(), path: "a.toml".into(), seed };
     let runs = [("a|b", 1), ("a|b", 5), ("a|b", 4), ("c", u64::MAX)].map(run).to_vec();
-    let summary = render_markdown(&[], &Unmade { why: "interrupted".into(), runs }, Verdict::Incomplete);
+    let summary = render_markdown(&[], &SkippedRuns { why: "interrupted".into(), runs }, Verdict::Incomplete);
     assert!(summary.starts_with("## ⚠️ Incomplete: 0 of 4 runs pass, 4 skipped\n"), "{summary}");
     assert!(summary.contains("4 runs skipped: interrupted"), "{summary}");
     assert!(summary.contains("| 1, 4 to 5 |") && summary.contains(&format!("| {} |", u64::MAX)), "{summary}");
     assert!(!summary.contains("| a|b |"), "a name does not break the table: {summary}");
-    let many = Unmade { why: "interrupted".into(), runs: (0..200_000).map(|seed| run(("c", 2 * seed))).collect() };
+    let many = SkippedRuns { why: "interrupted".into(), runs: (0..200_000).map(|seed| run(("c", 2 * seed))).collect() };
     assert!(render_markdown(&[], &many, Verdict::Incomplete).len() < 10_000);
 }
 
@@ -80,9 +80,9 @@ fn scenario_files_that_share_a_name_are_distinguished_by_path() {
     runs[0].scenario.name = "same".into();
     runs[1].scenario.name = "same".into();
     (runs[0].scenario.path, runs[1].scenario.path) = ("gate/a.toml".into(), "soak/a.toml".into());
-    let unmade = Unmade {
+    let unmade = SkippedRuns {
         why: "interrupted".into(),
-        runs: vec![UnmadeRun { scenario: "same".into(), path: "soak/a.toml".into(), seed: 2 }],
+        runs: vec![SkippedRun { scenario: "same".into(), path: "soak/a.toml".into(), seed: 2 }],
     };
     let summary = render_markdown(&runs, &unmade, Verdict::Violated);
     let times = |text: &str| summary.matches(text).count();

@@ -1,7 +1,7 @@
 //! A warning is explained in every rendering, once for each scenario, and is never a violation.
 
 use ferret_reports::{
-    EventLog, LinkedRun, RunRecord, Unmade, Verdict, render_annotations, render_markdown, render_overview_html,
+    EventLog, LinkedRun, RunRecord, SkippedRuns, Verdict, render_annotations, render_markdown, render_overview_html,
     render_run_html,
 };
 
@@ -18,7 +18,7 @@ fn warned(seed: u64) -> RunRecord {
 
 #[test]
 fn every_rendering_explains_a_warning_once() {
-    let (runs, unmade) = ([warned(1), sample::passing(2), warned(3)], Unmade::default());
+    let (runs, unmade) = ([warned(1), sample::passing(2), warned(3)], SkippedRuns::default());
     let linked = runs.each_ref().map(|record| LinkedRun { record, page: "report.html" });
     for page in [
         render_markdown(&runs, &unmade, Verdict::Pass),

@@ -96,7 +96,7 @@ mod tests {
     use proptest::{prelude::*, sample::Index};
 
     use super::*;
-    use crate::amqp::codec::written;
+    use crate::amqp::codec::generated_bytes;
 
     fn method() -> impl Strategy<Value = AMQPClass> {
         let text = || prop_oneof!["(?s).{0,20}", "[a\0]{254,255}"].prop_map(ShortString::from);
@@ -117,16 +117,16 @@ mod tests {
         )
     }
 
-    fn by_the_library(method: &AMQPClass) -> Vec<u8> {
-        written(gen_class(method)(WriteContext::from(Vec::new())))
+    fn encode_with_library(method: &AMQPClass) -> Vec<u8> {
+        generated_bytes(gen_class(method)(WriteContext::from(Vec::new())))
     }
 
     proptest! {
         #[test]
-        fn the_bytes_are_those_of_the_library(method in method()) {
+        fn encoding_matches_the_library(method in method()) {
             let mut bytes = Vec::new();
             prop_assert!(write(&mut bytes, &method));
-            prop_assert_eq!(&bytes, &by_the_library(&method));
+            prop_assert_eq!(&bytes, &encode_with_library(&method));
             prop_assert_eq!(read(&bytes), Some(method));
         }
 
@@ -135,7 +135,7 @@ mod tests {
             method in method(),
             (at, byte, damage) in (any::<Index>(), any::<u8>(), 0..3),
         ) {
-            let mut bytes = by_the_library(&method);
+            let mut bytes = encode_with_library(&method);
             let at = 4 + at.index(bytes.len() - 4);
             match damage {
                 0 => bytes[at] = byte,

@@ -63,7 +63,7 @@ fn a_zero_octet_in_a_short_string_is_passed_on() {
 }
 
 #[test]
-fn a_limit_of_bytes_on_what_is_unacked_is_not_overlooked() {
+fn a_nonzero_prefetch_size_is_refused() {
     let qos = |size: u32| {
         let [a, b, c, d] = size.to_be_bytes();
         method_frame(&[0, 60, 0, 10, a, b, c, d, 0, 20, 0])

@@ -22,26 +22,26 @@ const UNROUTED_TRIES: usize = 1000;
 
 #[derive(Default)]
 pub(super) struct Progress {
-    letters: BTreeMap<MessageNumber, Letter>,
+    letters: BTreeMap<MessageNumber, DeadLetterState>,
     /// Dead letters that have not been in a round yet, or were deferred to the next round.
     new: BTreeSet<MessageNumber>,
     /// Dead letters to check for completion at the end of the round.
     touched: BTreeSet<MessageNumber>,
-    lanes: BTreeMap<GroupId, Lane>,
+    target_states: BTreeMap<GroupId, TargetState>,
     /// Unroutable dead letters that must not be dropped, ordered by retry time.
     unrouted: BTreeSet<(Duration, MessageNumber)>,
 }
 
 #[derive(Default)]
-struct Letter {
+struct DeadLetterState {
     /// The target queues that have received this dead letter or for which it is pending.
     targets: BTreeSet<GroupId>,
     /// The number of targets that have yet to receive this dead letter.
-    open: usize,
+    pending_targets: usize,
 }
 
 #[derive(Default)]
-struct Lane {
+struct TargetState {
     /// Dead letters in flight to the target, by the sequence number of their operation.
     sent: BTreeMap<u64, MessageNumber>,
     waiting: BTreeSet<MessageNumber>,
@@ -54,24 +54,24 @@ struct Lane {
 impl Progress {
     /// Starts tracking the dead letters in `all` that are not tracked yet. Searches from the end, where new entries
     /// usually are.
-    pub(super) fn learn(&mut self, all: impl DoubleEndedIterator<Item = MessageNumber> + ExactSizeIterator) {
+    pub(super) fn track_new(&mut self, all: impl DoubleEndedIterator<Item = MessageNumber> + ExactSizeIterator) {
         let unknown = all.len().saturating_sub(self.letters.len());
         let new: Vec<_> = all.rev().filter(|number| !self.letters.contains_key(number)).take(unknown).collect();
-        self.letters.extend(new.iter().map(|number| (*number, Letter::default())));
+        self.letters.extend(new.iter().map(|number| (*number, DeadLetterState::default())));
         self.new.extend(new);
     }
 
     /// Starts a round and returns the dead letters to route. Retries are routed again, because bindings may have
     /// changed.
     pub(super) fn next_round(&mut self, now: Duration) -> BTreeSet<MessageNumber> {
-        self.lanes.retain(|_, lane| !lane.sent.is_empty() || !lane.waiting.is_empty());
+        self.target_states.retain(|_, state| !state.sent.is_empty() || !state.waiting.is_empty());
         let mut round: BTreeSet<_> = iter::from_fn(|| self.new.pop_first()).take(BATCH).collect();
-        for (target, lane) in &mut self.lanes {
-            lane.held = !lane.sent.is_empty() || now < lane.paused_until;
-            for number in iter::from_fn(|| lane.waiting.pop_first()).take(if lane.held { 0 } else { BATCH }) {
+        for (target, state) in &mut self.target_states {
+            state.held = !state.sent.is_empty() || now < state.paused_until;
+            for number in iter::from_fn(|| state.waiting.pop_first()).take(if state.held { 0 } else { BATCH }) {
                 let letter = self.letters.get_mut(&number).expect("pending dead letters are tracked");
                 letter.targets.remove(target);
-                letter.open -= 1;
+                letter.pending_targets -= 1;
                 round.insert(number);
             }
         }
@@ -88,14 +88,14 @@ impl Progress {
         if !letter.targets.insert(target) {
             return;
         }
-        let lane = self.lanes.entry(target).or_default();
-        if lane.held || lane.waiting.first().into_iter().chain(self.new.first()).any(|first| *first < number) {
-            lane.waiting.insert(number);
+        let state = self.target_states.entry(target).or_default();
+        if state.held || state.waiting.first().into_iter().chain(self.new.first()).any(|first| *first < number) {
+            state.waiting.insert(number);
         } else {
             let Some(sequence) = send() else { return };
-            lane.sent.insert(sequence, number);
+            state.sent.insert(sequence, number);
         }
-        letter.open += 1;
+        letter.pending_targets += 1;
     }
 
     /// Schedules a retry for an unroutable dead letter, unless it already has a target from an earlier round.
@@ -114,20 +114,20 @@ impl Progress {
 
     /// Stops sending to `target` for `FULL_PAUSE`.
     pub(super) fn pause(&mut self, target: GroupId, now: Duration) {
-        let lane = self.lanes.entry(target).or_default();
-        if !mem::replace(&mut lane.held, true) {
-            lane.paused_until = now + FULL_PAUSE;
+        let state = self.target_states.entry(target).or_default();
+        if !mem::replace(&mut state.held, true) {
+            state.paused_until = now + FULL_PAUSE;
         }
     }
 
     /// Returns whether any publish sent in this round still awaits its outcome.
-    pub(super) fn awaits_answers(&self) -> bool {
-        self.lanes.values().any(|lane| !lane.held && !lane.sent.is_empty())
+    pub(super) fn awaits_outcomes(&self) -> bool {
+        self.target_states.values().any(|state| !state.held && !state.sent.is_empty())
     }
 
     pub(super) fn arrived(&mut self, target: GroupId, sequence: u64) {
-        if let Some(number) = self.lanes.get_mut(&target).and_then(|lane| lane.sent.remove(&sequence)) {
-            self.letters.get_mut(&number).expect("pending dead letters are tracked").open -= 1;
+        if let Some(number) = self.target_states.get_mut(&target).and_then(|state| state.sent.remove(&sequence)) {
+            self.letters.get_mut(&number).expect("pending dead letters are tracked").pending_targets -= 1;
             self.touched.insert(number);
         }
     }
@@ -135,14 +135,15 @@ impl Progress {
     /// Records that `target` refused a dead letter, and schedules a retry. Returns whether this is the first refusal
     /// since the target last had nothing pending.
     pub(super) fn refused(&mut self, target: GroupId, sequence: u64, now: Duration) -> bool {
-        let Some(lane) = self.lanes.get_mut(&target) else { return false };
-        lane.waiting.extend(lane.sent.remove(&sequence));
-        mem::replace(&mut lane.paused_until, now + FULL_PAUSE).is_zero()
+        let Some(state) = self.target_states.get_mut(&target) else { return false };
+        state.waiting.extend(state.sent.remove(&sequence));
+        mem::replace(&mut state.paused_until, now + FULL_PAUSE).is_zero()
     }
 
     /// Treats all dead letters in flight to a deleted or lost target as delivered.
-    pub(super) fn gone(&mut self, target: GroupId) {
-        let sent: Vec<u64> = self.lanes.get(&target).iter().flat_map(|lane| lane.sent.keys().copied()).collect();
+    pub(super) fn target_gone(&mut self, target: GroupId) {
+        let sent: Vec<u64> =
+            self.target_states.get(&target).iter().flat_map(|state| state.sent.keys().copied()).collect();
         sent.into_iter().for_each(|sequence| self.arrived(target, sequence));
     }
 
@@ -150,7 +151,8 @@ impl Progress {
     /// drop them.
     pub(super) fn take_done(&mut self) -> Vec<MessageNumber> {
         let touched = mem::take(&mut self.touched).into_iter();
-        let done: Vec<_> = touched.filter(|it| self.letters[it].open == 0 && !self.new.contains(it)).collect();
+        let done: Vec<_> =
+            touched.filter(|it| self.letters[it].pending_targets == 0 && !self.new.contains(it)).collect();
         done.iter().for_each(|number| drop(self.letters.remove(number)));
         done
     }
@@ -163,7 +165,7 @@ mod tests {
     use super::*;
 
     const HEALTHY: GroupId = GroupId(2);
-    const TROUBLED: GroupId = GroupId(3);
+    const UNRELIABLE: GroupId = GroupId(3);
 
     proptest! {
         /// Each round adds dead letters, and one target accepts them, refuses them or does not respond. If `short` is
@@ -174,22 +176,22 @@ mod tests {
             short: bool,
         ) {
             let (mut progress, mut dead, mut sent) = (Progress::default(), BTreeSet::new(), Vec::new());
-            let mut got = BTreeMap::from([(HEALTHY, Vec::new()), (TROUBLED, Vec::new())]);
-            let (mut last, mut sequence, at_last) = (0, 0, (0, Some(true), usize::MAX, false));
-            for (round, (more, takes, room, pause)) in (0..).zip(rounds.into_iter().chain([at_last; 100])) {
+            let mut got = BTreeMap::from([(HEALTHY, Vec::new()), (UNRELIABLE, Vec::new())]);
+            let (mut last, mut sequence, final_round) = (0, 0, (0, Some(true), usize::MAX, false));
+            for (round, (more, accepts, room, pause)) in (0..).zip(rounds.into_iter().chain([final_round; 100])) {
                 let now = FULL_PAUSE / 2 * round;
                 dead.extend((last..last + more).map(MessageNumber));
                 last += more;
-                progress.learn(dead.iter().copied());
+                progress.track_new(dead.iter().copied());
                 let mut numbers = Vec::from_iter(progress.next_round(now));
                 if short {
                     numbers.drain(room.min(numbers.len())..).for_each(|number| progress.defer(number));
                 }
                 for number in numbers {
                     if short && pause {
-                        progress.pause(TROUBLED, now);
+                        progress.pause(UNRELIABLE, now);
                     }
-                    for target in [HEALTHY, TROUBLED] {
+                    for target in [HEALTHY, UNRELIABLE] {
                         sequence += 1;
                         progress.route(number, target, || {
                             sent.push((target, sequence, number));
@@ -197,8 +199,8 @@ mod tests {
                         });
                     }
                 }
-                for (target, sequence, number) in sent.extract_if(.., |it| it.0 == HEALTHY || takes.is_some()) {
-                    if target == HEALTHY || takes == Some(true) {
+                for (target, sequence, number) in sent.extract_if(.., |it| it.0 == HEALTHY || accepts.is_some()) {
+                    if target == HEALTHY || accepts == Some(true) {
                         got.entry(target).or_default().push(number.0);
                         progress.arrived(target, sequence);
                     } else {
@@ -207,11 +209,11 @@ mod tests {
                 }
                 prop_assert!(short || got[&HEALTHY].iter().copied().eq(0..last));
                 for number in progress.take_done() {
-                    prop_assert!(dead.remove(&number) && got[&TROUBLED].contains(&number.0));
+                    prop_assert!(dead.remove(&number) && got[&UNRELIABLE].contains(&number.0));
                 }
             }
             prop_assert!(got.values().all(|numbers| numbers.iter().copied().eq(0..last)), "{got:?}");
-            prop_assert!(dead.is_empty() && progress.letters.is_empty() && progress.lanes.is_empty());
+            prop_assert!(dead.is_empty() && progress.letters.is_empty() && progress.target_states.is_empty());
         }
     }
 }

@@ -7,14 +7,14 @@ use super::*;
 use crate::platform::{NodeId, real::RealPlatform};
 
 /// Accepts the user `guest` and the virtual hosts "/" and "shop". The field is the name in the client's certificate.
-struct Guests(Option<&'static str>);
+struct GuestOnly(Option<&'static str>);
 
-impl Gate for Guests {
-    async fn is_login(&self, name: &str, password: &[u8]) -> bool {
+impl Authenticator for GuestOnly {
+    async fn is_valid_login(&self, name: &str, password: &[u8]) -> bool {
         (name, password) == ("guest", b"guest")
     }
 
-    fn certified(&self) -> Option<String> {
+    fn certificate_user(&self) -> Option<String> {
         self.0.map(str::to_owned)
     }
 
@@ -22,18 +22,22 @@ impl Gate for Guests {
         name == "guest"
     }
 
-    async fn enter(&self, _: &str, vhost: &str) -> Result<(), String> {
+    async fn check_vhost_access(&self, _: &str, vhost: &str) -> Result<(), String> {
         if ["/", "shop"].contains(&vhost) { Ok(()) } else { Err(format!("vhost {vhost} not found")) }
     }
 }
 
 /// Runs a handshake with a client that sends `header` and then `replies` in order. Returns the broker's result and the
 /// methods that the client received.
-fn shake(header: &[u8], replies: Vec<Method>) -> (Result<Agreed, HandshakeError>, Vec<Method>) {
-    shake_with(Guests(None), header, replies)
+fn run_handshake(header: &[u8], replies: Vec<Method>) -> (Result<Negotiated, HandshakeError>, Vec<Method>) {
+    run_handshake_with(GuestOnly(None), header, replies)
 }
 
-fn shake_with(gate: Guests, header: &[u8], replies: Vec<Method>) -> (Result<Agreed, HandshakeError>, Vec<Method>) {
+fn run_handshake_with(
+    authenticator: GuestOnly,
+    header: &[u8],
+    replies: Vec<Method>,
+) -> (Result<Negotiated, HandshakeError>, Vec<Method>) {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let platform = RealPlatform::new(NodeId(1), folder.path()).expect("a platform");
     let (broker, client) = tokio::io::duplex(1 << 16);
@@ -43,13 +47,13 @@ fn shake_with(gate: Guests, header: &[u8], replies: Vec<Method>) -> (Result<Agre
             let (read, mut write) = tokio::io::split(broker);
             let config = AmqpConfig::default();
             let mut incoming = Incoming::new(platform.clone(), read, config.frame_max);
-            accept(&mut incoming, &mut write, &config, &gate).await
+            accept(&mut incoming, &mut write, &config, &authenticator).await
         };
-        tokio::join!(broker, play_client(platform.clone(), client, header, replies))
+        tokio::join!(broker, run_client(platform.clone(), client, header, replies))
     })
 }
 
-async fn play_client(platform: RealPlatform, stream: DuplexStream, header: &[u8], replies: Vec<Method>) -> Vec<Method> {
+async fn run_client(platform: RealPlatform, stream: DuplexStream, header: &[u8], replies: Vec<Method>) -> Vec<Method> {
     let (read, write) = tokio::io::split(stream);
     let mut write = pin!(write);
     write.write_all(header).await.expect("the broker reads");
@@ -96,7 +100,7 @@ fn open(virtual_host: &str) -> Method {
 
 const GUEST: &[u8] = b"\0guest\0guest";
 
-fn code(result: &Result<Agreed, HandshakeError>) -> Option<u16> {
+fn code(result: &Result<Negotiated, HandshakeError>) -> Option<u16> {
     if let Err(HandshakeError::Refused(error)) = result { Some(error.code.number()) } else { None }
 }
 
@@ -104,8 +108,8 @@ fn code(result: &Result<Agreed, HandshakeError>) -> Option<u16> {
 fn a_client_with_the_right_password_agrees_on_the_lower_limits() {
     let replies =
         vec![start_ok(GUEST, &["consumer_cancel_notify", "connection.blocked"]), tune_ok(100, 8192, 7), open("/")];
-    let (result, received) = shake(&codec::PROTOCOL_HEADER, replies);
-    let agreed = Agreed {
+    let (result, received) = run_handshake(&codec::PROTOCOL_HEADER, replies);
+    let negotiated = Negotiated {
         client_name: None,
         library: String::new(),
         user: "guest".into(),
@@ -116,62 +120,67 @@ fn a_client_with_the_right_password_agrees_on_the_lower_limits() {
         consumer_cancel_notify: true,
         blocked_notify: true,
     };
-    assert_eq!(result.expect("a connection"), agreed);
+    assert_eq!(result.expect("a connection"), negotiated);
     let [Method::Start(start), Method::Tune(tune), Method::OpenOk(_)] = received.as_slice() else {
         panic!("{received:?}")
     };
     assert_eq!(start.mechanisms.as_bytes(), b"PLAIN AMQPLAIN");
-    assert!(is_capable(&start.server_properties, "publisher_confirms"));
-    assert!(is_capable(&start.server_properties, "connection.blocked"));
-    assert!(is_capable(&start.server_properties, "exchange_exchange_bindings"));
+    assert!(has_capability(&start.server_properties, "publisher_confirms"));
+    assert!(has_capability(&start.server_properties, "connection.blocked"));
+    assert!(has_capability(&start.server_properties, "exchange_exchange_bindings"));
     assert_eq!((tune.channel_max, tune.frame_max, tune.heartbeat), (2047, 131_072, 60));
 }
 
 #[test]
-fn a_client_of_0_9_is_one_of_0_9_1() {
+fn an_amqp_0_9_client_is_accepted() {
     let replies = vec![start_ok(GUEST, &[]), tune_ok(2047, 131_072, 0), open("/")];
-    assert_eq!(shake(&codec::EARLIER_HEADER, replies).0.map(|agreed| agreed.user).ok().as_deref(), Some("guest"));
+    assert_eq!(
+        run_handshake(&codec::EARLIER_HEADER, replies).0.map(|negotiated| negotiated.user).ok().as_deref(),
+        Some("guest")
+    );
 }
 
 #[test]
-fn a_wrong_password_is_told_only_to_a_client_that_understands() {
+fn a_failed_login_is_reported_only_to_clients_with_the_capability() {
     for response in [&b"\0guest\0wrong"[..], b"\0nobody\0guest", b"guest", b"\0guest\0guest\0"] {
-        let told = shake(&codec::PROTOCOL_HEADER, vec![start_ok(response, &["authentication_failure_close"])]).0;
-        assert_eq!(code(&told), Some(403));
-        let cut = shake(&codec::PROTOCOL_HEADER, vec![start_ok(response, &[])]).0;
-        assert!(matches!(cut, Err(HandshakeError::Gone(_))));
+        let refused =
+            run_handshake(&codec::PROTOCOL_HEADER, vec![start_ok(response, &["authentication_failure_close"])]).0;
+        assert_eq!(code(&refused), Some(403));
+        let aborted = run_handshake(&codec::PROTOCOL_HEADER, vec![start_ok(response, &[])]).0;
+        assert!(matches!(aborted, Err(HandshakeError::Aborted(_))));
     }
 }
 
 #[test]
-fn whoever_has_a_certificate_is_the_user_that_it_names() {
-    for (certificate, comes_in) in [(Some("guest"), true), (Some("nobody"), false), (None, false)] {
+fn external_logs_in_as_the_user_in_the_certificate() {
+    for (certificate, accepted) in [(Some("guest"), true), (Some("nobody"), false), (None, false)] {
         let Method::StartOk(start_ok) = start_ok(b"", &["authentication_failure_close"]) else { unreachable!() };
         let start_ok = Method::StartOk(connection::StartOk { mechanism: "EXTERNAL".into(), ..start_ok });
         let replies = vec![start_ok, tune_ok(2047, 131_072, 0), open("/")];
-        let (result, received) = shake_with(Guests(certificate), &codec::PROTOCOL_HEADER, replies);
+        let (result, received) = run_handshake_with(GuestOnly(certificate), &codec::PROTOCOL_HEADER, replies);
         let Some(Method::Start(start)) = received.first() else { panic!("{received:?}") };
         assert_eq!(start.mechanisms.as_bytes().ends_with(b" EXTERNAL"), certificate.is_some());
-        assert_eq!(result.as_ref().ok().map(|agreed| agreed.user.as_str()), comes_in.then_some("guest"));
-        assert!(comes_in || code(&result) == Some(403));
+        assert_eq!(result.as_ref().ok().map(|negotiated| negotiated.user.as_str()), accepted.then_some("guest"));
+        assert!(accepted || code(&result) == Some(403));
     }
 }
 
 #[test]
-fn early_clients_log_in_with_a_table() {
+fn amqplain_login_checks_the_password() {
     let with = |password: &[u8]| {
         let mut response = b"\x05LOGINS\0\0\0\x05guest\x08PASSWORDS\0\0\0\x05".to_vec();
         response.extend_from_slice(password);
         let Method::StartOk(start_ok) = start_ok(&response, &["authentication_failure_close"]) else { unreachable!() };
         let start_ok = Method::StartOk(connection::StartOk { mechanism: "AMQPLAIN".into(), ..start_ok });
-        code(&shake(&codec::PROTOCOL_HEADER, vec![start_ok, tune_ok(2047, 131_072, 0), open("/")]).0)
+        code(&run_handshake(&codec::PROTOCOL_HEADER, vec![start_ok, tune_ok(2047, 131_072, 0), open("/")]).0)
     };
     assert_eq!((with(b"guest"), with(b"wrong"), with(b"")), (None, Some(403), Some(403)));
 }
 
 #[test]
 fn another_vhost_and_raised_limits_are_not_allowed() {
-    let with = |tune_ok, open| code(&shake(&codec::PROTOCOL_HEADER, vec![start_ok(GUEST, &[]), tune_ok, open]).0);
+    let with =
+        |tune_ok, open| code(&run_handshake(&codec::PROTOCOL_HEADER, vec![start_ok(GUEST, &[]), tune_ok, open]).0);
     assert_eq!(with(tune_ok(2047, 131_072, 0), open("/")), None);
     assert_eq!(with(tune_ok(2047, 131_072, 0), open("other")), Some(530));
     assert_eq!(with(tune_ok(2048, 131_072, 0), open("/")), Some(530));
@@ -181,9 +190,12 @@ fn another_vhost_and_raised_limits_are_not_allowed() {
 }
 
 #[test]
-fn methods_out_of_turn_are_invalid() {
-    assert_eq!(code(&shake(&codec::PROTOCOL_HEADER, vec![open("/")]).0), Some(503));
-    assert_eq!(code(&shake(&codec::PROTOCOL_HEADER, vec![start_ok(GUEST, &[]), open("/"), open("/")]).0), Some(503));
+fn methods_out_of_order_are_invalid() {
+    assert_eq!(code(&run_handshake(&codec::PROTOCOL_HEADER, vec![open("/")]).0), Some(503));
+    assert_eq!(
+        code(&run_handshake(&codec::PROTOCOL_HEADER, vec![start_ok(GUEST, &[]), open("/"), open("/")]).0),
+        Some(503)
+    );
 }
 
 #[test]
@@ -197,8 +209,8 @@ fn another_protocol_is_answered_with_ours_at_its_first_wrong_byte() {
             let (read, mut write) = tokio::io::split(broker);
             client.write_all(header).await.expect("the broker reads");
             let mut incoming = Incoming::new(platform, read, 4096);
-            let result = accept(&mut incoming, &mut write, &AmqpConfig::default(), &Guests(None)).await;
-            assert!(matches!(result, Err(HandshakeError::Gone(_))));
+            let result = accept(&mut incoming, &mut write, &AmqpConfig::default(), &GuestOnly(None)).await;
+            assert!(matches!(result, Err(HandshakeError::Aborted(_))));
             let mut answer = [0; 8];
             client.read_exact(&mut answer).await.expect("an answer");
             answer

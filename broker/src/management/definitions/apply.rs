@@ -70,7 +70,7 @@ impl Entry {
         match &self.change {
             Change::Vhost { name, default_queue_type } => cluster.meta().change_of_default(name, *default_queue_type),
             Change::User { name, user } => {
-                let user = Some(user.stored()?.clone());
+                let user = Some(user.hashed()?.clone());
                 Some(MetaOperation::Access(AccessChange::User { name: name.clone(), user }))
             }
             Change::Meta(operation) if operation.level() > 0 => Some(operation.clone()),
@@ -102,7 +102,7 @@ impl Entry {
                 return cluster.change(set_default).await;
             }
             Change::User { name, user } => {
-                let user = Some(user.clone().user(cluster).await);
+                let user = Some(user.clone().into_user(cluster).await);
                 return cluster.change(MetaOperation::Access(AccessChange::User { name: name.clone(), user })).await;
             }
             Change::Queue { full_name, spec } => {

@@ -9,10 +9,10 @@ use serde_json::{Value as Json, json};
 use super::{Scope, one_line, references::Object};
 use crate::{
     management::{
-        answer::Answer,
         changes::flag,
         policies::policy,
-        users::{self, Described},
+        response::ApiResponse,
+        users::{self, UserDefinition},
         values,
     },
     routing::{
@@ -96,7 +96,7 @@ pub(crate) struct Entry {
 #[derive(Clone)]
 pub(super) enum Change {
     Vhost { name: String, default_queue_type: Option<QueueType> },
-    User { name: String, user: Described },
+    User { name: String, user: UserDefinition },
     Queue { full_name: String, spec: QueueSpec },
     Meta(MetaOperation),
 }
@@ -177,7 +177,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Validates an entry and returns the change that it makes, or `None` if no change is needed.
-    fn change(&mut self, list: List, json: &mut Json) -> Result<Option<Change>, Answer> {
+    fn change(&mut self, list: List, json: &mut Json) -> Result<Option<Change>, ApiResponse> {
         let vhost = if list.has_vhost() { text(json, "vhost")? } else { String::new() };
         let access = |change| Some(Change::Meta(MetaOperation::Access(change)));
         Ok(match list {
@@ -203,7 +203,7 @@ impl<'a> Parser<'a> {
             }
             List::GlobalParameters if INFORMATIONAL.iter().any(|name| json["name"] == *name) => None,
             List::Parameters | List::GlobalParameters if is_empty(&json["value"]) => None,
-            List::Parameters | List::GlobalParameters => return Err(Answer::bad_request("not supported")),
+            List::Parameters | List::GlobalParameters => return Err(ApiResponse::bad_request("not supported")),
             List::Exchanges => exchange(&vhost, json)?,
             List::Queues => Some(self.queue(&vhost, json)?),
             List::Bindings => binding(&vhost, json)?,
@@ -211,7 +211,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a virtual host entry. Unsupported settings are skipped, and the virtual host is still created.
-    fn vhost(&mut self, json: &mut Json) -> Result<Change, Answer> {
+    fn vhost(&mut self, json: &mut Json) -> Result<Change, ApiResponse> {
         let name = non_empty_name(json)?;
         let label = format!("vhost '{name}'");
         self.skip_limits(&label, &json["limits"]);
@@ -235,11 +235,11 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn queue(&self, vhost: &str, json: &mut Json) -> Result<Change, Answer> {
+    fn queue(&self, vhost: &str, json: &mut Json) -> Result<Change, ApiResponse> {
         let name = non_empty_name(json)?;
         // Exports contain durable queues that the broker has named.
         if name.starts_with("amq.") && !name.starts_with("amq.gen-") {
-            return Err(Answer::bad_request("the prefix 'amq.' is reserved"));
+            return Err(ApiResponse::bad_request("the prefix 'amq.' is reserved"));
         }
         let full_name = full_name(vhost, &name);
         let mut spec = QueueSpec {
@@ -253,25 +253,25 @@ impl<'a> Parser<'a> {
         let is_inherited = |kind: &&str| ["quorum", "stream"].contains(kind) && spec.takes_default_type();
         if let Some(kind) = kind.filter(is_inherited).map(str::to_owned) {
             spec.arguments.insert(QUEUE_TYPE.to_owned(), Value::text(&kind));
-            json["arguments"] = values::extended(json!({ QUEUE_TYPE: kind }), &json["arguments"]);
+            json["arguments"] = values::merge(json!({ QUEUE_TYPE: kind }), &json["arguments"]);
         }
         if spec.arguments.get(QUEUE_TYPE).and_then(Value::as_text) == Some("stream") {
-            return Err(Answer::bad_request(format!("streams are not supported ('{QUEUE_TYPE}' is 'stream')")));
+            return Err(ApiResponse::bad_request(format!("streams are not supported ('{QUEUE_TYPE}' is 'stream')")));
         }
-        spec.check(&full_name).map_err(|refusal| Answer::bad_request(refusal.text))?;
+        spec.check(&full_name).map_err(|refusal| ApiResponse::bad_request(refusal.text))?;
         Ok(Change::Queue { full_name, spec })
     }
 }
 
 /// The default queue type in a description of a virtual host, if it sets one.
-pub(in crate::management) fn default_queue_type(vhost: &Json) -> Result<Option<QueueType>, Answer> {
+pub(in crate::management) fn default_queue_type(vhost: &Json) -> Result<Option<QueueType>, ApiResponse> {
     match default_type_field(vhost) {
         Json::Null => Ok(None),
         // RabbitMQ 3.13 exports this if the type was never set.
         kind if kind == "undefined" => Ok(None),
         kind => match QueueType::ALL.into_iter().find(|known| kind == known.name()) {
             Some(known) => Ok(Some(known)),
-            None => Err(Answer::bad_request(format!(
+            None => Err(ApiResponse::bad_request(format!(
                 "default_queue_type {kind} is not supported: use \"classic\" or \"quorum\""
             ))),
         },
@@ -285,14 +285,14 @@ fn default_type_field(vhost: &Json) -> &Json {
     }
 }
 
-fn set_policy(vhost: String, json: &Json, operator: bool) -> Result<Change, Answer> {
+fn set_policy(vhost: String, json: &Json, operator: bool) -> Result<Change, ApiResponse> {
     let key = PolicyKey { operator, vhost, name: text(json, "name")? };
     let policy = Some(policy(if operator { &json["value"] } else { json }, operator)?);
     Ok(Change::Meta(MetaOperation::SetPolicy { key, policy }))
 }
 
 /// Parses an exchange entry. Returns `None` for predeclared exchanges, which RabbitMQ does not import either.
-fn exchange(vhost: &str, json: &Json) -> Result<Option<Change>, Answer> {
+fn exchange(vhost: &str, json: &Json) -> Result<Option<Change>, ApiResponse> {
     let name = text(json, "name")?;
     if name.is_empty() || name.starts_with("amq.") {
         return Ok(None);
@@ -305,7 +305,7 @@ fn exchange(vhost: &str, json: &Json) -> Result<Option<Change>, Answer> {
         arguments: arguments(json)?,
     };
     let type_name = text_or(json, "type", "direct")?;
-    let mut spec = spec.declared(&name, &type_name).map_err(|refusal| Answer::bad_request(refusal.text))?;
+    let mut spec = spec.declared(&name, &type_name).map_err(|refusal| ApiResponse::bad_request(refusal.text))?;
     // Earlier builds exported the alternate exchange with a virtual host prefix.
     if let Some(alternate) = spec.alternate().map(|other| full_name(vhost, split(other).1)) {
         spec.arguments.insert(ALTERNATE_EXCHANGE.to_owned(), Value::text(&alternate));
@@ -314,7 +314,7 @@ fn exchange(vhost: &str, json: &Json) -> Result<Option<Change>, Answer> {
 }
 
 /// Parses a binding entry. Returns `None` for the implicit bindings of the default exchange.
-fn binding(vhost: &str, json: &Json) -> Result<Option<Change>, Answer> {
+fn binding(vhost: &str, json: &Json) -> Result<Option<Change>, ApiResponse> {
     let (source, destination) = (text(json, "source")?, full_name(vhost, &text(json, "destination")?));
     if source.is_empty() {
         return Ok(None);
@@ -322,15 +322,15 @@ fn binding(vhost: &str, json: &Json) -> Result<Option<Change>, Answer> {
     let to = match text_or(json, "destination_type", "queue")?.as_str() {
         "queue" => Destination::Queue(destination),
         "exchange" => Destination::Exchange(destination),
-        other => return Err(Answer::bad_request(format!("destination_type is queue or exchange, not '{other}'"))),
+        other => return Err(ApiResponse::bad_request(format!("destination_type is queue or exchange, not '{other}'"))),
     };
     let routing_key = match &json["routing_key"] {
         Json::Null => String::new(),
         Json::String(key) if key.len() <= usize::from(u8::MAX) => key.clone(),
-        _ => return Err(Answer::bad_request("routing_key must be a string of at most 255 bytes")),
+        _ => return Err(ApiResponse::bad_request("routing_key must be a string of at most 255 bytes")),
     };
     let binding = Binding { to, routing_key, arguments: arguments(json)? };
-    check_binding_arguments(&binding.arguments).map_err(|refusal| Answer::bad_request(refusal.text))?;
+    check_binding_arguments(&binding.arguments).map_err(|refusal| ApiResponse::bad_request(refusal.text))?;
     Ok(Some(Change::Meta(MetaOperation::Bind { exchange: full_name(vhost, &source), binding })))
 }
 
@@ -360,12 +360,12 @@ fn label(list: List, json: &Json) -> Option<String> {
     })
 }
 
-fn arguments(json: &Json) -> Result<Arguments, Answer> {
+fn arguments(json: &Json) -> Result<Arguments, ApiResponse> {
     match &json["arguments"] {
         arguments if arguments.is_object() || arguments.is_null() || is_empty(arguments) => {
             values::to_arguments(arguments)
         }
-        _ => Err(Answer::bad_request("arguments must be a JSON object")),
+        _ => Err(ApiResponse::bad_request("arguments must be a JSON object")),
     }
 }
 
@@ -374,16 +374,16 @@ fn is_empty(json: &Json) -> bool {
     json.as_array().is_some_and(Vec::is_empty) || json.as_object().is_some_and(serde_json::Map::is_empty)
 }
 
-fn non_empty_name(json: &Json) -> Result<String, Answer> {
-    Some(text(json, "name")?).filter(|name| !name.is_empty()).ok_or_else(|| Answer::bad_request("name is empty"))
+fn non_empty_name(json: &Json) -> Result<String, ApiResponse> {
+    Some(text(json, "name")?).filter(|name| !name.is_empty()).ok_or_else(|| ApiResponse::bad_request("name is empty"))
 }
 
-fn text_or(json: &Json, field: &str, default: &str) -> Result<String, Answer> {
+fn text_or(json: &Json, field: &str, default: &str) -> Result<String, ApiResponse> {
     if json[field].is_null() { Ok(default.to_owned()) } else { text(json, field) }
 }
 
 /// A required field that holds a name.
-fn text(json: &Json, field: &str) -> Result<String, Answer> {
+fn text(json: &Json, field: &str) -> Result<String, ApiResponse> {
     let problem = match &json[field] {
         Json::String(text) if text.len() > usize::from(u8::MAX) => "is longer than 255 bytes",
         Json::String(text) if text.contains('\0') => "contains a zero byte",
@@ -391,5 +391,5 @@ fn text(json: &Json, field: &str) -> Result<String, Answer> {
         Json::Null => "is missing",
         _ => "must be a string",
     };
-    Err(Answer::bad_request(format!("{field} {problem}")))
+    Err(ApiResponse::bad_request(format!("{field} {problem}")))
 }

@@ -95,7 +95,7 @@ impl Disk for RealDisk {
         .await?;
         // The last close of an unlinked file blocks until its space is freed, about 10 ms for a segment. Close it in
         // the background so that the log does not stall.
-        drop(on_pool(move || drop(open)));
+        drop(spawn_on_pool(move || drop(open)));
         Ok(())
     }
 
@@ -203,12 +203,12 @@ impl RealFile {
 }
 
 async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    on_pool(call).await.map_err(io::Error::other)?
+    spawn_on_pool(call).await.map_err(io::Error::other)?
 }
 
 /// Runs `call` on tokio's blocking pool. The call runs even if the returned handle is dropped.
 #[expect(clippy::disallowed_methods, reason = "the real disk blocks; the node's own thread must not")]
-fn on_pool<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+fn spawn_on_pool<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     // Box the closure so that tokio's spawn code is not monomorphized for every closure type.
     let call: Box<dyn FnOnce() -> T + Send> = Box::new(call);
     tokio::task::spawn_blocking(call)

@@ -20,14 +20,14 @@ use tokio_rustls::{
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// The minimum interval between checks for changed certificate files. A new client connection triggers the check.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const RELOAD_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The certificates and key that the node uses for TLS clients, reloaded when their files change. If the new files are
 /// invalid, the previous identity stays in use, because the files are rarely replaced all at once.
 #[derive(Clone)]
 pub struct Identity {
     files: Rc<Files>,
-    current: Rc<RefCell<Current>>,
+    current: Rc<RefCell<LoadedIdentity>>,
 }
 
 struct Files {
@@ -36,18 +36,18 @@ struct Files {
     client_authority: Option<PathBuf>,
 }
 
-struct Current {
+struct LoadedIdentity {
     acceptor: TlsAcceptor,
     /// The earliest expiry time in the certificate chain, since the Unix epoch.
-    ends: Option<Duration>,
-    stamps: Vec<Option<Stamp>>,
-    looked: Instant,
+    expires_at: Option<Duration>,
+    stamps: Vec<Option<FileStamp>>,
+    checked_at: Instant,
     /// The error of the last failed reload, kept so that it is logged only once.
-    refused: Option<String>,
+    reload_error: Option<String>,
 }
 
 /// A file's modification time and size.
-type Stamp = (SystemTime, u64);
+type FileStamp = (SystemTime, u64);
 
 /// An error in the TLS certificate or key files.
 #[derive(Debug, thiserror::Error)]
@@ -75,47 +75,48 @@ impl Identity {
             client_authority: client_authority.map(Path::to_owned),
         };
         let stamps = files.stamps();
-        let (acceptor, ends) = files.acceptor()?;
-        let current = Current { acceptor, ends, stamps, looked: Instant::now(), refused: None };
+        let (acceptor, expires_at) = files.acceptor()?;
+        let current = LoadedIdentity { acceptor, expires_at, stamps, checked_at: Instant::now(), reload_error: None };
         Ok(Self { files: Rc::new(files), current: Rc::new(RefCell::new(current)) })
     }
 
     pub(super) fn acceptor(&self) -> TlsAcceptor {
-        self.look().acceptor.clone()
+        self.refresh().acceptor.clone()
     }
 
     /// Returns the earliest expiry time in the certificate chain, since the Unix epoch.
-    pub(super) fn ends(&self) -> Option<Duration> {
-        self.look().ends
+    pub(super) fn expires_at(&self) -> Option<Duration> {
+        self.refresh().expires_at
     }
 
-    fn look(&self) -> RefMut<'_, Current> {
+    fn refresh(&self) -> RefMut<'_, LoadedIdentity> {
         let mut current = self.current.borrow_mut();
-        if current.looked.elapsed() >= LOOK_EVERY {
-            current.looked = Instant::now();
-            self.renew(&mut current);
+        if current.checked_at.elapsed() >= RELOAD_CHECK_INTERVAL {
+            current.checked_at = Instant::now();
+            self.reload_if_changed(&mut current);
         }
         current
     }
 
-    fn renew(&self, current: &mut Current) {
+    fn reload_if_changed(&self, current: &mut LoadedIdentity) {
         let stamps = self.files.stamps();
         if stamps == current.stamps {
             return;
         }
         let file = self.files.certificates.display();
         match self.files.acceptor() {
-            Ok((acceptor, ends)) => {
+            Ok((acceptor, expires_at)) => {
                 tracing::info!("reloaded the TLS certificate from {file}");
-                *current = Current { acceptor, ends, stamps, looked: current.looked, refused: None };
+                *current =
+                    LoadedIdentity { acceptor, expires_at, stamps, checked_at: current.checked_at, reload_error: None };
             }
             Err(error) => {
                 let reason = error.to_string();
-                if current.refused.as_ref() != Some(&reason) {
+                if current.reload_error.as_ref() != Some(&reason) {
                     tracing::warn!(
                         "cannot reload the TLS certificate, still using the one from before the change: {reason}"
                     );
-                    current.refused = Some(reason);
+                    current.reload_error = Some(reason);
                 }
             }
         }
@@ -123,8 +124,8 @@ impl Identity {
 }
 
 impl Files {
-    fn stamps(&self) -> Vec<Option<Stamp>> {
-        let stamp = |file: &PathBuf| -> io::Result<Stamp> {
+    fn stamps(&self) -> Vec<Option<FileStamp>> {
+        let stamp = |file: &PathBuf| -> io::Result<FileStamp> {
             let about = std::fs::metadata(file)?;
             Ok((about.modified()?, about.len()))
         };
@@ -134,11 +135,11 @@ impl Files {
     /// Builds a TLS acceptor from the files, and returns it with the earliest certificate expiry time.
     fn acceptor(&self) -> Result<(TlsAcceptor, Option<Duration>), IdentityError> {
         let chain = read_certificates(&self.certificates)?;
-        let ends = chain.iter().filter_map(|certificate| {
+        let expires_at = chain.iter().filter_map(|certificate| {
             let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
             Some(Duration::from_secs(certificate.validity().not_after.timestamp().try_into().unwrap_or(0)))
         });
-        let ends = ends.min();
+        let expires_at = expires_at.min();
         let pem = |source| IdentityError::Pem { file: self.key.display().to_string(), source };
         let key = PrivateKeyDer::from_pem_file(&self.key).map_err(pem)?;
         #[expect(deprecated, reason = "the provider with post-quantum algorithms cannot be built with a linker alone")]
@@ -148,16 +149,16 @@ impl Files {
         let builder = match &self.client_authority {
             None => builder.with_no_client_auth(),
             Some(file) => {
-                let unfit = |reason: String| IdentityError::Authority { file: file.display().to_string(), reason };
+                let invalid_ca = |reason: String| IdentityError::Authority { file: file.display().to_string(), reason };
                 let mut roots = RootCertStore::empty();
                 for certificate in read_certificates(file)? {
                     roots.add(certificate)?;
                 }
                 let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
-                builder.with_client_cert_verifier(verifier.map_err(|error| unfit(error.to_string()))?)
+                builder.with_client_cert_verifier(verifier.map_err(|error| invalid_ca(error.to_string()))?)
             }
         };
-        Ok((TlsAcceptor::from(Arc::new(builder.with_single_cert(chain, key)?)), ends))
+        Ok((TlsAcceptor::from(Arc::new(builder.with_single_cert(chain, key)?)), expires_at))
     }
 }
 

@@ -5,11 +5,13 @@ use std::{fs, path::Path};
 /// Returns the memory available to this process in bytes: the lower of the machine's memory and its cgroup limit.
 pub fn memory() -> u64 {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    named_in("/proc/meminfo", "MemTotal:").unwrap_or(u64::MAX).min(granted(Path::new("/sys/fs/cgroup"), &groups))
+    read_proc_bytes("/proc/meminfo", "MemTotal:")
+        .unwrap_or(u64::MAX)
+        .min(cgroup_limit(Path::new("/sys/fs/cgroup"), &groups))
 }
 
 /// Reads the field `name` from a `/proc` file and converts it from KiB to bytes.
-pub(super) fn named_in(file: &str, name: &str) -> Option<u64> {
+pub(super) fn read_proc_bytes(file: &str, name: &str) -> Option<u64> {
     let text = fs::read_to_string(file).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)
@@ -17,12 +19,12 @@ pub(super) fn named_in(file: &str, name: &str) -> Option<u64> {
 
 /// Returns the lowest memory limit of the process's cgroup and its ancestors. `groups` is the content of
 /// `/proc/self/cgroup`.
-fn granted(root: &Path, groups: &str) -> u64 {
+fn cgroup_limit(root: &Path, groups: &str) -> u64 {
     let group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    let around = Path::new(group).ancestors().map(|group| root.join(group));
-    let files = around.flat_map(|group| [group.join("memory.max"), group.join("memory.high")]);
-    let older = root.join("memory/memory.limit_in_bytes");
-    let limits = files.chain([older]).filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
+    let ancestors = Path::new(group).ancestors().map(|group| root.join(group));
+    let files = ancestors.flat_map(|group| [group.join("memory.max"), group.join("memory.high")]);
+    let cgroup_v1 = root.join("memory/memory.limit_in_bytes");
+    let limits = files.chain([cgroup_v1]).filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
     limits.min().unwrap_or(u64::MAX)
 }
 
@@ -31,16 +33,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_what_the_tightest_group_around_the_process_has() {
+    fn the_lowest_cgroup_limit_applies() {
         let root = tempfile::tempdir().expect("a temporary folder");
         let service = root.path().join("system.slice/warren.service");
         fs::create_dir_all(&service).expect("it can be made");
         let groups = "1:name=systemd:/\n0::/system.slice/warren.service\n";
         let limit = |file: &str, text: &str| {
             fs::write(root.path().join(file), text).expect("writable");
-            (granted(root.path(), groups), granted(root.path(), "0::/\n"))
+            (cgroup_limit(root.path(), groups), cgroup_limit(root.path(), "0::/\n"))
         };
-        assert_eq!(granted(root.path(), groups), u64::MAX);
+        assert_eq!(cgroup_limit(root.path(), groups), u64::MAX);
         assert_eq!(limit("system.slice/warren.service/memory.max", "max\n"), (u64::MAX, u64::MAX));
         assert_eq!(limit("system.slice/warren.service/memory.max", "4096\n"), (4096, u64::MAX));
         assert_eq!(limit("system.slice/memory.high", "1024\n"), (1024, u64::MAX));

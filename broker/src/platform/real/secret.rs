@@ -72,36 +72,36 @@ impl Secret {
         let own = Arc::new(CertifiedKey::new(vec![public.clone()], key));
         #[expect(deprecated, reason = "the provider with post-quantum algorithms cannot be built with a linker alone")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let same = Arc::new(SameKey { public, algorithms: provider.signature_verification_algorithms });
+        let verifier = Arc::new(SharedKeyVerifier { public, algorithms: provider.signature_verification_algorithms });
         let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(Arc::clone(&same) as Arc<dyn ClientCertVerifier>)
+            .with_client_cert_verifier(Arc::clone(&verifier) as Arc<dyn ClientCertVerifier>)
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(Arc::clone(&own))));
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
-            .with_custom_certificate_verifier(same)
+            .with_custom_certificate_verifier(verifier)
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own)));
         client.resumption = Resumption::disabled();
         Ok(Self { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
     }
 
     /// Returns a placeholder TLS server name. Peers are verified by their key, so the name is not checked.
-    pub(super) fn name() -> ServerName<'static> {
+    pub(super) fn server_name() -> ServerName<'static> {
         ServerName::try_from("warren").expect("it is a host's name")
     }
 }
 
 /// A TLS verifier that accepts a peer only if it presents the public key derived from the shared secret.
 #[derive(Debug)]
-struct SameKey {
+struct SharedKeyVerifier {
     public: CertificateDer<'static>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl SameKey {
-    fn check(&self, shown: &CertificateDer<'_>) -> Result<(), rustls::Error> {
-        if *shown == self.public { Ok(()) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }
+impl SharedKeyVerifier {
+    fn check(&self, presented: &CertificateDer<'_>) -> Result<(), rustls::Error> {
+        if *presented == self.public { Ok(()) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }
     }
 }
 
@@ -137,33 +137,33 @@ macro_rules! same_signatures {
     };
 }
 
-impl ServerCertVerifier for SameKey {
+impl ServerCertVerifier for SharedKeyVerifier {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.check(shown).map(|()| ServerCertVerified::assertion())
+        self.check(presented).map(|()| ServerCertVerified::assertion())
     }
 
     same_signatures!();
 }
 
-impl ClientCertVerifier for SameKey {
+impl ClientCertVerifier for SharedKeyVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
 
     fn verify_client_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        self.check(shown).map(|()| ClientCertVerified::assertion())
+        self.check(presented).map(|()| ClientCertVerified::assertion())
     }
 
     same_signatures!();
@@ -180,38 +180,41 @@ mod tests {
 
     /// Connects a client to a server, writes "hello" from both sides, and returns the server's and the client's read
     /// results.
-    async fn meet(server: &Secret, client: Option<&Secret>) -> [io::Result<[u8; 5]>; 2] {
+    async fn exchange_hello(server: &Secret, client: Option<&Secret>) -> [io::Result<[u8; 5]>; 2] {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let (dialled, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
         let dialled = dialled.expect("somebody listens");
-        let ours = RealStream::greeted(accepted.expect("somebody connects").0, server);
+        let ours = RealStream::accept_peer(accepted.expect("somebody connects").0, server);
         let theirs = match client {
-            Some(client) => RealStream::greeting(dialled, client),
+            Some(client) => RealStream::connect_peer(dialled, client),
             None => RealStream::plain(dialled),
         };
         let talk = async |mut stream: RealStream| {
             stream.write_all(b"hello").await?;
             stream.flush().await?;
-            let mut heard = [0; 5];
-            stream.read_exact(&mut heard).await?;
-            Ok(heard)
+            let mut received = [0; 5];
+            stream.read_exact(&mut received).await?;
+            Ok(received)
         };
         let (ours, theirs) = tokio::join!(talk(ours), talk(theirs));
         [ours, theirs]
     }
 
     #[test]
-    fn nobody_is_heard_without_the_same_secret() {
+    fn a_peer_without_the_secret_is_rejected() {
         let secret = |text: &str| Secret::new(text.as_bytes()).expect("every text makes a key");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
             let ours = secret("the one of this cluster");
-            let heard = meet(&ours, Some(&secret("the one of this cluster"))).await;
-            assert!(heard.iter().all(|heard| matches!(heard, Ok(heard) if heard == b"hello")), "{heard:?}");
-            for stranger in [Some(secret("that of another one")), None] {
-                let [heard, _] = meet(&ours, stranger.as_ref()).await;
-                assert_eq!(heard.err().map(|error| error.kind()), Some(io::ErrorKind::PermissionDenied));
+            let received = exchange_hello(&ours, Some(&secret("the one of this cluster"))).await;
+            assert!(
+                received.iter().all(|received| matches!(received, Ok(received) if received == b"hello")),
+                "{received:?}"
+            );
+            for wrong_secret in [Some(secret("that of another one")), None] {
+                let [received, _] = exchange_hello(&ours, wrong_secret.as_ref()).await;
+                assert_eq!(received.err().map(|error| error.kind()), Some(io::ErrorKind::PermissionDenied));
             }
         });
     }

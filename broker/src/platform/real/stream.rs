@@ -26,10 +26,10 @@ enum Kind {
     Plain(TcpStream),
     /// A TLS handshake with a client is pending. The first read or write drives it, so a slow client does not block the
     /// accept loop.
-    Greeting(Box<Accept<TcpStream>>),
+    AcceptingClient(Box<Accept<TcpStream>>),
     /// A TLS handshake is pending on a connection accepted from another node.
-    Greeted(Box<Accept<TcpStream>>),
-    Dialled(Box<Connect<TcpStream>>),
+    AcceptingPeer(Box<Accept<TcpStream>>),
+    ConnectingToPeer(Box<Connect<TcpStream>>),
     Secure(Box<TlsStream<TcpStream>>),
     /// The TLS handshake failed. All further I/O returns an error.
     Failed,
@@ -42,7 +42,7 @@ impl std::fmt::Debug for RealStream {
 }
 
 impl RealStream {
-    fn of(kind: Kind) -> Self {
+    fn new(kind: Kind) -> Self {
         Self { kind, certificate: Arc::default() }
     }
 
@@ -52,22 +52,22 @@ impl RealStream {
 
     /// Wraps an incoming or outgoing connection without TLS.
     pub fn plain(stream: TcpStream) -> Self {
-        Self::of(Kind::Plain(stream))
+        Self::new(Kind::Plain(stream))
     }
 
     /// Wraps an accepted connection in TLS, presenting `identity` to the client.
     pub fn secure(stream: TcpStream, identity: &Identity) -> Self {
-        Self::of(Kind::Greeting(Box::new(identity.acceptor().accept(stream))))
+        Self::new(Kind::AcceptingClient(Box::new(identity.acceptor().accept(stream))))
     }
 
     /// Wraps an accepted connection whose peer must authenticate with `secret`.
-    pub(super) fn greeted(stream: TcpStream, secret: &Secret) -> Self {
-        Self::of(Kind::Greeted(Box::new(secret.acceptor.accept(stream))))
+    pub(super) fn accept_peer(stream: TcpStream, secret: &Secret) -> Self {
+        Self::new(Kind::AcceptingPeer(Box::new(secret.acceptor.accept(stream))))
     }
 
     /// Wraps an outgoing connection whose peer must authenticate with `secret`.
-    pub(super) fn greeting(stream: TcpStream, secret: &Secret) -> Self {
-        Self::of(Kind::Dialled(Box::new(secret.connector.connect(Secret::name(), stream))))
+    pub(super) fn connect_peer(stream: TcpStream, secret: &Secret) -> Self {
+        Self::new(Kind::ConnectingToPeer(Box::new(secret.connector.connect(Secret::server_name(), stream))))
     }
 
     #[cfg(test)]
@@ -78,20 +78,22 @@ impl RealStream {
         }
     }
 
-    fn greet(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let greeted: io::Result<TlsStream<TcpStream>> = match &mut self.kind {
+    fn poll_handshake(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let handshake: io::Result<TlsStream<TcpStream>> = match &mut self.kind {
             Kind::Plain(_) | Kind::Secure(_) => return Poll::Ready(Ok(())),
             Kind::Failed => return Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
-            Kind::Greeting(accept) => ready!(Pin::new(accept.as_mut()).poll(context)).map(Into::into),
-            Kind::Greeted(accept) => ready!(Pin::new(accept.as_mut()).poll(context)).map(Into::into).map_err(stranger),
-            Kind::Dialled(connect) => {
-                ready!(Pin::new(connect.as_mut()).poll(context)).map(Into::into).map_err(stranger)
+            Kind::AcceptingClient(accept) => ready!(Pin::new(accept.as_mut()).poll(context)).map(Into::into),
+            Kind::AcceptingPeer(accept) => {
+                ready!(Pin::new(accept.as_mut()).poll(context)).map(Into::into).map_err(to_authentication_error)
+            }
+            Kind::ConnectingToPeer(connect) => {
+                ready!(Pin::new(connect.as_mut()).poll(context)).map(Into::into).map_err(to_authentication_error)
             }
         };
         // Record a failure, because the caller may still poll the stream to shut it down.
-        let stream = greeted.inspect_err(|_| self.kind = Kind::Failed)?;
-        if let Some(shown) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first) {
-            let _ = self.certificate.set(shown.to_vec());
+        let stream = handshake.inspect_err(|_| self.kind = Kind::Failed)?;
+        if let Some(presented) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first) {
+            let _ = self.certificate.set(presented.to_vec());
         }
         self.kind = Kind::Secure(Box::new(stream));
         Poll::Ready(Ok(()))
@@ -99,7 +101,7 @@ impl RealStream {
 }
 
 /// Converts a TLS protocol error in the peer handshake into an authentication error (`PermissionDenied`).
-fn stranger(error: io::Error) -> io::Error {
+fn to_authentication_error(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::InvalidData {
         return io::Error::new(io::ErrorKind::PermissionDenied, "it does not know this cluster's secret");
     }
@@ -110,7 +112,7 @@ fn stranger(error: io::Error) -> io::Error {
 macro_rules! on_stream {
     ($self:ident, $context:ident, $method:ident $(, $argument:ident)*) => {{
         let this = $self.get_mut();
-        ready!(this.greet($context))?;
+        ready!(this.poll_handshake($context))?;
         match &mut this.kind {
             Kind::Plain(stream) => Pin::new(stream).$method($context $(, $argument)*),
             Kind::Secure(stream) => Pin::new(stream.as_mut()).$method($context $(, $argument)*),

@@ -10,7 +10,7 @@ use crate::{
 impl QueueState {
     /// Discards a message. With a dead-letter exchange, the message is kept until it has been forwarded. Otherwise it
     /// is settled immediately.
-    pub(super) fn give_up(&mut self, message: MessageNumber, item: Item, reason: Reason, effects: &mut Vec<Effect>) {
+    pub(super) fn discard(&mut self, message: MessageNumber, item: Item, reason: Reason, effects: &mut Vec<Effect>) {
         if reason != Reason::Rejected || self.rules.dead_letters.is_some() {
             effects.push(Effect::GivenUp { message, reason });
         }
@@ -29,7 +29,7 @@ impl QueueState {
             && !self.ended
             && let Some((number, item)) = self.messages.take_ready(self.turn())
         {
-            self.give_up(number, item, Reason::Expired, effects);
+            self.discard(number, item, Reason::Expired, effects);
         }
     }
 
@@ -37,20 +37,20 @@ impl QueueState {
     /// accepts the message that crosses its byte limit.
     pub(super) fn is_full(&self, body: u64) -> bool {
         let needed = if self.rules.transient { body } else { 1 };
-        let spared = u64::from(self.has(Sabotage::OneMoreFits));
-        self.rules.length_max.is_some_and(|most| self.ready_count() >= most + spared)
-            || self.rules.bytes_max.is_some_and(|most| self.messages.ready_bytes() + needed > most)
+        let spared = u64::from(self.has_bug(Sabotage::OneMoreFits));
+        self.rules.length_max.is_some_and(|max| self.ready_count() >= max + spared)
+            || self.rules.bytes_max.is_some_and(|max| self.messages.ready_bytes() + needed > max)
     }
 
     /// With `drop-head` overflow, discards messages from the head until the queue is within its length limits.
-    pub(super) fn drop_surplus(&mut self, effects: &mut Vec<Effect>) {
-        while (self.rules.length_max.is_some_and(|most| self.ready_count() > most)
-            || self.rules.bytes_max.is_some_and(|most| self.messages.ready_bytes() > most))
+    pub(super) fn enforce_length_limit(&mut self, effects: &mut Vec<Effect>) {
+        while (self.rules.length_max.is_some_and(|max| self.ready_count() > max)
+            || self.rules.bytes_max.is_some_and(|max| self.messages.ready_bytes() > max))
             && self.rules.overflow == Overflow::DropHead
             && let Some((number, item)) = self.messages.take_ready(self.turn())
         {
-            self.give_up(number, item, Reason::Length, effects);
-            if self.has(Sabotage::SurplusStays) {
+            self.discard(number, item, Reason::Length, effects);
+            if self.has_bug(Sabotage::SurplusStays) {
                 return;
             }
         }
@@ -58,21 +58,21 @@ impl QueueState {
 
     /// Switches the queue to new arguments. Existing messages keep their expiry times. If the dead-letter exchange was
     /// removed, pending dead letters are dropped.
-    pub(super) fn rule(&mut self, arguments: &Arguments, effects: &mut Vec<Effect>) {
-        self.rules = self.rules.with(arguments);
-        self.ruled = Some(arguments.clone());
-        self.consumers.serves_single(self.rules.single_active);
-        self.used();
+    pub(super) fn set_arguments(&mut self, arguments: &Arguments, effects: &mut Vec<Effect>) {
+        self.rules = self.rules.with_arguments(arguments);
+        self.policy_arguments = Some(arguments.clone());
+        self.consumers.set_single_active(self.rules.single_active);
+        self.mark_used();
         if self.rules.dead_letters.is_none() {
             for letter in self.dead_letters(usize::MAX) {
-                self.messages.bury(letter.number);
+                self.messages.remove_dead(letter.number);
                 effects.push(Effect::Settled { message: letter.number });
             }
         }
     }
 
     /// Restarts the queue's `x-expires` timer.
-    pub(super) fn used(&mut self) {
+    pub(super) fn mark_used(&mut self) {
         if self.rules.expires.is_some() {
             self.used_at = self.now;
         }

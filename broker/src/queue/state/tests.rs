@@ -16,12 +16,12 @@ use crate::{
 const SESSION: Session = Session { node: NodeId(1), incarnation: 1 };
 
 /// A queue driven by a single session, with timestamps supplied by the test.
-struct Bench {
+struct TestQueue {
     state: QueueState,
     next: u64,
 }
 
-impl Bench {
+impl TestQueue {
     fn new(rules: Rules) -> Self {
         Self { state: QueueState::following(rules), next: 1 }
     }
@@ -70,14 +70,14 @@ fn settle(numbers: &[u64], settle: Settle) -> Operation {
     Operation::Settle { channel: 1, messages: numbers.iter().copied().map(MessageNumber).collect(), settle }
 }
 
-fn got(outcome: &Outcome) -> Option<u64> {
+fn fetched_number(outcome: &Outcome) -> Option<u64> {
     let Outcome::Got { delivery, .. } = outcome else { panic!("{outcome:?}") };
     delivery.as_ref().map(|delivery| delivery.number.0)
 }
 
 #[test]
-fn a_message_expires_at_the_front_and_the_shorter_time_counts() {
-    let mut queue = Bench::new(with_dead_letters(Rules { ttl: Some(100), ..Rules::default() }));
+fn messages_expire_at_the_head_and_the_shorter_ttl_applies() {
+    let mut queue = TestQueue::new(with_dead_letters(Rules { ttl: Some(100), ..Rules::default() }));
     queue.run(1000, vec![publish(None, 0), publish(Some(10), 0), publish(Some(500), 0)]);
     assert_eq!(queue.state.due_at(), Some(1100));
     queue.run(1050, vec![Operation::Tick]);
@@ -90,44 +90,44 @@ fn a_message_expires_at_the_front_and_the_shorter_time_counts() {
 }
 
 #[test]
-fn requeueing_does_not_extend_a_life_and_no_time_at_all_is_enough_for_who_waits() {
-    let mut queue = Bench::new(Rules::default());
+fn requeue_keeps_the_ttl_and_zero_ttl_reaches_a_waiting_consumer() {
+    let mut queue = TestQueue::new(Rules::default());
     queue.run(1000, vec![publish(Some(50), 0), get()]);
     queue.run(1060, vec![settle(&[1], Settle::Requeue)]);
-    assert_eq!(got(&queue.outcome(1060, get())), None);
+    assert_eq!(fetched_number(&queue.outcome(1060, get())), None);
     queue.run(1070, vec![publish(Some(0), 0)]);
-    assert_eq!(got(&queue.outcome(1070, get())), None);
+    assert_eq!(fetched_number(&queue.outcome(1070, get())), None);
     let effects = queue.run(1080, vec![attach(1, None), publish(Some(0), 0)]);
     assert!(effects.iter().any(|effect| matches!(effect, Effect::Deliver { .. })), "{effects:?}");
 }
 
 #[test]
-fn what_is_one_too_many_goes_or_is_refused() {
+fn overflow_drops_the_head_or_rejects_the_publish() {
     let full = |overflow| Rules { length_max: Some(2), overflow, ..Rules::default() };
     let three = || vec![publish(None, 0), publish(None, 0), publish(None, 0)];
-    let mut drops = Bench::new(with_dead_letters(full(Overflow::DropHead)));
+    let mut drops = TestQueue::new(with_dead_letters(full(Overflow::DropHead)));
     drops.run(1, three());
     assert_eq!(drops.dead(), [(1, Reason::Length)]);
     for (overflow, dead) in [(Overflow::Reject, vec![]), (Overflow::RejectToDeadLetters, vec![(3, Reason::Length)])] {
-        let mut refuses = Bench::new(with_dead_letters(full(overflow)));
+        let mut refuses = TestQueue::new(with_dead_letters(full(overflow)));
         refuses.run(1, vec![publish(None, 0), publish(None, 0)]);
         assert_eq!(refuses.outcome(1, publish(None, 0)), Outcome::Full);
         assert_eq!((refuses.dead(), refuses.state.ready_count()), (dead, 2));
     }
-    let mut by_bytes = Bench::new(Rules { bytes_max: Some(9), ..Rules::default() });
+    let mut by_bytes = TestQueue::new(Rules { bytes_max: Some(9), ..Rules::default() });
     by_bytes.run(1, three());
     assert_eq!(by_bytes.state.ready_count(), 2, "of four bytes each");
     for (transient, taken) in [(true, 2), (false, 3)] {
         let mut refuses =
-            Bench::new(Rules { bytes_max: Some(9), overflow: Overflow::Reject, transient, ..Rules::default() });
+            TestQueue::new(Rules { bytes_max: Some(9), overflow: Overflow::Reject, transient, ..Rules::default() });
         refuses.run(1, [three(), three()].concat());
         assert_eq!(refuses.state.ready_count(), taken);
     }
 }
 
 #[test]
-fn a_message_is_given_up_after_it_was_returned_once_more_than_the_limit() {
-    let mut queue = Bench::new(with_dead_letters(Rules { delivery_limit: Some(1), ..Rules::default() }));
+fn a_message_over_the_delivery_limit_is_dead_lettered() {
+    let mut queue = TestQueue::new(with_dead_letters(Rules { delivery_limit: Some(1), ..Rules::default() }));
     queue.run(1, vec![publish(None, 0), get(), settle(&[1], Settle::Release), get()]);
     assert_eq!(queue.dead(), []);
     queue.run(1, vec![settle(&[1], Settle::Release)]);
@@ -135,8 +135,8 @@ fn a_message_is_given_up_after_it_was_returned_once_more_than_the_limit() {
 }
 
 #[test]
-fn one_consumer_is_served_until_it_goes_and_one_that_wants_to_be_alone_is() {
-    let mut queue = Bench::new(Rules { single_active: true, ..Rules::default() });
+fn single_active_and_exclusive_consumers_are_enforced() {
+    let mut queue = TestQueue::new(Rules { single_active: true, ..Rules::default() });
     let served = |effects: Vec<Effect>| -> Vec<u64> {
         let to = |effect| if let Effect::Deliver { to, .. } = effect { Some(to.consumer) } else { None };
         effects.into_iter().filter_map(to).collect()
@@ -145,22 +145,22 @@ fn one_consumer_is_served_until_it_goes_and_one_that_wants_to_be_alone_is() {
     assert_eq!(served(queue.run(1, vec![publish(None, 0), publish(None, 0)])), [1], "the other one waits");
     assert_eq!(served(queue.run(1, vec![Operation::Cancel { channel: 1, consumer: 1 }])), [2]);
 
-    queue.run(1, vec![attach(3, None), rule(&Rules::default())]);
+    queue.run(1, vec![attach(3, None), set_rules(&Rules::default())]);
     assert_eq!(served(queue.run(1, vec![publish(None, 0), publish(None, 0)])), [2, 3], "a policy has ended it");
-    queue.run(1, vec![rule(&Rules { single_active: true, ..Rules::default() })]);
+    queue.run(1, vec![set_rules(&Rules { single_active: true, ..Rules::default() })]);
     assert_eq!(served(queue.run(1, vec![publish(None, 0), publish(None, 0)])), [2, 2]);
 
     let alone =
         |consumer| Operation::AttachAlone { channel: 1, consumer, prefetch: None, acks: Acks::Manual, priority: 0 };
-    let mut queue = Bench::new(Rules::default());
+    let mut queue = TestQueue::new(Rules::default());
     assert_eq!([queue.outcome(1, alone(1)), queue.outcome(1, attach(2, None))], [Outcome::Done, Outcome::InUse]);
     queue.run(1, vec![Operation::Cancel { channel: 1, consumer: 1 }]);
     assert_eq!([queue.outcome(1, attach(2, None)), queue.outcome(1, alone(1))], [Outcome::Done, Outcome::InUse]);
 }
 
 #[test]
-fn an_unused_queue_ends_after_its_time_and_an_auto_delete_one_after_its_last_consumer() {
-    let mut queue = Bench::new(Rules { expires: Some(100), ..Rules::default() });
+fn expiring_and_auto_delete_queues_are_deleted_when_unused() {
+    let mut queue = TestQueue::new(Rules { expires: Some(100), ..Rules::default() });
     queue.run(1000, vec![Operation::Begin]);
     queue.run(1050, vec![get()]);
     queue.run(1100, vec![Operation::Tick]);
@@ -171,7 +171,7 @@ fn an_unused_queue_ends_after_its_time_and_an_auto_delete_one_after_its_last_con
     queue.run(5100, vec![Operation::Tick]);
     assert!(queue.state.has_ended());
 
-    let mut queue = Bench::new(Rules { auto_delete: true, ..Rules::default() });
+    let mut queue = TestQueue::new(Rules { auto_delete: true, ..Rules::default() });
     queue.run(1, vec![attach(1, None), attach(2, None), Operation::Cancel { channel: 1, consumer: 1 }]);
     assert!(!queue.state.has_ended());
     queue.run(1, vec![Operation::CloseChannel { channel: 1 }]);
@@ -179,22 +179,25 @@ fn an_unused_queue_ends_after_its_time_and_an_auto_delete_one_after_its_last_con
 }
 
 #[test]
-fn new_rules_count_from_now_on_and_dead_letters_without_a_way_are_gone() {
-    let mut queue = Bench::new(with_dead_letters(Rules { length_max: Some(3), ..Rules::default() }));
+fn new_rules_apply_immediately_and_drop_dead_letters_without_a_target() {
+    let mut queue = TestQueue::new(with_dead_letters(Rules { length_max: Some(3), ..Rules::default() }));
     queue.run(1000, vec![publish(None, 0), publish(None, 0), publish(None, 0), publish(None, 0)]);
     let shorter = with_dead_letters(Rules { length_max: Some(1), ttl: Some(50), ..Rules::default() });
-    queue.run(1000, vec![rule(&shorter), publish(None, 0)]);
+    queue.run(1000, vec![set_rules(&shorter), publish(None, 0)]);
     assert_eq!(queue.dead(), [1, 2, 3, 4].map(|number| (number, Reason::Length)));
     queue.run(1050, vec![Operation::Tick]);
     assert_eq!(queue.dead().last(), Some(&(5, Reason::Expired)));
-    let effects = queue.run(1050, vec![rule(&Rules::default()), publish(None, 0), publish(None, 0)]);
+    let effects = queue.run(1050, vec![set_rules(&Rules::default()), publish(None, 0), publish(None, 0)]);
     let settled = effects.iter().filter(|effect| matches!(effect, Effect::Settled { .. })).count();
     assert_eq!((settled, queue.dead(), queue.state.ready_count()), (5, vec![], 2));
-    assert_eq!(QueueState::restore(&queue.state.snapshot()).expect("the snapshot is valid").ruled, queue.state.ruled);
+    assert_eq!(
+        QueueState::restore(&queue.state.snapshot()).expect("the snapshot is valid").policy_arguments,
+        queue.state.policy_arguments
+    );
 }
 
 /// Returns the operation that switches a queue to `rules`.
-fn rule(rules: &Rules) -> Operation {
+fn set_rules(rules: &Rules) -> Operation {
     let number = |name: &'static str, number: Option<u64>| Some((name, Value::Integer(i64::try_from(number?).ok()?)));
     let overflow = match rules.overflow {
         Overflow::DropHead => "drop-head",
@@ -273,13 +276,13 @@ proptest! {
         steps in vec((0..30_u64, operation(), proptest::bool::weighted(0.2)), 0..80),
         policies in vec((0..80_usize, rules()), 0..4),
     ) {
-        let mut queue = Bench::new(rules.clone());
+        let mut queue = TestQueue::new(rules.clone());
         let mut other = QueueState::following(rules.clone());
         let (mut now, mut settled) = (1000, BTreeSet::new());
         let mut expiries: BTreeMap<u64, u64> = BTreeMap::new();
         for (step, (passed, mut operation, snapshot)) in steps.into_iter().enumerate() {
             if let Some((_, policy)) = policies.iter().find(|(at, _)| *at == step) {
-                operation = rule(policy);
+                operation = set_rules(policy);
             }
             now += passed;
             let before = queue.state.number_last();
@@ -320,32 +323,32 @@ proptest! {
 }
 
 #[test]
-fn what_only_waits_is_due_in_the_order_of_its_times_also_after_a_snapshot() {
-    let (_, spec) = crate::routing::waiting_queue("later");
-    let mut bench = Bench::new(Rules::from(&spec));
+fn delayed_messages_stay_ordered_by_due_time_after_a_snapshot() {
+    let (_, spec) = crate::routing::delay_queue("later");
+    let mut queue = TestQueue::new(Rules::from(&spec));
     let times = [Some(300), Some(100), None, Some(200)];
-    bench.run(1_000, times.map(|ttl| publish(ttl, 0)).into());
-    assert_eq!(bench.dead(), [(3, Reason::Expired)], "without a delay it is due at once");
-    let snapshot = QueueState::restore(&bench.state.snapshot()).expect("the snapshot is valid");
-    bench.state.replace(snapshot);
-    assert_eq!(bench.state.due_at(), Some(1_100));
-    bench.run(1_250, vec![Operation::Tick]);
-    assert_eq!(bench.dead().into_iter().map(|(number, _)| number).collect::<Vec<_>>(), [2, 3, 4]);
-    assert_eq!((bench.state.due_at(), bench.state.ready_count()), (Some(1_300), 1));
+    queue.run(1_000, times.map(|ttl| publish(ttl, 0)).into());
+    assert_eq!(queue.dead(), [(3, Reason::Expired)], "without a delay it is due at once");
+    let snapshot = QueueState::restore(&queue.state.snapshot()).expect("the snapshot is valid");
+    queue.state.replace(snapshot);
+    assert_eq!(queue.state.due_at(), Some(1_100));
+    queue.run(1_250, vec![Operation::Tick]);
+    assert_eq!(queue.dead().into_iter().map(|(number, _)| number).collect::<Vec<_>>(), [2, 3, 4]);
+    assert_eq!((queue.state.due_at(), queue.state.ready_count()), (Some(1_300), 1));
     // Policies do not affect the queue of a delayed exchange.
     let arguments = spec.arguments.into_iter().chain([("x-message-ttl".to_owned(), Value::Integer(1))]).collect();
-    bench.run(1_260, vec![Operation::Rule { arguments }, publish(Some(500), 0)]);
-    assert_eq!((bench.state.due_at(), bench.state.ready_count()), (Some(1_300), 2));
+    queue.run(1_260, vec![Operation::Rule { arguments }, publish(Some(500), 0)]);
+    assert_eq!((queue.state.due_at(), queue.state.ready_count()), (Some(1_300), 2));
 }
 
 #[test]
-fn what_a_consumer_holds_keeps_a_queue_with_replicas_from_being_empty() {
+fn a_replicated_queue_with_unacked_messages_is_not_empty() {
     let ends = |transient| {
-        let mut bench = Bench::new(Rules { transient, ..Rules::default() });
+        let mut queue = TestQueue::new(Rules { transient, ..Rules::default() });
         let get = Operation::Get { channel: 1, acks: Acks::Manual };
         let delete = Operation::Delete { channel: 1, if_empty: true, if_unused: false };
-        bench.run(1_000, vec![publish(None, 0), get, delete]);
-        bench.state.has_ended()
+        queue.run(1_000, vec![publish(None, 0), get, delete]);
+        queue.state.has_ended()
     };
     assert_eq!((ends(true), ends(false)), (true, false));
 }
@@ -356,17 +359,17 @@ fn quorum(priority_max: Option<i64>) -> QueueSpec {
     QueueSpec { arguments, ..QueueSpec::default() }
 }
 
-fn with_mixed_priorities(spec: &QueueSpec) -> Bench {
-    let mut bench = Bench { state: QueueState::declared(spec), next: 1 };
-    bench.run(0, [0, 4, 5, 9, 5, 9, 5, 5, 5, 0].map(|priority| publish(None, priority)).into());
-    bench
+fn with_mixed_priorities(spec: &QueueSpec) -> TestQueue {
+    let mut queue = TestQueue { state: QueueState::declared(spec), next: 1 };
+    queue.run(0, [0, 4, 5, 9, 5, 9, 5, 5, 5, 0].map(|priority| publish(None, priority)).into());
+    queue
 }
 
 /// Gets messages, and restores the queue from a snapshot before each.
-fn take(bench: &mut Bench, count: usize) -> Vec<u64> {
+fn take(queue: &mut TestQueue, count: usize) -> Vec<u64> {
     let next = |_| {
-        bench.state.replace(QueueState::restore(&bench.state.snapshot()).expect("its own snapshot"));
-        got(&bench.outcome(0, get()))
+        queue.state.replace(QueueState::restore(&queue.state.snapshot()).expect("its own snapshot"));
+        fetched_number(&queue.outcome(0, get()))
     };
     (0..count).filter_map(next).collect()
 }
@@ -385,8 +388,8 @@ fn only_a_new_quorum_queue_without_a_maximum_serves_two_priorities_in_turns() {
 
 #[test]
 fn requeued_messages_of_both_priorities_come_first_and_use_no_turn() {
-    let mut bench = with_mixed_priorities(&quorum(None).with_quorum_defaults());
-    assert_eq!(take(&mut bench, 3), [3, 4, 1]);
-    bench.run(0, vec![settle(&[1, 4], Settle::Requeue)]);
-    assert_eq!(take(&mut bench, 5), [1, 4, 5, 6, 2]);
+    let mut queue = with_mixed_priorities(&quorum(None).with_quorum_defaults());
+    assert_eq!(take(&mut queue, 3), [3, 4, 1]);
+    queue.run(0, vec![settle(&[1, 4], Settle::Requeue)]);
+    assert_eq!(take(&mut queue, 5), [1, 4, 5, 6, 2]);
 }

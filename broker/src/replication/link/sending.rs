@@ -4,7 +4,7 @@ use std::{cell::Cell, io};
 
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufWriter, ReadHalf};
 
-use super::{Peer, starts::Starts};
+use super::{Peer, rollback::RunTracker};
 use crate::{
     level,
     replication::wire::{FIRST_FRAME_BYTES_MAX, Frame},
@@ -14,9 +14,9 @@ use crate::{
 const PROGRESS_BYTES: usize = 128 << 10;
 
 /// The size of a peer connection's read and write buffers.
-pub(super) const GATHERED_BYTES: usize = 16 << 10;
+pub(super) const BUFFER_BYTES: usize = 16 << 10;
 
-pub(super) async fn hear_pongs<S: AsyncRead + AsyncWrite>(
+pub(super) async fn read_pongs<S: AsyncRead + AsyncWrite>(
     peer: &Peer,
     reader: &mut ReadHalf<S>,
     unanswered: &Cell<u32>,
@@ -25,7 +25,7 @@ pub(super) async fn hear_pongs<S: AsyncRead + AsyncWrite>(
         match Frame::read(reader, FIRST_FRAME_BYTES_MAX, || {}).await {
             Ok(Frame::Pong) => {
                 unanswered.set(0);
-                peer.silent.set(0);
+                peer.silent_intervals.set(0);
             }
             Ok(_) => return io::Error::new(io::ErrorKind::InvalidData, "unexpected frame type"),
             Err(error) => return error,
@@ -35,12 +35,12 @@ pub(super) async fn hear_pongs<S: AsyncRead + AsyncWrite>(
 
 pub(super) async fn write_queue(
     peer: &Peer,
-    starts: &Starts,
+    starts: &RunTracker,
     writer: impl AsyncWrite + Unpin,
     unanswered: &Cell<u32>,
 ) -> io::Error {
     // Buffer the writes, because many idle groups send their small heartbeats at the same time.
-    let mut writer = BufWriter::with_capacity(GATHERED_BYTES, writer);
+    let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
     let reports_position = peer.level.get().is_some_and(|level| level >= level::HIBERNATION);
     let mut reported = None;
     loop {

@@ -57,7 +57,7 @@ fn a_huge_counted_repetition_is_not_expanded() {
 }
 
 #[test]
-fn what_pcre_takes_literally_is_taken_so() {
+fn pcre_literal_syntax_is_supported() {
     for (pattern, fits, other) in [(r"^[\w-.]+$", "a-b.c", "a,b"), (r"^(?!b)\Qa.b\E\d", "a.b1", "axb1")] {
         assert_eq!([fits, other].map(|name| is_match(pattern, name)), [true, false]);
         assert!(needs_rewriting(pattern));

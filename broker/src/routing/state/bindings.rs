@@ -38,7 +38,7 @@ impl MetaState {
         let source = self.exchanges.get_mut(exchange).expect("the source exchange exists");
         if source.bind(binding) {
             self.hash = self.hash.wrapping_add(hash_of(&(Kind::Binding, exchange, binding)));
-            self.bound.entry(binding.to.clone()).or_default().insert(exchange.to_owned());
+            self.binding_sources.entry(binding.to.clone()).or_default().insert(exchange.to_owned());
         } else if self.planted == Some(Sabotage::BoundTwice) {
             source.add_to_index(binding);
         }
@@ -52,7 +52,7 @@ impl MetaState {
         }
         let unused = source.spec.auto_delete && source.bindings().is_empty();
         if source.bindings_to(&binding.to).is_empty() {
-            self.no_longer_bound(exchange, &binding.to);
+            self.remove_binding_source(exchange, &binding.to);
         }
         self.hash = self.hash.wrapping_sub(hash_of(&(Kind::Binding, exchange, binding)));
         if unused {
@@ -61,10 +61,10 @@ impl MetaState {
     }
 
     pub(super) fn remove_bindings_to(&mut self, to: &Destination) {
-        for exchange in self.bound.remove(to).unwrap_or_default() {
+        for exchange in self.binding_sources.remove(to).unwrap_or_default() {
             let planted = self.planted == Some(Sabotage::UnbindsNeighbours);
             let bindings_of = |exchange: &Exchange| match planted {
-                true => exchange.bindings_like_those_to(to),
+                true => exchange.bindings_sharing_keys_with(to),
                 false => exchange.bindings_to(to),
             };
             let bindings = self.exchanges.get(&exchange).map(bindings_of).unwrap_or_default();
@@ -74,11 +74,11 @@ impl MetaState {
         }
     }
 
-    pub(super) fn no_longer_bound(&mut self, exchange: &str, to: &Destination) {
-        if let Some(exchanges) = self.bound.get_mut(to) {
+    pub(super) fn remove_binding_source(&mut self, exchange: &str, to: &Destination) {
+        if let Some(exchanges) = self.binding_sources.get_mut(to) {
             exchanges.remove(exchange);
             if exchanges.is_empty() {
-                self.bound.remove(to);
+                self.binding_sources.remove(to);
             }
         }
     }

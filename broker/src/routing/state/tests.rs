@@ -31,11 +31,11 @@ fn declare_exchange(name: &str, kind: ExchangeKind) -> MetaOperation {
 }
 
 fn bind(exchange: &str, queue: &str, routing_key: &str) -> MetaOperation {
-    MetaOperation::Bind { exchange: exchange.into(), binding: of_queue(queue, routing_key) }
+    MetaOperation::Bind { exchange: exchange.into(), binding: queue_binding(queue, routing_key) }
 }
 
 fn bind_exchange(exchange: &str, to: &str, routing_key: &str) -> MetaOperation {
-    let binding = Binding { to: Destination::Exchange(to.into()), ..of_queue("", routing_key) };
+    let binding = Binding { to: Destination::Exchange(to.into()), ..queue_binding("", routing_key) };
     MetaOperation::Bind { exchange: exchange.into(), binding }
 }
 
@@ -46,14 +46,14 @@ fn route(state: &MetaState, exchange: &str, routing_key: &str) -> Option<Vec<Gro
 }
 
 #[test]
-fn each_key_of_a_message_counts_at_every_exchange_on_the_way() {
+fn every_routing_key_is_matched_at_every_exchange() {
     let (state, _) = applied(vec![
         declare_queue("q"),
         bind_exchange("amq.direct", "amq.topic", "first"),
         bind("amq.topic", "q", "second"),
     ]);
     let reached = |keys: &[&str]| {
-        let queues = state.route_noting("amq.direct", keys, Arguments::new, &mut BTreeSet::new());
+        let queues = state.route_with_keys("amq.direct", keys, Arguments::new, &mut BTreeSet::new());
         queues.expect("it is there").len()
     };
     assert_eq!((reached(&["", "first", "second"]), reached(&["first"]), reached(&["second"])), (1, 0, 0));
@@ -98,7 +98,7 @@ fn a_direct_exchange_routes_by_exact_key_and_to_each_queue_once() {
     assert_eq!(route(&state, "x", "l"), Some(vec![GroupId(3)]));
     assert_eq!(route(&state, "x", "m"), Some(vec![]));
     assert_eq!(route(&state, "nowhere", "k"), None);
-    let unbind = MetaOperation::Unbind { exchange: "x".into(), binding: of_queue("b", "k") };
+    let unbind = MetaOperation::Unbind { exchange: "x".into(), binding: queue_binding("b", "k") };
     state.apply(&command(8, vec![unbind]));
     assert_eq!(route(&state, "x", "k"), Some(vec![GroupId(2)]));
 }
@@ -128,7 +128,7 @@ fn a_deleted_queue_loses_its_bindings_and_its_group_id_is_not_used_again() {
 }
 
 #[test]
-fn an_auto_delete_exchange_goes_with_its_last_binding() {
+fn an_auto_delete_exchange_is_deleted_with_its_last_binding() {
     let spec = ExchangeSpec { auto_delete: true, ..ExchangeSpec::durable(ExchangeKind::Direct) };
     let (mut state, _) = applied(vec![
         MetaOperation::DeclareExchange { name: "x".into(), spec },
@@ -162,7 +162,7 @@ fn redeclaring_is_fine_if_equivalent_and_refused_otherwise() {
 }
 
 #[test]
-fn what_is_missing_or_reserved_is_refused_with_its_own_code() {
+fn missing_and_reserved_names_get_the_right_reply_codes() {
     let (_, outcomes) = applied(vec![
         bind("nowhere", "a", "k"),
         bind("amq.direct", "a", "k"),
@@ -196,14 +196,14 @@ fn a_snapshot_restores_the_same_state() {
 }
 
 #[test]
-fn a_new_life_of_a_node_starts_over_and_its_old_life_is_ignored() {
+fn a_new_incarnation_supersedes_the_old_session() {
     let (mut state, _) = applied(vec![MetaOperation::Start, declare_queue("a")]);
-    let reborn = Session { incarnation: 2, ..SESSION };
-    state.apply(&MetaCommand { session: reborn, first: 1, operations: vec![MetaOperation::Start] });
+    let restarted = Session { incarnation: 2, ..SESSION };
+    state.apply(&MetaCommand { session: restarted, first: 1, operations: vec![MetaOperation::Start] });
     let hash = state.state_hash();
     assert!(state.apply(&command(3, vec![declare_queue("b")])).is_empty());
     assert_eq!(state.state_hash(), hash);
-    assert_eq!((state.last_applied(SESSION), state.last_applied(reborn)), (0, 1));
+    assert_eq!((state.last_applied(SESSION), state.last_applied(restarted)), (0, 1));
 }
 
 fn set_policy(name: &str, pattern: &str, definition: &[(&str, Value)]) -> MetaOperation {
@@ -217,7 +217,7 @@ fn policy_key(name: &str) -> PolicyKey {
 }
 
 #[test]
-fn a_queue_begins_under_the_policies_of_its_time_and_a_snapshot_knows_them() {
+fn initial_policy_arguments_survive_a_snapshot() {
     let ttl = |number| [("message-ttl", Value::Integer(number))];
     let (mut state, _) = applied(vec![
         set_policy("short", "^a", &ttl(5)),
@@ -244,7 +244,7 @@ fn a_queue_begins_under_the_policies_of_its_time_and_a_snapshot_knows_them() {
 /// Nodes of different versions apply the same log but have different validation rules, so only the proposer may
 /// validate a policy.
 #[test]
-fn a_policy_that_is_in_the_log_counts_whatever_this_version_would_refuse() {
+fn a_committed_policy_is_applied_without_validation() {
     let beyond = [("message-ttl", Value::Integer(i64::from(u32::MAX) + 1))];
     let (state, outcomes) = applied(vec![set_policy("long", "", &beyond)]);
     assert_eq!(outcomes, [MetaOutcome::Done]);
@@ -252,8 +252,10 @@ fn a_policy_that_is_in_the_log_counts_whatever_this_version_would_refuse() {
 }
 
 #[test]
-fn a_policy_that_older_nodes_would_not_follow_has_a_level_and_a_format_of_its_own() {
-    for (name, level, format) in [("max-length", 0, format::RULED), ("max-priority", 5, format::WIDER_POLICIES)] {
+fn newer_policy_keys_raise_the_level_and_format() {
+    for (name, level, format) in
+        [("max-length", 0, format::USERS_AND_POLICIES), ("max-priority", 5, format::WIDER_POLICIES)]
+    {
         let definition = Arguments::from([(name.to_owned(), Value::Integer(3))]);
         let policy = Some(Policy { pattern: String::new(), applies_to: AppliesTo::All, priority: 0, definition });
         let key = PolicyKey { operator: false, vhost: ROOT.into(), name: "all".into() };
@@ -280,12 +282,14 @@ fn a_default_queue_type_needs_a_level_survives_a_snapshot_and_is_deleted_with_it
 }
 
 #[test]
-fn what_only_newer_nodes_understand_has_a_level_and_a_format_of_its_own() {
+fn argon2_users_raise_the_level_and_format() {
     let user = |hashing| {
         let user = Some(User { hashing, ..User::default() });
         MetaOperation::Access(AccessChange::User { name: "ann".into(), user })
     };
-    for (hashing, level, format) in [(Hashing::Sha256, 0, format::RULED), (Hashing::Argon2, 1, format::ARGON2)] {
+    for (hashing, level, format) in
+        [(Hashing::Sha256, 0, format::USERS_AND_POLICIES), (Hashing::Argon2, 1, format::ARGON2)]
+    {
         assert_eq!(user(hashing).level(), level);
         let (state, _) = applied(vec![user(hashing)]);
         assert_eq!((state.level(), format::version(&state.snapshot()).0), (level, format));
@@ -294,7 +298,7 @@ fn what_only_newer_nodes_understand_has_a_level_and_a_format_of_its_own() {
 }
 
 #[test]
-fn a_policy_gives_exchanges_an_alternate_one_also_those_that_are_there() {
+fn a_policy_sets_the_alternate_of_new_and_existing_exchanges() {
     let alternate = |name| [(ALTERNATE_EXCHANGE, Value::text(name))];
     let (mut state, _) = applied(vec![
         declare_queue("a"),
@@ -316,7 +320,7 @@ fn a_policy_gives_exchanges_an_alternate_one_also_those_that_are_there() {
 }
 
 #[test]
-fn a_virtual_host_goes_with_all_that_is_in_it_and_nothing_else() {
+fn deleting_a_vhost_removes_exactly_its_contents() {
     let permission = |vhost: &str| {
         let all = ".*".to_owned();
         let permission = Some(Permission { configure: all.clone(), write: all.clone(), read: all });
@@ -354,7 +358,7 @@ fn operation() -> impl Strategy<Value = MetaOperation> {
         12 => MetaOperation::RemoveVhost { name: one.into() },
         5 => bind_exchange(one, other, "k"),
         6 => declare_transient(one, GroupId(1 << 63)),
-        7 => MetaOperation::Unbind { exchange: one.into(), binding: of_queue(other, "k") },
+        7 => MetaOperation::Unbind { exchange: one.into(), binding: queue_binding(other, "k") },
         0 => declare_queue(one),
         1 => declare_exchange(one, ExchangeKind::Direct),
         2 => bind(one, other, "k"),
@@ -391,7 +395,7 @@ proptest! {
 }
 
 #[test]
-fn members_join_once_and_leave_for_good() {
+fn joining_is_idempotent_and_removal_is_permanent() {
     let add = |node| MetaOperation::AddMember { node: NodeId(node), address: "there:1".into() };
     let remove = |node| MetaOperation::RemoveMember { node: NodeId(node) };
     let mut state = MetaState::founded_by([1, 2, 3].map(NodeId));
@@ -415,7 +419,7 @@ fn members_join_once_and_leave_for_good() {
 }
 
 #[test]
-fn messages_go_from_exchange_to_exchange_and_each_queue_gets_one() {
+fn exchange_to_exchange_routing_reaches_each_queue_once() {
     let with_alternate = |name: &str, other: &str| {
         let arguments = [(ALTERNATE_EXCHANGE.to_owned(), Value::text(other))].into();
         let spec = ExchangeSpec { arguments, ..ExchangeSpec::durable(ExchangeKind::Topic) };
@@ -443,8 +447,8 @@ fn messages_go_from_exchange_to_exchange_and_each_queue_gets_one() {
 }
 
 #[test]
-fn headers_are_asked_for_only_where_they_decide() {
-    let mut by_header = of_queue("a", "");
+fn headers_are_decoded_only_when_routing_needs_them() {
+    let mut by_header = queue_binding("a", "");
     by_header.arguments = [("kind".to_owned(), Value::Integer(4))].into();
     let (state, _) = applied(vec![
         declare_queue("a"),
@@ -461,7 +465,7 @@ fn headers_are_asked_for_only_where_they_decide() {
 }
 
 #[test]
-fn what_lives_with_a_session_goes_with_it() {
+fn transient_queues_are_deleted_with_their_session() {
     let (one, other) = (GroupId(1 << 63), GroupId(1 << 63 | 1));
     let (mut state, outcomes) =
         applied(vec![declare_transient("t", one), declare_transient("t", other), bind("amq.direct", "t", "k")]);
@@ -471,8 +475,8 @@ fn what_lives_with_a_session_goes_with_it() {
     assert!(record.check_access("t", SESSION, 7).is_ok());
     assert_eq!(record.check_access("t", SESSION, 8).map_err(|refusal| refusal.code), Err(RefusalCode::ResourceLocked));
     let mut given_up = state.clone();
-    let reborn = Session { incarnation: 2, ..SESSION };
-    let effects = state.apply(&MetaCommand { session: reborn, first: 1, operations: vec![MetaOperation::Start] });
+    let restarted = Session { incarnation: 2, ..SESSION };
+    let effects = state.apply(&MetaCommand { session: restarted, first: 1, operations: vec![MetaOperation::Start] });
     assert!(state.is_over(SESSION));
     assert!(effects.contains(&MetaEffect::QueueLost { group: one }));
     let other = Session { node: NodeId(2), incarnation: 1 };
@@ -499,21 +503,24 @@ fn a_redeclared_queue_must_be_the_same_but_may_name_another_type() {
 }
 
 #[test]
-fn a_delayed_exchange_keeps_what_is_to_wait_in_a_queue_that_goes_with_it() {
+fn a_delay_queue_stores_delayed_messages_and_is_deleted_with_its_exchange() {
     let arguments: Arguments = [("x-delayed-type".to_owned(), Value::text("direct"))].into_iter().collect();
     let spec = ExchangeSpec { arguments, ..ExchangeSpec::durable(ExchangeKind::Fanout) };
     let spec = spec.declared("later", "x-delayed-message").expect("the type has that argument");
     let declare = MetaOperation::DeclareExchange { name: "later".into(), spec };
-    let (name, spec) = waiting_queue("later");
+    let (name, spec) = delay_queue("later");
     let placement = Placement { voters: vec![NodeId(1)], learners: vec![] };
     let waiting = MetaOperation::DeclareQueue { name, spec, placement };
     let (mut state, outcomes) = applied(vec![waiting.clone(), declare, declare_queue("q"), bind("later", "q", "k")]);
     assert_eq!(refused_with(&outcomes[0]), Some(RefusalCode::NotFound), "there is no such exchange yet");
 
     let headers = |delay| move || [("x-delay".to_owned(), Value::Integer(delay))].into_iter().collect();
-    let mut lacking = BTreeSet::new();
-    let found = state.route_noting("later", &["k"], headers(500), &mut lacking).expect("it is there");
-    assert!(found.is_empty() && lacking.contains("later"), "it has to be kept, and there is no queue for it yet");
+    let mut missing_delay_queues = BTreeSet::new();
+    let found = state.route_with_keys("later", &["k"], headers(500), &mut missing_delay_queues).expect("it is there");
+    assert!(
+        found.is_empty() && missing_delay_queues.contains("later"),
+        "it has to be kept, and there is no queue for it yet"
+    );
     state.apply(&command(5, vec![waiting]));
     let names = |state: &MetaState, delay| {
         let found = state.route("later", "k", headers(delay)).expect("it is there");

@@ -8,7 +8,7 @@ fn no_name_reaches_a_queue_of_another_virtual_host() {
     with_settings(add_vhost, |broker| async move {
         let mut other = broker.client_with_channel().await;
         let stream = broker.platform.connect_when_bound(CLIENTS).await;
-        let mut owner = RawClient::knock_at(stream, 0, &[], ["guest", "guest"], "bank").await;
+        let mut owner = RawClient::begin_login_to_vhost(stream, 0, &[], ["guest", "guest"], "bank").await;
         assert!(matches!(owner.method(0).await, AMQPClass::Connection(connection::AMQPMethod::OpenOk(_))));
         owner.open_channel(1).await;
         owner.declare(1, "pay").await;

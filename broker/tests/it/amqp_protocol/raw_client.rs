@@ -29,23 +29,28 @@ impl RawClient {
     }
 
     /// Logs in as guest, advertising the given client capabilities.
-    pub(crate) async fn login_with(stream: DuplexStream, heartbeat: u16, able: &[&str]) -> Self {
-        let mut client = Self::knock(stream, heartbeat, able, ["guest", "guest"]).await;
+    pub(crate) async fn login_with(stream: DuplexStream, heartbeat: u16, capability_names: &[&str]) -> Self {
+        let mut client = Self::begin_login(stream, heartbeat, capability_names, ["guest", "guest"]).await;
         assert!(matches!(client.connection_method().await, connection::AMQPMethod::OpenOk(_)));
         client
     }
 
     /// Sends the handshake for `user` (name and password) and the virtual host "/". The caller reads the reply to
     /// `connection.open`.
-    pub(crate) async fn knock(stream: DuplexStream, heartbeat: u16, able: &[&str], user: [&str; 2]) -> Self {
-        Self::knock_at(stream, heartbeat, able, user, "/").await
+    pub(crate) async fn begin_login(
+        stream: DuplexStream,
+        heartbeat: u16,
+        capability_names: &[&str],
+        user: [&str; 2],
+    ) -> Self {
+        Self::begin_login_to_vhost(stream, heartbeat, capability_names, user, "/").await
     }
 
     /// Sends the handshake for `user` (name and password) and `vhost`. The caller reads the reply to `connection.open`.
-    pub(crate) async fn knock_at(
+    pub(crate) async fn begin_login_to_vhost(
         stream: DuplexStream,
         heartbeat: u16,
-        able: &[&str],
+        capability_names: &[&str],
         user: [&str; 2],
         vhost: &str,
     ) -> Self {
@@ -53,7 +58,7 @@ impl RawClient {
         client.bytes(&PROTOCOL_HEADER).await;
         assert!(matches!(client.connection_method().await, connection::AMQPMethod::Start(_)));
         let mut capabilities = amq_protocol::types::FieldTable::default();
-        for name in able {
+        for name in capability_names {
             capabilities.insert((*name).into(), amq_protocol::types::AMQPValue::Boolean(true));
         }
         let mut client_properties = amq_protocol::types::FieldTable::default();

@@ -4,7 +4,7 @@ use super::*;
 
 const LIMIT: u16 = 2;
 
-fn to(queue: &str) -> basic::Consume {
+fn consume_from(queue: &str) -> basic::Consume {
     basic::Consume { queue: queue.into(), consumer_tag: queue.into(), ..Default::default() }
 }
 
@@ -18,7 +18,7 @@ async fn is_silent(broker: &Broker, client: &mut RawClient) -> bool {
 
 /// Returns a client at its shared prefetch limit, and the bodies that it received. It consumes from the queues `slow`
 /// and `fast`, which start with three messages each.
-async fn busy(broker: &Broker) -> (RawClient, Vec<Vec<u8>>) {
+async fn saturated_client(broker: &Broker) -> (RawClient, Vec<Vec<u8>>) {
     let mut client = broker.client_with_channel().await;
     for queue in ["slow", "fast"] {
         client.declare(1, queue).await;
@@ -29,22 +29,22 @@ async fn busy(broker: &Broker) -> (RawClient, Vec<Vec<u8>>) {
     client.basic(1, Basic::Qos(basic::Qos { prefetch_count: LIMIT, global: true })).await;
     client.method(1).await;
     let mut received = Vec::new();
-    client.consume(1, to("slow")).await;
+    client.consume(1, consume_from("slow")).await;
     for _ in 0..LIMIT {
         received.push(client.message(1).await.body);
     }
-    client.consume(1, to("fast")).await;
+    client.consume(1, consume_from("fast")).await;
     assert!(is_silent(broker, &mut client).await, "the limit is for both");
     (client, received)
 }
 
 #[test]
-fn what_a_busy_client_has_no_room_for_goes_to_others() {
+fn messages_over_the_shared_limit_go_to_other_clients() {
     with_broker(|broker| async move {
-        let (mut busy, received) = busy(&broker).await;
+        let (mut busy, received) = saturated_client(&broker).await;
         assert_eq!(received, [b"slow-1", b"slow-2"]);
         let mut idle = broker.client_with_channel().await;
-        idle.consume(1, to("fast")).await;
+        idle.consume(1, consume_from("fast")).await;
         for expected in [b"fast-1", b"fast-2", b"fast-3"] {
             assert_eq!(idle.message(1).await.body, expected);
         }
@@ -60,7 +60,7 @@ fn what_a_busy_client_has_no_room_for_goes_to_others() {
 #[test]
 fn both_queues_are_emptied_through_a_limit_that_they_share() {
     with_broker(|broker| async move {
-        let (mut client, mut received) = busy(&broker).await;
+        let (mut client, mut received) = saturated_client(&broker).await;
         for tag in 1..=6 {
             client.send(1, ack(tag, false)).await;
             if tag <= 4 {
@@ -74,9 +74,9 @@ fn both_queues_are_emptied_through_a_limit_that_they_share() {
 }
 
 #[test]
-fn what_a_deleted_queue_had_makes_room_for_others() {
+fn deleting_a_queue_frees_its_share_of_the_limit() {
     with_broker(|broker| async move {
-        let (mut client, _) = busy(&broker).await;
+        let (mut client, _) = saturated_client(&broker).await;
         let delete = queue::Delete { queue: "slow".into(), ..Default::default() };
         let mut other = broker.client_with_channel().await;
         other.send(1, AMQPClass::Queue(queue::AMQPMethod::Delete(delete))).await;
@@ -90,7 +90,7 @@ fn what_a_deleted_queue_had_makes_room_for_others() {
 }
 
 #[test]
-fn what_never_reached_a_client_is_no_failed_delivery() {
+fn an_unsent_message_does_not_count_as_a_failed_delivery() {
     for auto_delete in [false, true] {
         with_broker(|broker| async move {
             let mut client = broker.client_with_channel().await;
@@ -106,9 +106,9 @@ fn what_never_reached_a_client_is_no_failed_delivery() {
             let mut others = broker.client_with_channel().await;
             others.basic(1, Basic::Qos(basic::Qos { prefetch_count: 1, global: true })).await;
             others.method(1).await;
-            others.consume(1, basic::Consume { consumer_tag: "a".into(), ..to("q") }).await;
+            others.consume(1, basic::Consume { consumer_tag: "a".into(), ..consume_from("q") }).await;
             assert_eq!(others.message(1).await.body, b"1");
-            others.consume(1, basic::Consume { consumer_tag: "b".into(), ..to("q") }).await;
+            others.consume(1, basic::Consume { consumer_tag: "b".into(), ..consume_from("q") }).await;
             assert!(is_silent(&broker, &mut others).await);
             client.consume(1, basic::Consume { queue: "q".into(), ..Default::default() }).await;
             drop(others);
@@ -118,7 +118,7 @@ fn what_never_reached_a_client_is_no_failed_delivery() {
 }
 
 #[test]
-fn a_client_gets_what_it_had_no_room_for_before_what_came_later() {
+fn deferred_messages_keep_their_order() {
     const COUNT: u8 = 60;
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
@@ -129,7 +129,7 @@ fn a_client_gets_what_it_had_no_room_for_before_what_came_later() {
         client.basic(1, Basic::Qos(basic::Qos { prefetch_count: 5, global: true })).await;
         client.method(1).await;
         for tag in ["a", "b", "c"] {
-            let consume = basic::Consume { consumer_tag: tag.into(), nowait: true, ..to("q") };
+            let consume = basic::Consume { consumer_tag: tag.into(), nowait: true, ..consume_from("q") };
             client.send(1, AMQPClass::Basic(Basic::Consume(consume))).await;
         }
         let mut received = Vec::new();
@@ -143,7 +143,7 @@ fn a_client_gets_what_it_had_no_room_for_before_what_came_later() {
 }
 
 #[test]
-fn queues_take_turns_at_a_client_with_room_for_one() {
+fn queues_share_a_prefetch_of_one_fairly() {
     with_broker(|broker| async move {
         let mut client = broker.client_with_channel().await;
         for queue in ["slow", "fast"] {
@@ -155,7 +155,9 @@ fn queues_take_turns_at_a_client_with_room_for_one() {
         client.basic(1, Basic::Qos(basic::Qos { prefetch_count: 1, global: true })).await;
         client.method(1).await;
         for queue in ["slow", "fast"] {
-            client.send(1, AMQPClass::Basic(Basic::Consume(basic::Consume { nowait: true, ..to(queue) }))).await;
+            client
+                .send(1, AMQPClass::Basic(Basic::Consume(basic::Consume { nowait: true, ..consume_from(queue) })))
+                .await;
         }
         let mut of_fast = 0;
         for tag in 1..=10 {
@@ -168,9 +170,9 @@ fn queues_take_turns_at_a_client_with_room_for_one() {
 }
 
 #[test]
-fn a_queue_whose_consumer_has_no_room_is_in_use() {
+fn a_queue_whose_consumer_has_no_credit_is_in_use() {
     with_broker(|broker| async move {
-        let (_client, _) = busy(&broker).await;
+        let (_client, _) = saturated_client(&broker).await;
         let mut other = broker.client_with_channel().await;
         assert_eq!(other.declare(1, "fast").await.consumer_count, 1);
         let delete = queue::Delete { queue: "fast".into(), if_unused: true, ..Default::default() };

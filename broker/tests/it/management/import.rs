@@ -36,9 +36,9 @@ fn exports_of_rabbitmq_are_imported_except_for_the_listed_entries() {
     for (export, of_inner) in [(BY_HTTP, 0), (BY_RABBITMQCTL, 2)] {
         with_cluster(async |cluster| {
             let file: Json = serde_json::from_str(export).expect("JSON");
-            let (status, refusal) = cluster.ask(1, "POST /api/definitions", &file).await;
+            let (status, refusal) = cluster.request_json(1, "POST /api/definitions", &file).await;
             assert_eq!((status, cluster.get(1, "vhosts").await.as_array().map(Vec::len)), (400, Some(1)));
-            let (status, answer) = cluster.ask(1, SKIP, &file).await;
+            let (status, answer) = cluster.request_json(1, SKIP, &file).await;
             let skipped = lines(&answer["skipped"]);
             assert!(skipped.iter().all(|line| refusal["reason"].as_str().is_some_and(|why| why.contains(line))));
             let labels = skipped.iter().filter_map(|line| line.split(": ").next());
@@ -54,7 +54,7 @@ fn exports_of_rabbitmq_are_imported_except_for_the_listed_entries() {
             let counts = ["vhosts", "users", "topic_permissions", "policies", "parameters", "bindings"].map(count);
             assert_eq!(counts, [5, 4, 2, 3, 2, 7 - of_inner]);
             assert_eq!(Some(count("queues") + 2), file["queues"].as_array().map(Vec::len));
-            assert_eq!(cluster.ask(2, "POST /api/definitions", &imported).await, (204, Json::Null));
+            assert_eq!(cluster.request_json(2, "POST /api/definitions", &imported).await, (204, Json::Null));
         });
     }
 }
@@ -64,9 +64,9 @@ fn an_export_of_one_vhost_brings_its_default_queue_type() {
     with_cluster(async |cluster| {
         let file: Json = serde_json::from_str(OF_ONE_VHOST).expect("JSON");
         let request = "POST /api/definitions/copy?skip-unsupported=true";
-        assert_eq!(cluster.ask(1, request, &file).await.0, 400, "the vhost must exist");
-        assert_eq!(cluster.ask(1, "PUT /api/vhosts/copy", &Json::Null).await.0, 201);
-        let (status, answer) = cluster.ask(1, request, &file).await;
+        assert_eq!(cluster.request_json(1, request, &file).await.0, 400, "the vhost must exist");
+        assert_eq!(cluster.request_json(1, "PUT /api/vhosts/copy", &Json::Null).await.0, 201);
+        let (status, answer) = cluster.request_json(1, request, &file).await;
         assert_eq!((status, lines(&answer["skipped"]).len()), (200, 10), "{answer}");
         assert_eq!(cluster.get(1, "definitions/copy").await["metadata"]["default_queue_type"], "quorum");
     });
@@ -82,10 +82,10 @@ fn the_default_queue_type_applies_to_imported_and_declared_queues() {
             "queues": [{"vhost": "shop", "name": "imported"}],
         });
         let later = json!({"queues": [{"name": "later"}]});
-        assert_eq!(cluster.ask(1, "POST /api/definitions", &file).await.0, 204);
-        assert_eq!(cluster.ask(2, "POST /api/definitions/shop", &later).await.0, 204);
+        assert_eq!(cluster.request_json(1, "POST /api/definitions", &file).await.0, 204);
+        assert_eq!(cluster.request_json(2, "POST /api/definitions/shop", &later).await.0, 204);
         let policy_of = async |name: &str, body: Json| {
-            assert!(cluster.ask(2, &format!("PUT /api/queues/shop/{name}"), &body).await.0 < 300);
+            assert!(cluster.request_json(2, &format!("PUT /api/queues/shop/{name}"), &body).await.0 < 300);
             cluster.get(2, &format!("queues/shop/{name}")).await["policy"].take()
         };
         for name in ["imported", "later", "declared"] {
@@ -94,7 +94,10 @@ fn the_default_queue_type_applies_to_imported_and_declared_queues() {
         assert_eq!(policy_of("classic", json!({"arguments": {"x-queue-type": "classic"}})).await, Json::Null);
         assert_eq!(policy_of("auto-delete", json!({"auto_delete": true})).await, Json::Null);
         for (kind, status) in [("stream", 400), ("classic", 204)] {
-            assert_eq!(cluster.ask(2, "PUT /api/vhosts/shop", &json!({"default_queue_type": kind})).await.0, status);
+            assert_eq!(
+                cluster.request_json(2, "PUT /api/vhosts/shop", &json!({"default_queue_type": kind})).await.0,
+                status
+            );
         }
         assert_eq!(policy_of("afterwards", json!({})).await, Json::Null);
     });
@@ -103,7 +106,7 @@ fn the_default_queue_type_applies_to_imported_and_declared_queues() {
 #[test]
 fn missing_references_and_malformed_entries_are_reported_before_any_change() {
     with_cluster(async |cluster| {
-        assert_eq!(cluster.ask(2, "PUT /api/queues/%2F/existing", &json!({})).await.0, 201);
+        assert_eq!(cluster.request_json(2, "PUT /api/queues/%2F/existing", &json!({})).await.0, 201);
         let permission = |user| json!({"user": user, "configure": "", "write": "", "read": ""});
         let binding = |source, destination| json!({"source": source, "destination": destination});
         let file = json!({
@@ -119,17 +122,17 @@ fn missing_references_and_malformed_entries_are_reported_before_any_change() {
                 {"source": "amq.match", "destination": "new", "arguments": {"x-match": "some"}},
             ],
         });
-        let (status, refusal) = cluster.ask(1, "POST /api/definitions", &file).await;
+        let (status, refusal) = cluster.request_json(1, "POST /api/definitions", &file).await;
         let reason = refusal["reason"].as_str().unwrap_or_default();
         assert_eq!((status, reason.lines().count()), (400, 2 + 13), "{reason}");
         assert!(reason.contains("vhost 'bank\\0pay': name contains a zero byte"), "{reason}");
-        assert_eq!(cluster.ask(1, "GET /api/queues/%2F/new", &Json::Null).await.0, 404);
-        assert_eq!(lines(&cluster.ask(1, SKIP, &file).await.1["skipped"]).len(), 13);
+        assert_eq!(cluster.request_json(1, "GET /api/queues/%2F/new", &Json::Null).await.0, 404);
+        assert_eq!(lines(&cluster.request_json(1, SKIP, &file).await.1["skipped"]).len(), 13);
         let imported = cluster.get(1, "definitions").await;
         let counts =
             ["vhosts", "permissions", "queues", "bindings"].map(|list| imported[list].as_array().map(Vec::len));
         assert_eq!(counts, [1, 0, 2, 1].map(Some));
-        assert_eq!(cluster.ask(1, "PUT /api/vhosts/bank%00pay", &Json::Null).await.0, 400);
+        assert_eq!(cluster.request_json(1, "PUT /api/vhosts/bank%00pay", &Json::Null).await.0, 400);
     });
 }
 
@@ -150,9 +153,9 @@ fn all_unsupported_entries_are_reported_at_once_and_can_be_skipped() {
             "queues": [{"name": "kept"}, {"name": "log", "arguments": {"x-queue-type": "stream"}}],
             "bindings": [{"source": "amq.direct", "destination": "log"}, {"source": "amq.direct", "destination": "kept"}],
         });
-        let (status, refusal) = cluster.ask(1, "POST /api/definitions", &file).await;
+        let (status, refusal) = cluster.request_json(1, "POST /api/definitions", &file).await;
         assert_eq!((status, cluster.get(1, "queues").await), (400, json!([])));
-        let (status, answer) = cluster.ask(1, "POST /api/definitions?skip-unsupported=true", &file).await;
+        let (status, answer) = cluster.request_json(1, "POST /api/definitions?skip-unsupported=true", &file).await;
         assert_eq!((status, answer["skipped"].as_array().map(Vec::len)), (200, Some(4)), "{answer}");
         for text in [refusal.to_string(), answer.to_string()] {
             assert!(
@@ -176,7 +179,7 @@ fn an_import_of_several_batches_is_complete_when_it_is_answered() {
             "queues": names().map(|name| json!({"name": name})).collect::<Json>(),
             "bindings": names().map(|name| json!({"source": "amq.fanout", "destination": name})).collect::<Json>(),
         });
-        assert_eq!(cluster.ask(1, "POST /api/definitions", &file).await.0, 204);
+        assert_eq!(cluster.request_json(1, "POST /api/definitions", &file).await.0, 204);
         let bindings = cluster.get(1, "exchanges/%2F/amq.fanout/bindings/source").await;
         assert_eq!(bindings.as_array().map(Vec::len), Some(300));
     });
@@ -189,7 +192,7 @@ fn reserved_names_and_conflicting_duplicates_are_reported() {
             "queues": [{"name": "amq.foo"}, {"name": "q"}, {"name": "q"}, {"name": "q", "arguments": {"x-max-length": 1}}],
             "exchanges": [{"name": "x", "type": "topic"}, {"name": "x", "type": "fanout"}],
         });
-        let (_, answer) = cluster.ask(1, SKIP, &file).await;
+        let (_, answer) = cluster.request_json(1, SKIP, &file).await;
         let names: Vec<_> = lines(&answer["skipped"]).iter().filter_map(|line| line.split('\'').nth(1)).collect();
         assert_eq!(names, ["x", "amq.foo", "q"], "{answer}");
     });

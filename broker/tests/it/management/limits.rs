@@ -18,14 +18,14 @@ fn a_body_that_expands_beyond_the_memory_limit_is_refused_and_frees_its_share() 
 #[test]
 fn a_get_returns_only_what_fits_in_memory_and_loses_nothing() {
     with_configured_cluster(with_little_memory, async |cluster| {
-        assert_eq!(cluster.ask(1, "PUT /api/queues/%2F/a", &json!({})).await.0, 201);
+        assert_eq!(cluster.request_json(1, "PUT /api/queues/%2F/a", &json!({})).await.0, 201);
         let message = json!({"routing_key": "a", "payload": "x".repeat(1 << 20)});
         for _ in 0..7 {
-            assert_eq!(cluster.ask(1, "POST /api/exchanges/%2F/amq.default/publish", &message).await.0, 200);
+            assert_eq!(cluster.request_json(1, "POST /api/exchanges/%2F/amq.default/publish", &message).await.0, 200);
         }
         let all = json!({"count": 100, "ackmode": "ack_requeue_false"});
         for expected in [5, 2, 0] {
-            let (_, messages) = cluster.ask(1, "POST /api/queues/%2F/a/get", &all).await;
+            let (_, messages) = cluster.request_json(1, "POST /api/queues/%2F/a/get", &all).await;
             assert_eq!(messages.as_array().map(Vec::len), Some(expected));
         }
     });
@@ -66,7 +66,7 @@ fn a_full_transient_queue_blocks_the_publishers_of_other_nodes_until_it_is_purge
             }
             assert_eq!(cluster.get(2, "queues/%2F/brief").await["messages"], 11);
             assert!(matches!(publisher.method(0).await, AMQPClass::Connection(connection::AMQPMethod::Blocked(_))));
-            cluster.ask(2, "DELETE /api/queues/%2F/brief/contents", &Json::Null).await;
+            cluster.request_json(2, "DELETE /api/queues/%2F/brief/contents", &Json::Null).await;
             cluster.machine.sleep(Duration::from_secs(1)).await;
             assert_eq!(cluster.get(2, "queues/%2F/brief").await["messages"], 2);
         },

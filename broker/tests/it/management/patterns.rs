@@ -18,7 +18,7 @@ fn a_costly_policy_reaches_its_queues_over_several_ticks_and_a_costly_filter_is_
             client.publish(1, basic::Publish { routing_key: "b-b".into(), ..Default::default() }, b"").await;
         }
         let policy = json!({"pattern": COSTLY, "definition": {"max-length": 1}});
-        assert_eq!(cluster.ask(1, "PUT /api/policies/%2F/p", &policy).await.0, 201);
+        assert_eq!(cluster.request_json(1, "PUT /api/policies/%2F/p", &policy).await.0, 201);
         assert_eq!(client.declare(1, "b-b").await.message_count, 2, "the last queue waits for a later tick");
         cluster.machine.sleep(Duration::from_secs(10)).await;
         assert_eq!(client.declare(1, "b-b").await.message_count, 1);
@@ -27,8 +27,8 @@ fn a_costly_policy_reaches_its_queues_over_several_ticks_and_a_costly_filter_is_
             let name: String = form_urlencoded::byte_serialize(pattern.as_bytes()).collect();
             format!("GET /api/queues?page=1&use_regex=true&name={name}")
         };
-        assert_eq!(cluster.ask(1, &filter(COSTLY), &Json::Null).await.0, 400);
-        let (_, page) = cluster.ask(1, &filter(r"^([a-z]+\.?)+(?<!\.dlq)$|-b$"), &Json::Null).await;
+        assert_eq!(cluster.request_json(1, &filter(COSTLY), &Json::Null).await.0, 400);
+        let (_, page) = cluster.request_json(1, &filter(r"^([a-z]+\.?)+(?<!\.dlq)$|-b$"), &Json::Null).await;
         assert_eq!(page["filtered_count"], 1);
     });
 }

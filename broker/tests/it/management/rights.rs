@@ -47,7 +47,7 @@ async fn connect(cluster: &Cluster, user: &str) -> Vec<RawClient> {
     let mut clients = Vec::new();
     for (node, user, vhost) in [(1, user, HOME), (2, "neighbour", HOME), (3, "neighbour", FOREIGN)] {
         let stream = cluster.machine.connect_when_bound(&format!("n{node}:5672")).await;
-        let mut client = RawClient::knock_at(stream, 0, &[], [user, "secret"], vhost).await;
+        let mut client = RawClient::begin_login_to_vhost(stream, 0, &[], [user, "secret"], vhost).await;
         assert!(matches!(client.method(0).await, AMQPClass::Connection(connection::AMQPMethod::OpenOk(_))));
         client.open_channel(1).await;
         if user == "neighbour" {
@@ -109,10 +109,10 @@ fn every_route_answers_every_tag_as_rabbitmq_does() {
 fn a_zero_byte_in_a_path_or_a_definitions_file_reaches_no_other_vhost() {
     with_cluster(async |cluster| {
         assert_eq!(cluster.send(NodeId(1), "POST /api/definitions", GUEST, SETUP).await.0, 204);
-        assert_eq!(cluster.ask(1, "DELETE /api/queues/%2F/foreign-vhost%00q", &Json::Null).await.0, 404);
-        assert_eq!(cluster.ask(1, "PUT /api/queues/foreign-vhost%00x/q", &Json::Null).await.0, 400);
+        assert_eq!(cluster.request_json(1, "DELETE /api/queues/%2F/foreign-vhost%00q", &Json::Null).await.0, 404);
+        assert_eq!(cluster.request_json(1, "PUT /api/queues/foreign-vhost%00x/q", &Json::Null).await.0, 400);
         let forged = json!({"queues": [{"name": "q", "vhost": "foreign-vhost\0x"}]});
-        assert_eq!(cluster.ask(1, "POST /api/definitions", &forged).await.0, 400);
+        assert_eq!(cluster.request_json(1, "POST /api/definitions", &forged).await.0, 400);
         assert_eq!(cluster.get(1, "queues/foreign-vhost").await.as_array().map(Vec::len), Some(2));
     });
 }

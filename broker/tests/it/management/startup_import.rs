@@ -30,7 +30,7 @@ fn a_failed_import_fails_the_health_checks_until_the_missing_queue_exists() {
     with_configured_cluster(configure, async |cluster| {
         assert_eq!(health(&cluster, 2).await, (503, vec!["The import of --definitions failed on n2".to_owned()]));
         assert_eq!(bindings(&cluster).await, Some(1));
-        assert_eq!(cluster.ask(2, "PUT /api/queues/%2F/ghost", &json!({})).await.0, 201);
+        assert_eq!(cluster.request_json(2, "PUT /api/queues/%2F/ghost", &json!({})).await.0, 201);
         assert_eq!((health(&cluster, 2).await, bindings(&cluster).await), ((200, Vec::new()), Some(2)));
     });
 }

@@ -18,7 +18,7 @@ fn with_bank<F: Future<Output = ()>>(test: impl FnOnce(Cluster) -> F) {
 /// A client with channel 1 open.
 async fn client(cluster: &Cluster, node: u64, vhost: &str) -> RawClient {
     let stream = cluster.machine.connect_when_bound(&format!("n{node}:5672")).await;
-    let mut client = RawClient::knock_at(stream, 0, &[], ["guest", "guest"], vhost).await;
+    let mut client = RawClient::begin_login_to_vhost(stream, 0, &[], ["guest", "guest"], vhost).await;
     assert!(matches!(client.method(0).await, AMQPClass::Connection(connection::AMQPMethod::OpenOk(_))));
     client.open_channel(1).await;
     client
@@ -163,16 +163,20 @@ fn the_http_api_shows_broker_named_queues_in_their_own_virtual_host_only() {
                 assert!(cluster.get(node, &format!("{list}/bank")).await.to_string().contains(&name), "{list}");
             }
             for (method, queue) in [("GET", &name), ("DELETE", &name), ("GET", &address), ("DELETE", &address)] {
-                assert_eq!(cluster.ask(node, &format!("{method} /api/queues/%2F/{queue}"), &Json::Null).await.0, 404);
+                assert_eq!(
+                    cluster.request_json(node, &format!("{method} /api/queues/%2F/{queue}"), &Json::Null).await.0,
+                    404
+                );
             }
         }
         let unbind = format!("DELETE /api/bindings/bank/e/amq.direct/q/{name}/k");
-        assert_eq!(cluster.ask(2, &unbind, &Json::Null).await.0, 204);
+        assert_eq!(cluster.request_json(2, &unbind, &Json::Null).await.0, 204);
         let as_exchange = json!({"routing_key": "", "payload": ""});
-        let (_, refusal) = cluster.ask(2, &format!("POST /api/exchanges/shop/{name}/publish"), &as_exchange).await;
+        let (_, refusal) =
+            cluster.request_json(2, &format!("POST /api/exchanges/shop/{name}/publish"), &as_exchange).await;
         assert!(refusal["reason"].as_str().is_some_and(|it| it.ends_with("in vhost 'shop'")), "{refusal}");
 
-        assert_eq!(cluster.ask(2, "DELETE /api/vhosts/bank", &Json::Null).await.0, 204);
+        assert_eq!(cluster.request_json(2, "DELETE /api/vhosts/bank", &Json::Null).await.0, 204);
         owner.frame().await;
         drop((owner, requester));
         cluster.machine.sleep(Duration::from_secs(1)).await;
@@ -192,10 +196,10 @@ fn declarations_that_race_with_the_deletion_of_their_virtual_host_leave_nothing_
                 exchange::Declare { exchange: name.into(), kind: "direct".into(), nowait, ..Default::default() };
             clients[1].send(1, AMQPClass::Exchange(exchange::AMQPMethod::Declare(exchange))).await;
         }
-        assert_eq!(cluster.ask(2, "DELETE /api/vhosts/bank", &Json::Null).await.0, 204);
+        assert_eq!(cluster.request_json(2, "DELETE /api/vhosts/bank", &Json::Null).await.0, 204);
         cluster.machine.sleep(Duration::from_secs(1)).await;
         assert_eq!(cluster.get(2, "queues").await, json!([]));
         assert!(!cluster.get(2, "exchanges").await.to_string().contains("bank"));
-        assert_eq!(cluster.ask(2, "PUT /api/vhosts/bank", &Json::Null).await.0, 201);
+        assert_eq!(cluster.request_json(2, "PUT /api/vhosts/bank", &Json::Null).await.0, 201);
     });
 }

@@ -16,7 +16,7 @@ pub(super) struct Naive {
     /// All unsettled messages, ordered by number.
     pub(super) messages: Vec<Entry>,
     pub(super) consumers: Vec<Consumer>,
-    line: VecDeque<ConsumerKey>,
+    rotation: VecDeque<ConsumerKey>,
     pub(super) ended: bool,
 }
 
@@ -69,7 +69,7 @@ impl Naive {
             self.dispatch(&mut effects);
         }
         for (at, operation) in command.operations.iter().enumerate().skip(skip) {
-            let (channel, outcome) = self.perform(command.session, operation, &mut effects);
+            let (channel, outcome) = self.apply_operation(command.session, operation, &mut effects);
             let sequence = command.first + at as u64;
             effects.push(Effect::Outcome { session: command.session, sequence, channel, outcome });
             self.dispatch(&mut effects);
@@ -77,7 +77,12 @@ impl Naive {
         effects
     }
 
-    fn perform(&mut self, session: Session, operation: &Operation, effects: &mut Vec<Effect>) -> (u64, Outcome) {
+    fn apply_operation(
+        &mut self,
+        session: Session,
+        operation: &Operation,
+        effects: &mut Vec<Effect>,
+    ) -> (u64, Outcome) {
         let key = |channel| ChannelKey { session, channel };
         match operation {
             Operation::Publish { channel, .. }
@@ -127,7 +132,7 @@ impl Naive {
                 let first = self.messages.iter().position(|entry| entry.held.is_none());
                 let delivery = first.map(|at| {
                     let delivery = self.messages[at].delivery();
-                    self.hand_over(at, key(*channel), None, *acks, effects);
+                    self.assign(at, key(*channel), None, *acks, effects);
                     delivery
                 });
                 (*channel, Outcome::Got { delivery, ready: self.ready() })
@@ -187,7 +192,7 @@ impl Naive {
             let prefetch = prefetch.filter(|&limit| limit > 0 && acks == Acks::Manual);
             self.consumers.push(Consumer { key, prefetch, acks, priority });
             effects.push(Effect::Attached { consumer: key, prefetch });
-            self.queue_up(key);
+            self.join_rotation(key);
         }
     }
 
@@ -197,34 +202,34 @@ impl Naive {
         consumer.prefetch = prefetch;
         effects.push(Effect::Limited { consumer: key, prefetch });
         if self.has_credit(key) {
-            self.queue_up(key);
+            self.join_rotation(key);
         } else {
-            self.line.retain(|waiting| *waiting != key);
+            self.rotation.retain(|waiting| *waiting != key);
         }
     }
 
     /// Removes and returns the longest-waiting consumer of the highest priority.
-    fn next_in_line(&mut self) -> Option<ConsumerKey> {
+    fn next_consumer(&mut self) -> Option<ConsumerKey> {
         let priority = |key: &ConsumerKey| self.consumers.iter().find(|it| it.key == *key).unwrap().priority;
-        let highest = self.line.iter().map(priority).max()?;
-        let at = self.line.iter().position(|key| priority(key) == highest)?;
-        self.line.remove(at)
+        let highest = self.rotation.iter().map(priority).max()?;
+        let at = self.rotation.iter().position(|key| priority(key) == highest)?;
+        self.rotation.remove(at)
     }
 
     fn dispatch(&mut self, effects: &mut Vec<Effect>) {
         while !self.ended
             && let Some(at) = self.messages.iter().position(|entry| entry.held.is_none())
-            && let Some(to) = self.next_in_line()
+            && let Some(to) = self.next_consumer()
         {
             let acks = self.consumers.iter().find(|consumer| consumer.key == to).unwrap().acks;
             let delivery = self.messages[at].delivery();
-            self.hand_over(at, to.channel, Some(to.consumer), acks, effects);
-            self.queue_up(to);
+            self.assign(at, to.channel, Some(to.consumer), acks, effects);
+            self.join_rotation(to);
             effects.push(Effect::Deliver { to, delivery });
         }
     }
 
-    fn hand_over(&mut self, at: usize, by: ChannelKey, consumer: Option<u64>, acks: Acks, effects: &mut Vec<Effect>) {
+    fn assign(&mut self, at: usize, by: ChannelKey, consumer: Option<u64>, acks: Acks, effects: &mut Vec<Effect>) {
         let (message, count) = (self.messages[at].number, self.messages[at].count);
         effects.push(Effect::Assigned { message, by, consumer, count });
         match acks {
@@ -251,7 +256,7 @@ impl Naive {
             effects.push(Effect::Settled { message });
         }
         if let Some(consumer) = consumer {
-            self.queue_up(ConsumerKey { channel, consumer });
+            self.join_rotation(ConsumerKey { channel, consumer });
         }
     }
 
@@ -270,9 +275,9 @@ impl Naive {
     }
 
     /// Appends a consumer to the round-robin rotation if it exists, has credit and is not already in the rotation.
-    fn queue_up(&mut self, key: ConsumerKey) {
-        if self.has_credit(key) && !self.line.contains(&key) {
-            self.line.push_back(key);
+    fn join_rotation(&mut self, key: ConsumerKey) {
+        if self.has_credit(key) && !self.rotation.contains(&key) {
+            self.rotation.push_back(key);
         }
     }
 
@@ -288,7 +293,7 @@ impl Naive {
             self.consumers.extract_if(.., |consumer| gone(consumer)).map(|consumer| consumer.key).collect();
         keys.sort_unstable();
         effects.extend(keys.iter().map(|&consumer| Effect::Detached { consumer }));
-        self.line.retain(|key| !keys.contains(key));
+        self.rotation.retain(|key| !keys.contains(key));
     }
 
     fn channels_of(&self, session: Session) -> Vec<ChannelKey> {

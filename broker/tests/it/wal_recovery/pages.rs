@@ -13,58 +13,58 @@ use warren::{
     storage::{HardState, Members, Pages, RecoveredGroup, Snapshot},
 };
 
-use super::{now, torn_disk::TornDisk};
+use super::{run_now, torn_disk::TornDisk};
 
 const MIB: usize = 1 << 20;
 
 /// Writes `count` pages of 1 MiB each and releases them.
-fn pass(pages: &Pages<TornDisk>, count: usize) {
+fn write_and_release(pages: &Pages<TornDisk>, count: usize) {
     let filled: Vec<_> = (0..count).map(|page| pages.put(vec![page as u8; MIB].into(), Bytes::new())).collect();
-    now(pages.flush(false)).unwrap();
+    run_now(pages.flush(false)).unwrap();
     drop(filled);
 }
 
 #[test]
-fn a_page_that_moves_while_somebody_reads_it_is_not_written_over() {
+fn a_page_relocated_during_a_read_is_not_overwritten() {
     let disk = TornDisk::default();
-    let pages = now(Pages::recover(disk.clone(), &BTreeMap::new())).unwrap();
+    let pages = run_now(Pages::recover(disk.clone(), &BTreeMap::new())).unwrap();
     let contents = Bytes::from_static(b"the one message that nobody acks");
     let page = pages.put(contents.clone(), Bytes::new());
-    pass(&pages, 17);
+    write_and_release(&pages, 17);
     let mut reading = Box::pin(pages.read(&page));
     disk.hold_reads(true);
     assert!(reading.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     disk.hold_reads(false);
-    now(pages.gather(1)).unwrap();
+    run_now(pages.gather(1)).unwrap();
     for _ in 0..4 {
-        pass(&pages, 17);
-        now(pages.sweep()).unwrap();
+        write_and_release(&pages, 17);
+        run_now(pages.sweep()).unwrap();
     }
-    assert_eq!(now(reading).unwrap(), contents);
-    assert_eq!(now(pages.read(&page)).unwrap(), contents);
+    assert_eq!(run_now(reading).unwrap(), contents);
+    assert_eq!(run_now(pages.read(&page)).unwrap(), contents);
 }
 
 #[test]
 fn small_pages_move_only_if_that_frees_sectors() {
-    let pages = now(Pages::recover(TornDisk::default(), &BTreeMap::new())).unwrap().with_files_of(64 << 10);
+    let pages = run_now(Pages::recover(TornDisk::default(), &BTreeMap::new())).unwrap().with_files_of(64 << 10);
     let mut kept: Vec<_> = (0..100u8).map(|page| pages.put(vec![page; 100].into(), Bytes::new())).collect();
-    now(pages.flush(false)).unwrap();
-    now(pages.gather(1)).unwrap();
+    run_now(pages.flush(false)).unwrap();
+    run_now(pages.gather(1)).unwrap();
     assert_eq!(pages.unwritten_bytes(), 0, "each would take a sector again");
     kept = kept.into_iter().step_by(16).collect();
-    now(pages.gather(1)).unwrap();
+    run_now(pages.gather(1)).unwrap();
     assert_eq!(pages.unwritten_bytes(), 100 * (kept.len() as u64 - 1), "all but the one in the newest file");
 }
 
 #[test]
-fn files_that_nobody_needs_are_written_over_and_do_not_gather() {
+fn unused_files_are_recycled_and_do_not_accumulate() {
     let disk = TornDisk::default();
-    let pages = now(Pages::recover(disk.clone(), &BTreeMap::new())).unwrap();
+    let pages = run_now(Pages::recover(disk.clone(), &BTreeMap::new())).unwrap();
     let mut first = BTreeMap::new();
     for round in 0..20 {
-        pass(&pages, 17);
-        now(pages.sweep()).unwrap();
-        let names = now(disk.list()).unwrap();
+        write_and_release(&pages, 17);
+        run_now(pages.sweep()).unwrap();
+        let names = run_now(disk.list()).unwrap();
         assert!(names.len() <= 6, "{names:?}");
         first.insert(round, names[0].clone());
     }
@@ -74,18 +74,18 @@ fn files_that_nobody_needs_are_written_over_and_do_not_gather() {
 #[test]
 fn a_queue_of_many_pages_is_the_same_after_a_restart() {
     let disk = TornDisk::default();
-    let pages = now(Pages::recover(disk.clone(), &BTreeMap::new())).unwrap().with_files_of(64 << 10);
+    let pages = run_now(Pages::recover(disk.clone(), &BTreeMap::new())).unwrap().with_files_of(64 << 10);
     let (mut state, session) = (QueueState::default(), Session { node: NodeId(1), incarnation: 1 });
     for first in 1..=301u64 {
         let message = Message { body: first.to_le_bytes().to_vec().into(), ..Message::default() };
         state.apply(&Command { session, first, operations: vec![Operation::Publish { channel: 1, message }] });
         state.page_out(0, &mut |contents, index| pages.put(contents, index));
     }
-    now(pages.flush(false)).unwrap();
+    run_now(pages.flush(false)).unwrap();
     let data = state.snapshot();
     let snapshot = Snapshot { index: LogIndex(1), term: Term(1), members: Members::default(), data: data.clone() };
     let group = RecoveredGroup { snapshot: Some(snapshot), hard_state: HardState::default(), entries: Vec::new() };
-    let again = now(Pages::recover(disk, &[(GroupId(2), group)].into())).unwrap();
+    let again = run_now(Pages::recover(disk, &[(GroupId(2), group)].into())).unwrap();
     let restored = QueueState::restore_with(&data, |place| again.recall(place)).unwrap();
     assert_eq!((restored.ready_count(), restored.state_hash()), (301, state.state_hash()));
 }

@@ -36,7 +36,7 @@ struct State {
     names: BTreeMap<String, usize>,
     names_durable: BTreeMap<String, usize>,
     /// The number of mutating calls that still succeed before the power fails.
-    fuel: Option<u64>,
+    calls_left: Option<u64>,
     fail_syncs: bool,
     /// While set, fsyncs stay pending.
     hold_syncs: bool,
@@ -60,7 +60,7 @@ pub(super) struct TornFile {
 impl TornDisk {
     /// Makes the power fail after `calls` more mutating calls.
     pub(super) fn cut_power_after(&self, calls: u64) {
-        self.state.borrow_mut().fuel = Some(calls);
+        self.state.borrow_mut().calls_left = Some(calls);
     }
 
     pub(super) fn fail_syncs(&self, fail: bool) {
@@ -76,12 +76,12 @@ impl TornDisk {
     }
 
     /// Simulates a power cycle. A random subset of the unsynced changes survives.
-    pub(super) fn power_loss(&self, chance: &mut Xoshiro256PlusPlus) {
+    pub(super) fn power_loss(&self, rng: &mut Xoshiro256PlusPlus) {
         let state = &mut *self.state.borrow_mut();
-        state.fuel = None;
+        state.calls_left = None;
         let names: BTreeSet<String> = state.names.keys().chain(state.names_durable.keys()).cloned().collect();
         for name in names {
-            let survivor = if chance.random() { &state.names } else { &state.names_durable };
+            let survivor = if rng.random() { &state.names } else { &state.names_durable };
             match survivor.get(&name).copied() {
                 Some(inode) => state.names_durable.insert(name, inode),
                 None => state.names_durable.remove(&name),
@@ -89,7 +89,7 @@ impl TornDisk {
         }
         state.names = state.names_durable.clone();
         for inode in &mut state.inodes {
-            inode.power_loss(chance);
+            inode.power_loss(rng);
         }
     }
 
@@ -137,11 +137,11 @@ impl TornDisk {
     }
 
     /// Counts one mutating call and returns the disk's state. Fails if the power is off.
-    fn change(&self) -> io::Result<RefMut<'_, State>> {
+    fn begin_mutation(&self) -> io::Result<RefMut<'_, State>> {
         let mut state = self.state.borrow_mut();
-        match &mut state.fuel {
+        match &mut state.calls_left {
             Some(0) => return Err(io::Error::other("no power")),
-            Some(fuel) => *fuel -= 1,
+            Some(calls_left) => *calls_left -= 1,
             None => {}
         }
         Ok(state)
@@ -168,22 +168,22 @@ impl Inode {
         }
     }
 
-    fn power_loss(&mut self, chance: &mut Xoshiro256PlusPlus) {
+    fn power_loss(&mut self, rng: &mut Xoshiro256PlusPlus) {
         let dirty: Vec<usize> = self.dirty.iter().map(|sector| sector * SECTOR / BLOCK).collect();
-        let writing = (!dirty.is_empty() && chance.random()).then(|| dirty[chance.random_range(0..dirty.len())]);
-        let survive = chance.random_range(0.0..=1.0);
-        self.dirty.retain(|_| chance.random_bool(survive));
+        let writing = (!dirty.is_empty() && rng.random()).then(|| dirty[rng.random_range(0..dirty.len())]);
+        let survive = rng.random_range(0.0..=1.0);
+        self.dirty.retain(|_| rng.random_bool(survive));
         let (old, new) = (self.durable.len(), self.volatile.len());
         self.write_back();
-        let len = match chance.random_range(0..4) {
+        let len = match rng.random_range(0..4) {
             0 => old,
-            1 => chance.random_range(old.min(new)..=old.max(new)),
+            1 => rng.random_range(old.min(new)..=old.max(new)),
             _ => new,
         };
         self.durable.resize(len, 0);
         if let Some(block) = writing {
             let range = (block * BLOCK).min(len)..((block + 1) * BLOCK).min(len);
-            chance.fill(&mut self.durable[range]);
+            rng.fill(&mut self.durable[range]);
         }
         self.volatile = self.durable.clone();
     }
@@ -199,7 +199,7 @@ impl Disk for TornDisk {
             (None, OpenMode::Existing) => return Err(io::ErrorKind::NotFound.into()),
             (Some(inode), _) => inode,
             (None, _) => {
-                let mut state = self.change()?;
+                let mut state = self.begin_mutation()?;
                 state.inodes.push(Inode::default());
                 let inode = state.inodes.len() - 1;
                 state.names.insert(name.to_owned(), inode);
@@ -210,14 +210,14 @@ impl Disk for TornDisk {
     }
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut state = self.change()?;
+        let mut state = self.begin_mutation()?;
         let inode = state.names.remove(from).ok_or(io::ErrorKind::NotFound)?;
         state.names.insert(to.to_owned(), inode);
         Ok(())
     }
 
     async fn remove(&self, name: &str) -> io::Result<()> {
-        self.change()?.names.remove(name).map(drop).ok_or(io::ErrorKind::NotFound.into())
+        self.begin_mutation()?.names.remove(name).map(drop).ok_or(io::ErrorKind::NotFound.into())
     }
 
     async fn list(&self) -> io::Result<Vec<String>> {
@@ -225,7 +225,7 @@ impl Disk for TornDisk {
     }
 
     async fn sync_names(&self) -> io::Result<()> {
-        let mut state = self.change()?;
+        let mut state = self.begin_mutation()?;
         state.names_durable = state.names.clone();
         Ok(())
     }
@@ -243,7 +243,7 @@ impl File for TornFile {
 
     async fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         // A write interrupted by the power loss still reaches the cache, so part of it may survive.
-        let powered = self.disk.change().map(drop);
+        let powered = self.disk.begin_mutation().map(drop);
         self.disk.state.borrow_mut().inodes[self.inode].write(offset as usize, bytes);
         powered
     }
@@ -252,7 +252,7 @@ impl File for TornFile {
         let held = || self.disk.state.borrow().hold_syncs;
         // No waker is registered, because the test polls the future manually.
         poll_fn(|_| if held() { Poll::Pending } else { Poll::Ready(()) }).await;
-        let mut state = self.disk.change()?;
+        let mut state = self.disk.begin_mutation()?;
         if state.fail_syncs {
             state.inodes[self.inode].dirty.clear();
             return Err(io::Error::other("the medium refused the write"));
@@ -266,7 +266,7 @@ impl File for TornFile {
     }
 
     async fn set_len(&self, len: u64) -> io::Result<()> {
-        let mut state = self.disk.change()?;
+        let mut state = self.disk.begin_mutation()?;
         let inode = &mut state.inodes[self.inode];
         inode.volatile.resize(len as usize, 0);
         inode.dirty.retain(|sector| sector * SECTOR < len as usize);

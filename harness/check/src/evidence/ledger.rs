@@ -4,7 +4,7 @@
 //! Points in time are positions in [`History::events`]. They are distinct and totally ordered, so no checker has to
 //! handle ties. Times in seconds are only for display.
 
-mod lacking;
+mod data_loss;
 
 use std::{
     cell::OnceCell,
@@ -17,7 +17,10 @@ use ferret_history::{
 };
 use warren_platform::{GroupId, NodeId, Observation};
 
-use crate::evidence::{calm::Calm, letters, memo::Memo, tape::Tape, topology::Topology, unseen, unseen::Decliner};
+use crate::evidence::{
+    applied_log::AppliedLog, declined, declined::Decliner, fault_intervals::FaultIntervals, memo::Memo, queue_rules,
+    topology::Topology,
+};
 
 /// A position in [`History::events`].
 pub type Position = usize;
@@ -31,18 +34,18 @@ pub struct Attempt {
     /// The AMQP `mandatory` flag: the broker returns the message if it is unroutable.
     pub(crate) mandatory: bool,
     /// Whether the publish can be routed to only one queue.
-    pub(crate) alone: bool,
+    pub(crate) single_target: bool,
     /// The per-message TTL and, in `delay`, the delay in a delayed exchange. Both are in milliseconds.
     pub(crate) ttl: Option<u64>,
     pub(crate) delay: Option<u64>,
     /// Whether the message can reach this queue only by being dead-lettered from another queue.
-    pub letter: bool,
+    pub via_dead_letter: bool,
     pub channel: ChannelId,
     pub published: Position,
     /// The outcome of the publish and its position. `None` if the history ends first.
     pub outcome: Option<(PublishOutcome, Position)>,
     /// Indices into [`Ledger::receipts`], in order of receipt.
-    pub sightings: Vec<u32>,
+    pub receipts: Vec<u32>,
 }
 
 impl Attempt {
@@ -52,14 +55,14 @@ impl Attempt {
             queue,
             exchange: None,
             mandatory: true,
-            alone: true,
+            single_target: true,
             ttl: None,
             delay: None,
-            letter: false,
+            via_dead_letter: false,
             channel,
             published,
             outcome: None,
-            sightings: Vec::new(),
+            receipts: Vec::new(),
         }
     }
 
@@ -67,20 +70,20 @@ impl Attempt {
     /// cover.
     pub fn confirmed(&self) -> Option<Position> {
         match self.outcome {
-            Some((PublishOutcome::Confirmed, at)) if !self.letter => Some(at),
+            Some((PublishOutcome::Confirmed, at)) if !self.via_dead_letter => Some(at),
             _ => None,
         }
     }
 }
 
 /// A message received by a client, through `basic.deliver` or `basic.get-ok`.
-pub struct Sighting {
+pub struct Receipt {
     pub received: Position,
     pub channel: ChannelId,
     pub queue: QueueId,
     pub delivery: Delivery,
     /// Whether the message reached the queue by dead-lettering.
-    pub(crate) dead: bool,
+    pub(crate) dead_lettered: bool,
     /// Whether the message passed through a delayed exchange, which forwards at least once and so may duplicate it.
     pub(crate) delayed: bool,
     /// Index into [`Ledger::attempts`]. `None` if no message with this id was published.
@@ -92,14 +95,14 @@ pub struct Sighting {
     pub dispatched_after: Position,
 }
 
-impl Sighting {
-    pub fn fresh(&self) -> bool {
+impl Receipt {
+    pub fn is_fresh(&self) -> bool {
         !self.delivery.redelivered
     }
 
     /// Returns whether the message was neither dead-lettered nor delayed, and so must be enqueued only once.
-    pub(crate) fn direct(&self) -> bool {
-        !self.dead && !self.delayed
+    pub(crate) fn is_direct(&self) -> bool {
+        !self.dead_lettered && !self.delayed
     }
 }
 
@@ -156,22 +159,22 @@ pub struct Crash {
 
 /// A data loss that no broker could recover from.
 #[derive(Clone)]
-pub(crate) struct BeyondRecovery {
+pub(crate) struct UnrecoverableLoss {
     /// The position of the loss. Violations before this position still count against the broker.
     pub(crate) at: Position,
-    pub(crate) why: String,
+    pub(crate) reason: String,
 }
 
 pub struct Ledger<'h> {
     pub history: &'h History,
     /// Whether the run is still in progress, so that missing events may yet arrive.
-    pub(crate) goes_on: bool,
+    pub(crate) is_partial: bool,
     /// All publishes, in the order in which they were sent.
     pub attempts: Vec<Attempt>,
     /// For each message id, the index of its first copy in `attempts`.
     by_id: BTreeMap<MessageId, u32>,
     /// All messages that clients received, in order of receipt.
-    pub sightings: Vec<Sighting>,
+    pub receipts: Vec<Receipt>,
     pub channels: BTreeMap<ChannelId, Channel>,
     /// All `basic.consume` requests, in the order in which they were sent.
     pub(crate) subscriptions: Vec<Subscription>,
@@ -195,34 +198,34 @@ pub struct Ledger<'h> {
     ended: BTreeSet<GroupId>,
     deleted: BTreeSet<GroupId>,
     /// Replicas that lost fsynced data, whose process then exited, and that have not yet reported being restored.
-    lacking: BTreeSet<(NodeId, GroupId)>,
+    missing_data: BTreeSet<(NodeId, GroupId)>,
     /// The first time at which data loss left the cluster or a group without an intact majority.
-    majority_lost: Option<BeyondRecovery>,
+    majority_lost: Option<UnrecoverableLoss>,
     /// The initial voters of the metadata group.
-    founders: Vec<NodeId>,
+    initial_voters: Vec<NodeId>,
     /// The positions at which an initial voter lost its disk while no other initial voter had its data. The nodes may
     /// then bootstrap a new cluster.
-    pub(crate) founders_lost: Vec<Position>,
+    pub(crate) initial_voters_lost: Vec<Position>,
     /// The positions of all events except broker-internal observations. In a busy run, that is about one event in
     /// seven.
-    outside: Vec<Position>,
+    external: Vec<Position>,
     pub(super) memo: Memo,
-    tape: OnceCell<Tape<'h>>,
-    calm: OnceCell<Calm>,
+    applied_log: OnceCell<AppliedLog<'h>>,
+    fault_intervals: OnceCell<FaultIntervals>,
     declined: OnceCell<BTreeMap<usize, Decliner>>,
     pub(crate) topology: Topology,
     /// Queues that were sent messages with a per-message TTL or a delay.
-    pub(crate) by_time: BTreeSet<QueueId>,
+    pub(crate) timed_queues: BTreeSet<QueueId>,
 }
 
 impl<'h> Ledger<'h> {
     pub fn new(history: &'h History) -> Self {
         let mut ledger = Self {
             history,
-            goes_on: false,
+            is_partial: false,
             attempts: Vec::new(),
             by_id: BTreeMap::new(),
-            sightings: Vec::new(),
+            receipts: Vec::new(),
             channels: BTreeMap::new(),
             subscriptions: Vec::new(),
             gets: Vec::new(),
@@ -237,17 +240,17 @@ impl<'h> Ledger<'h> {
             closed: BTreeMap::new(),
             ended: BTreeSet::new(),
             deleted: BTreeSet::new(),
-            lacking: BTreeSet::new(),
+            missing_data: BTreeSet::new(),
             majority_lost: None,
-            founders: history.nodes.clone(),
-            founders_lost: Vec::new(),
-            outside: Vec::new(),
+            initial_voters: history.nodes.clone(),
+            initial_voters_lost: Vec::new(),
+            external: Vec::new(),
             memo: Memo::default(),
-            tape: OnceCell::new(),
-            calm: OnceCell::new(),
+            applied_log: OnceCell::new(),
+            fault_intervals: OnceCell::new(),
             declined: OnceCell::new(),
             topology: Topology::new(history),
-            by_time: BTreeSet::new(),
+            timed_queues: BTreeSet::new(),
         };
         // Index publishes first, to distinguish a message that was never published from one delivered before its
         // publish.
@@ -260,61 +263,61 @@ impl<'h> Ledger<'h> {
                     let (exchange, mandatory) =
                         own.map_or((None, true), |(_, exchange, mandatory)| (exchange, mandatory));
                     let publish = Attempt { exchange, mandatory, ..Attempt::new(at, message, queue, channel) };
-                    ledger.publish(publish);
+                    ledger.index_publish(publish);
                 }
                 EventKind::Observed { .. } => continue,
                 _ => {}
             }
-            ledger.outside.push(at);
+            ledger.external.push(at);
         }
-        let mut pass = Pass::default();
+        let mut pass = IndexPass::default();
         for (at, event) in history.events.iter().enumerate() {
-            ledger.take(at, &event.kind, &mut pass);
+            ledger.index_event(at, &event.kind, &mut pass);
         }
         ledger
     }
 
     /// Indexes the history of a run that is still in progress.
-    pub(crate) fn of_a_part(history: &'h History) -> Self {
-        Self { goes_on: true, ..Self::new(history) }
+    pub(crate) fn new_partial(history: &'h History) -> Self {
+        Self { is_partial: true, ..Self::new(history) }
     }
 
     /// Returns whether `at` is in the prefix of the history from which events may have been pruned. That prefix was
     /// checked before it was pruned.
-    pub(crate) fn among_gaps(&self, at: Position) -> bool {
+    pub(crate) fn in_pruned_prefix(&self, at: Position) -> bool {
         at < self.history.forgotten.gaps_end
     }
 
-    fn publish(&mut self, publish: Attempt) {
+    fn index_publish(&mut self, publish: Attempt) {
         let first = self.attempts.len();
         self.by_id.entry(publish.id).or_insert(first as u32);
         let Attempt { id, channel, published, exchange, mandatory, queue, .. } = publish;
         let queues = match exchange {
-            Some(exchange) => self.topology.within_reach(exchange, queue, id.publisher),
+            Some(exchange) => self.topology.reachable_queues(exchange, queue, id.publisher),
             None => vec![queue],
         };
-        let alone = queues.len() == 1;
+        let single_target = queues.len() == 1;
         let (ttl, delay) =
-            self.topology.publishing(id.publisher).map_or((None, None), |how| (how.ttl_ms, how.delay_ms));
+            self.topology.publishing(id.publisher).map_or((None, None), |options| (options.ttl_ms, options.delay_ms));
         let copy = |queue| {
             let attempt = Attempt::new(published, id, queue, channel);
-            Attempt { exchange, mandatory, alone, ttl, delay, ..attempt }
+            Attempt { exchange, mandatory, single_target, ttl, delay, ..attempt }
         };
         self.attempts.extend(queues.iter().copied().map(copy));
         if ttl.is_some() || delay.is_some() {
-            self.by_time.extend(&queues);
+            self.timed_queues.extend(&queues);
         }
-        for queue in letters::reached_from(self.history, &queues) {
+        for queue in queue_rules::dead_letter_targets(self.history, &queues) {
             if !queues.contains(&queue) {
-                self.attempts.push(Attempt { letter: true, ..copy(queue) });
+                self.attempts.push(Attempt { via_dead_letter: true, ..copy(queue) });
             }
         }
     }
 
     /// Returns whether any client received the message as a dead letter.
-    pub(crate) fn came_dead(&self, attempt: &Attempt) -> bool {
+    pub(crate) fn received_as_dead_letter(&self, attempt: &Attempt) -> bool {
         let mut copies = self.copies(attempt.id).map(|copy| &self.attempts[copy]);
-        copies.any(|copy| self.sightings_of(copy).any(|sighting| sighting.dead))
+        copies.any(|copy| self.receipts_of(copy).any(|receipt| receipt.dead_lettered))
     }
 
     /// Returns the range of `attempts` that holds the per-queue copies of one publish.
@@ -326,7 +329,7 @@ impl<'h> Ledger<'h> {
         first..first + copies
     }
 
-    fn take(&mut self, at: Position, kind: &EventKind, pass: &mut Pass) {
+    fn index_event(&mut self, at: Position, kind: &EventKind, pass: &mut IndexPass) {
         match kind {
             EventKind::ChannelOpened { client, channel, node, .. } => {
                 self.channels.insert(*channel, Channel { client: *client, node: *node, lost: None });
@@ -347,7 +350,7 @@ impl<'h> Ledger<'h> {
                 }
             }
             &EventKind::Subscribe { channel, queue, no_ack, .. } => {
-                pass.floors.entry((channel, queue)).or_insert(at);
+                pass.dispatch_bounds.entry((channel, queue)).or_insert(at);
                 let (attached, cancelled, ended) = (None, None, None);
                 self.subscriptions.push(Subscription { at, channel, queue, no_ack, attached, cancelled, ended });
             }
@@ -366,7 +369,9 @@ impl<'h> Ledger<'h> {
                     subscription.ended = Some(at);
                 }
             }
-            EventKind::Deliver { channel, queue, delivery } => self.sighting(at, *channel, *queue, *delivery, 0, pass),
+            EventKind::Deliver { channel, queue, delivery } => {
+                self.index_receipt(at, *channel, *queue, *delivery, 0, pass)
+            }
             &EventKind::Get { channel, queue, no_ack } => {
                 pass.gets.insert(channel, self.gets.len());
                 self.gets.push(Get { sent: at, channel, queue, no_ack, reply: None });
@@ -379,7 +384,7 @@ impl<'h> Ledger<'h> {
                     sent = get.sent;
                 }
                 if let Some(delivery) = delivery {
-                    self.sighting(at, *channel, *queue, *delivery, sent, pass);
+                    self.index_receipt(at, *channel, *queue, *delivery, sent, pass);
                 }
             }
             &EventKind::FaultBegan { fault } => {
@@ -397,28 +402,28 @@ impl<'h> Ledger<'h> {
                 }
             }
             &EventKind::NodeUp { node } => drop(pass.down.remove(&node)),
-            &EventKind::NodeDown { node, how } => {
-                self.crashes.push(Crash { node, at, how });
+            &EventKind::NodeDown { node, how: options } => {
+                self.crashes.push(Crash { node, at, how: options });
                 pass.down.insert(node);
                 if pass.damaged.remove(&node) {
-                    self.loses(node, at);
+                    self.record_data_loss(node, at);
                 }
             }
             &EventKind::SyncedDataLost { node } => {
                 self.wiped.insert(node);
                 // Disk damage counts as data loss only after the process exits, because the data is still in memory.
                 if pass.down.contains(&node) {
-                    self.loses(node, at);
+                    self.record_data_loss(node, at);
                 } else {
                     pass.damaged.insert(node);
                 }
             }
             EventKind::Observed { node, observation: Observation::Whole { group, .. } } => {
-                self.lacking.remove(&(*node, *group));
+                self.missing_data.remove(&(*node, *group));
             }
             EventKind::CameDead { channel, .. } => {
-                if let Some(latest) = self.sightings.iter_mut().rfind(|sighting| sighting.channel == *channel) {
-                    latest.dead = true;
+                if let Some(latest) = self.receipts.iter_mut().rfind(|receipt| receipt.channel == *channel) {
+                    latest.dead_lettered = true;
                 }
             }
             EventKind::Healed => self.healed = Some(at),
@@ -431,7 +436,7 @@ impl<'h> Ledger<'h> {
             }
             EventKind::Observed { observation: Observation::Members { group, index, voters, learners }, .. } => {
                 if (*group, index.0) == (GroupId::META, 0) {
-                    self.founders = voters.to_vec();
+                    self.initial_voters = voters.to_vec();
                 }
                 let newest = self.members.get(group).is_none_or(|(known, _)| *known < index.0);
                 if newest {
@@ -472,14 +477,14 @@ impl<'h> Ledger<'h> {
         self.members.get(&group).is_none_or(|(_, members)| members.iter().flatten().any(|member| *member == node))
     }
 
-    fn sighting(
+    fn index_receipt(
         &mut self,
         at: Position,
         channel: ChannelId,
         queue: QueueId,
         delivery: Delivery,
-        asked: Position,
-        pass: &mut Pass,
+        requested: Position,
+        pass: &mut IndexPass,
     ) {
         let attempt = delivery.message.and_then(|id| {
             let mut copies = self.copies(id);
@@ -487,20 +492,20 @@ impl<'h> Ledger<'h> {
             copies.find(|copy| self.attempts[*copy].queue == queue).or(first).map(|index| index as u32)
         });
         let published = attempt.map_or(0, |index| self.attempts[index as usize].published);
-        let floor = pass.floors.entry((channel, queue)).or_insert(0);
+        let floor = pass.dispatch_bounds.entry((channel, queue)).or_insert(0);
         // Ignore a publish that comes after the receipt, so that the bound stays before the receipt. `no-phantom`
         // reports that case.
-        *floor = (*floor).max(asked).max(if published < at { published } else { 0 });
+        *floor = (*floor).max(requested).max(if published < at { published } else { 0 });
         let dispatched_after = *floor;
         if let Some(index) = attempt {
-            self.attempts[index as usize].sightings.push(self.sightings.len() as u32);
+            self.attempts[index as usize].receipts.push(self.receipts.len() as u32);
         }
-        self.sightings.push(Sighting {
+        self.receipts.push(Receipt {
             received: at,
             channel,
             queue,
             delivery,
-            dead: false,
+            dead_lettered: false,
             delayed: attempt.is_some_and(|index| self.attempts[index as usize].delay.is_some()),
             attempt,
             dispatched_after,
@@ -508,18 +513,18 @@ impl<'h> Ledger<'h> {
     }
 
     /// Returns the applied log of every queue, deduplicated across replicas. Computed on first use.
-    pub fn tape(&self) -> &Tape<'h> {
-        self.tape.get_or_init(|| Tape::new(self))
+    pub fn applied_log(&self) -> &AppliedLog<'h> {
+        self.applied_log.get_or_init(|| AppliedLog::new(self))
     }
 
     /// Returns the receipts of messages that a channel had earlier declined because its shared prefetch was full.
     pub(crate) fn declined(&self) -> &BTreeMap<usize, Decliner> {
-        self.declined.get_or_init(|| unseen::declined(self))
+        self.declined.get_or_init(|| declined::declined_receipts(self))
     }
 
     /// Returns the intervals in which faults affected each node and client. Computed on first use.
-    pub(crate) fn calm(&self) -> &Calm {
-        self.calm.get_or_init(|| Calm::new(self.history, self.goes_on))
+    pub(crate) fn fault_intervals(&self) -> &FaultIntervals {
+        self.fault_intervals.get_or_init(|| FaultIntervals::new(self.history, self.is_partial))
     }
 
     /// Returns the time of the event at `at`.
@@ -532,8 +537,8 @@ impl<'h> Ledger<'h> {
         self.history.events.last().map_or(Nanos(0), |event| event.at)
     }
 
-    pub fn sightings_of<'a>(&'a self, attempt: &'a Attempt) -> impl Iterator<Item = &'a Sighting> {
-        attempt.sightings.iter().map(|&index| &self.sightings[index as usize])
+    pub fn receipts_of<'a>(&'a self, attempt: &'a Attempt) -> impl Iterator<Item = &'a Receipt> {
+        attempt.receipts.iter().map(|&index| &self.receipts[index as usize])
     }
 
     /// Returns all broker-internal observations with their positions and nodes.
@@ -545,8 +550,8 @@ impl<'h> Ledger<'h> {
     }
 
     /// Returns the client, fault and run events with their positions, skipping broker-internal observations.
-    pub(crate) fn outside_events(&self) -> impl Iterator<Item = (Position, &'h Event)> {
-        self.outside.iter().map(|&at| (at, &self.history.events[at]))
+    pub(crate) fn external_events(&self) -> impl Iterator<Item = (Position, &'h Event)> {
+        self.external.iter().map(|&at| (at, &self.history.events[at]))
     }
 
     /// Returns the members of the cluster at the end of the history.
@@ -562,7 +567,7 @@ impl<'h> Ledger<'h> {
     pub(crate) fn running(&self) -> BTreeMap<NodeId, Option<Position>> {
         let mut running: BTreeMap<NodeId, Option<Position>> =
             self.history.nodes.iter().map(|&node| (node, Some(0))).collect();
-        for (at, event) in self.outside_events() {
+        for (at, event) in self.external_events() {
             match event.kind {
                 EventKind::NodeUp { node } => running.insert(node, Some(at)),
                 EventKind::NodeDown { node, .. } => running.insert(node, None),
@@ -577,11 +582,11 @@ impl<'h> Ledger<'h> {
 
 /// Temporary state for the pass that indexes the history.
 #[derive(Default)]
-struct Pass {
+struct IndexPass {
     down: BTreeSet<NodeId>,
     /// Running nodes whose disks have lost fsynced data.
     damaged: BTreeSet<NodeId>,
-    floors: BTreeMap<(ChannelId, QueueId), Position>,
+    dispatch_bounds: BTreeMap<(ChannelId, QueueId), Position>,
     gets: BTreeMap<ChannelId, usize>,
     faults: BTreeMap<u32, usize>,
 }

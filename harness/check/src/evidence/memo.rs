@@ -16,11 +16,11 @@ pub(super) struct Memo(RefCell<BTreeMap<TypeId, Rc<dyn Any>>>);
 impl Ledger<'_> {
     /// Returns `derive(self)`, computed on the first call and then cached. The cache key is the type of `derive`, so it
     /// must not capture anything.
-    pub(crate) fn once<T: 'static, F: FnOnce(&Ledger<'_>) -> T + 'static>(&self, derive: F) -> Rc<T> {
+    pub(crate) fn memoize<T: 'static, F: FnOnce(&Ledger<'_>) -> T + 'static>(&self, derive: F) -> Rc<T> {
         const { assert!(size_of::<F>() == 0, "a memoized function must not capture anything") };
-        let known = self.memo.0.borrow().get(&TypeId::of::<F>()).cloned();
-        if let Some(known) = known {
-            return known.downcast().expect("the cached value has the function's return type");
+        let cached = self.memo.0.borrow().get(&TypeId::of::<F>()).cloned();
+        if let Some(cached) = cached {
+            return cached.downcast().expect("the cached value has the function's return type");
         }
         let derived = Rc::new(derive(self));
         self.memo.0.borrow_mut().insert(TypeId::of::<F>(), derived.clone());

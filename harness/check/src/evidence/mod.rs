@@ -1,14 +1,14 @@
 //! Code shared by all checkers: indexes over the history, and the formatting of verdicts.
 
-pub(crate) mod calm;
+pub(crate) mod applied_log;
+pub(crate) mod declined;
+pub(crate) mod fault_intervals;
 pub mod ledger;
-pub mod letters;
 mod memo;
 pub mod pairing;
-pub mod parties;
+pub mod participants;
 pub(crate) mod priorities;
-pub(crate) mod tape;
+pub mod queue_rules;
 pub(crate) mod topology;
-pub(crate) mod unseen;
 pub mod verdict;
 mod windows;

@@ -14,7 +14,7 @@ use crate::evidence::ledger::{Ledger, Position};
 /// Identifies one assignment of a message to a channel: the queue, the message number, and the number of earlier
 /// requeues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Given {
+pub struct AssignmentId {
     pub group: GroupId,
     pub message: u64,
     pub(crate) count: u32,
@@ -22,38 +22,38 @@ pub struct Given {
 
 /// The broker's view of a client's channel.
 #[derive(Clone)]
-pub struct Paired {
+pub struct BrokerChannel {
     pub(crate) node: NodeId,
     pub(crate) number: u64,
     pub(crate) opened: Position,
     /// The assignment that the node sent under each delivery tag.
-    pub sent: BTreeMap<u64, Given>,
+    pub sent: BTreeMap<u64, AssignmentId>,
     /// The first delivery tag that the node used twice on this channel.
-    pub(crate) reused: Option<Reused>,
+    pub(crate) reused: Option<ReusedTag>,
 }
 
 /// A delivery tag that was used for two deliveries on one channel.
 #[derive(Clone)]
-pub(crate) struct Reused {
+pub(crate) struct ReusedTag {
     pub(crate) tag: u64,
-    pub(crate) first: Given,
-    pub(crate) second: Given,
+    pub(crate) first: AssignmentId,
+    pub(crate) second: AssignmentId,
     pub(crate) at: Position,
 }
 
 /// Maps client channels to broker channels. Omits channels that the node did not report and channels with a reused
 /// delivery tag.
-pub fn pair(ledger: &Ledger<'_>) -> Rc<BTreeMap<ChannelId, Paired>> {
-    let mut pairs = pair_all(ledger);
-    if pairs.values().any(|paired| paired.reused.is_some()) {
-        Rc::make_mut(&mut pairs).retain(|_, paired| paired.reused.is_none());
+pub fn broker_channels(ledger: &Ledger<'_>) -> Rc<BTreeMap<ChannelId, BrokerChannel>> {
+    let mut pairs = all_broker_channels(ledger);
+    if pairs.values().any(|broker_channel| broker_channel.reused.is_some()) {
+        Rc::make_mut(&mut pairs).retain(|_, broker_channel| broker_channel.reused.is_none());
     }
     pairs
 }
 
 /// Returns the client channel that had channel `number` on `node` at `at`, and the position at which it was opened.
 pub fn at(
-    pairs: &BTreeMap<ChannelId, Paired>,
+    pairs: &BTreeMap<ChannelId, BrokerChannel>,
     node: NodeId,
     number: u64,
     at: Position,
@@ -63,12 +63,12 @@ pub fn at(
 }
 
 /// Maps client channels to broker channels, including channels with a reused delivery tag.
-pub(crate) fn pair_all(ledger: &Ledger<'_>) -> Rc<BTreeMap<ChannelId, Paired>> {
-    ledger.once(find_pairs)
+pub(crate) fn all_broker_channels(ledger: &Ledger<'_>) -> Rc<BTreeMap<ChannelId, BrokerChannel>> {
+    ledger.memoize(match_channels)
 }
 
-fn find_pairs(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
-    let mut told: Vec<Paired> = Vec::new();
+fn match_channels(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, BrokerChannel> {
+    let mut reported: Vec<BrokerChannel> = Vec::new();
     // Indices into `reported`: by channel number in the node's current incarnation, and the latest for each client.
     let mut numbered: BTreeMap<(NodeId, u64), usize> = BTreeMap::new();
     let mut latest: BTreeMap<(NodeId, &str), usize> = BTreeMap::new();
@@ -77,18 +77,24 @@ fn find_pairs(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
         match &event.kind {
             EventKind::Observed { node, observation: Observation::ChannelOpened { channel, client } } => {
                 let client = client.rsplit_once(':').map_or(client.as_str(), |(host, _)| host);
-                numbered.insert((*node, *channel), told.len());
-                latest.insert((*node, client), told.len());
-                told.push(Paired { node: *node, number: *channel, opened: at, sent: BTreeMap::new(), reused: None });
+                numbered.insert((*node, *channel), reported.len());
+                latest.insert((*node, client), reported.len());
+                reported.push(BrokerChannel {
+                    node: *node,
+                    number: *channel,
+                    opened: at,
+                    sent: BTreeMap::new(),
+                    reused: None,
+                });
             }
             EventKind::Observed {
                 node,
                 observation: Observation::Delivered { group, message, channel, count, tag },
             } => {
                 if let Some(&index) = numbered.get(&(*node, *channel)) {
-                    let given = Given { group: *group, message: *message, count: *count };
-                    if let Some(first) = told[index].sent.insert(*tag, given) {
-                        told[index].reused.get_or_insert(Reused { tag: *tag, first, second: given, at });
+                    let assignment = AssignmentId { group: *group, message: *message, count: *count };
+                    if let Some(first) = reported[index].sent.insert(*tag, assignment) {
+                        reported[index].reused.get_or_insert(ReusedTag { tag: *tag, first, second: assignment, at });
                     }
                 }
             }
@@ -101,6 +107,6 @@ fn find_pairs(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
             _ => {}
         }
     }
-    let mut told: Vec<Option<Paired>> = told.into_iter().map(Some).collect();
-    pairs.into_iter().filter_map(|(channel, index)| Some((channel, told[index].take()?))).collect()
+    let mut reported: Vec<Option<BrokerChannel>> = reported.into_iter().map(Some).collect();
+    pairs.into_iter().filter_map(|(channel, index)| Some((channel, reported[index].take()?))).collect()
 }

@@ -5,26 +5,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_history::{ChannelId, EventKind};
 use warren_platform::NodeId;
 
-use crate::evidence::{ledger::Ledger, pairing::pair};
+use crate::evidence::{ledger::Ledger, pairing::broker_channels};
 
 /// Consumer priorities by node and channel number. Holds `None` if no consumer in the run set a priority.
 pub(crate) struct Priorities(Option<BTreeMap<(NodeId, u64), Option<i32>>>);
 
 impl Priorities {
     pub(crate) fn new(ledger: &Ledger<'_>) -> Self {
-        let asked = ledger.history.events.iter().filter_map(|event| match event.kind {
+        let requested = ledger.history.events.iter().filter_map(|event| match event.kind {
             EventKind::ConsumerPriority { channel, priority } => Some((channel, priority)),
             _ => None,
         });
-        let asked: BTreeMap<ChannelId, i32> = asked.collect();
-        if asked.is_empty() {
+        let requested: BTreeMap<ChannelId, i32> = requested.collect();
+        if requested.is_empty() {
             return Self(None);
         }
-        let consuming: BTreeSet<ChannelId> = ledger.subscriptions.iter().map(|taker| taker.channel).collect();
+        let consuming: BTreeSet<ChannelId> =
+            ledger.subscriptions.iter().map(|subscription| subscription.channel).collect();
         let mut known = BTreeMap::new();
-        for (&channel, paired) in pair(ledger).iter().filter(|(channel, _)| consuming.contains(channel)) {
-            let priority = asked.get(&channel).copied().unwrap_or(0);
-            known.entry((paired.node, paired.number)).or_insert(Some(priority)).take_if(|other| *other != priority);
+        for (&channel, broker_channel) in
+            broker_channels(ledger).iter().filter(|(channel, _)| consuming.contains(channel))
+        {
+            let priority = requested.get(&channel).copied().unwrap_or(0);
+            known
+                .entry((broker_channel.node, broker_channel.number))
+                .or_insert(Some(priority))
+                .take_if(|other| *other != priority);
         }
         Self(Some(known))
     }

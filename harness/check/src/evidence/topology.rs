@@ -31,13 +31,13 @@ use warren_platform::{Observation, Reason};
 
 use crate::evidence::{
     ledger::{Attempt, Ledger, Position},
-    letters::End,
+    queue_rules::DropSite,
     verdict::Witness,
-    windows::{Turns, Window, around, is_within, windows},
+    windows::{Requests, Window, enclosing_start, is_within, windows},
 };
 
 /// A client's request to change the topology, and its outcome.
-pub(crate) struct Asked {
+pub(crate) struct ChangeRequest {
     pub(crate) client: ClientId,
     pub(crate) change: Change,
     pub(crate) sent: Position,
@@ -47,14 +47,14 @@ pub(crate) struct Asked {
 }
 
 /// Maximum number of events in a witness for missing messages.
-const WITNESS_EVENTS: usize = 20;
+const WITNESS_EVENTS_MAX: usize = 20;
 
 /// A purge or delete that may have removed messages from a queue.
 struct Removal {
     sent: Position,
     answered: Position,
     /// `true` for a delete, `false` for a purge.
-    deletes: bool,
+    is_delete: bool,
     if_empty: bool,
     if_unused: bool,
 }
@@ -62,19 +62,19 @@ struct Removal {
 #[derive(Default)]
 struct Removals {
     all: Vec<Removal>,
-    reach: OnceCell<Reach>,
+    removal_index: OnceCell<RemovalIndex>,
 }
 
 /// A search index over the purges and deletes of a queue that can have removed messages, sorted by reply position.
 ///
 /// Each element holds a reply position and the earliest request position among this removal and all removals answered
 /// later.
-struct Reach(Vec<(Position, Position)>);
+struct RemovalIndex(Vec<(Position, Position)>);
 
 #[derive(Default)]
 pub(crate) struct Topology {
     /// All change requests, indexed by change id.
-    pub(crate) changes: Vec<Asked>,
+    pub(crate) changes: Vec<ChangeRequest>,
     fanouts: BTreeSet<ExchangeId>,
     queues: BTreeMap<QueueId, Vec<Window>>,
     /// The windows in which each binding definitely existed, keyed by exchange, queue and binding number.
@@ -93,18 +93,18 @@ pub(crate) struct Topology {
 
 impl Topology {
     pub(crate) fn new(history: &History) -> Self {
-        let publishing = history.publishing.iter().map(|how| (how.client, how.clone())).collect();
+        let publishing = history.publishing.iter().map(|options| (options.client, options.clone())).collect();
         let mut topology = Self { publishing, ..Self::default() };
         for (at, event) in history.events.iter().enumerate() {
             match event.kind {
                 EventKind::ChangeAsked { client, change, .. } => {
                     let (answered, outcome) = (Position::MAX, ChangeOutcome::Unknown);
-                    topology.changes.push(Asked { client, change, sent: at, answered, outcome });
+                    topology.changes.push(ChangeRequest { client, change, sent: at, answered, outcome });
                 }
                 EventKind::ChangeAnswered { id, outcome } => {
-                    if let Some(asked) = topology.changes.get_mut(id.0 as usize) {
-                        asked.outcome = outcome;
-                        asked.answered = if outcome == ChangeOutcome::Unknown { Position::MAX } else { at };
+                    if let Some(request) = topology.changes.get_mut(id.0 as usize) {
+                        request.outcome = outcome;
+                        request.answered = if outcome == ChangeOutcome::Unknown { Position::MAX } else { at };
                     }
                 }
                 _ => {}
@@ -117,30 +117,30 @@ impl Topology {
     }
 
     fn index(&mut self) {
-        let mut queues: BTreeMap<QueueId, Turns> = BTreeMap::new();
-        let mut bindings: BTreeMap<(ExchangeId, QueueId, u16), Turns> = BTreeMap::new();
-        let mut exchanges: BTreeMap<ExchangeId, Turns> = BTreeMap::new();
-        self.admins = self.changes.iter().map(|asked| asked.client).collect();
+        let mut queues: BTreeMap<QueueId, Requests> = BTreeMap::new();
+        let mut bindings: BTreeMap<(ExchangeId, QueueId, u16), Requests> = BTreeMap::new();
+        let mut exchanges: BTreeMap<ExchangeId, Requests> = BTreeMap::new();
+        self.admins = self.changes.iter().map(|request| request.client).collect();
         let deletes = self.changes.iter();
-        let deletes =
-            deletes.filter(|asked| matches!(asked.change, Change::DeleteQueue { .. } | Change::DeleteExchange { .. }));
-        self.first_delete = deletes.map(|asked| asked.sent).min();
-        for asked in self.changes.iter().filter(|asked| asked.outcome != ChangeOutcome::Refused) {
-            let (turn, done) = ((asked.sent, asked.answered), asked.outcome == ChangeOutcome::Done);
-            match asked.change {
+        let deletes = deletes
+            .filter(|request| matches!(request.change, Change::DeleteQueue { .. } | Change::DeleteExchange { .. }));
+        self.first_delete = deletes.map(|request| request.sent).min();
+        for request in self.changes.iter().filter(|request| request.outcome != ChangeOutcome::Refused) {
+            let (span, done) = ((request.sent, request.answered), request.outcome == ChangeOutcome::Done);
+            match request.change {
                 Change::DeclareQueue { queue } => {
-                    queues.entry(queue).or_default().makes.push((turn, done));
-                    self.declared.entry(queue).or_default().push(turn);
+                    queues.entry(queue).or_default().creates.push((span, done));
+                    self.declared.entry(queue).or_default().push(span);
                 }
                 Change::DeleteQueue { queue, if_empty, if_unused } => {
-                    queues.entry(queue).or_default().ends.push((turn, done));
-                    let (sent, answered) = turn;
-                    let removal = Removal { sent, answered, deletes: true, if_empty, if_unused };
+                    queues.entry(queue).or_default().removes.push((span, done));
+                    let (sent, answered) = span;
+                    let removal = Removal { sent, answered, is_delete: true, if_empty, if_unused };
                     self.removals.entry(queue).or_default().all.push(removal);
                 }
                 Change::Purge { queue } => {
-                    let (sent, answered) = turn;
-                    let removal = Removal { sent, answered, deletes: false, if_empty: false, if_unused: false };
+                    let (sent, answered) = span;
+                    let removal = Removal { sent, answered, is_delete: false, if_empty: false, if_unused: false };
                     self.removals.entry(queue).or_default().all.push(removal);
                 }
                 Change::DeclareExchange { exchange, fanout } => {
@@ -149,20 +149,27 @@ impl Topology {
                     }
                 }
                 Change::Bind { exchange, queue, number } => {
-                    bindings.entry((exchange, queue, number)).or_default().makes.push((turn, done));
+                    bindings.entry((exchange, queue, number)).or_default().creates.push((span, done));
                 }
                 Change::Unbind { exchange, queue, number } => {
-                    bindings.entry((exchange, queue, number)).or_default().ends.push((turn, done));
+                    bindings.entry((exchange, queue, number)).or_default().removes.push((span, done));
                 }
-                Change::DeleteExchange { exchange } => exchanges.entry(exchange).or_default().ends.push((turn, done)),
+                Change::DeleteExchange { exchange } => {
+                    exchanges.entry(exchange).or_default().removes.push((span, done))
+                }
             }
         }
-        for ((exchange, queue, _), turns) in &mut bindings {
-            turns.ends.extend(queues.get(queue).into_iter().chain(exchanges.get(exchange)).flat_map(|of| &of.ends));
+        for ((exchange, queue, _), requests) in &mut bindings {
+            requests
+                .removes
+                .extend(queues.get(queue).into_iter().chain(exchanges.get(exchange)).flat_map(|of| &of.removes));
         }
-        self.queues = queues.iter().map(|(queue, turns)| (*queue, windows(&turns.makes, &turns.ends))).collect();
-        self.bindings = bindings.iter().map(|(of, turns)| (*of, windows(&turns.makes, &turns.ends))).collect();
-        self.unbound = bindings.iter().map(|(of, turns)| (*of, windows(&turns.ends, &turns.makes))).collect();
+        self.queues =
+            queues.iter().map(|(queue, requests)| (*queue, windows(&requests.creates, &requests.removes))).collect();
+        self.bindings =
+            bindings.iter().map(|(of, requests)| (*of, windows(&requests.creates, &requests.removes))).collect();
+        self.unbound =
+            bindings.iter().map(|(of, requests)| (*of, windows(&requests.removes, &requests.creates))).collect();
     }
 
     /// Returns whether any client requested a topology change.
@@ -172,9 +179,9 @@ impl Topology {
 
     /// Returns whether a topology change explains why the broker closed `client`'s channel at `at` with `reply`: either
     /// a queue or exchange may have been deleted, or the client's change was refused.
-    pub(crate) fn explains(&self, answer: &str, client: ClientId, at: Position) -> bool {
-        let gone = ["consumer cancelled by the broker", "404 ", "NOT_FOUND"].iter().any(|words| answer.contains(words));
-        let refused = answer.contains("406 ");
+    pub(crate) fn explains_close(&self, reply: &str, client: ClientId, at: Position) -> bool {
+        let gone = ["consumer cancelled by the broker", "404 ", "NOT_FOUND"].iter().any(|words| reply.contains(words));
+        let refused = reply.contains("406 ");
         gone && self.first_delete.is_some_and(|deleted| deleted < at) || refused && self.admins.contains(&client)
     }
 
@@ -185,14 +192,14 @@ impl Topology {
 
     /// Returns the bindings that match the messages of `publisher`. Returns `None` if routing is by queue name or by
     /// fanout.
-    fn taken_by(&self, publisher: ClientId) -> Option<&[(QueueId, u16)]> {
+    fn matching_bindings(&self, publisher: ClientId) -> Option<&[(QueueId, u16)]> {
         self.publishing.get(&publisher)?.taken_by.as_deref()
     }
 
     /// Returns the queues to which `exchange` may route a message that `publisher` addresses to `queue`.
-    pub(crate) fn within_reach(&self, exchange: ExchangeId, queue: QueueId, publisher: ClientId) -> Vec<QueueId> {
+    pub(crate) fn reachable_queues(&self, exchange: ExchangeId, queue: QueueId, publisher: ClientId) -> Vec<QueueId> {
         // Several bindings may lead to one queue, in any order.
-        let bound: BTreeSet<QueueId> = match self.taken_by(publisher) {
+        let bound: BTreeSet<QueueId> = match self.matching_bindings(publisher) {
             Some(taken_by) => {
                 let ever =
                     taken_by.iter().filter(|(queue, number)| self.bindings.contains_key(&(exchange, *queue, *number)));
@@ -218,14 +225,14 @@ impl Topology {
             let windows = self.bindings.get(&(exchange, queue, number));
             windows.is_some_and(|windows| is_within(windows, from, to))
         };
-        match self.taken_by(publisher) {
+        match self.matching_bindings(publisher) {
             Some(taken_by) => taken_by.iter().any(|(of, number)| *of == queue && lasts(*number)),
             None => lasts(0),
         }
     }
 
     /// Returns whether the route from the publish to its queue definitely existed from `from` to `to`.
-    pub(crate) fn has_way(&self, attempt: &Attempt, from: Position, to: Position) -> bool {
+    pub(crate) fn has_route(&self, attempt: &Attempt, from: Position, to: Position) -> bool {
         // A delayed message is routed when its delay ends, so the binding must last until the end of the history.
         let to = if attempt.delay.is_some() { Position::MAX - 1 } else { to };
         let windows = match attempt.exchange {
@@ -245,24 +252,24 @@ impl Topology {
     /// have existed between the publish and `to`.
     pub(crate) fn unbound_since(&self, attempt: &Attempt, to: Position) -> Option<Position> {
         let (exchange, queue) = (attempt.exchange?, attempt.queue);
-        let since = |number| around(self.unbound.get(&(exchange, queue, number))?, attempt.published, to);
-        let Some(taken_by) = self.taken_by(attempt.id.publisher) else { return since(0) };
+        let since = |number| enclosing_start(self.unbound.get(&(exchange, queue, number))?, attempt.published, to);
+        let Some(taken_by) = self.matching_bindings(attempt.id.publisher) else { return since(0) };
         let each = taken_by.iter().filter(|(of, _)| *of == queue).map(|(_, number)| since(*number));
         each.collect::<Option<Vec<Position>>>()?.into_iter().max()
     }
 
     /// Returns the changes that were sent but not yet answered at `at`, excluding refused changes.
-    pub(crate) fn under_way(&self, at: Position) -> impl Iterator<Item = &Asked> {
-        let sent = self.changes.iter().take_while(move |asked| asked.sent < at);
-        sent.filter(move |asked| asked.answered > at && asked.outcome != ChangeOutcome::Refused)
+    pub(crate) fn in_flight(&self, at: Position) -> impl Iterator<Item = &ChangeRequest> {
+        let sent = self.changes.iter().take_while(move |request| request.sent < at);
+        sent.filter(move |request| request.answered > at && request.outcome != ChangeOutcome::Refused)
     }
 
     /// Returns whether a later publish with the same routing, confirmed at `later`, definitely reached every queue that
     /// `attempt` may have reached.
-    pub(crate) fn goes_as_far(&self, attempt: &Attempt, later: Position) -> bool {
+    pub(crate) fn reaches_same_queues(&self, attempt: &Attempt, later: Position) -> bool {
         let Some(exchange) = attempt.exchange else { return true };
         let publisher = attempt.id.publisher;
-        let mut queues = self.within_reach(exchange, attempt.queue, publisher).into_iter();
+        let mut queues = self.reachable_queues(exchange, attempt.queue, publisher).into_iter();
         queues.all(|queue| self.is_bound((exchange, queue), publisher, (attempt.published, later)))
     }
 
@@ -274,70 +281,73 @@ impl Topology {
 
 /// The possible explanation for a confirmed message that was never delivered from its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum MissingCause {
     /// No topology change or queue limit explains the missing message.
-    Owed,
+    Unexplained,
     /// The message may have been unroutable, or dropped after dead-lettering.
     Dropped,
     /// The message may have been purged, deleted with its queue, or dropped by a TTL or length limit.
-    Taken,
+    Removed,
 }
 
 /// Classifies a message that was confirmed at `confirmed` but never delivered from its queue.
-pub(crate) fn fate(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: Position) -> Fate {
-    if !put_for_certain(ledger, attempt, confirmed) {
-        return Fate::Dropped;
+pub(crate) fn missing_cause(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: Position) -> MissingCause {
+    if !definitely_enqueued(ledger, attempt, confirmed) {
+        return MissingCause::Dropped;
     }
-    match ledger.end_unseen(attempt.queue, attempt.ttl.is_some(), attempt.delay.is_some()) {
-        End::Delivered => {}
-        End::Here => return Fate::Taken,
-        End::Elsewhere => return Fate::Dropped,
+    match ledger.drop_site(attempt.queue, attempt.ttl.is_some(), attempt.delay.is_some()) {
+        DropSite::Nowhere => {}
+        DropSite::SourceQueue => return MissingCause::Removed,
+        DropSite::Downstream => return MissingCause::Dropped,
     }
     let topology = &ledger.topology;
-    let taken = topology.reach(ledger, attempt.queue).is_some_and(|reach| {
-        let end = topology.end_of_life(attempt, confirmed);
-        let after = reach.0.partition_point(|(answered, _)| *answered <= attempt.published);
-        reach.0.get(after).is_some_and(|(_, sent)| *sent < end)
+    let taken = topology.removal_index(ledger, attempt.queue).is_some_and(|index| {
+        let end = topology.queue_deleted_by(attempt, confirmed);
+        let after = index.0.partition_point(|(answered, _)| *answered <= attempt.published);
+        index.0.get(after).is_some_and(|(_, sent)| *sent < end)
     });
-    if taken { Fate::Taken } else { Fate::Owed }
+    if taken { MissingCause::Removed } else { MissingCause::Unexplained }
 }
 
 /// Returns whether the message, confirmed at `confirmed`, was definitely enqueued.
-pub(crate) fn put_for_certain(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: Position) -> bool {
-    if attempt.mandatory && attempt.alone && attempt.delay.is_none() {
+pub(crate) fn definitely_enqueued(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: Position) -> bool {
+    if attempt.mandatory && attempt.single_target && attempt.delay.is_none() {
         return true;
     }
-    ledger.topology.has_way(attempt, attempt.published, confirmed)
+    ledger.topology.has_route(attempt, attempt.published, confirmed)
 }
 
 /// Returns how many messages purges and deletes removed from a queue, or `None` if its logs are incomplete.
 ///
 /// Counts the messages settled without an assignment, and the messages left in each deleted incarnation of the queue.
-fn taken(ledger: &Ledger<'_>, queue: QueueId) -> Option<u64> {
+fn removed_count(ledger: &Ledger<'_>, queue: QueueId) -> Option<u64> {
     let name = ledger.queue(queue);
-    let mut lives = ledger.tape().queues.iter().filter(|(group, _)| ledger.group(**group) == name).peekable();
-    lives.peek()?;
+    let mut incarnations =
+        ledger.applied_log().queues.iter().filter(|(group, _)| ledger.group(**group) == name).peekable();
+    incarnations.peek()?;
     let mut taken = 0;
-    while let Some((group, life)) = lives.next() {
-        if !life.whole || life.broken.is_some() {
+    while let Some((group, log)) = incarnations.next() {
+        if !log.from_start || log.incomplete.is_some() {
             return None;
         }
-        let (mut given, mut settled, mut last) = (BTreeSet::new(), 0, 0);
-        for fact in &life.facts {
-            match *fact.what {
+        let (mut assigned, mut settled, mut last) = (BTreeSet::new(), 0, 0);
+        for effect in &log.effects {
+            match *effect.observation {
                 Observation::Enqueued { last: number, .. } => last = number,
-                Observation::Assigned { message, .. } => drop(given.insert(message)),
+                Observation::Assigned { message, .. } => drop(assigned.insert(message)),
                 Observation::Requeued { message, .. }
-                | Observation::GivenUp { message, reason: Reason::DeliveryLimit, .. } => drop(given.remove(&message)),
+                | Observation::GivenUp { message, reason: Reason::DeliveryLimit, .. } => {
+                    assigned.remove(&message);
+                }
                 Observation::Settled { message, .. } => {
                     settled += 1;
-                    taken += u64::from(!given.remove(&message));
+                    taken += u64::from(!assigned.remove(&message));
                 }
                 _ => {}
             }
         }
-        if lives.peek().is_some() || ledger.is_deleted(*group) {
-            taken += ledger.history.forgotten.count_left(*group, 0, last).saturating_sub(settled);
+        if incarnations.peek().is_some() || ledger.is_deleted(*group) {
+            taken += ledger.history.forgotten.count_retained(*group, 0, last).saturating_sub(settled);
         }
     }
     Some(taken)
@@ -345,20 +355,21 @@ fn taken(ledger: &Ledger<'_>, queue: QueueId) -> Option<u64> {
 
 /// Returns a witness if a queue has more messages in `undelivered` than its purges and deletes removed. `undelivered`
 /// lists the missing messages that have no other explanation.
-pub(crate) fn too_many(ledger: &Ledger<'_>, unseen: &[&Attempt]) -> Option<Witness> {
+pub(crate) fn find_excess_missing(ledger: &Ledger<'_>, undelivered: &[&Attempt]) -> Option<Witness> {
     let mut queues: BTreeMap<QueueId, Vec<&Attempt>> = BTreeMap::new();
-    unseen.iter().for_each(|attempt| queues.entry(attempt.queue).or_default().push(attempt));
-    queues.into_iter().find_map(|(queue, unseen)| {
-        let taken = taken(ledger, queue).filter(|taken| *taken < unseen.len() as u64)?;
-        let first = unseen[0];
-        let sentence = format!(
-            "{} confirmed messages of {} were never delivered (the first is {}), but purges and deletes removed only {taken}",
-            unseen.len(),
+    undelivered.iter().for_each(|attempt| queues.entry(attempt.queue).or_default().push(attempt));
+    queues.into_iter().find_map(|(queue, undelivered)| {
+        let taken = removed_count(ledger, queue).filter(|taken| *taken < undelivered.len() as u64)?;
+        let first = undelivered[0];
+        let explanation = format!(
+            "{} confirmed messages of {} were never delivered (the first is {}), but purges and deletes removed \
+             only {taken}",
+            undelivered.len(),
             ledger.queue(queue),
             ledger.message(first.id)
         );
-        let events = unseen.iter().flat_map(|attempt| [Some(attempt.published), attempt.confirmed()]).flatten();
-        Some(Witness { sentence, events: events.take(WITNESS_EVENTS).collect() })
+        let events = undelivered.iter().flat_map(|attempt| [Some(attempt.published), attempt.confirmed()]).flatten();
+        Some(Witness { explanation, events: events.take(WITNESS_EVENTS_MAX).collect() })
     })
 }
 
@@ -368,47 +379,51 @@ impl Topology {
     ///
     /// This is the reply to the first delete ordered after the message: either the message was confirmed before the
     /// delete was sent, or the queue was not redeclared in time to receive it.
-    fn end_of_life(&self, attempt: &Attempt, confirmed: Position) -> Position {
+    fn queue_deleted_by(&self, attempt: &Attempt, confirmed: Position) -> Position {
         let Some(removals) = self.removals.get(&attempt.queue) else { return Position::MAX };
-        let ends = removals.all.iter().filter(|removal| removal.deletes && removal.answered != Position::MAX);
+        let ends = removals.all.iter().filter(|removal| removal.is_delete && removal.answered != Position::MAX);
         let after = |removal: &&Removal| {
-            let anew = || {
+            let redeclared = || {
                 let mut declared = self.declared.get(&attempt.queue).into_iter().flatten();
                 declared.any(|(sent, answered)| *sent < confirmed && *answered > removal.sent)
             };
-            removal.answered > attempt.published && (confirmed < removal.sent || !anew())
+            removal.answered > attempt.published && (confirmed < removal.sent || !redeclared())
         };
         ends.filter(after).map(|removal| removal.answered).min().unwrap_or(Position::MAX)
     }
 
     /// Returns the delete of the queue that held the message, with its request and reply positions.
-    pub(crate) fn deleted_with(&self, attempt: &Attempt, confirmed: Position) -> Option<(&Asked, [Position; 2])> {
-        let end = Some(self.end_of_life(attempt, confirmed)).filter(|end| *end != Position::MAX)?;
-        let asked = self.changes.iter().find(|asked| asked.answered == end)?;
-        Some((asked, [asked.sent, end]))
+    pub(crate) fn deleting_request(
+        &self,
+        attempt: &Attempt,
+        confirmed: Position,
+    ) -> Option<(&ChangeRequest, [Position; 2])> {
+        let end = Some(self.queue_deleted_by(attempt, confirmed)).filter(|end| *end != Position::MAX)?;
+        let request = self.changes.iter().find(|request| request.answered == end)?;
+        Some((request, [request.sent, end]))
     }
 
-    fn reach(&self, ledger: &Ledger<'_>, queue: QueueId) -> Option<&Reach> {
+    fn removal_index(&self, ledger: &Ledger<'_>, queue: QueueId) -> Option<&RemovalIndex> {
         let removals = self.removals.get(&queue)?;
-        Some(removals.reach.get_or_init(|| Reach::of(ledger, queue, &removals.all)))
+        Some(removals.removal_index.get_or_init(|| RemovalIndex::of(ledger, queue, &removals.all)))
     }
 }
 
-impl Reach {
+impl RemovalIndex {
     fn of(ledger: &Ledger<'_>, queue: QueueId, removals: &[Removal]) -> Self {
         // An `if-empty` delete removes no messages, because a queue with unacked messages is not empty either.
         let taking = removals.iter().filter(|removal| !removal.if_empty);
         let deletes = Deletes::of(removals);
         let in_use = |removal: &Removal| in_use(ledger, removal, queue, deletes.last_before(removal));
         let taking = taking.filter(|removal| !(removal.if_unused && in_use(removal)));
-        let mut reach: Vec<_> = taking.map(|removal| (removal.answered, removal.sent)).collect();
-        reach.sort_unstable();
+        let mut index: Vec<_> = taking.map(|removal| (removal.answered, removal.sent)).collect();
+        index.sort_unstable();
         let mut earliest = Position::MAX;
-        for (_, sent) in reach.iter_mut().rev() {
+        for (_, sent) in index.iter_mut().rev() {
             earliest = earliest.min(*sent);
             *sent = earliest;
         }
-        Self(reach)
+        Self(index)
     }
 }
 
@@ -417,7 +432,7 @@ struct Deletes(Vec<(Position, [Position; 2])>);
 
 impl Deletes {
     fn of(removals: &[Removal]) -> Self {
-        let deletes = removals.iter().filter(|removal| removal.deletes);
+        let deletes = removals.iter().filter(|removal| removal.is_delete);
         let mut deletes: Vec<(Position, Position)> = deletes.map(|removal| (removal.sent, removal.answered)).collect();
         deletes.sort_unstable();
         let mut latest = [0; 2];

@@ -13,8 +13,8 @@ use crate::{
     Invariant,
     evidence::{
         ledger::{Ledger, Position},
-        letters::why,
-        parties::concerns,
+        participants::affects_any,
+        queue_rules::describe_drop_reason,
     },
 };
 
@@ -40,7 +40,7 @@ enum Outcome {
 
 /// Evidence of a violation: an explanation and the events that it refers to.
 pub(crate) struct Witness {
-    pub(crate) sentence: String,
+    pub(crate) explanation: String,
     pub(crate) events: Vec<Position>,
 }
 
@@ -59,7 +59,7 @@ impl Judgement {
     }
 
     /// Creates a violated result if there is a witness, and a passing result otherwise.
-    pub(crate) fn unless(checked: u64, unit: &'static str, witness: Option<Witness>) -> Self {
+    pub(crate) fn from_witness(checked: u64, unit: &'static str, witness: Option<Witness>) -> Self {
         match witness {
             Some(witness) => Self::violated(checked, unit, witness),
             None => Self::holds(checked, unit),
@@ -92,7 +92,7 @@ impl Judgement {
     }
 
     /// Turns a passing result into an undecided one with the given reason. Other results are unchanged.
-    pub(crate) fn doubted(self, why: String) -> Self {
+    pub(crate) fn downgrade_to_undecided(self, why: String) -> Self {
         match self.outcome {
             Outcome::Holds(_) => Self::undecided(self.checked, self.unit, why),
             _ => self,
@@ -100,9 +100,9 @@ impl Judgement {
     }
 
     /// Turns a violated or undecided result into "not recoverable" with the given reason. Other results are unchanged.
-    pub(crate) fn excused(self, why: &str) -> Self {
+    pub(crate) fn into_not_recoverable(self, why: &str) -> Self {
         match self.outcome {
-            Outcome::Violated(Witness { sentence: what, .. }) | Outcome::Undecided(what) => {
+            Outcome::Violated(Witness { explanation: what, .. }) | Outcome::Undecided(what) => {
                 Self::not_recoverable(self.checked, self.unit, format!("{what}; but {why}"))
             }
             _ => self,
@@ -116,8 +116,8 @@ impl Judgement {
             Outcome::Holds(_) if checked == 0 => (InvariantVerdict::Vacuous, None, Vec::new()),
             Outcome::Holds(remark) => (InvariantVerdict::Holds, remark, Vec::new()),
             Outcome::Violated(witness) => {
-                let events = ledger.tell(&witness);
-                (InvariantVerdict::Violated, Some(witness.sentence), events)
+                let events = ledger.format_witness(&witness);
+                (InvariantVerdict::Violated, Some(witness.explanation), events)
             }
             Outcome::Undecided(reason) => (InvariantVerdict::Undecided, Some(reason), Vec::new()),
             Outcome::NotRecoverable(reason) => (InvariantVerdict::NotRecoverable, Some(reason), Vec::new()),
@@ -129,7 +129,7 @@ impl Judgement {
             required: true,
             checked,
             unit: self.unit.to_owned(),
-            lost: (verdict == InvariantVerdict::Violated).then(|| name.lost(self.cases)),
+            lost: (verdict == InvariantVerdict::Violated).then(|| name.impact(self.cases)),
             explanation,
             witness,
         }
@@ -140,35 +140,35 @@ impl Judgement {
 impl Ledger<'_> {
     /// Formats the witness's events in order, adding the overlapping faults that may have affected the nodes and
     /// clients involved.
-    fn tell(&self, witness: &Witness) -> Vec<WitnessEvent> {
+    fn format_witness(&self, witness: &Witness) -> Vec<WitnessEvent> {
         let positions = &witness.events;
-        let mut told = positions.clone();
+        let mut shown = positions.clone();
         if let (Some(&first), Some(&last)) = (positions.iter().min(), positions.iter().max()) {
-            let parties = self.parties(&witness.sentence, positions);
-            for fault in self.faults.iter().filter(|fault| concerns(&fault.victims, &parties)) {
+            let participants = self.participants(&witness.explanation, positions);
+            for fault in self.faults.iter().filter(|fault| affects_any(&fault.victims, &participants)) {
                 let overlaps = fault.began <= last && fault.ended.is_none_or(|ended| ended >= first);
-                if overlaps && !self.is_elsewhere(fault, &witness.sentence) {
-                    told.push(fault.began);
-                    told.extend(fault.ended.filter(|&ended| ended <= last));
+                if overlaps && !self.targets_other_queues(fault, &witness.explanation) {
+                    shown.push(fault.began);
+                    shown.extend(fault.ended.filter(|&ended| ended <= last));
                 }
             }
         }
-        told.sort_unstable();
-        told.dedup();
-        if told.len() > WITNESS_EVENTS_MAX {
+        shown.sort_unstable();
+        shown.dedup();
+        if shown.len() > WITNESS_EVENTS_MAX {
             let half = WITNESS_EVENTS_MAX / 2;
-            told.drain(half..told.len() - half);
+            shown.drain(half..shown.len() - half);
         }
-        told.into_iter().map(|at| self.line(at)).collect()
+        shown.into_iter().map(|at| self.format_event(at)).collect()
     }
 
     /// Formats the event at `at` for display.
-    pub fn line(&self, at: Position) -> WitnessEvent {
+    pub fn format_event(&self, at: Position) -> WitnessEvent {
         let event = &self.history.events[at];
         let (who, what) = match &event.kind {
             EventKind::ChannelOpened { client, channel, node, connection } => {
                 let kept = if *connection == Connection::Kept { ", on its existing connection" } else { "" };
-                (self.client_index(client.0), format!("opened channel {} through {node}{kept}", channel.0))
+                (self.client_name(client.0), format!("opened channel {} through {node}{kept}", channel.0))
             }
             EventKind::ChannelLost { channel, reason } => {
                 (self.client(*channel), format!("lost channel {}: {reason}", channel.0))
@@ -184,7 +184,7 @@ impl Ledger<'_> {
                     PublishOutcome::Returned => "received basic.return (unroutable) for",
                     PublishOutcome::Unknown => "received no confirm or nack for",
                 };
-                (self.client_index(message.publisher.0), format!("{what} {}", self.message(*message)))
+                (self.client_name(message.publisher.0), format!("{what} {}", self.message(*message)))
             }
             EventKind::Blocked { channel } => (self.client(*channel), format!("was blocked on channel {}", channel.0)),
             EventKind::Unblocked { channel } => {
@@ -214,10 +214,10 @@ impl Ledger<'_> {
                 format!("received tx.commit-ok for its settle of tag {tag} on channel {}", channel.0),
             ),
             EventKind::Unowed { message } => (
-                self.client_index(message.publisher.0),
+                self.client_name(message.publisher.0),
                 format!("has no delivery guarantee for {}", self.message(*message)),
             ),
-            EventKind::Temporary { client, step } => (self.client_index(client.0), step.to_string()),
+            EventKind::Temporary { client, step } => (self.client_name(client.0), step.to_string()),
             EventKind::SharedPrefetch { channel, prefetch } => {
                 let what = format!("asked for a prefetch of {prefetch} for all consumers on channel {}", channel.0);
                 (self.client(*channel), what)
@@ -253,20 +253,20 @@ impl Ledger<'_> {
                 let through = exchange.map(|exchange| format!(" through {}", self.exchange(exchange)));
                 let drop = if *mandatory { "" } else { ", to be dropped if unroutable" };
                 let what = format!("routes {}{}{drop}", self.message(*message), through.unwrap_or_default());
-                (self.client_index(message.publisher.0), what)
+                (self.client_name(message.publisher.0), what)
             }
             EventKind::ChangeAsked { client, change, .. } => {
-                (self.client_index(client.0), format!("asked to {}", self.change(*change)))
+                (self.client_name(client.0), format!("asked to {}", self.change(*change)))
             }
             EventKind::ChangeAnswered { id, outcome } => {
-                let asked = self.topology.changes.get(id.0 as usize);
-                let what = asked.map_or("a change".to_owned(), |asked| self.change(asked.change));
+                let request = self.topology.changes.get(id.0 as usize);
+                let what = request.map_or("a change".to_owned(), |request| self.change(request.change));
                 let what = match outcome {
                     ChangeOutcome::Done => format!("received a success reply to: {what}"),
                     ChangeOutcome::Refused => format!("was refused: {what}"),
                     ChangeOutcome::Unknown => format!("received no reply to: {what}"),
                 };
-                (asked.map_or_else(|| "a client".to_owned(), |asked| self.client_index(asked.client.0)), what)
+                (request.map_or_else(|| "a client".to_owned(), |request| self.client_name(request.client.0)), what)
             }
             EventKind::Subscribed { channel, queue } => {
                 (self.client(*channel), format!("consumes from {} on channel {}", self.queue(*queue), channel.0))
@@ -289,7 +289,10 @@ impl Ledger<'_> {
                 let queue = self.queue(*from);
                 (
                     self.client(*channel),
-                    format!("the message was dead-lettered from {queue}, because {}{times}", why(*reason)),
+                    format!(
+                        "the message was dead-lettered from {queue}, because {}{times}",
+                        describe_drop_reason(*reason)
+                    ),
                 )
             }
             EventKind::VoterChanged { queue, node, votes } => {
@@ -300,7 +303,7 @@ impl Ledger<'_> {
                 ("faults".to_owned(), format!("may affect {}: {}", self.victim(*victim), self.fault(*fault)))
             }
             EventKind::NodeUp { node } => (node.to_string(), "started".to_owned()),
-            EventKind::NodeDown { node, how } => (node.to_string(), down(*how).to_owned()),
+            EventKind::NodeDown { node, how } => (node.to_string(), describe_exit(*how).to_owned()),
             EventKind::SyncedDataLost { node } => (node.to_string(), "lost fsynced data".to_owned()),
             EventKind::Slowed { node } => (node.to_string(), "was paused or slowed, so its timers run late".to_owned()),
             EventKind::UpToSpeed { node } => (node.to_string(), "resumed normal speed".to_owned()),
@@ -426,7 +429,11 @@ impl Ledger<'_> {
                 )
             }
             Observation::GivenUp { group, message, reason } => {
-                format!("dropped or dead-lettered message {message} of {} because {}", self.group(*group), why(*reason))
+                format!(
+                    "dropped or dead-lettered message {message} of {} because {}",
+                    self.group(*group),
+                    describe_drop_reason(*reason)
+                )
             }
             Observation::Ranked { group, message, priority } => {
                 format!("put message {message} into {} with priority {priority}", self.group(*group))
@@ -479,7 +486,7 @@ impl Ledger<'_> {
 
     /// Formats a message id, such as `pub-1/417` or `pub-1/417 (attempt 2)`.
     pub fn message(&self, id: MessageId) -> String {
-        let publisher = self.client_index(id.publisher.0);
+        let publisher = self.client_name(id.publisher.0);
         if id.attempt > 1 {
             format!("{publisher}/{} (attempt {})", id.sequence, id.attempt)
         } else {
@@ -498,19 +505,19 @@ impl Ledger<'_> {
     /// Returns the name of the client that owns `channel`.
     pub fn client(&self, channel: ChannelId) -> String {
         match self.channels.get(&channel) {
-            Some(known) => self.client_index(known.client.0),
+            Some(known) => self.client_name(known.client.0),
             None => format!("channel {}", channel.0),
         }
     }
 
-    pub(crate) fn client_index(&self, client: u32) -> String {
+    pub(crate) fn client_name(&self, client: u32) -> String {
         self.history.clients.get(client as usize).cloned().unwrap_or_else(|| format!("client {client}"))
     }
 
     fn victim(&self, victim: Victim) -> String {
         match victim {
             Victim::Node(node) => node.to_string(),
-            Victim::Client(client) => self.client_index(client.0),
+            Victim::Client(client) => self.client_name(client.0),
         }
     }
 
@@ -525,7 +532,7 @@ pub fn seconds(nanos: u64) -> String {
 }
 
 /// Describes how a node's process ended, as a verb phrase.
-pub fn down(how: NodeDown) -> &'static str {
+pub fn describe_exit(how: NodeDown) -> &'static str {
     match how {
         NodeDown::Killed => "was killed",
         NodeDown::PowerLost => "lost power and its unsynced log",

@@ -11,31 +11,31 @@ use super::ledger::Position;
 pub(super) type Window = (Position, Position);
 
 /// The positions of a request and its reply, and whether the request is known to have succeeded.
-type Turn = ((Position, Position), bool);
+type Request = ((Position, Position), bool);
 
 /// The requests that may have created or removed one queue, exchange or binding.
 #[derive(Default)]
-pub(super) struct Turns {
-    pub(super) makes: Vec<Turn>,
-    pub(super) ends: Vec<Turn>,
+pub(super) struct Requests {
+    pub(super) creates: Vec<Request>,
+    pub(super) removes: Vec<Request>,
 }
 
 /// Returns the disjoint, sorted windows in which the state set by `creates` and cleared by `removes` definitely held.
-pub(super) fn windows(makes: &[Turn], ends: &[Turn]) -> Vec<Window> {
-    let mut makes: Vec<_> = makes.iter().filter(|(_, done)| *done).map(|(turn, _)| *turn).collect();
-    let mut ends: Vec<_> = ends.iter().map(|(turn, _)| *turn).collect();
+pub(super) fn windows(creates: &[Request], removes: &[Request]) -> Vec<Window> {
+    let mut creates: Vec<_> = creates.iter().filter(|(_, done)| *done).map(|(span, _)| *span).collect();
+    let mut removes: Vec<_> = removes.iter().map(|(span, _)| *span).collect();
     // Replace each removal's request position with the earliest one among all removals answered at or after it.
-    ends.sort_unstable_by_key(|(_, answered)| *answered);
+    removes.sort_unstable_by_key(|(_, answered)| *answered);
     let mut earliest = Position::MAX;
-    for (sent, _) in ends.iter_mut().rev() {
+    for (sent, _) in removes.iter_mut().rev() {
         earliest = earliest.min(*sent);
         *sent = earliest;
     }
     let mut windows: Vec<Window> = Vec::new();
-    makes.sort_unstable_by_key(|(_, answered)| *answered);
-    for (sent, answered) in makes {
-        let after = ends.partition_point(|(_, ended)| *ended < sent);
-        let end = ends.get(after).map_or(Position::MAX, |(sent, _)| *sent);
+    creates.sort_unstable_by_key(|(_, answered)| *answered);
+    for (sent, answered) in creates {
+        let after = removes.partition_point(|(_, ended)| *ended < sent);
+        let end = removes.get(after).map_or(Position::MAX, |(sent, _)| *sent);
         // Window ends never decrease with later declarations, so merge an overlapping window into the previous one.
         match windows.last_mut() {
             _ if end <= answered => {}
@@ -47,12 +47,12 @@ pub(super) fn windows(makes: &[Turn], ends: &[Turn]) -> Vec<Window> {
 }
 
 /// Returns the start of the window that contains `from..=to`, if any.
-pub(super) fn around(windows: &[Window], from: Position, to: Position) -> Option<Position> {
+pub(super) fn enclosing_start(windows: &[Window], from: Position, to: Position) -> Option<Position> {
     let last = windows.partition_point(|(begin, _)| *begin <= from).checked_sub(1)?;
     let (begin, end) = windows[last];
     (to < end).then_some(begin)
 }
 
 pub(super) fn is_within(windows: &[Window], from: Position, to: Position) -> bool {
-    around(windows, from, to).is_some()
+    enclosing_start(windows, from, to).is_some()
 }

@@ -17,26 +17,26 @@ use crate::evidence::{
 /// drain.
 ///
 /// `running` holds the position of each node's last start. `deadline` is the recovery deadline in virtual nanoseconds.
-pub(crate) fn admission(
+pub(crate) fn check_admission(
     ledger: &Ledger<'_>,
     running: &BTreeMap<NodeId, Option<Position>>,
-    due: u64,
+    deadline: u64,
 ) -> (u64, Option<Witness>) {
     let events = &ledger.history.events;
-    let began = events.iter().position(|event| matches!(event.kind, EventKind::DrainBegan) && event.at.0 >= due);
+    let began = events.iter().position(|event| matches!(event.kind, EventKind::DrainBegan) && event.at.0 >= deadline);
     let ended = events.iter().rposition(|event| matches!(event.kind, EventKind::DrainEnded { .. }));
     let (Some(began), Some(ended), Drain::Failed(_)) = (began, ended, &ledger.drain) else { return (0, None) };
     let mut checked = 0;
-    for (&node, _) in running.iter().filter(|(_, since)| since.is_some_and(|since| ledger.time(since).0 <= due)) {
+    for (&node, _) in running.iter().filter(|(_, since)| since.is_some_and(|since| ledger.time(since).0 <= deadline)) {
         checked += 1;
         let opened = |event: &EventKind| matches!(event, EventKind::ChannelOpened { node: of, .. } if *of == node);
         if !events[began..ended].iter().any(|event| opened(&event.kind)) {
-            let sentence = format!(
+            let explanation = format!(
                 "{node} was running but accepted no channel from {} to {}, long after the faults were healed",
                 ledger.clock(began),
                 ledger.clock(ended)
             );
-            return (checked, Some(Witness { sentence, events: vec![began, ended] }));
+            return (checked, Some(Witness { explanation, events: vec![began, ended] }));
         }
         let unanswered = ledger.gets.iter().find_map(|get| {
             let channel = ledger.channels.get(&get.channel).filter(|channel| channel.node == node)?;
@@ -44,7 +44,7 @@ pub(crate) fn admission(
             Some((get, gave_up))
         });
         if let Some((get, gave_up)) = unanswered {
-            let sentence = format!(
+            let explanation = format!(
                 "{} asked {} through {node} for a message at {}, long after the faults were healed, and had no answer \
                  for {}",
                 ledger.client(get.channel),
@@ -52,7 +52,7 @@ pub(crate) fn admission(
                 ledger.clock(get.sent),
                 seconds(ledger.time(gave_up).0 - ledger.time(get.sent).0)
             );
-            return (checked, Some(Witness { sentence, events: vec![get.sent, gave_up] }));
+            return (checked, Some(Witness { explanation, events: vec![get.sent, gave_up] }));
         }
     }
     (checked, None)

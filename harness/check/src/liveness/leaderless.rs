@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_history::EventKind;
 use warren_platform::{GroupId, NodeId, Observation, Term};
 
-use super::standstill::{Health, UNNOTICED};
+use super::stalled_queue::{FAILURE_DETECTION_NS, Health};
 use crate::evidence::{
     ledger::{Ledger, Position},
     verdict::{Witness, nodes, seconds},
@@ -19,16 +19,16 @@ struct Group {
     /// The latest voters, with the log index at which they take effect.
     voters: (u64, Vec<NodeId>),
     /// The position at which the latest voters were first reported.
-    told: Position,
+    voters_reported_at: Position,
     /// Whether the remaining nodes may still use an older set of voters.
-    unsure: bool,
+    voters_uncertain: bool,
     /// The current leader and its term.
     leader: Option<(NodeId, Term)>,
     /// The position at which the group first appeared or last lost its leader.
     since: Position,
 }
 
-struct Watch<'a, 'h> {
+struct ElectionChecker<'a, 'h> {
     ledger: &'a Ledger<'h>,
     bound: u64,
     up: BTreeSet<NodeId>,
@@ -39,8 +39,8 @@ struct Watch<'a, 'h> {
 
 /// Returns the number of elections that were needed, and a witness for the first group that had no leader for longer
 /// than `bound` (virtual nanoseconds).
-pub(super) fn leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
-    let mut watch = Watch { ledger, bound, up: BTreeSet::new(), health: Health::default(), changed: 0 };
+pub(super) fn check_leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
+    let mut checker = ElectionChecker { ledger, bound, up: BTreeSet::new(), health: Health::default(), changed: 0 };
     let mut groups: BTreeMap<GroupId, Group> = BTreeMap::new();
     let mut checked = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
@@ -52,19 +52,22 @@ pub(super) fn leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
             _ => false,
         };
         // Check before applying the event, so that an event that ends the wait cannot hide a missed deadline.
-        if changes && let Some(witness) = groups.iter().find_map(|(id, group)| watch.waits(*id, group, at)) {
+        if changes
+            && let Some(witness) = groups.iter().find_map(|(id, group)| checker.find_overdue_election(*id, group, at))
+        {
             return (checked, Some(witness));
         }
-        if watch.health.take(&event.kind) {
-            watch.changed = at;
+        if checker.health.apply(&event.kind) {
+            checker.changed = at;
             for group in groups.values_mut() {
-                group.unsure |= event.at.0 <= ledger.time(group.told).0.saturating_add(UNNOTICED);
+                group.voters_uncertain |=
+                    event.at.0 <= ledger.time(group.voters_reported_at).0.saturating_add(FAILURE_DETECTION_NS);
             }
         }
         match &event.kind {
-            EventKind::NodeUp { node } => drop(watch.up.insert(*node)),
+            EventKind::NodeUp { node } => drop(checker.up.insert(*node)),
             EventKind::NodeDown { node, .. } => {
-                watch.up.remove(node);
+                checker.up.remove(node);
                 for group in groups.values_mut().filter(|group| group.leader.is_some_and(|(leader, _)| leader == *node))
                 {
                     (group.leader, group.since) = (None, at);
@@ -74,13 +77,14 @@ pub(super) fn leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
                 Observation::Members { group, index, voters, .. } => {
                     let group = groups.entry(*group).or_insert_with(|| Group {
                         voters: (index.0, voters.to_vec()),
-                        told: at,
-                        unsure: false,
+                        voters_reported_at: at,
+                        voters_uncertain: false,
                         leader: None,
                         since: at,
                     });
                     if index.0 > group.voters.0 {
-                        (group.voters, group.told, group.unsure) = ((index.0, voters.to_vec()), at, false);
+                        (group.voters, group.voters_reported_at, group.voters_uncertain) =
+                            ((index.0, voters.to_vec()), at, false);
                     }
                 }
                 Observation::BecameLeader { group: id, term } => {
@@ -89,11 +93,11 @@ pub(super) fn leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
                     if group.leader.is_some_and(|(_, later)| later > *term) {
                         continue;
                     }
-                    if let Some(witness) = watch.waits(*id, group, at) {
+                    if let Some(witness) = checker.find_overdue_election(*id, group, at) {
                         return (checked, Some(witness));
                     }
                     checked += u64::from(group.leader.is_none());
-                    (group.leader, group.unsure) = (Some((*node, *term)), false);
+                    (group.leader, group.voters_uncertain) = (Some((*node, *term)), false);
                 }
                 Observation::GroupClosed { group } => drop(groups.remove(group)),
                 _ => {}
@@ -104,25 +108,25 @@ pub(super) fn leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
     (checked, None)
 }
 
-impl Watch<'_, '_> {
+impl ElectionChecker<'_, '_> {
     /// Returns a witness if, at `at`, the group has had a healthy majority but no leader for longer than the bound.
-    fn waits(&self, id: GroupId, group: &Group, at: Position) -> Option<Witness> {
+    fn find_overdue_election(&self, id: GroupId, group: &Group, at: Position) -> Option<Witness> {
         let since = group.since.max(self.changed);
         let late = self.ledger.time(at).0 > self.ledger.time(since).0.saturating_add(self.bound);
-        if !late || group.unsure || group.leader.is_some() {
+        if !late || group.voters_uncertain || group.leader.is_some() {
             return None;
         }
         let voters = &group.voters.1;
-        let is_well = |node: &NodeId| self.up.contains(node) && self.health.is_well(*node, id);
-        let well: Vec<NodeId> = voters.iter().copied().filter(is_well).collect();
-        (well.len() * 2 > voters.len()).then(|| Witness {
-            sentence: format!(
-                "{} had no leader for {} from {} on, although {} of its voters ({}) were healthy and no fault had begun or \
-                 ended",
+        let is_healthy = |node: &NodeId| self.up.contains(node) && self.health.is_healthy(*node, id);
+        let healthy: Vec<NodeId> = voters.iter().copied().filter(is_healthy).collect();
+        (healthy.len() * 2 > voters.len()).then(|| Witness {
+            explanation: format!(
+                "{} had no leader for {} from {} on, although {} of its voters ({}) were healthy and no fault had \
+                 begun or ended",
                 self.ledger.group(id),
                 seconds(self.bound),
                 self.ledger.clock(since),
-                nodes(&well),
+                nodes(&healthy),
                 nodes(voters)
             ),
             events: vec![since, at],

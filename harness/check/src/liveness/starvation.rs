@@ -11,14 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::evidence::{
+    applied_log::LogEffect,
     ledger::{Ledger, Position},
     priorities::Priorities,
-    tape::Fact,
     verdict::{Judgement, Witness},
 };
 
 /// Identifies a consumer by node, channel number and consumer number.
-pub(crate) type Key = (NodeId, u64, u64);
+pub(crate) type ConsumerKey = (NodeId, u64, u64);
 
 /// The owner of an assigned message. `consumer` is `None` for a `basic.get`.
 #[derive(Clone, Copy)]
@@ -36,64 +36,64 @@ struct Consumer {
     held: u32,
     attached: Position,
     /// The turn since which the consumer has been waiting with credit. `None` if it has no credit.
-    waits: Option<u64>,
+    waiting_since: Option<u64>,
     /// The turn in which the consumer was last assigned a message.
     served: Option<u64>,
 }
 
 /// A round-robin violation: one consumer was served twice while another waited with credit.
-struct Unfair {
-    favoured: Key,
-    passed_over: Key,
+struct UnfairAssignment {
+    favoured: ConsumerKey,
+    passed_over: ConsumerKey,
     message: u64,
     at: Position,
 }
 
 /// A model of a queue's messages and consumers, rebuilt from its applied log.
 #[derive(Default)]
-struct Mirror {
+struct QueueModel {
     last: u64,
     ready: BTreeSet<u64>,
     held: BTreeMap<u64, Holder>,
-    consumers: BTreeMap<Key, Consumer>,
+    consumers: BTreeMap<ConsumerKey, Consumer>,
     /// The consumers with credit, sorted by priority and then by the turn since which they have waited.
-    hungry: BTreeSet<(Option<i32>, u64, Key)>,
+    with_credit: BTreeSet<(Option<i32>, u64, ConsumerKey)>,
     /// The number of assignments to consumers so far. Serves as a logical clock.
     turn: u64,
-    unfair: Option<Unfair>,
+    unfair: Option<UnfairAssignment>,
 }
 
 /// The result of replaying the logs of all queues.
-pub(crate) struct Mirrored {
+pub(crate) struct ReplayResult {
     /// The number of log entries that were checked for starvation.
     pub(crate) checked: u64,
     pub(crate) starved: Option<Witness>,
     /// The messages that are still assigned at the end, with their owners.
     pub(crate) held: BTreeMap<(GroupId, u64), Holder>,
     /// The consumers that are still attached at the end, with the positions at which they were attached.
-    pub(crate) attached: BTreeMap<(GroupId, Key), Position>,
+    pub(crate) attached: BTreeMap<(GroupId, ConsumerKey), Position>,
 }
 
-pub(crate) fn mirror(ledger: &Ledger<'_>) -> Mirrored {
+pub(crate) fn replay_queues(ledger: &Ledger<'_>) -> ReplayResult {
     let priorities = Priorities::new(ledger);
-    let mut mirrored = Mirrored { checked: 0, starved: None, held: BTreeMap::new(), attached: BTreeMap::new() };
-    for (&group, tape) in ledger.tape().queues.iter().filter(|(_, tape)| tape.whole) {
-        let mut mirror = Mirror::default();
+    let mut result = ReplayResult { checked: 0, starved: None, held: BTreeMap::new(), attached: BTreeMap::new() };
+    for (&group, log) in ledger.applied_log().queues.iter().filter(|(_, log)| log.from_start) {
+        let mut model = QueueModel::default();
         // Round-robin does not apply to a queue with a single active consumer.
-        let in_turn = !ledger.rules_of(group).single_active;
-        for fact in &tape.facts {
-            mirror.take(ledger, fact, &priorities);
+        let round_robin = !ledger.rules_of(group).single_active;
+        for effect in &log.effects {
+            model.apply(ledger, effect, &priorities);
             // The model does not know which consumer is active, so check a single-active queue only when all its
             // consumers have credit.
-            if let Observation::Applied { .. } = fact.what
-                && !ledger.among_gaps(fact.at)
-                && (in_turn || mirror.hungry.len() == mirror.consumers.len())
+            if let Observation::Applied { .. } = effect.observation
+                && !ledger.in_pruned_prefix(effect.at)
+                && (round_robin || model.with_credit.len() == model.consumers.len())
             {
-                mirrored.checked += 1;
-                if mirrored.starved.is_none() {
-                    mirrored.starved = mirror
-                        .starved(ledger, group, fact.at)
-                        .or_else(|| mirror.unfair(ledger, group).filter(|_| in_turn));
+                result.checked += 1;
+                if result.starved.is_none() {
+                    result.starved = model
+                        .starved(ledger, group, effect.at)
+                        .or_else(|| model.unfair(ledger, group).filter(|_| round_robin));
                 }
             }
         }
@@ -102,52 +102,52 @@ pub(crate) fn mirror(ledger: &Ledger<'_>) -> Mirrored {
         if ledger.is_deleted(group) {
             continue;
         }
-        let consumers = mirror.consumers.iter();
-        mirrored.attached.extend(consumers.map(|(key, consumer)| ((group, *key), consumer.attached)));
-        mirrored.held.extend(mirror.held.into_iter().map(|(message, holder)| ((group, message), holder)));
+        let consumers = model.consumers.iter();
+        result.attached.extend(consumers.map(|(key, consumer)| ((group, *key), consumer.attached)));
+        result.held.extend(model.held.into_iter().map(|(message, holder)| ((group, message), holder)));
     }
-    mirrored
+    result
 }
 
 pub(crate) fn consumer_priority(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "messages handed to consumers";
     let (priorities, mut checked) = (Priorities::new(ledger), 0);
-    let queues = ledger.tape().queues.iter();
-    for (&group, tape) in queues.filter(|(group, tape)| tape.whole && !ledger.rules_of(**group).single_active) {
-        let mut mirror = Mirror::default();
-        for fact in &tape.facts {
-            if let Observation::Assigned { message, owner, channel, consumer: Some(_), .. } = *fact.what
+    let queues = ledger.applied_log().queues.iter();
+    for (&group, log) in queues.filter(|(group, log)| log.from_start && !ledger.rules_of(**group).single_active) {
+        let mut model = QueueModel::default();
+        for effect in &log.effects {
+            if let Observation::Assigned { message, owner, channel, consumer: Some(_), .. } = *effect.observation
                 && let Some(served) = priorities.of(owner, channel)
-                && !ledger.among_gaps(fact.at)
+                && !ledger.in_pruned_prefix(effect.at)
             {
                 checked += 1;
-                if let Some(&(Some(higher), _, other)) = mirror.hungry.last()
+                if let Some(&(Some(higher), _, other)) = model.with_credit.last()
                     && higher > served
                 {
-                    let sentence = format!(
+                    let explanation = format!(
                         "{} gave message {message} at {} to a consumer of priority {served} on {owner}, while one of \
                          priority {higher} on {} had credit",
                         ledger.group(group),
-                        ledger.clock(fact.at),
+                        ledger.clock(effect.at),
                         other.0
                     );
-                    let attached = mirror.consumers.get(&other).map(|consumer| consumer.attached);
-                    let events = attached.into_iter().chain([fact.at]).collect();
-                    return Judgement::violated(checked, UNIT, Witness { sentence, events });
+                    let attached = model.consumers.get(&other).map(|consumer| consumer.attached);
+                    let events = attached.into_iter().chain([effect.at]).collect();
+                    return Judgement::violated(checked, UNIT, Witness { explanation, events });
                 }
             }
-            mirror.take(ledger, fact, &priorities);
+            model.apply(ledger, effect, &priorities);
         }
     }
     Judgement::holds(checked, UNIT)
 }
 
-impl Mirror {
-    fn take(&mut self, ledger: &Ledger<'_>, fact: &Fact<'_>, priorities: &Priorities) {
-        let since = fact.at;
-        match *fact.what {
+impl QueueModel {
+    fn apply(&mut self, ledger: &Ledger<'_>, effect: &LogEffect<'_>, priorities: &Priorities) {
+        let since = effect.at;
+        match *effect.observation {
             Observation::Enqueued { group, last } => {
-                self.ready.extend(ledger.history.forgotten.left(group, self.last, last));
+                self.ready.extend(ledger.history.forgotten.retained_numbers(group, self.last, last));
                 self.last = self.last.max(last);
             }
             Observation::ConsumerAttached { owner, channel, consumer, prefetch, .. } => {
@@ -157,19 +157,19 @@ impl Mirror {
                 let held = self.held.values().filter(through).count();
                 let held = u32::try_from(held).unwrap_or(u32::MAX);
                 let priority = priorities.of(owner, channel);
-                let new = Consumer { priority, prefetch, held, attached: since, waits: None, served: None };
+                let new = Consumer { priority, prefetch, held, attached: since, waiting_since: None, served: None };
                 self.consumers.insert((owner, channel, consumer), new);
-                self.update((owner, channel, consumer), 0);
+                self.update_credit((owner, channel, consumer), 0);
             }
             Observation::ConsumerLimited { owner, channel, consumer, prefetch, .. } => {
                 let key = (owner, channel, consumer);
                 self.consumers.entry(key).and_modify(|consumer| consumer.prefetch = prefetch);
-                self.update(key, 0);
+                self.update_credit(key, 0);
             }
             Observation::ConsumerDetached { owner, channel, consumer, .. } => {
                 let gone = self.consumers.remove(&(owner, channel, consumer));
-                if let Some(Consumer { priority, waits: Some(waits), .. }) = gone {
-                    self.hungry.remove(&(priority, waits, (owner, channel, consumer)));
+                if let Some(Consumer { priority, waiting_since: Some(waits), .. }) = gone {
+                    self.with_credit.remove(&(priority, waits, (owner, channel, consumer)));
                 }
             }
             Observation::Assigned { message, owner, channel, consumer, .. } => {
@@ -177,10 +177,10 @@ impl Mirror {
                 self.release(message);
                 self.held.insert(message, Holder { node: owner, channel, consumer, since });
                 if let Some(consumer) = consumer {
-                    if !ledger.among_gaps(since) {
+                    if !ledger.in_pruned_prefix(since) {
                         self.serve((owner, channel, consumer), message, since);
                     }
-                    self.update((owner, channel, consumer), 1);
+                    self.update_credit((owner, channel, consumer), 1);
                 }
             }
             Observation::Requeued { message, .. } => {
@@ -199,70 +199,70 @@ impl Mirror {
 
     fn release(&mut self, message: u64) {
         if let Some(Holder { node, channel, consumer: Some(consumer), .. }) = self.held.remove(&message) {
-            self.update((node, channel, consumer), -1);
+            self.update_credit((node, channel, consumer), -1);
         }
     }
 
     /// Records an assignment to a consumer, resets its wait, and checks the round-robin order.
-    fn serve(&mut self, key: Key, message: u64, at: Position) {
+    fn serve(&mut self, key: ConsumerKey, message: u64, at: Position) {
         self.turn += 1;
         let Some(consumer) = self.consumers.get_mut(&key) else { return };
         let before = consumer.served.replace(self.turn);
-        if let Some(waits) = consumer.waits.take() {
-            self.hungry.remove(&(consumer.priority, waits, key));
+        if let Some(waits) = consumer.waiting_since.take() {
+            self.with_credit.remove(&(consumer.priority, waits, key));
         }
         if let Some(&(priority @ Some(_), waits, passed_over)) =
-            self.hungry.range((consumer.priority, 0, (NodeId(0), 0, 0))..).next()
+            self.with_credit.range((consumer.priority, 0, (NodeId(0), 0, 0))..).next()
             && priority == consumer.priority
             && before.is_some_and(|before| waits < before)
         {
-            self.unfair.get_or_insert(Unfair { favoured: key, passed_over, message, at });
+            self.unfair.get_or_insert(UnfairAssignment { favoured: key, passed_over, message, at });
         }
     }
 
-    fn update(&mut self, key: Key, change: i32) {
+    fn update_credit(&mut self, key: ConsumerKey, change: i32) {
         let Some(consumer) = self.consumers.get_mut(&key) else { return };
         consumer.held = consumer.held.saturating_add_signed(change);
         let has_credit = consumer.prefetch.is_none_or(|prefetch| consumer.held < prefetch);
-        match consumer.waits {
+        match consumer.waiting_since {
             None if has_credit => {
-                consumer.waits = Some(self.turn);
-                self.hungry.insert((consumer.priority, self.turn, key));
+                consumer.waiting_since = Some(self.turn);
+                self.with_credit.insert((consumer.priority, self.turn, key));
             }
             Some(waits) if !has_credit => {
-                consumer.waits = None;
-                self.hungry.remove(&(consumer.priority, waits, key));
+                consumer.waiting_since = None;
+                self.with_credit.remove(&(consumer.priority, waits, key));
             }
             _ => {}
         }
     }
 
     fn unfair(&self, ledger: &Ledger<'_>, group: GroupId) -> Option<Witness> {
-        let Unfair { favoured, passed_over, message, at } = self.unfair.as_ref()?;
+        let UnfairAssignment { favoured, passed_over, message, at } = self.unfair.as_ref()?;
         let waiting = self.consumers.get(passed_over).map(|consumer| consumer.attached);
-        let name = |(node, channel, _): &Key| format!("a consumer on channel {channel} of {node}");
-        let sentence = format!(
+        let name = |(node, channel, _): &ConsumerKey| format!("a consumer on channel {channel} of {node}");
+        let explanation = format!(
             "{} gave message {message} at {} to {}, serving it twice while {} had credit and was given none",
             ledger.group(group),
             ledger.clock(*at),
             name(favoured),
             name(passed_over)
         );
-        Some(Witness { sentence, events: waiting.into_iter().chain([*at]).collect() })
+        Some(Witness { explanation, events: waiting.into_iter().chain([*at]).collect() })
     }
 
     fn starved(&self, ledger: &Ledger<'_>, group: GroupId, at: Position) -> Option<Witness> {
-        let (message, (.., key)) = (self.ready.first()?, self.hungry.first()?);
+        let (message, (.., key)) = (self.ready.first()?, self.with_credit.first()?);
         let (node, channel, _) = key;
         let consumer = &self.consumers[key];
         let limit = consumer.prefetch.map_or("no limit".to_owned(), |prefetch| format!("a prefetch of {prefetch}"));
-        let sentence = format!(
+        let explanation = format!(
             "message {message} of {} was ready at {}, and a consumer on channel {channel} of {node} held {} with \
              {limit}, but the message was not assigned",
             ledger.group(group),
             ledger.clock(at),
             consumer.held
         );
-        Some(Witness { sentence, events: vec![consumer.attached, at] })
+        Some(Witness { explanation, events: vec![consumer.attached, at] })
     }
 }

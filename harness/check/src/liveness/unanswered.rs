@@ -14,7 +14,7 @@ use crate::evidence::{
 };
 
 /// Finds the first publish that was not answered in time. `bound` is in nanoseconds.
-pub(super) fn unanswered(ledger: &Ledger<'_>, bound: u64) -> Option<Witness> {
+pub(super) fn find_unanswered_publish(ledger: &Ledger<'_>, bound: u64) -> Option<Witness> {
     if !ledger.groups.is_empty() {
         return None;
     }
@@ -24,10 +24,10 @@ pub(super) fn unanswered(ledger: &Ledger<'_>, bound: u64) -> Option<Witness> {
         attempt.outcome.map(|(_, at)| at).or(closed).map_or(ledger.end(), |at| ledger.time(at)).0
     };
     let is_late = |attempt: &&Attempt| {
-        let mut due = ledger.calm().due(ledger.time(attempt.published).0, bound);
+        let mut due = ledger.fault_intervals().deadline(ledger.time(attempt.published).0, bound);
         for &(from, to) in blocked.get(&attempt.channel).into_iter().flatten() {
             if from <= due {
-                due = due.max(ledger.calm().due(to, bound));
+                due = due.max(ledger.fault_intervals().deadline(to, bound));
             }
         }
         waited_until(attempt) > due
@@ -40,7 +40,7 @@ pub(super) fn unanswered(ledger: &Ledger<'_>, bound: u64) -> Option<Witness> {
         let node = ledger.channels.get(id).map(|channel| format!(" to {}", channel.node)).unwrap_or_default();
         format!("{count} on channel {} from {}{node}", id.0, ledger.client(*id))
     };
-    let sentence = format!(
+    let explanation = format!(
         "{} was published at {} and had no outcome for {}, although its channel stayed open for more than {} without \
          a fault; overdue publishes: {}",
         ledger.message(first.id),
@@ -49,13 +49,16 @@ pub(super) fn unanswered(ledger: &Ledger<'_>, bound: u64) -> Option<Witness> {
         seconds(bound),
         channels.iter().map(describe).collect::<Vec<_>>().join(", ")
     );
-    Some(Witness { sentence, events: [first.published].into_iter().chain(first.outcome.map(|(_, at)| at)).collect() })
+    Some(Witness {
+        explanation,
+        events: [first.published].into_iter().chain(first.outcome.map(|(_, at)| at)).collect(),
+    })
 }
 
 /// The intervals from `connection.blocked` to `connection.unblocked`, in order, in nanoseconds.
 fn blocked_intervals(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<(u64, u64)>> {
     let mut intervals: BTreeMap<ChannelId, Vec<(u64, u64)>> = BTreeMap::new();
-    for (_, event) in ledger.outside_events() {
+    for (_, event) in ledger.external_events() {
         match event.kind {
             EventKind::Blocked { channel } => intervals.entry(channel).or_default().push((event.at.0, u64::MAX)),
             EventKind::Unblocked { channel } => {

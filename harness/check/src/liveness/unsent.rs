@@ -19,31 +19,32 @@ use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
     evidence::{
+        applied_log::LogEffect,
         ledger::{Ledger, Position},
         pairing,
-        pairing::{Given, Paired},
-        tape::Fact,
+        pairing::{AssignmentId, BrokerChannel},
         verdict::{Witness, seconds},
     },
-    queues::settles::{End, ends},
+    queues::settles::{AssignmentEnd, assignment_ends},
 };
 
 /// How long a restarted node may take to replay its log, in virtual nanoseconds.
-const REPLAY_MAX: u64 = 5_000_000_000;
+const REPLAY_MAX_NS: u64 = 5_000_000_000;
 
 /// An assignment of a message to a consumer.
-struct Gift {
+struct Assignment {
     at: Position,
     consumer: u64,
     /// When the consumer was attached.
     attached: Position,
-    given: Given,
+    id: AssignmentId,
 }
 
 /// Returns the number of assignments to consumers on known channels, and a witness for the first that did not reach its
 /// client. `timeout` is in virtual nanoseconds.
-pub(crate) fn unsent(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witness>) {
-    let (gifts, ends, comebacks) = (gifts(ledger), ends(ledger), comebacks(ledger));
+pub(crate) fn check_assignments_sent(ledger: &Ledger<'_>, timeout: u64) -> (u64, Option<Witness>) {
+    let (assignments, ends, restarts) =
+        (assignments_by_channel(ledger), assignment_ends(ledger), restart_times(ledger));
     let snapshots: BTreeMap<(NodeId, GroupId), Position> = ledger
         .observations()
         .filter_map(|(at, node, observation)| match *observation {
@@ -52,29 +53,30 @@ pub(crate) fn unsent(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witness
         })
         .collect();
     let mut received: BTreeMap<ChannelId, BTreeSet<u64>> = BTreeMap::new();
-    for sighting in &ledger.sightings {
-        received.entry(sighting.channel).or_default().insert(sighting.delivery.tag);
+    for receipt in &ledger.receipts {
+        received.entry(receipt.channel).or_default().insert(receipt.delivery.tag);
     }
-    let sharing: BTreeSet<ChannelId> = (ledger.outside_events())
+    let sharing: BTreeSet<ChannelId> = (ledger.external_events())
         .filter_map(|(_, event)| match event.kind {
             EventKind::SharedPrefetch { channel, .. } => Some(channel),
             _ => None,
         })
         .collect();
     let mut checked = 0;
-    for (&channel, paired) in pairing::pair(ledger).iter() {
-        let until = end_of(ledger, channel, paired);
-        let mine = gifts.get(&(paired.node, paired.number)).map_or(&[][..], Vec::as_slice);
-        let from = mine.partition_point(|gift| gift.at < paired.opened);
-        let to = mine.partition_point(|gift| gift.at < until);
-        let mine = &mine[from..to.max(from)];
-        checked += mine.len() as u64;
-        let ordered = |gift: &Gift, later: &Gift| {
-            snapshots.get(&(paired.node, gift.given.group)).is_none_or(|at| *at < paired.opened)
-                && !(sharing.contains(&channel) && later.given.message < gift.given.message)
+    for (&channel, broker_channel) in pairing::broker_channels(ledger).iter() {
+        let until = channel_end(ledger, channel, broker_channel);
+        let on_channel = assignments.get(&(broker_channel.node, broker_channel.number)).map_or(&[][..], Vec::as_slice);
+        let from = on_channel.partition_point(|assignment| assignment.at < broker_channel.opened);
+        let to = on_channel.partition_point(|assignment| assignment.at < until);
+        let on_channel = &on_channel[from..to.max(from)];
+        checked += on_channel.len() as u64;
+        let ordered = |assignment: &Assignment, later: &Assignment| {
+            snapshots.get(&(broker_channel.node, assignment.id.group)).is_none_or(|at| *at < broker_channel.opened)
+                && !(sharing.contains(&channel) && later.id.message < assignment.id.message)
         };
-        let witness = never_sent(ledger, channel, paired, mine, (&ends, &comebacks), (until, patience), ordered)
-            .or_else(|| never_arrived(ledger, channel, paired, received.get(&channel)?));
+        let witness =
+            find_unsent(ledger, channel, broker_channel, on_channel, (&ends, &restarts), (until, timeout), ordered)
+                .or_else(|| find_unreceived(ledger, channel, broker_channel, received.get(&channel)?));
         if witness.is_some() {
             return (checked, witness);
         }
@@ -83,129 +85,139 @@ pub(crate) fn unsent(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witness
 }
 
 /// Returns the assignments for each node and channel number, in time order.
-fn gifts(ledger: &Ledger<'_>) -> BTreeMap<(NodeId, u64), Vec<Gift>> {
-    let mut gifts: BTreeMap<(NodeId, u64), Vec<Gift>> = BTreeMap::new();
-    for (&group, tape) in ledger.tape().queues.iter().filter(|(_, tape)| tape.whole && tape.broken.is_none()) {
+fn assignments_by_channel(ledger: &Ledger<'_>) -> BTreeMap<(NodeId, u64), Vec<Assignment>> {
+    let mut assignments: BTreeMap<(NodeId, u64), Vec<Assignment>> = BTreeMap::new();
+    for (&group, log) in
+        ledger.applied_log().queues.iter().filter(|(_, log)| log.from_start && log.incomplete.is_none())
+    {
         let mut attached: BTreeMap<(NodeId, u64, u64), Position> = BTreeMap::new();
-        for fact in &tape.facts {
-            match *fact.what {
+        for effect in &log.effects {
+            match *effect.observation {
                 Observation::ConsumerAttached { owner, channel, consumer, .. } => {
-                    attached.insert((owner, channel, consumer), fact.at);
+                    attached.insert((owner, channel, consumer), effect.at);
                 }
                 Observation::Assigned { message, owner, channel, consumer: Some(consumer), count, .. } => {
-                    let attached = attached.get(&(owner, channel, consumer)).copied().unwrap_or(fact.at);
-                    let given = Given { group, message, count };
-                    gifts.entry((owner, channel)).or_default().push(Gift { at: fact.at, consumer, attached, given });
+                    let attached = attached.get(&(owner, channel, consumer)).copied().unwrap_or(effect.at);
+                    let id = AssignmentId { group, message, count };
+                    assignments.entry((owner, channel)).or_default().push(Assignment {
+                        at: effect.at,
+                        consumer,
+                        attached,
+                        id,
+                    });
                 }
                 // The channel declined the message because its shared prefetch was full, so no delivery is expected.
                 Observation::Unseen { message, owner, channel, .. } => {
-                    let gifts = gifts.entry((owner, channel)).or_default();
-                    let is_it = |gift: &Gift| (gift.given.group, gift.given.message) == (group, message);
-                    gifts.iter().rposition(is_it).map(|index| gifts.remove(index));
+                    let assignments = assignments.entry((owner, channel)).or_default();
+                    let is_declined =
+                        |assignment: &Assignment| (assignment.id.group, assignment.id.message) == (group, message);
+                    assignments.iter().rposition(is_declined).map(|index| assignments.remove(index));
                 }
                 _ => {}
             }
         }
     }
-    gifts.values_mut().for_each(|gifts| gifts.sort_by_key(|gift| gift.at));
-    gifts
+    assignments.values_mut().for_each(|assignments| assignments.sort_by_key(|assignment| assignment.at));
+    assignments
 }
 
 /// Returns the position at which the client lost the channel or the node exited, whichever is first. A restarted node
 /// reuses channel numbers.
-fn end_of(ledger: &Ledger<'_>, channel: ChannelId, paired: &Paired) -> Position {
+fn channel_end(ledger: &Ledger<'_>, channel: ChannelId, broker_channel: &BrokerChannel) -> Position {
     let lost = ledger.channels.get(&channel).and_then(|channel| channel.lost);
-    let crash = ledger.crashes.iter().find(|crash| crash.node == paired.node && crash.at > paired.opened);
+    let crash =
+        ledger.crashes.iter().find(|crash| crash.node == broker_channel.node && crash.at > broker_channel.opened);
     let end = ledger.history.events.len();
     lost.unwrap_or(end).min(crash.map_or(end, |crash| crash.at))
 }
 
-fn never_sent(
+fn find_unsent(
     ledger: &Ledger<'_>,
     channel: ChannelId,
-    paired: &Paired,
-    gifts: &[Gift],
-    (ends, comebacks): (&BTreeMap<Given, Option<End>>, &Comebacks),
-    (until, patience): (Position, u64),
-    ordered: impl Fn(&Gift, &Gift) -> bool,
+    broker_channel: &BrokerChannel,
+    assignments: &[Assignment],
+    (ends, restarts): (&BTreeMap<AssignmentId, Option<AssignmentEnd>>, &RestartTimes),
+    (until, timeout): (Position, u64),
+    ordered: impl Fn(&Assignment, &Assignment) -> bool,
 ) -> Option<Witness> {
-    let sent: BTreeSet<Given> = paired.sent.values().copied().collect();
+    let sent: BTreeSet<AssignmentId> = broker_channel.sent.values().copied().collect();
     // For each consumer, the next later assignment that was sent.
-    let mut served: BTreeMap<(GroupId, u64), &Gift> = BTreeMap::new();
-    for gift in gifts.iter().rev().filter(|gift| gift.attached >= paired.opened) {
-        let (given, key) = (gift.given, (gift.given.group, gift.consumer));
-        if sent.contains(&given) {
-            served.insert(key, gift);
+    let mut served: BTreeMap<(GroupId, u64), &Assignment> = BTreeMap::new();
+    for assignment in assignments.iter().rev().filter(|assignment| assignment.attached >= broker_channel.opened) {
+        let (id, key) = (assignment.id, (assignment.id.group, assignment.consumer));
+        if sent.contains(&id) {
+            served.insert(key, assignment);
             continue;
         }
-        let end = ends.get(&given).copied().flatten();
-        let replays = |back: &u64| ledger.time(gift.at).0.checked_sub(*back).is_some_and(|since| since < REPLAY_MAX);
-        if end.is_some_and(|end| end.revoked) || comebacks.get(&paired.node).into_iter().flatten().any(replays) {
+        let end = ends.get(&id).copied().flatten();
+        let replays =
+            |back: &u64| ledger.time(assignment.at).0.checked_sub(*back).is_some_and(|since| since < REPLAY_MAX_NS);
+        if end.is_some_and(|end| end.revoked) || restarts.get(&broker_channel.node).into_iter().flatten().any(replays) {
             continue;
         }
         let name = || {
-            let (message, group, node) = (given.message, ledger.group(given.group), paired.node);
-            format!("message {message} of {group} was given to {} at {}", ledger.client(channel), ledger.clock(gift.at))
-                + &format!(", but {node} never sent it")
+            let (message, group, node) = (id.message, ledger.group(id.group), broker_channel.node);
+            format!(
+                "message {message} of {group} was given to {} at {}",
+                ledger.client(channel),
+                ledger.clock(assignment.at)
+            ) + &format!(", but {node} never sent it")
         };
-        if let Some(later) = served.get(&key).filter(|later| ordered(gift, later)) {
-            let sentence = format!(
-                "{}, although it sent message {}, given to the same consumer later",
-                name(),
-                later.given.message
-            );
-            return Some(Witness { sentence, events: vec![gift.at, later.at] });
+        if let Some(later) = served.get(&key).filter(|later| ordered(assignment, later)) {
+            let explanation =
+                format!("{}, although it sent message {}, given to the same consumer later", name(), later.id.message);
+            return Some(Witness { explanation, events: vec![assignment.at, later.at] });
         }
-        let due = ledger.calm().due(ledger.time(gift.at).0, patience);
+        let due = ledger.fault_intervals().deadline(ledger.time(assignment.at).0, timeout);
         let until = ledger.history.events.get(until).map_or(ledger.end(), |event| event.at);
         let held = end.is_none_or(|end| ledger.time(end.at).0 > due);
         let deleted = || {
-            let ended = |fact: &&Fact<'_>| matches!(fact.what, Observation::QueueEnded { .. });
-            let ended = ledger.tape().queues[&given.group].facts.iter().rfind(ended);
-            ended.is_some_and(|fact| ledger.time(fact.at).0 <= due)
+            let ended = |effect: &&LogEffect<'_>| matches!(effect.observation, Observation::QueueEnded { .. });
+            let ended = ledger.applied_log().queues[&id.group].effects.iter().rfind(ended);
+            ended.is_some_and(|effect| ledger.time(effect.at).0 <= due)
         };
         if until.0 > due && held && !deleted() {
-            let sentence = format!("{}, and the channel stayed open for more than {}", name(), seconds(patience));
-            return Some(Witness { sentence, events: vec![gift.at] });
+            let explanation = format!("{}, and the channel stayed open for more than {}", name(), seconds(timeout));
+            return Some(Witness { explanation, events: vec![assignment.at] });
         }
     }
     None
 }
 
 /// The restart times of each node, in virtual nanoseconds.
-type Comebacks = BTreeMap<NodeId, Vec<u64>>;
+type RestartTimes = BTreeMap<NodeId, Vec<u64>>;
 
-fn comebacks(ledger: &Ledger<'_>) -> Comebacks {
+fn restart_times(ledger: &Ledger<'_>) -> RestartTimes {
     let mut down: BTreeSet<NodeId> = BTreeSet::new();
-    let mut comebacks = Comebacks::new();
-    for (_, event) in ledger.outside_events() {
+    let mut restarts = RestartTimes::new();
+    for (_, event) in ledger.external_events() {
         match event.kind {
             EventKind::NodeDown { node, .. } => drop(down.insert(node)),
-            EventKind::NodeUp { node } if down.remove(&node) => comebacks.entry(node).or_default().push(event.at.0),
+            EventKind::NodeUp { node } if down.remove(&node) => restarts.entry(node).or_default().push(event.at.0),
             _ => {}
         }
     }
-    comebacks
+    restarts
 }
 
 /// Finds a delivery that was sent but never received, although a later delivery on the channel was. TCP preserves
 /// order, so this must not happen.
-fn never_arrived(
+fn find_unreceived(
     ledger: &Ledger<'_>,
     channel: ChannelId,
-    paired: &Paired,
+    broker_channel: &BrokerChannel,
     received: &BTreeSet<u64>,
 ) -> Option<Witness> {
     let last = received.last()?;
-    let (tag, given) = paired.sent.range(..last).find(|(tag, _)| !received.contains(tag))?;
-    let arrived = ledger.sightings.iter().find(|seen| seen.channel == channel && seen.delivery.tag == *last)?;
-    let sentence = format!(
+    let (tag, id) = broker_channel.sent.range(..last).find(|(tag, _)| !received.contains(tag))?;
+    let arrived = ledger.receipts.iter().find(|seen| seen.channel == channel && seen.delivery.tag == *last)?;
+    let explanation = format!(
         "{} sent message {} of {} to {} with tag {tag}; it never arrived, although tag {last}, sent after it, did at {}",
-        paired.node,
-        given.message,
-        ledger.group(given.group),
+        broker_channel.node,
+        id.message,
+        ledger.group(id.group),
         ledger.client(channel),
         ledger.clock(arrived.received)
     );
-    Some(Witness { sentence, events: vec![arrived.received] })
+    Some(Witness { explanation, events: vec![arrived.received] })
 }

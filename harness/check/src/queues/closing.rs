@@ -17,21 +17,21 @@ use crate::{
     evidence::{
         ledger::{Ledger, Position},
         pairing,
-        pairing::Given,
+        pairing::AssignmentId,
         verdict::Witness,
     },
-    queues::settles::{End, Word},
+    queues::settles::{AssignmentEnd, ClientSettle},
 };
 
 /// Identifies a channel in a queue's log by group, node and channel number.
-type Key = (GroupId, NodeId, u64);
+type ChannelKey = (GroupId, NodeId, u64);
 
 /// Returns the number of acks sent before a clean connection close, and a witness for the first whose message was
 /// wrongly requeued.
-pub(crate) fn forgotten_acks(
+pub(crate) fn check_acks_before_close(
     ledger: &Ledger<'_>,
-    words: &BTreeMap<ChannelId, Vec<Word>>,
-    ends: &BTreeMap<Given, Option<End>>,
+    settles: &BTreeMap<ChannelId, Vec<ClientSettle>>,
+    ends: &BTreeMap<AssignmentId, Option<AssignmentEnd>>,
 ) -> (u64, Option<Witness>) {
     let closed: BTreeMap<ChannelId, Position> = ledger
         .history
@@ -46,37 +46,41 @@ pub(crate) fn forgotten_acks(
     if closed.is_empty() {
         return (0, None);
     }
-    let own_ends = own_ends(ledger);
+    let close_entries = channel_close_entries(ledger);
     let mut checked = 0;
-    for (&channel, paired) in pairing::pair(ledger).iter() {
-        let (Some(closed), Some(words)) = (closed.get(&channel), words.get(&channel)) else { continue };
-        let mut heard: BTreeMap<GroupId, LogIndex> = BTreeMap::new();
-        for word in words.iter().filter(|word| word.final_word && word.at < *closed) {
-            let Some(given) = paired.sent.get(&word.tag) else { continue };
+    for (&channel, broker_channel) in pairing::broker_channels(ledger).iter() {
+        let (Some(closed), Some(settles)) = (closed.get(&channel), settles.get(&channel)) else { continue };
+        let mut applied_at_close: BTreeMap<GroupId, LogIndex> = BTreeMap::new();
+        for settle in settles.iter().filter(|settle| settle.is_final && settle.at < *closed) {
+            let Some(assignment) = broker_channel.sent.get(&settle.tag) else { continue };
             checked += 1;
-            let Some(Some(end)) = ends.get(given).filter(|end| end.is_some_and(|end| !end.settled)) else { continue };
-            let own = own_ends.get(&(given.group, paired.node, paired.number));
-            let by_own_end = own.is_some_and(|(first, last)| (*first..=*last).contains(&end.place));
-            let mut unheard = || {
-                let applied = heard.entry(given.group);
-                let applied = *applied.or_insert_with(|| applied_before(ledger, paired.node, given.group, *closed));
-                !ledger.is_deleted(given.group)
-                    && !ledger.among_gaps(*closed)
-                    && entry_of(ledger, given.group, end).is_some_and(|index| applied < index)
+            let Some(Some(end)) = ends.get(assignment).filter(|end| end.is_some_and(|end| !end.settled)) else {
+                continue;
             };
-            if end.at > *closed || by_own_end || unheard() {
-                let sentence = format!(
+            let close_entry = close_entries.get(&(assignment.group, broker_channel.node, broker_channel.number));
+            let by_channel_close =
+                close_entry.is_some_and(|(first, last)| (*first..=*last).contains(&end.effect_index));
+            let mut not_yet_applied = || {
+                let applied = applied_at_close.entry(assignment.group);
+                let applied =
+                    *applied.or_insert_with(|| applied_before(ledger, broker_channel.node, assignment.group, *closed));
+                !ledger.is_deleted(assignment.group)
+                    && !ledger.in_pruned_prefix(*closed)
+                    && entry_of(ledger, assignment.group, end).is_some_and(|index| applied < index)
+            };
+            if end.at > *closed || by_channel_close || not_yet_applied() {
+                let explanation = format!(
                     "{} acked message {} of {} on channel {} at {} and then closed its connection cleanly at {}; but \
                      the message was requeued at {}",
                     ledger.client(channel),
-                    given.message,
-                    ledger.group(given.group),
+                    assignment.message,
+                    ledger.group(assignment.group),
                     channel.0,
-                    ledger.clock(word.at),
+                    ledger.clock(settle.at),
                     ledger.clock(*closed),
                     ledger.clock(end.at)
                 );
-                return (checked, Some(Witness { sentence, events: vec![word.at, *closed, end.at] }));
+                return (checked, Some(Witness { explanation, events: vec![settle.at, *closed, end.at] }));
             }
         }
     }
@@ -84,10 +88,12 @@ pub(crate) fn forgotten_acks(
 }
 
 /// Returns the index of the log entry that ended an assignment.
-fn entry_of(ledger: &Ledger<'_>, group: GroupId, end: &End) -> Option<LogIndex> {
-    ledger.tape().queues.get(&group)?.facts[end.place..].iter().find_map(|fact| match *fact.what {
-        Observation::Applied { index, .. } => Some(index),
-        _ => None,
+fn entry_of(ledger: &Ledger<'_>, group: GroupId, end: &AssignmentEnd) -> Option<LogIndex> {
+    ledger.applied_log().queues.get(&group)?.effects[end.effect_index..].iter().find_map(|effect| {
+        match *effect.observation {
+            Observation::Applied { index, .. } => Some(index),
+            _ => None,
+        }
     })
 }
 
@@ -107,14 +113,14 @@ fn applied_before(ledger: &Ledger<'_>, node: NodeId, queue: GroupId, at: Positio
 
 /// Returns, for each channel, the range of effects of the log entry that detached it. Includes only entries after which
 /// the node still had consumers, which shows that the node was not declared lost.
-fn own_ends(ledger: &Ledger<'_>) -> BTreeMap<Key, (usize, usize)> {
-    let mut own = BTreeMap::new();
-    for (&group, tape) in &ledger.tape().queues {
+fn channel_close_entries(ledger: &Ledger<'_>) -> BTreeMap<ChannelKey, (usize, usize)> {
+    let mut close_entry = BTreeMap::new();
+    for (&group, log) in &ledger.applied_log().queues {
         let mut attached: BTreeMap<NodeId, BTreeSet<(u64, u64)>> = BTreeMap::new();
         let mut detached: BTreeSet<(NodeId, u64)> = BTreeSet::new();
         let mut first = 0;
-        for (place, fact) in tape.facts.iter().enumerate() {
-            match *fact.what {
+        for (place, effect) in log.effects.iter().enumerate() {
+            match *effect.observation {
                 Observation::ConsumerAttached { owner, channel, consumer, .. } => {
                     attached.entry(owner).or_default().insert((channel, consumer));
                 }
@@ -125,7 +131,7 @@ fn own_ends(ledger: &Ledger<'_>) -> BTreeMap<Key, (usize, usize)> {
                 Observation::Applied { .. } => {
                     for (owner, channel) in std::mem::take(&mut detached) {
                         if attached.get(&owner).is_some_and(|left| !left.is_empty()) {
-                            own.insert((group, owner, channel), (first, place));
+                            close_entry.insert((group, owner, channel), (first, place));
                         }
                     }
                     first = place + 1;
@@ -134,5 +140,5 @@ fn own_ends(ledger: &Ledger<'_>) -> BTreeMap<Key, (usize, usize)> {
             }
         }
     }
-    own
+    close_entry
 }

@@ -17,32 +17,32 @@ use crate::{
         ledger::{Attempt, Drain, Ledger, Position},
         verdict::{Judgement, Witness},
     },
-    queues::refusals::refused_in_vain,
+    queues::nacks::find_unexplained_nack,
 };
 
 const UNIT: &str = "publishes";
 
 /// How long the outcome of a publish may lag behind the confirm of a later publish, in virtual nanoseconds. This is
 /// generous, because queues and channels both preserve order.
-const OVERTAKEN_NS: u64 = 1_000_000_000;
+const OUTCOME_LAG_MAX_NS: u64 = 1_000_000_000;
 
 pub(crate) fn confirm_protocol(ledger: &Ledger<'_>) -> Judgement {
     let checked = ledger.attempts.len() as u64;
-    let witness = outcomes(ledger)
-        .or_else(|| returned(ledger))
-        .or_else(|| unroutable(ledger))
-        .or_else(|| misrouted(ledger))
-        .or_else(|| passed_over(ledger))
-        .or_else(|| refused_in_vain(ledger));
-    Judgement::unless(checked, UNIT, witness)
+    let witness = find_unexpected_outcome(ledger)
+        .or_else(|| find_returned_and_delivered(ledger))
+        .or_else(|| find_return_after_confirm(ledger))
+        .or_else(|| find_return_despite_route(ledger))
+        .or_else(|| find_skipped_publish(ledger))
+        .or_else(|| find_unexplained_nack(ledger));
+    Judgement::from_witness(checked, UNIT, witness)
 }
 
 /// Finds a second outcome for one publish, or an outcome without an earlier publish.
-fn outcomes(ledger: &Ledger<'_>) -> Option<Witness> {
+fn find_unexpected_outcome(ledger: &Ledger<'_>) -> Option<Witness> {
     let mut open = BTreeMap::new();
     let mut answered = BTreeMap::new();
-    for (at, event) in ledger.outside_events() {
-        let (sentence, events) = match &event.kind {
+    for (at, event) in ledger.external_events() {
+        let (explanation, events) = match &event.kind {
             EventKind::Publish { message, .. } => {
                 open.insert(*message, at);
                 continue;
@@ -73,53 +73,53 @@ fn outcomes(ledger: &Ledger<'_>) -> Option<Witness> {
                     Stray::Return { message: Some(message) } => format!("{} back", ledger.message(*message)),
                     Stray::Return { message: None } => "a message back".to_owned(),
                 };
-                let sentence = format!(
+                let explanation = format!(
                     "{} received {what} on channel {} at {}, where it had no such publish pending",
                     ledger.client(*channel),
                     channel.0,
                     ledger.clock(at)
                 );
-                (sentence, vec![at])
+                (explanation, vec![at])
             }
             _ => continue,
         };
-        return Some(Witness { sentence, events });
+        return Some(Witness { explanation, events });
     }
     None
 }
 
 /// Finds a message returned as unroutable although its queue had accepted an earlier message from the same channel. The
 /// earlier confirm proves that the node knows the queue, unless it may have been deleted or unbound since.
-fn unroutable(ledger: &Ledger<'_>) -> Option<Witness> {
-    let mut took: BTreeMap<_, (&Attempt, Position)> = BTreeMap::new();
+fn find_return_after_confirm(ledger: &Ledger<'_>) -> Option<Witness> {
+    let mut accepted: BTreeMap<_, (&Attempt, Position)> = BTreeMap::new();
     for attempt in &ledger.attempts {
         let key = (attempt.channel, attempt.queue);
         match attempt.outcome {
-            Some((PublishOutcome::Confirmed, at)) if was_put(attempt) => {
+            Some((PublishOutcome::Confirmed, at)) if confirm_proves_enqueue(attempt) => {
                 // If the topology changes, use the latest confirm, which leaves the shortest window for a change.
-                match took.entry(key) {
+                match accepted.entry(key) {
                     Entry::Vacant(entry) => drop(entry.insert((attempt, at))),
                     Entry::Occupied(mut entry) if ledger.topology.has_changes() => drop(entry.insert((attempt, at))),
                     Entry::Occupied(_) => {}
                 }
             }
             Some((PublishOutcome::Returned, at)) => {
-                let Some((before, confirmed)) = took.get(&key).filter(|(_, at)| *at < attempt.published) else {
+                let Some((before, confirmed)) = accepted.get(&key).filter(|(_, at)| *at < attempt.published) else {
                     continue;
                 };
-                if !ledger.topology.has_way(attempt, *confirmed, at) {
+                if !ledger.topology.has_route(attempt, *confirmed, at) {
                     continue;
                 }
-                let sentence = format!(
-                    "{} was returned as unroutable at {}, but its queue, {}, had accepted {} on the same channel before, \
-                     at {}",
+                let explanation = format!(
+                    "{} was returned as unroutable at {}, but its queue, {}, had accepted {} on the same channel \
+                     before, at {}",
                     ledger.message(attempt.id),
                     ledger.clock(at),
                     ledger.queue(attempt.queue),
                     ledger.message(before.id),
                     ledger.clock(*confirmed)
                 );
-                return Some(Witness { sentence, events: vec![*confirmed, attempt.published, at] });
+                return Some(Witness { explanation, events: vec![*confirmed, attempt.published, at] });
             }
             _ => {}
         }
@@ -129,7 +129,7 @@ fn unroutable(ledger: &Ledger<'_>) -> Option<Witness> {
 
 /// Finds a message that was returned although its queue and any required binding existed throughout. This also covers
 /// queues that never accepted a message.
-fn misrouted(ledger: &Ledger<'_>) -> Option<Witness> {
+fn find_return_despite_route(ledger: &Ledger<'_>) -> Option<Witness> {
     if !ledger.topology.has_changes() {
         return None;
     }
@@ -140,12 +140,12 @@ fn misrouted(ledger: &Ledger<'_>) -> Option<Witness> {
         EventKind::FaultBegan { .. } | EventKind::NodeDown { .. } => ledger.groups.is_empty(),
         _ => false,
     });
-    ledger.attempts.iter().filter(|attempt| !attempt.letter).find_map(|attempt| {
+    ledger.attempts.iter().filter(|attempt| !attempt.via_dead_letter).find_map(|attempt| {
         let Some((PublishOutcome::Returned, at)) = attempt.outcome else { return None };
         // RabbitMQ's delayed exchange sends `basic.return` for messages that it delays.
-        let is_owed = attempt.delay.is_none() && end.is_none_or(|end| at < end);
-        (is_owed && ledger.topology.has_way(attempt, attempt.published, at)).then(|| Witness {
-            sentence: format!(
+        let must_route = attempt.delay.is_none() && end.is_none_or(|end| at < end);
+        (must_route && ledger.topology.has_route(attempt, attempt.published, at)).then(|| Witness {
+            explanation: format!(
                 "{} was returned as unroutable at {}, although its route to {} was declared and had not been removed",
                 ledger.message(attempt.id),
                 ledger.clock(at),
@@ -157,30 +157,30 @@ fn misrouted(ledger: &Ledger<'_>) -> Option<Witness> {
 }
 
 /// Finds a message that was both returned and delivered.
-fn returned(ledger: &Ledger<'_>) -> Option<Witness> {
+fn find_returned_and_delivered(ledger: &Ledger<'_>) -> Option<Witness> {
     ledger.attempts.iter().find_map(|attempt| {
         let Some((PublishOutcome::Returned, returned)) = attempt.outcome else { return None };
-        let seen = ledger.sightings_of(attempt).next()?;
-        let sentence = format!(
+        let seen = ledger.receipts_of(attempt).next()?;
+        let explanation = format!(
             "{} was returned as unroutable at {}, but {} received it at {}",
             ledger.message(attempt.id),
             ledger.clock(returned),
             ledger.client(seen.channel),
             ledger.clock(seen.received)
         );
-        Some(Witness { sentence, events: vec![attempt.published, returned, seen.received] })
+        Some(Witness { explanation, events: vec![attempt.published, returned, seen.received] })
     })
 }
 
 /// Finds a publish that got no outcome although a later publish on the same channel to the same queue was confirmed.
-fn passed_over(ledger: &Ledger<'_>) -> Option<Witness> {
+fn find_skipped_publish(ledger: &Ledger<'_>) -> Option<Witness> {
     // The earliest confirm of a later publish, by channel and queue; attempts are walked backwards.
     let mut overtaking: BTreeMap<_, (&Attempt, Position)> = BTreeMap::new();
     let mut found: Option<(&Attempt, &Attempt, Position)> = None;
     for attempt in ledger.attempts.iter().rev() {
         let key = (attempt.channel, attempt.queue);
         match attempt.outcome {
-            Some((PublishOutcome::Confirmed, at)) if was_put(attempt) => {
+            Some((PublishOutcome::Confirmed, at)) if confirm_proves_enqueue(attempt) => {
                 let earliest = overtaking.entry(key).or_insert((attempt, at));
                 if at < earliest.1 {
                     *earliest = (attempt, at);
@@ -188,8 +188,8 @@ fn passed_over(ledger: &Ledger<'_>) -> Option<Witness> {
             }
             Some((PublishOutcome::Unknown, _)) | None => {
                 if let Some(&(later, confirmed)) = overtaking.get(&key)
-                    && ledger.topology.goes_as_far(attempt, confirmed)
-                    && waited_until(ledger, attempt) > ledger.time(confirmed).0.saturating_add(OVERTAKEN_NS)
+                    && ledger.topology.reaches_same_queues(attempt, confirmed)
+                    && waited_until(ledger, attempt) > ledger.time(confirmed).0.saturating_add(OUTCOME_LAG_MAX_NS)
                 {
                     found = Some((attempt, later, confirmed));
                 }
@@ -198,7 +198,7 @@ fn passed_over(ledger: &Ledger<'_>) -> Option<Witness> {
         }
     }
     let (attempt, later, confirmed) = found?;
-    let sentence = format!(
+    let explanation = format!(
         "{} was published at {} and never had an outcome; {}, published later on the same channel, was confirmed at {}",
         ledger.message(attempt.id),
         ledger.clock(attempt.published),
@@ -207,12 +207,12 @@ fn passed_over(ledger: &Ledger<'_>) -> Option<Witness> {
     );
     let gave_up = attempt.outcome.map(|(_, at)| at);
     let events = [attempt.published, later.published, confirmed].into_iter().chain(gave_up).collect();
-    Some(Witness { sentence, events })
+    Some(Witness { explanation, events })
 }
 
 /// Returns whether a confirm proves that the message was enqueued, rather than dropped as unroutable.
-fn was_put(attempt: &Attempt) -> bool {
-    !attempt.letter && (attempt.mandatory && attempt.alone || !attempt.sightings.is_empty())
+fn confirm_proves_enqueue(attempt: &Attempt) -> bool {
+    !attempt.via_dead_letter && (attempt.mandatory && attempt.single_target || !attempt.receipts.is_empty())
 }
 
 /// Returns the time until which the publisher could have received an outcome, in virtual nanoseconds.

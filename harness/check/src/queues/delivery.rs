@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{Allowed, ClientId, PublishOutcome, QueueId};
+use ferret_history::{ClientId, PublishOutcome, QueueId, ToleratedCounts};
 
 use crate::evidence::{
-    ledger::{Ledger, Sighting},
+    ledger::{Ledger, Receipt},
     verdict::{Judgement, Witness, seconds},
 };
 
@@ -13,11 +13,11 @@ use crate::evidence::{
 /// publishes with an unknown outcome, are allowed and counted in the remark.
 pub(crate) fn no_phantom(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "deliveries";
-    let checked = ledger.sightings.len() as u64;
-    if let Some(witness) = ledger.sightings.iter().find_map(|sighting| phantom(ledger, sighting)) {
+    let checked = ledger.receipts.len() as u64;
+    if let Some(witness) = ledger.receipts.iter().find_map(|receipt| find_phantom(ledger, receipt)) {
         return Judgement::violated(checked, UNIT, witness);
     }
-    let (here, before) = (not_confirmed(ledger), ledger.history.forgotten.allowed);
+    let (here, before) = (count_unconfirmed_deliveries(ledger), ledger.history.forgotten.allowed);
     let (refused, unknown) = (here.refused + before.refused, here.unknown + before.unknown);
     let remark = (refused + unknown > 0).then(|| {
         format!("{unknown} deliveries of publishes with an unknown outcome, {refused} of refused ones: allowed")
@@ -26,10 +26,10 @@ pub(crate) fn no_phantom(ledger: &Ledger<'_>) -> Judgement {
 }
 
 /// Counts the deliveries of messages whose publish was refused or had an unknown outcome.
-pub(crate) fn not_confirmed(ledger: &Ledger<'_>) -> Allowed {
-    let mut allowed = Allowed::default();
-    for sighting in &ledger.sightings {
-        match sighting.attempt.and_then(|index| ledger.attempts[index as usize].outcome) {
+pub(crate) fn count_unconfirmed_deliveries(ledger: &Ledger<'_>) -> ToleratedCounts {
+    let mut allowed = ToleratedCounts::default();
+    for receipt in &ledger.receipts {
+        match receipt.attempt.and_then(|index| ledger.attempts[index as usize].outcome) {
             Some((PublishOutcome::Nacked | PublishOutcome::Returned, _)) => allowed.refused += 1,
             Some((PublishOutcome::Unknown, _)) => allowed.unknown += 1,
             _ => {}
@@ -38,35 +38,36 @@ pub(crate) fn not_confirmed(ledger: &Ledger<'_>) -> Allowed {
     allowed
 }
 
-fn phantom(ledger: &Ledger<'_>, sighting: &Sighting) -> Option<Witness> {
-    let who = ledger.client(sighting.channel);
-    let queue = ledger.queue(sighting.queue);
-    let when = ledger.clock(sighting.received);
-    let Some(id) = sighting.delivery.message else {
-        let sentence = format!(
-            "{who} received a message from {queue} at {when} that was never published with this body and these properties"
+fn find_phantom(ledger: &Ledger<'_>, receipt: &Receipt) -> Option<Witness> {
+    let who = ledger.client(receipt.channel);
+    let queue = ledger.queue(receipt.queue);
+    let when = ledger.clock(receipt.received);
+    let Some(id) = receipt.delivery.message else {
+        let explanation = format!(
+            "{who} received a message from {queue} at {when} that was never published with this body and these \
+             properties"
         );
-        return Some(Witness { sentence, events: vec![sighting.received] });
+        return Some(Witness { explanation, events: vec![receipt.received] });
     };
     let name = ledger.message(id);
-    let Some(index) = sighting.attempt else {
-        let sentence = format!("{who} received {name} from {queue} at {when}, which was never published");
+    let Some(index) = receipt.attempt else {
+        let explanation = format!("{who} received {name} from {queue} at {when}, which was never published");
         return (!ledger.history.forgotten.has_message(id))
-            .then(|| Witness { sentence, events: vec![sighting.received] });
+            .then(|| Witness { explanation, events: vec![receipt.received] });
     };
     let attempt = &ledger.attempts[index as usize];
     let published = ledger.clock(attempt.published);
-    let sentence = if attempt.queue != sighting.queue {
+    let explanation = if attempt.queue != receipt.queue {
         format!(
             "{name} was published to {} at {published}, but {who} received it from {queue} at {when}",
             ledger.queue(attempt.queue)
         )
-    } else if attempt.published > sighting.received {
+    } else if attempt.published > receipt.received {
         format!("{who} received {name} at {when}, before it was published at {published}")
     } else {
         return None;
     };
-    Some(Witness { sentence, events: vec![attempt.published, sighting.received] })
+    Some(Witness { explanation, events: vec![attempt.published, receipt.received] })
 }
 
 /// Checks that a message delivered again from the same queue has the `redelivered` flag.
@@ -77,58 +78,64 @@ fn phantom(ledger: &Ledger<'_>, sighting: &Sighting) -> Option<Witness> {
 pub(crate) fn no_fresh_duplicate(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "messages seen";
     let mut checked = 0;
-    for attempt in ledger.attempts.iter().filter(|attempt| !attempt.sightings.is_empty()) {
+    for attempt in ledger.attempts.iter().filter(|attempt| !attempt.receipts.is_empty()) {
         checked += 1;
-        if attempt.sightings.len() < 2 {
+        if attempt.receipts.len() < 2 {
             continue;
         }
-        let mut seen: BTreeMap<QueueId, (Option<&Sighting>, &Sighting)> = BTreeMap::new();
-        let mut on_channel: BTreeMap<_, &Sighting> = BTreeMap::new();
-        for sighting in ledger.sightings_of(attempt).filter(|sighting| sighting.direct()) {
-            let before = seen.get(&sighting.queue);
-            if sighting.fresh() {
+        let mut seen: BTreeMap<QueueId, (Option<&Receipt>, &Receipt)> = BTreeMap::new();
+        let mut on_channel: BTreeMap<_, &Receipt> = BTreeMap::new();
+        for receipt in ledger.receipts_of(attempt).filter(|receipt| receipt.is_direct()) {
+            let before = seen.get(&receipt.queue);
+            if receipt.is_fresh() {
                 let earlier = before
                     .and_then(|(fresh, first)| {
-                        fresh.or_else(|| (first.received < sighting.dispatched_after).then_some(*first))
+                        fresh.or_else(|| (first.received < receipt.dispatched_after).then_some(*first))
                     })
-                    .or_else(|| on_channel.get(&(sighting.channel, sighting.queue)).copied());
+                    .or_else(|| on_channel.get(&(receipt.channel, receipt.queue)).copied());
                 if let Some(earlier) = earlier {
-                    let sentence = format!(
+                    let explanation = format!(
                         "{} was delivered to {} at {} and again to {} at {}, not flagged as redelivered",
                         ledger.message(attempt.id),
                         ledger.client(earlier.channel),
                         ledger.clock(earlier.received),
-                        ledger.client(sighting.channel),
-                        ledger.clock(sighting.received)
+                        ledger.client(receipt.channel),
+                        ledger.clock(receipt.received)
                     );
-                    let events = vec![attempt.published, earlier.received, sighting.received];
-                    return Judgement::violated(checked, UNIT, Witness { sentence, events });
+                    let events = vec![attempt.published, earlier.received, receipt.received];
+                    return Judgement::violated(checked, UNIT, Witness { explanation, events });
                 }
             }
-            let entry = seen.entry(sighting.queue).or_insert((None, sighting));
-            if sighting.fresh() {
-                entry.0.get_or_insert(sighting);
+            let entry = seen.entry(receipt.queue).or_insert((None, receipt));
+            if receipt.is_fresh() {
+                entry.0.get_or_insert(receipt);
             }
-            on_channel.entry((sighting.channel, sighting.queue)).or_insert(sighting);
+            on_channel.entry((receipt.channel, receipt.queue)).or_insert(receipt);
         }
     }
-    Judgement::unless(checked, UNIT, ledger.sightings.iter().find_map(|sighting| fresh_long_after(ledger, sighting)))
+    Judgement::from_witness(
+        checked,
+        UNIT,
+        ledger.receipts.iter().find_map(|receipt| find_duplicate_of_pruned(ledger, receipt)),
+    )
 }
 
 /// Returns a witness if a pruned message is delivered without the `redelivered` flag. A message is pruned from the
 /// history only after it has been delivered.
-fn fresh_long_after(ledger: &Ledger<'_>, sighting: &Sighting) -> Option<Witness> {
+fn find_duplicate_of_pruned(ledger: &Ledger<'_>, receipt: &Receipt) -> Option<Witness> {
     let forgotten = &ledger.history.forgotten;
-    let id =
-        sighting.delivery.message.filter(|id| sighting.fresh() && sighting.direct() && forgotten.has_message(*id))?;
-    let sentence = format!(
+    let id = receipt
+        .delivery
+        .message
+        .filter(|id| receipt.is_fresh() && receipt.is_direct() && forgotten.has_message(*id))?;
+    let explanation = format!(
         "{} was delivered and settled before {}, and delivered again to {} at {}, not flagged as redelivered",
         ledger.message(id),
         seconds(forgotten.until.0),
-        ledger.client(sighting.channel),
-        ledger.clock(sighting.received)
+        ledger.client(receipt.channel),
+        ledger.clock(receipt.received)
     );
-    Some(Witness { sentence, events: vec![sighting.received] })
+    Some(Witness { explanation, events: vec![receipt.received] })
 }
 
 /// Checks that a queue holds no more copies of a sequence number than there were attempts to publish it.
@@ -144,27 +151,27 @@ pub(crate) fn attempts_bound(ledger: &Ledger<'_>) -> Judgement {
     }
     const UNIT: &str = "sequences";
     let mut counts: BTreeMap<(ClientId, u64, QueueId), Count> = BTreeMap::new();
-    for attempt in ledger.attempts.iter().filter(|attempt| !attempt.letter) {
+    for attempt in ledger.attempts.iter().filter(|attempt| !attempt.via_dead_letter) {
         let count = counts.entry((attempt.id.publisher, attempt.id.sequence, attempt.queue)).or_default();
         count.attempts += 1;
         count.events.push(attempt.published);
         let here =
-            || ledger.sightings_of(attempt).filter(|sighting| sighting.queue == attempt.queue && sighting.direct());
-        let fresh = here().filter(|sighting| sighting.fresh()).count() as u64;
+            || ledger.receipts_of(attempt).filter(|receipt| receipt.queue == attempt.queue && receipt.is_direct());
+        let fresh = here().filter(|receipt| receipt.is_fresh()).count() as u64;
         if here().next().is_some() {
             count.entries += fresh.max(1);
-            count.events.extend(here().filter(|sighting| sighting.fresh()).map(|sighting| sighting.received));
+            count.events.extend(here().filter(|receipt| receipt.is_fresh()).map(|receipt| receipt.received));
         }
     }
-    let mut strangers: Vec<_> = ledger
-        .sightings
+    let mut unpublished: Vec<_> = ledger
+        .receipts
         .iter()
-        .filter(|sighting| sighting.attempt.is_none())
-        .filter_map(|sighting| Some((sighting.delivery.message?, sighting.queue, sighting.received)))
+        .filter(|receipt| receipt.attempt.is_none())
+        .filter_map(|receipt| Some((receipt.delivery.message?, receipt.queue, receipt.received)))
         .collect();
-    strangers.sort_unstable();
-    strangers.dedup_by_key(|(id, queue, _)| (*id, *queue));
-    for (id, queue, received) in strangers {
+    unpublished.sort_unstable();
+    unpublished.dedup_by_key(|(id, queue, _)| (*id, *queue));
+    for (id, queue, received) in unpublished {
         if let Some(count) = counts.get_mut(&(id.publisher, id.sequence, queue)) {
             count.entries += 1;
             count.events.push(received);
@@ -173,14 +180,14 @@ pub(crate) fn attempts_bound(ledger: &Ledger<'_>) -> Judgement {
     let checked = counts.len() as u64;
     let witness = counts.into_iter().find(|(_, count)| count.entries > count.attempts).map(|(key, count)| {
         let publisher = ledger.history.clients.get(key.0.0 as usize).map_or("?", String::as_str);
-        let sentence = format!(
+        let explanation = format!(
             "{publisher}/{} was published {} times to {}, but at least {} copies of it were in the queue",
             key.1,
             count.attempts,
             ledger.queue(key.2),
             count.entries
         );
-        Witness { sentence, events: count.events }
+        Witness { explanation, events: count.events }
     });
-    Judgement::unless(checked, UNIT, witness)
+    Judgement::from_witness(checked, UNIT, witness)
 }

@@ -14,21 +14,21 @@ use warren_platform::{NodeId, Observation};
 
 use crate::evidence::{
     ledger::{Drain, Ledger, Position},
-    verdict::down,
+    verdict::describe_exit,
 };
 
 /// Evidence that the final drain found every queue empty.
-pub(crate) struct Emptied {
+pub(crate) struct DrainProof {
     pub(crate) at: Position,
     /// Describes the nodes that the drain could not use, and why they are down.
-    pub(crate) without: Option<String>,
+    pub(crate) skipped_nodes: Option<String>,
 }
 
 /// Returns the point at which the drain had found every queue empty through every node that can run, or the reason why
 /// it did not.
-pub(crate) fn emptied(ledger: &Ledger<'_>) -> Result<Emptied, String> {
+pub(crate) fn drain_proof(ledger: &Ledger<'_>) -> Result<DrainProof, String> {
     let reason = match &ledger.drain {
-        Drain::Complete(at) => return Ok(Emptied { at: *at, without: None }),
+        Drain::Complete(at) => return Ok(DrainProof { at: *at, skipped_nodes: None }),
         Drain::Failed(reason) => format!("the final drain failed: {reason}"),
     };
     let running = ledger.running();
@@ -37,12 +37,13 @@ pub(crate) fn emptied(ledger: &Ledger<'_>) -> Result<Emptied, String> {
         return Err(reason);
     }
     let (up, down): (BTreeSet<NodeId>, BTreeSet<NodeId>) = (up.into_keys().collect(), down.into_keys().collect());
-    let told = told(ledger, &down);
-    let bereft = ledger.majority_of_voters_among(|node, group| down.contains(&node) || ledger.lacks(node, group));
-    let majority = up.len() > down.len() && bereft.is_none();
+    let description = describe_down_nodes(ledger, &down);
+    let without_quorum =
+        ledger.group_without_quorum(|node, group| down.contains(&node) || ledger.is_missing_data(node, group));
+    let majority = up.len() > down.len() && without_quorum.is_none();
     match found_empty(ledger, &up).filter(|_| majority) {
-        Some(at) => Ok(Emptied { at, without: Some(told) }),
-        None => Err(format!("{reason}; {told}")),
+        Some(at) => Ok(DrainProof { at, skipped_nodes: Some(description) }),
+        None => Err(format!("{reason}; {description}")),
     }
 }
 
@@ -57,25 +58,26 @@ fn found_empty(ledger: &Ledger<'_>, nodes: &BTreeSet<NodeId>) -> Option<Position
     }
     let queues = (0..).map(QueueId).take(ledger.history.queues.len());
     let answers = queues.flat_map(|queue| nodes.iter().map(move |node| (queue, *node)));
-    let empty: Option<Vec<Position>> = answers.map(|asked| last.get(&asked).copied().flatten()).collect();
+    let empty: Option<Vec<Position>> = answers.map(|key| last.get(&key).copied().flatten()).collect();
     empty?.into_iter().max()
 }
 
 /// Explains why each of `nodes` is down at the end, and how a scenario can avoid that.
-fn told(ledger: &Ledger<'_>, nodes: &BTreeSet<NodeId>) -> String {
-    let why = |node: &NodeId| {
+fn describe_down_nodes(ledger: &Ledger<'_>, nodes: &BTreeSet<NodeId>) -> String {
+    let describe = |node: &NodeId| {
         let mut text = format!("{node} is down at the end");
         if let Some(crash) = ledger.crashes.iter().rfind(|crash| crash.node == *node) {
-            let _ = write!(text, ": it {} at {}", down(crash.how), ledger.clock(crash.at));
+            let _ = write!(text, ": it {} at {}", describe_exit(crash.how), ledger.clock(crash.at));
             let fatal = ledger.observations().take_while(|(at, ..)| *at < crash.at).filter(|(_, of, _)| of == node);
             if let Some(Observation::Fatal { reason }) = fatal.last().map(|(.., observation)| observation) {
                 let _ = write!(text, " ({reason})");
             }
         }
         if ledger.wiped.contains(node) {
-            text += ", after it had lost fsynced data, and the heal did not restart it; add a `wipe` step to give it an empty disk, as an operator would";
+            text += ", after it had lost fsynced data, and the heal did not restart it; add a `wipe` step to give \
+                     it an empty disk, as an operator would";
         }
         text
     };
-    nodes.iter().map(why).collect::<Vec<_>>().join("; ")
+    nodes.iter().map(describe).collect::<Vec<_>>().join("; ")
 }

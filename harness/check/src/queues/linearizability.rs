@@ -16,8 +16,8 @@ use ferret_history::QueueId;
 
 use crate::{
     evidence::{
-        ledger::{Attempt, Ledger, Position, Sighting},
-        topology::put_for_certain,
+        ledger::{Attempt, Ledger, Position, Receipt},
+        topology::definitely_enqueued,
         verdict::{Judgement, Witness},
     },
     fifo,
@@ -48,7 +48,7 @@ pub(crate) fn queue_linearizable(ledger: &Ledger<'_>) -> Judgement {
         }
         checked += partition.intervals.len() as u64;
         if let fifo::Verdict::Violated(pattern) = fifo::check(&partition.intervals) {
-            return Judgement::violated(checked, UNIT, tell(ledger, &partition, &pattern));
+            return Judgement::violated(checked, UNIT, build_witness(ledger, &partition, &pattern));
         }
     }
     Judgement::holds(checked, UNIT)
@@ -58,14 +58,14 @@ struct Partition<'l> {
     queue: QueueId,
     /// The position from which messages may have left the queue without a client receiving them. `None` if that is
     /// impossible.
-    blind_from: Option<Position>,
+    unobserved_removals_from: Option<Position>,
     attempts: Vec<&'l Attempt>,
     intervals: Vec<Interval>,
 }
 
 /// Returns the position from which messages may have left `queue` without a client receiving them, or `None` if that is
 /// impossible.
-pub fn blind_from(ledger: &Ledger<'_>, queue: QueueId) -> Option<Position> {
+pub fn unobserved_removals_from(ledger: &Ledger<'_>, queue: QueueId) -> Option<Position> {
     if ledger.rules(queue).drop_unseen() {
         return Some(0);
     }
@@ -80,8 +80,13 @@ fn partition<'a, 'l>(
     queue: QueueId,
 ) -> &'a mut Partition<'l> {
     let index = partitions.iter().position(|partition| partition.queue == queue).unwrap_or_else(|| {
-        let blind_from = blind_from(ledger, queue);
-        partitions.push(Partition { queue, blind_from, attempts: Vec::new(), intervals: Vec::new() });
+        let blind_from = unobserved_removals_from(ledger, queue);
+        partitions.push(Partition {
+            queue,
+            unobserved_removals_from: blind_from,
+            attempts: Vec::new(),
+            intervals: Vec::new(),
+        });
         partitions.len() - 1
     });
     &mut partitions[index]
@@ -91,30 +96,30 @@ impl Partition<'_> {
     fn add(&mut self, value: u64, attempt: &Attempt, ledger: &Ledger<'_>) {
         // Skip dead letters, which can be enqueued at any time and more than once.
         let here =
-            || ledger.sightings_of(attempt).filter(|sighting| sighting.queue == attempt.queue && sighting.direct());
-        let first: Option<&Sighting> = here().next();
+            || ledger.receipts_of(attempt).filter(|receipt| receipt.queue == attempt.queue && receipt.is_direct());
+        let first: Option<&Receipt> = here().next();
         let confirmed = attempt.confirmed();
-        let Some(proven) = confirmed.into_iter().chain(first.map(|sighting| sighting.received)).min() else { return };
-        if first.is_none() && !put_for_certain(ledger, attempt, proven) {
+        let Some(proven) = confirmed.into_iter().chain(first.map(|receipt| receipt.received)).min() else { return };
+        if first.is_none() && !definitely_enqueued(ledger, attempt, proven) {
             return;
         }
         // Skip an undelivered message with a TTL. It may have expired immediately, or may still be waiting behind other
         // messages.
-        if first.is_none() && attempt.ttl.is_some() && self.blind_from.is_none() {
+        if first.is_none() && attempt.ttl.is_some() && self.unobserved_removals_from.is_none() {
             return;
         }
         let published = attempt.published;
         self.push(published, proven, Operation::Add(value));
         match first {
             Some(first) => {
-                let declined = attempt.sightings.iter().any(|index| ledger.declined().contains_key(&(*index as usize)));
-                let fresh = here().find(|sighting| sighting.fresh()).filter(|_| !declined);
-                let from = fresh.map_or(published, |sighting| sighting.dispatched_after);
+                let declined = attempt.receipts.iter().any(|index| ledger.declined().contains_key(&(*index as usize)));
+                let fresh = here().find(|receipt| receipt.is_fresh()).filter(|_| !declined);
+                let from = fresh.map_or(published, |receipt| receipt.dispatched_after);
                 self.push(from.min(first.received), first.received, Operation::Remove(value));
             }
             None => {
-                if let Some(blind) = attempt.ttl.map(|_| published).or(self.blind_from) {
-                    self.push(published.max(blind), Position::MAX, Operation::Remove(value));
+                if let Some(unobserved_from) = attempt.ttl.map(|_| published).or(self.unobserved_removals_from) {
+                    self.push(published.max(unobserved_from), Position::MAX, Operation::Remove(value));
                 }
             }
         }
@@ -125,7 +130,7 @@ impl Partition<'_> {
     }
 }
 
-fn tell(ledger: &Ledger<'_>, partition: &Partition<'_>, pattern: &Pattern) -> Witness {
+fn build_witness(ledger: &Ledger<'_>, partition: &Partition<'_>, pattern: &Pattern) -> Witness {
     let queue = ledger.queue(partition.queue);
     let mut events = Vec::new();
     // The bounds of an interval are event positions, except for `Position::MAX`, which means "never".
@@ -142,7 +147,7 @@ fn tell(ledger: &Ledger<'_>, partition: &Partition<'_>, pattern: &Pattern) -> Wi
             .map_or("a message".to_owned(), |index| ledger.message(ledger.attempts[index].id))
     };
     let clock = |at: u64| ledger.clock(at as Position);
-    let sentence = match *pattern {
+    let explanation = match *pattern {
         Pattern::Overtaken { earlier_add, earlier_remove, later_add, later_remove } => {
             let (earlier, later, taken) = (span(earlier_add), span(later_add), span(later_remove));
             let then = match earlier_remove.map(&mut span) {
@@ -185,7 +190,7 @@ fn tell(ledger: &Ledger<'_>, partition: &Partition<'_>, pattern: &Pattern) -> Wi
         }
         Pattern::NeverAdded { remove } => format!("{} was never in {queue}", name(span(remove))),
     };
-    Witness { sentence, events }
+    Witness { explanation, events }
 }
 
 impl Partition<'_> {

@@ -17,11 +17,11 @@ use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
     evidence::{
+        applied_log::QueueLog,
         ledger::{Ledger, Position},
-        tape::QueueTape,
         verdict::{Judgement, Witness, seconds},
     },
-    queues::prefetch::take,
+    queues::prefetch::take_settled,
     raft::logs::Entry,
 };
 
@@ -30,14 +30,14 @@ const UNIT: &str = "lock acquisitions";
 pub(crate) fn lock(ledger: &Ledger<'_>) -> Judgement {
     let mut taken = 0;
     let mut broken = None;
-    for (&group, tape) in ledger.tape().queues.iter().filter(|(group, _)| is_lock(ledger, **group)) {
-        let (here, shared) = replay(ledger, group, tape);
+    for (&group, log) in ledger.applied_log().queues.iter().filter(|(group, _)| is_lock(ledger, **group)) {
+        let (here, shared) = replay(ledger, group, log);
         taken += here;
-        let witness = shared.or_else(|| tape.broken.is_some().then(|| split(ledger, group)).flatten());
+        let witness = shared.or_else(|| log.incomplete.is_some().then(|| find_split_brain(ledger, group)).flatten());
         if let Some(witness) = witness {
             return Judgement::violated(taken, UNIT, witness);
         }
-        broken = broken.or_else(|| tape.broken.as_ref().map(|reason| format!("{}: {reason}", ledger.group(group))));
+        broken = broken.or_else(|| log.incomplete.as_ref().map(|reason| format!("{}: {reason}", ledger.group(group))));
     }
     if let Some(reason) = broken {
         return Judgement::undecided(taken, UNIT, reason);
@@ -45,7 +45,10 @@ pub(crate) fn lock(ledger: &Ledger<'_>) -> Judgement {
     let Overlap { times, total } = overlap(ledger.history);
     let remark = (times > 0).then(|| {
         let total = seconds(total.0);
-        format!("{times} times a client had the lock while another still believed that it held it ({total} in total): allowed")
+        format!(
+            "{times} times a client had the lock while another still believed that it held it ({total} in \
+                 total): allowed"
+        )
     });
     Judgement::holds_with(taken, UNIT, remark)
 }
@@ -61,28 +64,28 @@ struct Holder {
     node: NodeId,
     channel: u64,
     /// The number of times the node had started. Needed because channel numbers are reused after a restart.
-    life: usize,
+    incarnation: usize,
     since: Position,
 }
 
 impl Holder {
-    fn is_other(self, than: Self) -> bool {
-        (self.node, self.channel, self.life) != (than.node, than.channel, than.life)
+    fn differs_from(self, other: Self) -> bool {
+        (self.node, self.channel, self.incarnation) != (other.node, other.channel, other.incarnation)
     }
 }
 
 /// The holder of each assigned message of the lock queue. A correct broker has at most one.
 #[derive(Default)]
-struct State(BTreeMap<u64, Holder>);
+struct LockState(BTreeMap<u64, Holder>);
 
-impl State {
+impl LockState {
     /// Applies an observation. Returns the existing holder if the lock is assigned to a second channel. `incarnation`
     /// returns a node's current start count.
-    fn follow(&mut self, at: Position, what: &Observation, life: impl Fn(NodeId) -> usize) -> Option<Holder> {
-        match *what {
+    fn apply(&mut self, at: Position, observed: &Observation, incarnation: impl Fn(NodeId) -> usize) -> Option<Holder> {
+        match *observed {
             Observation::Assigned { message, owner, channel, .. } => {
-                let holder = Holder { node: owner, channel, life: life(owner), since: at };
-                let before = self.0.values().copied().find(|before| before.is_other(holder));
+                let holder = Holder { node: owner, channel, incarnation: incarnation(owner), since: at };
+                let before = self.0.values().copied().find(|before| before.differs_from(holder));
                 self.0.insert(message, holder);
                 return before;
             }
@@ -101,32 +104,33 @@ impl State {
 
 /// Replays the queue's log. Returns the number of lock acquisitions, and a witness for the first that happened while
 /// another channel held the lock.
-fn replay(ledger: &Ledger<'_>, group: GroupId, tape: &QueueTape<'_>) -> (u64, Option<Witness>) {
-    let mut lives: BTreeMap<NodeId, Vec<Position>> = BTreeMap::new();
+fn replay(ledger: &Ledger<'_>, group: GroupId, log: &QueueLog<'_>) -> (u64, Option<Witness>) {
+    let mut starts_by_node: BTreeMap<NodeId, Vec<Position>> = BTreeMap::new();
     for (at, node, observation) in ledger.observations() {
         if let Observation::Started { .. } = observation {
-            lives.entry(node).or_default().push(at);
+            starts_by_node.entry(node).or_default().push(at);
         }
     }
-    let mut state = State::default();
+    let mut state = LockState::default();
     let mut taken = 0;
-    for fact in &tape.facts {
-        taken += u64::from(matches!(fact.what, Observation::Assigned { .. }));
-        let life = |node| lives.get(&node).map_or(0, |starts| starts.partition_point(|start| *start < fact.at));
-        let before = state.follow(fact.at, fact.what, life);
-        if let (Some(before), &Observation::Assigned { owner, channel, .. }) = (before, fact.what) {
+    for effect in &log.effects {
+        taken += u64::from(matches!(effect.observation, Observation::Assigned { .. }));
+        let incarnation =
+            |node| starts_by_node.get(&node).map_or(0, |starts| starts.partition_point(|start| *start < effect.at));
+        let before = state.apply(effect.at, effect.observation, incarnation);
+        if let (Some(before), &Observation::Assigned { owner, channel, .. }) = (before, effect.observation) {
             let same = (before.node, before.channel) == (owner, channel);
             let restarted = if same { ", which had restarted," } else { "" };
-            let sentence = format!(
+            let explanation = format!(
                 "channel {} of {} held the lock {} since {}, and channel {channel} of {owner}{restarted} was given it \
                  at {} as well",
                 before.channel,
                 before.node,
                 ledger.group(group),
                 ledger.clock(before.since),
-                ledger.clock(fact.at)
+                ledger.clock(effect.at)
             );
-            return (taken, Some(Witness { sentence, events: vec![before.since, fact.at] }));
+            return (taken, Some(Witness { explanation, events: vec![before.since, effect.at] }));
         }
     }
     (taken, None)
@@ -135,26 +139,26 @@ fn replay(ledger: &Ledger<'_>, group: GroupId, tape: &QueueTape<'_>) -> (u64, Op
 /// One replica's view of the lock, built from its events since its last restart or snapshot.
 #[derive(Default)]
 struct Replica {
-    state: State,
+    state: LockState,
     entries: BTreeMap<u64, Entry>,
     /// The replicas that applied a different entry than this replica at some index.
-    differs: BTreeSet<NodeId>,
+    diverged_from: BTreeSet<NodeId>,
 }
 
 /// Finds two replicas with diverged logs that have different lock holders at the same time.
-fn split(ledger: &Ledger<'_>, group: GroupId) -> Option<Witness> {
+fn find_split_brain(ledger: &Ledger<'_>, group: GroupId) -> Option<Witness> {
     let mut replicas: BTreeMap<NodeId, Replica> = BTreeMap::new();
     for (at, event) in ledger.history.events.iter().enumerate() {
-        let (node, what) = match &event.kind {
+        let (node, observed) = match &event.kind {
             EventKind::Observed { node, observation } => (*node, observation),
             EventKind::NodeUp { node } | EventKind::NodeDown { node, .. } => {
-                forget(&mut replicas, *node);
+                reset_replica(&mut replicas, *node);
                 continue;
             }
             _ => continue,
         };
-        match *what {
-            Observation::SnapshotInstalled { group: of, .. } if of == group => forget(&mut replicas, node),
+        match *observed {
+            Observation::SnapshotInstalled { group: of, .. } if of == group => reset_replica(&mut replicas, node),
             Observation::Assigned { group: of, .. }
             | Observation::Requeued { group: of, .. }
             | Observation::Settled { group: of, .. }
@@ -162,7 +166,7 @@ fn split(ledger: &Ledger<'_>, group: GroupId) -> Option<Witness> {
             {
                 // Ignore incarnations here. Replicas report an assignment at different times, and the holder's node may
                 // restart in between.
-                replicas.entry(node).or_default().state.follow(at, what, |_| 0);
+                replicas.entry(node).or_default().state.apply(at, observed, |_| 0);
             }
             Observation::Applied { group: of, index, term, hash, .. } if of == group => {
                 let entry = Entry { term: term.0, hash };
@@ -171,24 +175,24 @@ fn split(ledger: &Ledger<'_>, group: GroupId) -> Option<Witness> {
                 };
                 let others: Vec<NodeId> = replicas.iter().filter(other).map(|(other, _)| *other).collect();
                 for other in others.into_iter().filter(|other| *other != node) {
-                    replicas.entry(other).or_default().differs.insert(node);
-                    replicas.entry(node).or_default().differs.insert(other);
+                    replicas.entry(other).or_default().diverged_from.insert(node);
+                    replicas.entry(node).or_default().diverged_from.insert(other);
                 }
                 let replica = replicas.entry(node).or_default();
                 replica.entries.insert(index.0, entry);
-                let differs = replica.differs.clone();
+                let differs = replica.diverged_from.clone();
                 let here = replica.state.holder();
                 for other in differs {
                     let there = replicas[&other].state.holder();
                     if let (Some(here), Some(there)) = (here, there)
-                        && here.is_other(there)
+                        && here.differs_from(there)
                     {
                         let ((first, one), (second, two)) = if here.since < there.since {
                             ((here, node), (there, other))
                         } else {
                             ((there, other), (here, node))
                         };
-                        let sentence = format!(
+                        let explanation = format!(
                             "{one} had given the lock {} to channel {} of {} at {}, and {two}, which had applied other \
                              entries, gave it to channel {} of {} at {}",
                             ledger.group(group),
@@ -199,7 +203,7 @@ fn split(ledger: &Ledger<'_>, group: GroupId) -> Option<Witness> {
                             second.node,
                             ledger.clock(second.since)
                         );
-                        return Some(Witness { sentence, events: vec![first.since, second.since, at] });
+                        return Some(Witness { explanation, events: vec![first.since, second.since, at] });
                     }
                 }
             }
@@ -209,10 +213,10 @@ fn split(ledger: &Ledger<'_>, group: GroupId) -> Option<Witness> {
     None
 }
 
-fn forget(replicas: &mut BTreeMap<NodeId, Replica>, node: NodeId) {
+fn reset_replica(replicas: &mut BTreeMap<NodeId, Replica>, node: NodeId) {
     replicas.remove(&node);
     for replica in replicas.values_mut() {
-        replica.differs.remove(&node);
+        replica.diverged_from.remove(&node);
     }
 }
 
@@ -229,7 +233,7 @@ pub(crate) struct Overlap {
 /// the message or detects the loss of its channel.
 pub(crate) fn overlap(history: &History) -> Overlap {
     let locks: BTreeSet<QueueId> = history.locks.iter().copied().collect();
-    let mut beliefs: BTreeMap<ChannelId, (QueueId, BTreeMap<u64, ()>)> = BTreeMap::new();
+    let mut claims: BTreeMap<ChannelId, (QueueId, BTreeMap<u64, ()>)> = BTreeMap::new();
     let mut shared: BTreeMap<QueueId, Nanos> = BTreeMap::new();
     let mut overlap = Overlap::default();
     if locks.is_empty() {
@@ -241,20 +245,20 @@ pub(crate) fn overlap(history: &History) -> Overlap {
             | EventKind::GetReply { channel, queue, delivery: Some(delivery) }
                 if locks.contains(queue) =>
             {
-                beliefs.insert(*channel, (*queue, BTreeMap::from([(delivery.tag, ())])));
-                overlap.times += u64::from(believers(&beliefs, *queue) > 1);
+                claims.insert(*channel, (*queue, BTreeMap::from([(delivery.tag, ())])));
+                overlap.times += u64::from(count_claimants(&claims, *queue) > 1);
             }
             EventKind::Settle { channel, tag, settle } => {
-                if let Some((_, tags)) = beliefs.get_mut(channel) {
-                    take(tags, *tag, *settle);
+                if let Some((_, tags)) = claims.get_mut(channel) {
+                    take_settled(tags, *tag, *settle);
                 }
-                beliefs.retain(|_, (_, tags)| !tags.is_empty());
+                claims.retain(|_, (_, tags)| !tags.is_empty());
             }
-            EventKind::ChannelLost { channel, .. } => drop(beliefs.remove(channel)),
+            EventKind::ChannelLost { channel, .. } => drop(claims.remove(channel)),
             _ => continue,
         }
         for queue in &locks {
-            let more_than_one = believers(&beliefs, *queue) > 1;
+            let more_than_one = count_claimants(&claims, *queue) > 1;
             match shared.get(queue) {
                 None if more_than_one => drop(shared.insert(*queue, event.at)),
                 Some(since) if !more_than_one => {
@@ -268,6 +272,6 @@ pub(crate) fn overlap(history: &History) -> Overlap {
     overlap
 }
 
-fn believers(beliefs: &BTreeMap<ChannelId, (QueueId, BTreeMap<u64, ()>)>, queue: QueueId) -> usize {
-    beliefs.values().filter(|(of, _)| *of == queue).count()
+fn count_claimants(claims: &BTreeMap<ChannelId, (QueueId, BTreeMap<u64, ()>)>, queue: QueueId) -> usize {
+    claims.values().filter(|(of, _)| *of == queue).count()
 }

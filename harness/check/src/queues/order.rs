@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, btree_map::Entry};
 use ferret_history::{ChannelId, QueueId};
 
 use crate::evidence::{
+    declined::Decliner,
     ledger::{Ledger, Position},
-    unseen::Decliner,
     verdict::{Judgement, Witness},
 };
 
@@ -20,17 +20,17 @@ const UNIT: &str = "pairs of fresh deliveries";
 pub(crate) fn publisher_order(ledger: &Ledger<'_>) -> Judgement {
     let mut latest: BTreeMap<(ChannelId, QueueId, ChannelId), (Position, Position)> = BTreeMap::new();
     let mut checked = 0;
-    for (number, sighting) in ledger.sightings.iter().enumerate().filter(|(_, sighting)| sighting.fresh()) {
-        let Some(index) = sighting.attempt else { continue };
+    for (number, receipt) in ledger.receipts.iter().enumerate().filter(|(_, receipt)| receipt.is_fresh()) {
+        let Some(index) = receipt.attempt else { continue };
         let attempt = &ledger.attempts[index as usize];
-        if !sighting.direct() || ledger.rules(sighting.queue).priorities > 0 {
+        if !receipt.is_direct() || ledger.rules(receipt.queue).priorities > 0 {
             continue;
         }
-        if attempt.sightings.first() != Some(&(number as u32)) {
+        if attempt.receipts.first() != Some(&(number as u32)) {
             continue;
         }
-        let here = (attempt.published, sighting.received);
-        match latest.entry((attempt.channel, sighting.queue, sighting.channel)) {
+        let here = (attempt.published, receipt.received);
+        match latest.entry((attempt.channel, receipt.queue, receipt.channel)) {
             Entry::Vacant(entry) => {
                 entry.insert(here);
             }
@@ -41,15 +41,15 @@ pub(crate) fn publisher_order(ledger: &Ledger<'_>) -> Judgement {
                     if ledger.declined().get(&number) == Some(&Decliner::Another) {
                         continue;
                     }
-                    let sentence = format!(
+                    let explanation = format!(
                         "{} received {} from {} at {}, after a message that was published later on the same channel",
-                        ledger.client(sighting.channel),
+                        ledger.client(receipt.channel),
                         ledger.message(attempt.id),
-                        ledger.queue(sighting.queue),
-                        ledger.clock(sighting.received)
+                        ledger.queue(receipt.queue),
+                        ledger.clock(receipt.received)
                     );
                     let events = vec![here.0, before.0, before.1, here.1];
-                    return Judgement::violated(checked, UNIT, Witness { sentence, events });
+                    return Judgement::violated(checked, UNIT, Witness { explanation, events });
                 }
                 entry.insert(here);
             }

@@ -16,24 +16,24 @@ use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
     evidence::{
+        applied_log::QueueLog,
         ledger::{Ledger, Position},
         pairing,
-        tape::QueueTape,
         verdict::{Judgement, Witness, seconds},
     },
-    queues::prefetch::take,
+    queues::prefetch::take_settled,
 };
 
 /// Checks that no message is assigned, requeued or delivered again after its settle has committed.
 pub(crate) fn no_ack_resurrection(ledger: &Ledger<'_>) -> Judgement {
-    let found = ledger.once(Found::new);
+    let found = ledger.memoize(OwnershipReplay::new);
     found.judge(ledger, found.settled, "settled messages", found.resurrected.as_ref(), None)
 }
 
 /// Checks that no message is assigned to two channels at once, and that a client is sent only messages assigned to its
 /// channel.
 pub(crate) fn single_owner(ledger: &Ledger<'_>) -> Judgement {
-    let found = ledger.once(Found::new);
+    let found = ledger.memoize(OwnershipReplay::new);
     let overlaps = overlaps(ledger) + ledger.history.forgotten.allowed.overlaps;
     let remark =
         (overlaps > 0).then(|| format!("{overlaps} times a client had a message that another still held: allowed"));
@@ -42,30 +42,30 @@ pub(crate) fn single_owner(ledger: &Ledger<'_>) -> Judgement {
 
 /// Checks that each requeue increments the delivery count and that each count is delivered once. Returns the number of
 /// assignments, the first violation, and the reason if a log is incomplete.
-pub(crate) fn counts(ledger: &Ledger<'_>) -> (u64, Option<Witness>, Option<String>) {
-    let found = ledger.once(Found::new);
-    let told = found.miscounted.as_ref().map(|told| told.witness());
-    (found.assigned, told, ledger.tape().broken(ledger))
+pub(crate) fn check_counts(ledger: &Ledger<'_>) -> (u64, Option<Witness>, Option<String>) {
+    let found = ledger.memoize(OwnershipReplay::new);
+    let violation = found.miscounted.as_ref().map(|violation| violation.witness());
+    (found.assigned, violation, ledger.applied_log().incomplete(ledger))
 }
 
 /// The result of replaying all queue logs: counters, and the first violation of each invariant.
 #[derive(Default)]
-struct Found {
+struct OwnershipReplay {
     assigned: u64,
     settled: u64,
-    resurrected: Option<Told>,
-    shared: Option<Told>,
-    miscounted: Option<Told>,
+    resurrected: Option<Violation>,
+    shared: Option<Violation>,
+    miscounted: Option<Violation>,
 }
 
-struct Told {
-    sentence: String,
+struct Violation {
+    explanation: String,
     events: Vec<Position>,
 }
 
-impl Told {
+impl Violation {
     fn witness(&self) -> Witness {
-        Witness { sentence: self.sentence.clone(), events: self.events.clone() }
+        Witness { explanation: self.explanation.clone(), events: self.events.clone() }
     }
 }
 
@@ -79,11 +79,11 @@ struct Owner {
 }
 
 #[derive(Default)]
-struct Life {
+struct MessageState {
     /// The number of requeues so far, or `None` if it is unknown.
     count: Option<u32>,
     /// Whether the channel declined the message, so that the next requeue does not increment the count.
-    unseen: bool,
+    declined: bool,
     requeued: Option<Position>,
     /// Whether a wrong delivery count was found. Counts then no longer identify this message's assignments.
     miscounted: bool,
@@ -94,14 +94,14 @@ struct Life {
 /// The owner of each assignment, keyed by message number and delivery count.
 type Assignments = BTreeMap<(u64, u32), Owner>;
 
-impl Found {
+impl OwnershipReplay {
     fn new(ledger: &Ledger<'_>) -> Self {
         let mut found = Self::default();
-        let mut queues: BTreeMap<GroupId, (BTreeMap<u64, Life>, Assignments)> = BTreeMap::new();
-        for (&group, tape) in &ledger.tape().queues {
-            queues.insert(group, found.replay(ledger, group, tape));
+        let mut queues: BTreeMap<GroupId, (BTreeMap<u64, MessageState>, Assignments)> = BTreeMap::new();
+        for (&group, log) in &ledger.applied_log().queues {
+            queues.insert(group, found.replay(ledger, group, log));
         }
-        found.deliveries(ledger, &mut queues);
+        found.check_deliveries(ledger, &mut queues);
         found
     }
 
@@ -110,11 +110,11 @@ impl Found {
         ledger: &Ledger<'_>,
         checked: u64,
         unit: &'static str,
-        told: Option<&Told>,
+        violation: Option<&Violation>,
         remark: Option<String>,
     ) -> Judgement {
-        match (told, ledger.tape().broken(ledger)) {
-            (Some(told), _) => Judgement::violated(checked, unit, told.witness()),
+        match (violation, ledger.applied_log().incomplete(ledger)) {
+            (Some(violation), _) => Judgement::violated(checked, unit, violation.witness()),
             (None, Some(reason)) => Judgement::undecided(checked, unit, reason),
             (None, None) => Judgement::holds_with(checked, unit, remark),
         }
@@ -124,33 +124,34 @@ impl Found {
         &mut self,
         ledger: &Ledger<'_>,
         group: GroupId,
-        tape: &QueueTape<'_>,
-    ) -> (BTreeMap<u64, Life>, Assignments) {
-        let mut lives: BTreeMap<u64, Life> = BTreeMap::new();
+        log: &QueueLog<'_>,
+    ) -> (BTreeMap<u64, MessageState>, Assignments) {
+        let mut states: BTreeMap<u64, MessageState> = BTreeMap::new();
         let mut assignments = Assignments::new();
-        for fact in &tape.facts {
-            let at = fact.at;
-            let born = || Life { count: tape.whole.then_some(0), ..Life::default() };
-            match *fact.what {
+        for effect in &log.effects {
+            let at = effect.at;
+            let initial_state = || MessageState { count: log.from_start.then_some(0), ..MessageState::default() };
+            match *effect.observation {
                 Observation::Assigned { message, .. } | Observation::Requeued { message, .. }
                     if ledger.history.forgotten.has_number(group, message) =>
                 {
-                    self.resurrected.get_or_insert_with(|| long_after(ledger, (group, message), "reappeared", at));
+                    self.resurrected
+                        .get_or_insert_with(|| pruned_message_violation(ledger, (group, message), "reappeared", at));
                 }
                 Observation::Assigned { message, owner, channel, count, .. } => {
                     self.assigned += 1;
-                    let life = lives.entry(message).or_insert_with(born);
+                    let state = states.entry(message).or_insert_with(initial_state);
                     let name = || format!("message {message} of {}", ledger.group(group));
-                    if let Some(settled) = life.settled {
-                        let sentence = format!(
+                    if let Some(settled) = state.settled {
+                        let explanation = format!(
                             "{} was settled at {}, and given to channel {channel} of {owner} at {}",
                             name(),
                             ledger.clock(settled),
                             ledger.clock(at)
                         );
-                        self.resurrected.get_or_insert(Told { sentence, events: vec![settled, at] });
-                    } else if let Some(first) = life.held {
-                        let sentence = format!(
+                        self.resurrected.get_or_insert(Violation { explanation, events: vec![settled, at] });
+                    } else if let Some(first) = state.held {
+                        let explanation = format!(
                             "{} belonged to channel {} of {} since {}, and was given to channel {channel} of {owner} \
                              at {} as well",
                             name(),
@@ -159,97 +160,102 @@ impl Found {
                             ledger.clock(first.since),
                             ledger.clock(at)
                         );
-                        self.shared.get_or_insert(Told { sentence, events: vec![first.since, at] });
+                        self.shared.get_or_insert(Violation { explanation, events: vec![first.since, at] });
                     }
-                    if let Some(expected) = life.count.filter(|expected| *expected != count) {
-                        let sentence = format!(
+                    if let Some(expected) = state.count.filter(|expected| *expected != count) {
+                        let explanation = format!(
                             "{} had been requeued {expected} times when it was given to channel {channel} of {owner} \
                              at {}, with a delivery count of {count}",
                             name(),
                             ledger.clock(at)
                         );
-                        let events = life.requeued.into_iter().chain([at]).collect();
-                        self.miscounted.get_or_insert(Told { sentence, events });
-                        life.miscounted = true;
+                        let events = state.requeued.into_iter().chain([at]).collect();
+                        self.miscounted.get_or_insert(Violation { explanation, events });
+                        state.miscounted = true;
                     }
                     let holder = Owner { node: owner, channel, since: at, sent: None };
-                    life.count = Some(count);
-                    life.held = Some(holder);
+                    state.count = Some(count);
+                    state.held = Some(holder);
                     assignments.entry((message, count)).or_insert(holder);
                 }
                 // The channel declined the message before sending it, so discard the assignment.
                 Observation::Unseen { message, .. } => {
-                    let life = lives.entry(message).or_insert_with(born);
-                    life.unseen = true;
-                    if let Some(count) = life.count {
+                    let state = states.entry(message).or_insert_with(initial_state);
+                    state.declined = true;
+                    if let Some(count) = state.count {
                         assignments.remove(&(message, count));
                     }
                 }
                 Observation::Requeued { message, .. } => {
-                    let life = lives.entry(message).or_insert_with(born);
-                    if let Some(settled) = life.settled {
-                        let sentence = format!(
+                    let state = states.entry(message).or_insert_with(initial_state);
+                    if let Some(settled) = state.settled {
+                        let explanation = format!(
                             "message {message} of {} was settled at {}, and requeued at {}",
                             ledger.group(group),
                             ledger.clock(settled),
                             ledger.clock(at)
                         );
-                        self.resurrected.get_or_insert(Told { sentence, events: vec![settled, at] });
+                        self.resurrected.get_or_insert(Violation { explanation, events: vec![settled, at] });
                     }
-                    life.held = None;
-                    life.requeued = Some(at);
+                    state.held = None;
+                    state.requeued = Some(at);
                     // If the log is known only from a snapshot, the count stays unknown until the message is next
                     // assigned.
-                    let counts = u32::from(!std::mem::take(&mut life.unseen));
-                    life.count = life.count.map(|count| count.saturating_add(counts));
+                    let counts = u32::from(!std::mem::take(&mut state.declined));
+                    state.count = state.count.map(|count| count.saturating_add(counts));
                 }
                 Observation::Settled { message, .. } | Observation::GivenUp { message, .. } => {
-                    let life = lives.entry(message).or_insert_with(born);
-                    life.held = None;
-                    if life.settled.is_none() {
-                        life.settled = Some(at);
+                    let state = states.entry(message).or_insert_with(initial_state);
+                    state.held = None;
+                    if state.settled.is_none() {
+                        state.settled = Some(at);
                         self.settled += 1;
                     }
                 }
                 _ => {}
             }
         }
-        (lives, assignments)
+        (states, assignments)
     }
 
     /// Matches the deliveries that nodes sent with the assignments in the queue logs.
-    fn deliveries(&mut self, ledger: &Ledger<'_>, queues: &mut BTreeMap<GroupId, (BTreeMap<u64, Life>, Assignments)>) {
-        let pairs = LazyCell::new(|| pairing::pair(ledger));
-        for fact in &ledger.tape().deliveries {
-            let (at, node) = (fact.at, fact.node);
-            let Observation::Delivered { group, message, channel, count, .. } = *fact.what else { continue };
-            let judged = |tape: &QueueTape<'_>| tape.whole && tape.broken.is_none();
-            let tape = ledger.tape().queues.get(&group);
-            let Some((lives, assignments)) = queues.get_mut(&group).filter(|_| tape.is_some_and(judged)) else {
+    fn check_deliveries(
+        &mut self,
+        ledger: &Ledger<'_>,
+        queues: &mut BTreeMap<GroupId, (BTreeMap<u64, MessageState>, Assignments)>,
+    ) {
+        let pairs = LazyCell::new(|| pairing::broker_channels(ledger));
+        for effect in &ledger.applied_log().deliveries {
+            let (at, node) = (effect.at, effect.node);
+            let Observation::Delivered { group, message, channel, count, .. } = *effect.observation else { continue };
+            let judged = |log: &QueueLog<'_>| log.from_start && log.incomplete.is_none();
+            let log = ledger.applied_log().queues.get(&group);
+            let Some((states, assignments)) = queues.get_mut(&group).filter(|_| log.is_some_and(judged)) else {
                 continue;
             };
             if ledger.history.forgotten.has_number(group, message) {
                 // A lagging node may still send an old assignment on a channel whose client has disconnected.
                 let client = pairing::at(&pairs, node, channel, at).and_then(|(id, _)| ledger.channels.get(&id));
                 if client.is_none_or(|client| client.lost.is_none_or(|lost| lost > at)) {
-                    let did = format!("{node} sent it to the client of channel {channel}");
-                    self.resurrected.get_or_insert_with(|| long_after(ledger, (group, message), &did, at));
+                    let action = format!("{node} sent it to the client of channel {channel}");
+                    self.resurrected
+                        .get_or_insert_with(|| pruned_message_violation(ledger, (group, message), &action, at));
                 }
                 continue;
             }
-            if lives.get(&message).is_some_and(|life| life.miscounted) {
+            if states.get(&message).is_some_and(|state| state.miscounted) {
                 continue;
             }
-            let settled = lives.get(&message).and_then(|life| life.settled).filter(|settled| *settled < at);
+            let settled = states.get(&message).and_then(|state| state.settled).filter(|settled| *settled < at);
             let name = format!("message {message} of {}", ledger.group(group));
             let assignment = assignments.get_mut(&(message, count));
-            let given = assignment
+            let matched = assignment
                 .filter(|owner| (owner.node, owner.channel) == (node, channel) && owner.since < at)
                 .map(|owner| (owner.since, owner.sent.replace(at)));
-            match (given, settled) {
+            match (matched, settled) {
                 (Some((_, None)), _) => {}
                 (Some((since, Some(sent))), Some(settled)) => {
-                    let sentence = format!(
+                    let explanation = format!(
                         "{name} was settled at {}; {node}, which had sent it to the client of channel {channel} at \
                          {}, sent it again at {}",
                         ledger.clock(settled),
@@ -257,33 +263,34 @@ impl Found {
                         ledger.clock(at)
                     );
                     let events = vec![since, sent, settled, at];
-                    self.resurrected.get_or_insert(Told { sentence, events });
+                    self.resurrected.get_or_insert(Violation { explanation, events });
                 }
                 (Some((since, Some(sent))), None) => {
-                    let sentence = format!(
+                    let explanation = format!(
                         "{node} sent {name} to the client of channel {channel} at {} and again at {}, both times with \
                          a delivery count of {count}",
                         ledger.clock(sent),
                         ledger.clock(at)
                     );
-                    self.miscounted.get_or_insert(Told { sentence, events: vec![since, sent, at] });
+                    self.miscounted.get_or_insert(Violation { explanation, events: vec![since, sent, at] });
                 }
                 (None, Some(settled)) => {
-                    let sentence = format!(
-                        "{name} was settled at {}; {node} sent it to the client of channel {channel} at {}, to which it was not assigned",
+                    let explanation = format!(
+                        "{name} was settled at {}; {node} sent it to the client of channel {channel} at {}, to \
+                         which it was not assigned",
                         ledger.clock(settled),
                         ledger.clock(at)
                     );
-                    self.resurrected.get_or_insert(Told { sentence, events: vec![settled, at] });
+                    self.resurrected.get_or_insert(Violation { explanation, events: vec![settled, at] });
                 }
                 (None, None) => {
-                    let sentence = format!(
+                    let explanation = format!(
                         "{node} sent {name} to the client of channel {channel} at {}, to which it was not assigned",
                         ledger.clock(at)
                     );
-                    let owner = lives.get(&message).and_then(|life| life.held).map(|owner| owner.since);
+                    let owner = states.get(&message).and_then(|state| state.held).map(|owner| owner.since);
                     let events = owner.filter(|since| *since < at).into_iter().chain([at]).collect();
-                    self.shared.get_or_insert(Told { sentence, events });
+                    self.shared.get_or_insert(Violation { explanation, events });
                 }
             }
         }
@@ -291,11 +298,16 @@ impl Found {
 }
 
 /// Builds the violation for an event at `at` on a message that was already settled and pruned from the history.
-fn long_after(ledger: &Ledger<'_>, (group, message): (GroupId, u64), what: &str, at: Position) -> Told {
+fn pruned_message_violation(
+    ledger: &Ledger<'_>,
+    (group, message): (GroupId, u64),
+    what: &str,
+    at: Position,
+) -> Violation {
     let (queue, before) = (ledger.group(group), seconds(ledger.history.forgotten.until.0));
-    let sentence =
+    let explanation =
         format!("message {message} of {queue} was settled before {before}, and {what} at {}", ledger.clock(at));
-    Told { sentence, events: vec![at] }
+    Violation { explanation, events: vec![at] }
 }
 
 /// Counts how often a client received a message that another client still held unsettled, on a channel that it
@@ -308,11 +320,11 @@ pub(crate) fn overlaps(ledger: &Ledger<'_>) -> u64 {
     let mut holders: BTreeMap<u32, u64> = BTreeMap::new();
     let mut overlaps = 0;
     let mut next = 0;
-    for (_, event) in ledger.outside_events() {
+    for (_, event) in ledger.external_events() {
         let settled = match event.kind {
             EventKind::Deliver { channel, queue, delivery }
             | EventKind::GetReply { channel, queue, delivery: Some(delivery) } => {
-                let attempt = ledger.sightings[next].attempt;
+                let attempt = ledger.receipts[next].attempt;
                 next += 1;
                 let Some(attempt) = attempt.filter(|_| !without_acks.contains(&(channel, queue))) else { continue };
                 let holders = holders.entry(attempt).or_insert(0);
@@ -321,7 +333,7 @@ pub(crate) fn overlaps(ledger: &Ledger<'_>) -> u64 {
                 held.entry(channel).or_default().insert(delivery.tag, attempt).into_iter().collect()
             }
             EventKind::Settle { channel, tag, settle } => {
-                held.get_mut(&channel).map(|tags| take(tags, tag, settle)).unwrap_or_default()
+                held.get_mut(&channel).map(|tags| take_settled(tags, tag, settle)).unwrap_or_default()
             }
             EventKind::ChannelLost { channel, .. } => {
                 held.remove(&channel).map(|tags| tags.into_values().collect()).unwrap_or_default()

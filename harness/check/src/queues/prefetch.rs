@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_history::{ChannelId, EventKind, QueueId, Settle};
 
 use crate::evidence::{
-    ledger::{Ledger, Position, Sighting},
+    ledger::{Ledger, Position, Receipt},
     verdict::{Judgement, Witness},
 };
 
@@ -29,7 +29,7 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
     let mut cancelled: BTreeMap<(ChannelId, QueueId), Position> = BTreeMap::new();
     let mut checked = 0;
     let mut next = 0;
-    for (at, event) in ledger.outside_events() {
+    for (at, event) in ledger.external_events() {
         match event.kind {
             EventKind::SharedPrefetch { channel, prefetch } => {
                 let highest = shared.entry(channel).or_insert(0);
@@ -44,40 +44,40 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
                 }
             }
             EventKind::Deliver { channel, queue, delivery } => {
-                let sighting = advance(ledger, &mut next, at);
+                let receipt = advance(ledger, &mut next, at);
                 if let Some(&ended) = cancelled.get(&(channel, queue)).filter(|_| !ledger.groups.is_empty()) {
-                    return Judgement::violated(checked, UNIT, after_its_end(ledger, sighting, ended));
+                    return Judgement::violated(checked, UNIT, delivery_after_cancel(ledger, receipt, ended));
                 }
-                let own = limits.get(&(channel, queue)).copied().unwrap_or(u64::MAX);
-                let together = shared.get(&channel).copied().unwrap_or(u64::MAX);
-                if own.min(together) == u64::MAX || without_acks.contains(&(channel, queue)) {
+                let consumer_limit = limits.get(&(channel, queue)).copied().unwrap_or(u64::MAX);
+                let shared_limit = shared.get(&channel).copied().unwrap_or(u64::MAX);
+                if consumer_limit.min(shared_limit) == u64::MAX || without_acks.contains(&(channel, queue)) {
                     continue;
                 }
                 checked += 1;
                 let tags = held.entry(channel).or_default();
-                tags.insert(delivery.tag, sighting);
+                tags.insert(delivery.tag, receipt);
                 let count = outstanding.entry((channel, queue)).or_insert(0);
                 *count += 1;
-                let all = tags.len() as u64 > together;
-                if !all && *count <= own {
+                let all = tags.len() as u64 > shared_limit;
+                if !all && *count <= consumer_limit {
                     continue;
                 }
-                let holding = tags.values().map(|&index| &ledger.sightings[index]);
-                let holding: Vec<&Sighting> = holding.filter(|sighting| all || sighting.queue == queue).collect();
+                let holding = tags.values().map(|&index| &ledger.receipts[index]);
+                let holding: Vec<&Receipt> = holding.filter(|receipt| all || receipt.queue == queue).collect();
                 let (limit, of, consumers) = match all {
-                    true => (together, String::new(), " for all its consumers"),
-                    false => (own, format!(" of {}", ledger.queue(queue)), ""),
+                    true => (shared_limit, String::new(), " for all its consumers"),
+                    false => (consumer_limit, format!(" of {}", ledger.queue(queue)), ""),
                 };
                 if holding.len() as u64 > limit {
-                    let sentence = format!(
+                    let explanation = format!(
                         "{} held {} unsettled messages{of} on channel {} at {}, with a prefetch of {limit}{consumers}",
                         ledger.client(channel),
                         holding.len(),
                         channel.0,
                         ledger.clock(at)
                     );
-                    let events = holding.iter().map(|sighting| sighting.received).collect();
-                    return Judgement::violated(checked, UNIT, Witness { sentence, events });
+                    let events = holding.iter().map(|receipt| receipt.received).collect();
+                    return Judgement::violated(checked, UNIT, Witness { explanation, events });
                 }
             }
             EventKind::GetReply { delivery: Some(_), .. } => {
@@ -85,8 +85,8 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
             }
             EventKind::Settle { channel, tag, settle } => {
                 let Some(tags) = held.get_mut(&channel) else { continue };
-                for settled in take(tags, tag, settle) {
-                    if let Some(count) = outstanding.get_mut(&(channel, ledger.sightings[settled].queue)) {
+                for settled in take_settled(tags, tag, settle) {
+                    if let Some(count) = outstanding.get_mut(&(channel, ledger.receipts[settled].queue)) {
                         *count -= 1;
                     }
                 }
@@ -97,7 +97,7 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
                 limits.remove(&(channel, queue));
                 outstanding.remove(&(channel, queue));
                 if let Some(tags) = held.get_mut(&channel) {
-                    tags.retain(|_, index| ledger.sightings[*index].queue != queue);
+                    tags.retain(|_, index| ledger.receipts[*index].queue != queue);
                 }
             }
             EventKind::ChannelLost { channel, .. } => {
@@ -109,9 +109,9 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
     Judgement::holds(checked, UNIT)
 }
 
-fn after_its_end(ledger: &Ledger<'_>, sighting: usize, ended: Position) -> Witness {
-    let Sighting { channel, queue, received, .. } = ledger.sightings[sighting];
-    let sentence = format!(
+fn delivery_after_cancel(ledger: &Ledger<'_>, receipt: usize, ended: Position) -> Witness {
+    let Receipt { channel, queue, received, .. } = ledger.receipts[receipt];
+    let explanation = format!(
         "{} received a message of {} on channel {} at {}, although its consumer had ended at {}",
         ledger.client(channel),
         ledger.queue(queue),
@@ -119,7 +119,7 @@ fn after_its_end(ledger: &Ledger<'_>, sighting: usize, ended: Position) -> Witne
         ledger.clock(received),
         ledger.clock(ended)
     );
-    Witness { sentence, events: vec![ended, received] }
+    Witness { explanation, events: vec![ended, received] }
 }
 
 /// Converts a prefetch count to a limit. A count of 0 means unlimited.
@@ -129,14 +129,14 @@ fn limit(prefetch: u16) -> u64 {
 
 /// Returns the index of the receipt at `at` and advances the cursor `next`. Must be called for every receipt, in order.
 fn advance(ledger: &Ledger<'_>, next: &mut usize, at: usize) -> usize {
-    debug_assert_eq!(ledger.sightings[*next].received, at, "every delivery has a receipt");
+    debug_assert_eq!(ledger.receipts[*next].received, at, "every delivery has a receipt");
     *next += 1;
     *next - 1
 }
 
 /// Removes and returns the entries of `tags` that a settle covers. Tag 0 with `multiple` covers all of them (AMQP
 /// 0-9-1, `basic.ack`).
-pub(crate) fn take<T>(tags: &mut BTreeMap<u64, T>, tag: u64, settle: Settle) -> Vec<T> {
+pub(crate) fn take_settled<T>(tags: &mut BTreeMap<u64, T>, tag: u64, settle: Settle) -> Vec<T> {
     let multiple = match settle {
         Settle::Ack { multiple } | Settle::Nack { multiple, .. } => multiple,
         Settle::Reject { .. } => false,

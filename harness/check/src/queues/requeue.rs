@@ -18,7 +18,7 @@ use crate::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Witness},
     },
-    queues::prefetch::take,
+    queues::prefetch::take_settled,
 };
 
 const UNIT: &str = "assignments";
@@ -28,8 +28,8 @@ pub(crate) fn requeue_order(ledger: &Ledger<'_>) -> Judgement {
     if let Some(witness) = witness {
         return Judgement::violated(inside, UNIT, witness);
     }
-    let (outside, witness) = single_takers(ledger);
-    Judgement::unless(inside + outside, UNIT, witness)
+    let (outside, witness) = check_sole_consumers(ledger);
+    Judgement::from_witness(inside + outside, UNIT, witness)
 }
 
 /// One node's view of one queue, built from its events since its last restart or snapshot.
@@ -38,9 +38,9 @@ struct Replay {
     /// The requeued messages that have not been assigned again, with the position of each requeue.
     ready: BTreeMap<u64, Position>,
     /// The first assignments whose message number exceeded all earlier ones, in ascending order.
-    risen: Vec<(u64, Position)>,
+    first_assignments: Vec<(u64, Position)>,
     /// The messages that were assigned after a requeue.
-    others: BTreeSet<u64>,
+    reassigned: BTreeSet<u64>,
 }
 
 fn replay(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
@@ -65,7 +65,7 @@ fn replay(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                 if let Some((lower, since, overtaken_by)) = replay.assign(message, at) {
                     let mut events = vec![since, overtaken_by, at];
                     events.dedup();
-                    let sentence = if overtaken_by == at {
+                    let explanation = if overtaken_by == at {
                         format!(
                             "message {lower} of {} was requeued at {} and still ready when message {message} was \
                              assigned at {} (seen by {node})",
@@ -82,7 +82,7 @@ fn replay(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                             ledger.clock(at)
                         )
                     };
-                    return (checked, Some(Witness { sentence, events }));
+                    return (checked, Some(Witness { explanation, events }));
                 }
             }
             Observation::Requeued { group, message } => {
@@ -115,22 +115,22 @@ impl Replay {
             return Some((lower, since, at));
         }
         if requeued {
-            self.others.insert(message);
+            self.reassigned.insert(message);
             return None;
         }
-        match self.risen.last() {
+        match self.first_assignments.last() {
             Some(&(highest, _)) if message <= highest => {
-                let known = self.risen.binary_search_by_key(&message, |(number, _)| *number);
+                let known = self.first_assignments.binary_search_by_key(&message, |(number, _)| *number);
                 match known {
-                    Err(above) if !self.others.contains(&message) => {
-                        let (_, overtaken_by) = self.risen[above];
+                    Err(above) if !self.reassigned.contains(&message) => {
+                        let (_, overtaken_by) = self.first_assignments[above];
                         Some((message, overtaken_by, overtaken_by))
                     }
                     _ => None,
                 }
             }
             _ => {
-                self.risen.push((message, at));
+                self.first_assignments.push((message, at));
                 None
             }
         }
@@ -138,7 +138,7 @@ impl Replay {
 }
 
 /// The state of the only channel that has consumed from a queue.
-struct Taker {
+struct SoleConsumer {
     channel: ChannelId,
     /// Maps each unsettled delivery tag to its index in [`Ledger::attempts`].
     held: BTreeMap<u64, u32>,
@@ -147,52 +147,52 @@ struct Taker {
     /// The messages that were requeued and not yet redelivered. Maps the attempt index to the position and the sequence
     /// number of the requeue.
     waiting: BTreeMap<u32, (Position, u64)>,
-    given_back: u64,
+    requeue_count: u64,
     get: Option<Position>,
 }
 
-fn single_takers(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+fn check_sole_consumers(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     // `None` disables the check for a queue, for example after a second channel has consumed from it.
-    let mut takers: BTreeMap<QueueId, Option<Taker>> = BTreeMap::new();
+    let mut consumers: BTreeMap<QueueId, Option<SoleConsumer>> = BTreeMap::new();
     let mut next = 0;
     let mut checked = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
         match event.kind {
             EventKind::Subscribe { channel, queue, .. } => {
-                enter(ledger, &mut takers, channel, queue);
+                sole_consumer(ledger, &mut consumers, channel, queue);
             }
             EventKind::Get { channel, queue, .. } => {
-                if let Some(taker) = enter(ledger, &mut takers, channel, queue) {
-                    taker.get = Some(at);
+                if let Some(consumer) = sole_consumer(ledger, &mut consumers, channel, queue) {
+                    consumer.get = Some(at);
                 }
             }
             EventKind::Deliver { channel, queue, delivery }
             | EventKind::GetReply { channel, queue, delivery: Some(delivery) } => {
-                let attempt = ledger.sightings[next].attempt;
+                let attempt = ledger.receipts[next].attempt;
                 next += 1;
-                let Some(taker) = enter(ledger, &mut takers, channel, queue) else { continue };
-                let got = matches!(event.kind, EventKind::GetReply { .. }).then(|| taker.get.take()).flatten();
+                let Some(consumer) = sole_consumer(ledger, &mut consumers, channel, queue) else { continue };
+                let get_sent = matches!(event.kind, EventKind::GetReply { .. }).then(|| consumer.get.take()).flatten();
                 let Some(attempt) = attempt else { continue };
-                if taker.holding.contains(&attempt) {
-                    takers.insert(queue, None);
+                if consumer.holding.contains(&attempt) {
+                    consumers.insert(queue, None);
                     continue;
                 }
-                checked += u64::from(!taker.waiting.is_empty());
-                if let Some(witness) = taker.receive(ledger, attempt, delivery, got, at) {
+                checked += u64::from(!consumer.waiting.is_empty());
+                if let Some(witness) = consumer.receive(ledger, attempt, delivery, get_sent, at) {
                     return (checked, Some(witness));
                 }
             }
             // A purge or delete may remove the requeued messages, so stop checking this queue.
             EventKind::ChangeAsked { change: Change::DeleteQueue { queue, .. } | Change::Purge { queue }, .. } => {
-                takers.insert(queue, None);
+                consumers.insert(queue, None);
             }
             EventKind::Settle { channel, tag, settle } => {
-                for taker in takers.values_mut().flatten().filter(|taker| taker.channel == channel) {
-                    taker.settle(tag, settle, at);
+                for consumer in consumers.values_mut().flatten().filter(|consumer| consumer.channel == channel) {
+                    consumer.settle(tag, settle, at);
                 }
             }
             EventKind::ChannelLost { channel, .. } => {
-                takers
+                consumers
                     .values_mut()
                     .filter(|t| t.as_ref().is_some_and(|t| t.channel == channel))
                     .for_each(|t| *t = None);
@@ -200,7 +200,7 @@ fn single_takers(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
             // A node that installs a snapshot learns its assignments from the snapshot, so it may deliver them in a
             // different order.
             EventKind::Observed { observation: Observation::SnapshotInstalled { .. }, .. } => {
-                takers.values_mut().flatten().for_each(|taker| taker.waiting.clear());
+                consumers.values_mut().flatten().for_each(|consumer| consumer.waiting.clear());
             }
             _ => {}
         }
@@ -208,33 +208,33 @@ fn single_takers(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     (checked, None)
 }
 
-fn enter<'t>(
+fn sole_consumer<'t>(
     ledger: &Ledger<'_>,
-    takers: &'t mut BTreeMap<QueueId, Option<Taker>>,
+    consumers: &'t mut BTreeMap<QueueId, Option<SoleConsumer>>,
     channel: ChannelId,
     queue: QueueId,
-) -> Option<&'t mut Taker> {
-    if ledger.has_own_order(queue) {
+) -> Option<&'t mut SoleConsumer> {
+    if ledger.may_reorder_or_drop(queue) {
         return None;
     }
-    let slot = takers.entry(queue).or_insert_with(|| {
+    let slot = consumers.entry(queue).or_insert_with(|| {
         let (held, waiting) = (BTreeMap::new(), BTreeMap::new());
-        Some(Taker { channel, held, holding: BTreeSet::new(), waiting, given_back: 0, get: None })
+        Some(SoleConsumer { channel, held, holding: BTreeSet::new(), waiting, requeue_count: 0, get: None })
     });
-    if slot.as_ref().is_some_and(|taker| taker.channel != channel) {
+    if slot.as_ref().is_some_and(|consumer| consumer.channel != channel) {
         *slot = None;
     }
     slot.as_mut()
 }
 
-impl Taker {
+impl SoleConsumer {
     fn settle(&mut self, tag: u64, settle: Settle, at: Position) {
-        let back = matches!(settle, Settle::Reject { requeue: true } | Settle::Nack { requeue: true, .. });
-        for attempt in take(&mut self.held, tag, settle) {
+        let requeued = matches!(settle, Settle::Reject { requeue: true } | Settle::Nack { requeue: true, .. });
+        for attempt in take_settled(&mut self.held, tag, settle) {
             self.holding.remove(&attempt);
-            if back {
-                self.given_back += 1;
-                self.waiting.insert(attempt, (at, self.given_back));
+            if requeued {
+                self.requeue_count += 1;
+                self.waiting.insert(attempt, (at, self.requeue_count));
             }
         }
     }
@@ -246,25 +246,25 @@ impl Taker {
         ledger: &Ledger<'_>,
         attempt: u32,
         delivery: Delivery,
-        got: Option<Position>,
+        get_sent: Option<Position>,
         at: Position,
     ) -> Option<Witness> {
         self.held.insert(delivery.tag, attempt);
         self.holding.insert(attempt);
         let here = &ledger.attempts[attempt as usize];
-        let back = self.waiting.remove(&attempt);
-        let overtaken = match back {
+        let requeued = self.waiting.remove(&attempt);
+        let overtaken = match requeued {
             // This message was requeued. It must not overtake an older message that was requeued before it.
             Some((_, place)) => self.waiting.first_key_value().filter(|(other, (_, before))| {
                 **other < attempt && *before < place && ledger.attempts[**other as usize].channel == here.channel
             }),
             // A get sent after a requeue must not return a never-delivered message ahead of the requeued one.
             None if delivery.redelivered => None,
-            None => self.waiting.iter().next().filter(|(_, (since, _))| got.is_some_and(|sent| *since < sent)),
+            None => self.waiting.iter().next().filter(|(_, (since, _))| get_sent.is_some_and(|sent| *since < sent)),
         };
         let (&other, &(since, _)) = overtaken?;
         let other = &ledger.attempts[other as usize];
-        let sentence = format!(
+        let explanation = format!(
             "{} requeued {} at {}, and no other channel consumes from {}; but it received {} first, at {}",
             ledger.client(self.channel),
             ledger.message(other.id),
@@ -273,6 +273,6 @@ impl Taker {
             ledger.message(here.id),
             ledger.clock(at)
         );
-        Some(Witness { sentence, events: vec![other.published, here.published, since, at] })
+        Some(Witness { explanation, events: vec![other.published, here.published, since, at] })
     }
 }

@@ -22,14 +22,14 @@ use crate::{
     evidence::{
         ledger::{Ledger, Position},
         pairing,
-        pairing::{Given, Paired, Reused},
+        pairing::{AssignmentId, BrokerChannel, ReusedTag},
         verdict::{Judgement, Witness, seconds},
     },
     queues::{
-        closing::forgotten_acks,
-        commits::committed_early,
-        prefetch::take,
-        unheeded::{put_back_after_goodbye, taken_from_the_living},
+        closing::check_acks_before_close,
+        commits::check_tx_commits,
+        ignored_settles::{find_requeue_after_clean_close, find_unrequested_requeue},
+        prefetch::take_settled,
     },
 };
 
@@ -37,9 +37,9 @@ const UNIT: &str = "settles";
 
 /// How the assignment of a message to a channel ended: by a settle or a requeue.
 #[derive(Clone, Copy)]
-pub(crate) struct End {
+pub(crate) struct AssignmentEnd {
     /// The index of the settle or requeue among the effects of the queue's log.
-    pub(crate) place: usize,
+    pub(crate) effect_index: usize,
     pub(crate) at: Position,
     pub(crate) settled: bool,
     /// Whether the queue requeued the message because it declared the holder's node lost.
@@ -47,51 +47,60 @@ pub(crate) struct End {
 }
 
 /// A client's ack, nack or reject of one delivery tag.
-pub(crate) struct Word {
+pub(crate) struct ClientSettle {
     pub(crate) tag: u64,
     pub(crate) at: Position,
     /// `true` for an ack, or for a nack or reject without requeue. `false` for a requeue.
-    pub(crate) final_word: bool,
+    pub(crate) is_final: bool,
 }
 
 pub(crate) fn settle_applied(ledger: &Ledger<'_>) -> Judgement {
-    let ends = ends(ledger);
-    let (words, takes_without_acks) = words(ledger);
-    let (mut checked, forgotten) = forgotten_acks(ledger, &words, &ends);
-    let (commits, early) = committed_early(ledger, &ends);
+    let ends = assignment_ends(ledger);
+    let (settles, no_ack_channels) = client_settles(ledger);
+    let (mut checked, forgotten) = check_acks_before_close(ledger, &settles, &ends);
+    let (commits, early) = check_tx_commits(ledger, &ends);
     checked += commits;
     if let Some(witness) = forgotten.or(early) {
         return Judgement::violated(checked, UNIT, witness);
     }
-    for (&channel, paired) in pairing::pair_all(ledger).iter() {
-        if let Some(reused) = &paired.reused {
-            return Judgement::violated(checked, UNIT, ambiguous(ledger, channel, paired.node, reused));
+    for (&channel, broker_channel) in pairing::all_broker_channels(ledger).iter() {
+        if let Some(reused) = &broker_channel.reused {
+            return Judgement::violated(
+                checked,
+                UNIT,
+                reused_tag_witness(ledger, channel, broker_channel.node, reused),
+            );
         }
-        if let Some(witness) = used_long_before(ledger, channel, paired) {
+        if let Some(witness) = find_reused_pruned_tag(ledger, channel, broker_channel) {
             return Judgement::violated(checked, UNIT, witness);
         }
-        let words = words.get(&channel).map_or(&[][..], Vec::as_slice);
-        let witness = lost(ledger, channel, paired, words, &ends, &mut checked).or_else(|| {
-            let silent = takes_without_acks.contains(&channel);
-            if silent { None } else { unasked(ledger, channel, paired, words, &ends, &mut checked) }
+        let settles = settles.get(&channel).map_or(&[][..], Vec::as_slice);
+        let witness = find_lost_settle(ledger, channel, broker_channel, settles, &ends, &mut checked).or_else(|| {
+            let is_no_ack = no_ack_channels.contains(&channel);
+            if is_no_ack {
+                None
+            } else {
+                find_unrequested_settle(ledger, channel, broker_channel, settles, &ends, &mut checked)
+            }
         });
         let witness = witness
-            .or_else(|| taken_from_the_living(ledger, channel, paired, words, &ends))
-            .or_else(|| put_back_after_goodbye(ledger, channel, paired, words, &ends, &mut checked));
+            .or_else(|| find_unrequested_requeue(ledger, channel, broker_channel, settles, &ends))
+            .or_else(|| find_requeue_after_clean_close(ledger, channel, broker_channel, settles, &ends, &mut checked));
         if let Some(witness) = witness {
             return Judgement::violated(checked, UNIT, witness);
         }
     }
-    match ledger.tape().broken(ledger) {
+    match ledger.applied_log().incomplete(ledger) {
         Some(reason) => Judgement::undecided(checked, UNIT, reason),
         None => Judgement::holds(checked, UNIT),
     }
 }
 
 /// Builds the witness for a reused delivery tag, which can make the client settle the wrong message.
-fn ambiguous(ledger: &Ledger<'_>, channel: ChannelId, node: NodeId, reused: &Reused) -> Witness {
-    let name = |given: Given| format!("message {} of {}", given.message, ledger.group(given.group));
-    let sentence = format!(
+fn reused_tag_witness(ledger: &Ledger<'_>, channel: ChannelId, node: NodeId, reused: &ReusedTag) -> Witness {
+    let name =
+        |assignment: AssignmentId| format!("message {} of {}", assignment.message, ledger.group(assignment.group));
+    let explanation = format!(
         "{node} used delivery tag {} twice on channel {} of {}: for {}, and at {} for {}",
         reused.tag,
         channel.0,
@@ -100,61 +109,66 @@ fn ambiguous(ledger: &Ledger<'_>, channel: ChannelId, node: NodeId, reused: &Reu
         ledger.clock(reused.at),
         name(reused.second)
     );
-    Witness { sentence, events: vec![reused.at] }
+    Witness { explanation, events: vec![reused.at] }
 }
 
 /// Finds a reused delivery tag whose first use has been pruned from the history.
-fn used_long_before(ledger: &Ledger<'_>, channel: ChannelId, paired: &Paired) -> Option<Witness> {
+fn find_reused_pruned_tag(ledger: &Ledger<'_>, channel: ChannelId, broker_channel: &BrokerChannel) -> Option<Witness> {
     let forgotten = &ledger.history.forgotten;
     let used = forgotten.tags.get(&channel)?;
-    let (&tag, given) = paired.sent.iter().find(|(tag, _)| used.contains(tag))?;
-    let is_it = |what: &Observation| matches!(*what, Observation::Delivered { channel, tag: its, .. } if (channel, its) == (paired.number, tag));
-    let mut sent = ledger.tape().deliveries.iter().filter(|fact| fact.at > paired.opened && fact.node == paired.node);
-    let at = sent.find(|fact| is_it(fact.what))?.at;
-    let sentence = format!(
+    let (&tag, assignment) = broker_channel.sent.iter().find(|(tag, _)| used.contains(tag))?;
+    let has_tag = |what: &Observation| matches!(*what, Observation::Delivered { channel, tag: its, .. } if (channel, its) == (broker_channel.number, tag));
+    let mut sent = ledger
+        .applied_log()
+        .deliveries
+        .iter()
+        .filter(|effect| effect.at > broker_channel.opened && effect.node == broker_channel.node);
+    let at = sent.find(|effect| has_tag(effect.observation))?.at;
+    let explanation = format!(
         "{} used delivery tag {tag} twice on channel {} of {}: before {}, and at {} for message {} of {}",
-        paired.node,
+        broker_channel.node,
         channel.0,
         ledger.client(channel),
         seconds(forgotten.until.0),
         ledger.clock(at),
-        given.message,
-        ledger.group(given.group)
+        assignment.message,
+        ledger.group(assignment.group)
     );
-    Some(Witness { sentence, events: vec![at] })
+    Some(Witness { explanation, events: vec![at] })
 }
 
 /// Returns how each assignment ended. The value is `None` if the message is still assigned at the end.
-pub(crate) fn ends(ledger: &Ledger<'_>) -> Rc<BTreeMap<Given, Option<End>>> {
-    ledger.once(find_ends)
+pub(crate) fn assignment_ends(ledger: &Ledger<'_>) -> Rc<BTreeMap<AssignmentId, Option<AssignmentEnd>>> {
+    ledger.memoize(collect_assignment_ends)
 }
 
-fn find_ends(ledger: &Ledger<'_>) -> BTreeMap<Given, Option<End>> {
+fn collect_assignment_ends(ledger: &Ledger<'_>) -> BTreeMap<AssignmentId, Option<AssignmentEnd>> {
     let mut ends = BTreeMap::new();
-    for (&group, tape) in &ledger.tape().queues {
+    for (&group, log) in &ledger.applied_log().queues {
         let mut held: BTreeMap<u64, (u32, (NodeId, u64))> = BTreeMap::new();
         // The assignments that the current log entry has requeued, with their holders.
-        let mut back: Vec<(Given, (NodeId, u64))> = Vec::new();
-        for (place, fact) in tape.facts.iter().enumerate() {
-            let (message, settled) = match *fact.what {
+        let mut requeued: Vec<(AssignmentId, (NodeId, u64))> = Vec::new();
+        for (effect_index, effect) in log.effects.iter().enumerate() {
+            let (message, settled) = match *effect.observation {
                 Observation::Assigned { message, count, owner, channel, .. } => {
                     held.insert(message, (count, (owner, channel)));
-                    ends.entry(Given { group, message, count }).or_insert(None);
+                    ends.entry(AssignmentId { group, message, count }).or_insert(None);
                     continue;
                 }
                 Observation::Revoked { owner, channel, .. } => {
-                    for (given, _) in back.extract_if(.., |(_, holder)| *holder == (owner, channel)) {
-                        ends.entry(given).and_modify(|end| end.iter_mut().for_each(|end: &mut End| end.revoked = true));
+                    for (assignment, _) in requeued.extract_if(.., |(_, holder)| *holder == (owner, channel)) {
+                        ends.entry(assignment)
+                            .and_modify(|end| end.iter_mut().for_each(|end: &mut AssignmentEnd| end.revoked = true));
                     }
                     continue;
                 }
                 Observation::Applied { .. } => {
-                    back.clear();
+                    requeued.clear();
                     continue;
                 }
                 Observation::Unseen { message, .. } => {
                     if let Some((count, _)) = held.remove(&message) {
-                        ends.remove(&Given { group, message, count });
+                        ends.remove(&AssignmentId { group, message, count });
                     }
                     continue;
                 }
@@ -165,10 +179,10 @@ fn find_ends(ledger: &Ledger<'_>) -> BTreeMap<Given, Option<End>> {
                 _ => continue,
             };
             if let Some((count, holder)) = held.remove(&message) {
-                let given = Given { group, message, count };
-                ends.insert(given, Some(End { place, at: fact.at, settled, revoked: false }));
+                let assignment = AssignmentId { group, message, count };
+                ends.insert(assignment, Some(AssignmentEnd { effect_index, at: effect.at, settled, revoked: false }));
                 if !settled {
-                    back.push((given, holder));
+                    requeued.push((assignment, holder));
                 }
             }
         }
@@ -177,106 +191,109 @@ fn find_ends(ledger: &Ledger<'_>) -> BTreeMap<Given, Option<End>> {
 }
 
 /// Returns the settles of each channel in send order, and the set of channels that consume in no-ack mode.
-pub(crate) fn words(ledger: &Ledger<'_>) -> (Rc<BTreeMap<ChannelId, Vec<Word>>>, BTreeSet<ChannelId>) {
+pub(crate) fn client_settles(ledger: &Ledger<'_>) -> (Rc<BTreeMap<ChannelId, Vec<ClientSettle>>>, BTreeSet<ChannelId>) {
     let subscribed = ledger.subscriptions.iter().filter(|subscription| subscription.no_ack);
     let asked = ledger.gets.iter().filter(|get| get.no_ack);
     let without = subscribed.map(|subscription| subscription.channel).chain(asked.map(|get| get.channel));
-    (ledger.once(find_words), without.collect())
+    (ledger.memoize(collect_client_settles), without.collect())
 }
 
-fn find_words(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<Word>> {
+fn collect_client_settles(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<ClientSettle>> {
     let mut held: BTreeMap<ChannelId, BTreeMap<u64, u64>> = BTreeMap::new();
-    let mut words: BTreeMap<ChannelId, Vec<Word>> = BTreeMap::new();
-    for (at, event) in ledger.outside_events() {
+    let mut settles: BTreeMap<ChannelId, Vec<ClientSettle>> = BTreeMap::new();
+    for (at, event) in ledger.external_events() {
         match event.kind {
             EventKind::Deliver { channel, delivery, .. }
             | EventKind::GetReply { channel, delivery: Some(delivery), .. } => {
                 held.entry(channel).or_default().insert(delivery.tag, delivery.tag);
             }
             EventKind::Settle { channel, tag, settle } => {
-                let back = matches!(settle, Settle::Nack { requeue: true, .. } | Settle::Reject { requeue: true });
-                let tags = held.get_mut(&channel).map(|held| take(held, tag, settle)).unwrap_or_default();
-                let settled = tags.into_iter().map(|tag| Word { tag, at, final_word: !back });
-                words.entry(channel).or_default().extend(settled);
+                let requeued = matches!(settle, Settle::Nack { requeue: true, .. } | Settle::Reject { requeue: true });
+                let tags = held.get_mut(&channel).map(|held| take_settled(held, tag, settle)).unwrap_or_default();
+                let settled = tags.into_iter().map(|tag| ClientSettle { tag, at, is_final: !requeued });
+                settles.entry(channel).or_default().extend(settled);
             }
             _ => {}
         }
     }
-    words
+    settles
 }
 
 /// Finds a settle that had no effect, although a later settle from the same channel on the same queue did.
-fn lost(
+fn find_lost_settle(
     ledger: &Ledger<'_>,
     channel: ChannelId,
-    paired: &Paired,
-    words: &[Word],
-    ends: &BTreeMap<Given, Option<End>>,
+    broker_channel: &BrokerChannel,
+    settles: &[ClientSettle],
+    ends: &BTreeMap<AssignmentId, Option<AssignmentEnd>>,
     checked: &mut u64,
 ) -> Option<Witness> {
     // For each queue, the settle that took effect first among those sent after the current one.
-    let mut overtaking: BTreeMap<GroupId, (End, &Word, Given)> = BTreeMap::new();
-    for word in words.iter().rev() {
-        let Some(given) = paired.sent.get(&word.tag) else { continue };
-        let Some(end) = ends.get(given) else { continue };
-        if let Some((later, by, other)) = overtaking.get(&given.group) {
+    let mut overtaking: BTreeMap<GroupId, (AssignmentEnd, &ClientSettle, AssignmentId)> = BTreeMap::new();
+    for settle in settles.iter().rev() {
+        let Some(assignment) = broker_channel.sent.get(&settle.tag) else { continue };
+        let Some(end) = ends.get(assignment) else { continue };
+        if let Some((later, by, other)) = overtaking.get(&assignment.group) {
             *checked += 1;
-            if end.is_none_or(|end| end.place > later.place) {
-                let did = if word.final_word { "settled" } else { "requeued" };
-                let sentence = format!(
-                    "{} {did} message {} of {} on channel {} at {}; its later settle of message {} was applied at {}, but message {} still belonged to it",
+            if end.is_none_or(|end| end.effect_index > later.effect_index) {
+                let action = if settle.is_final { "settled" } else { "requeued" };
+                let explanation = format!(
+                    "{} {action} message {} of {} on channel {} at {}; its later settle of message {} was applied \
+                     at {}, but message {} still belonged to it",
                     ledger.client(channel),
-                    given.message,
-                    ledger.group(given.group),
+                    assignment.message,
+                    ledger.group(assignment.group),
                     channel.0,
-                    ledger.clock(word.at),
+                    ledger.clock(settle.at),
                     other.message,
                     ledger.clock(later.at),
-                    given.message
+                    assignment.message
                 );
-                return Some(Witness { sentence, events: vec![word.at, by.at, later.at] });
+                return Some(Witness { explanation, events: vec![settle.at, by.at, later.at] });
             }
         }
-        let Some(end) = end.filter(|end| end.settled && word.final_word) else { continue };
-        match overtaking.entry(given.group) {
-            Entry::Occupied(mut first) if end.place < first.get().0.place => drop(first.insert((end, word, *given))),
+        let Some(end) = end.filter(|end| end.settled && settle.is_final) else { continue };
+        match overtaking.entry(assignment.group) {
+            Entry::Occupied(mut first) if end.effect_index < first.get().0.effect_index => {
+                first.insert((end, settle, *assignment));
+            }
             Entry::Occupied(_) => {}
-            Entry::Vacant(slot) => drop(slot.insert((end, word, *given))),
+            Entry::Vacant(slot) => drop(slot.insert((end, settle, *assignment))),
         }
     }
     None
 }
 
 /// Finds a message that the queue settled although its holder had requeued it or had not settled it.
-fn unasked(
+fn find_unrequested_settle(
     ledger: &Ledger<'_>,
     channel: ChannelId,
-    paired: &Paired,
-    words: &[Word],
-    ends: &BTreeMap<Given, Option<End>>,
+    broker_channel: &BrokerChannel,
+    settles: &[ClientSettle],
+    ends: &BTreeMap<AssignmentId, Option<AssignmentEnd>>,
     checked: &mut u64,
 ) -> Option<Witness> {
-    let said: BTreeMap<u64, &Word> = words.iter().map(|word| (word.tag, word)).collect();
-    for (tag, given) in &paired.sent {
-        let Some(Some(end)) = ends.get(given).filter(|end| end.is_some_and(|end| end.settled)) else { continue };
+    let by_tag: BTreeMap<u64, &ClientSettle> = settles.iter().map(|settle| (settle.tag, settle)).collect();
+    for (tag, assignment) in &broker_channel.sent {
+        let Some(Some(end)) = ends.get(assignment).filter(|end| end.is_some_and(|end| end.settled)) else { continue };
         *checked += 1;
-        let word = said.get(tag).filter(|word| word.at < end.at);
-        let did = match word {
-            Some(word) if word.final_word => continue,
-            Some(word) => format!("had requeued it at {}", ledger.clock(word.at)),
+        let settle = by_tag.get(tag).filter(|settle| settle.at < end.at);
+        let action = match settle {
+            Some(settle) if settle.is_final => continue,
+            Some(settle) => format!("had requeued it at {}", ledger.clock(settle.at)),
             None => "had not settled it".to_owned(),
         };
-        let sentence = format!(
-            "message {} of {} was settled at {}, but {}, which held it on channel {}, {did}",
-            given.message,
-            ledger.group(given.group),
+        let explanation = format!(
+            "message {} of {} was settled at {}, but {}, which held it on channel {}, {action}",
+            assignment.message,
+            ledger.group(assignment.group),
             ledger.clock(end.at),
             ledger.client(channel),
             channel.0
         );
-        let mut events: Vec<Position> = word.map(|word| word.at).into_iter().collect();
+        let mut events: Vec<Position> = settle.map(|settle| settle.at).into_iter().collect();
         events.push(end.at);
-        return Some(Witness { sentence, events });
+        return Some(Witness { explanation, events });
     }
     None
 }

@@ -27,44 +27,51 @@ const UNIT: &str = "events of temporary queues";
 
 /// How long the effects of a fault may take to appear or to end, in nanoseconds. Covers two missed heartbeats plus
 /// retransmissions.
-const AFTERMATH: u64 = 15_000_000_000;
+const FAULT_GRACE_NS: u64 = 15_000_000_000;
 
 pub(crate) fn temporary_queue(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
-    let patience = nanos(config.liveness_bound).max(AFTERMATH);
-    let mut lives: BTreeMap<ClientId, Life<'_, '_>> = BTreeMap::new();
+    let timeout = nanos(config.liveness_bound).max(FAULT_GRACE_NS);
+    let mut trackers: BTreeMap<ClientId, QueueTracker<'_, '_>> = BTreeMap::new();
     let mut sent_last: BTreeMap<ClientId, u64> = BTreeMap::new();
     let mut checked = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
         match event.kind {
             EventKind::Temporary { client, step: Step::Began { kind, node, .. } } => {
                 let state = State { waits_since: at, ..State::default() };
-                lives.insert(client, Life { ledger, client, kind, node, began: at, state });
+                trackers.insert(client, QueueTracker { ledger, client, kind, node, began: at, state });
             }
             EventKind::Temporary { client, ref step } => {
-                let Some(life) = lives.get_mut(&client) else { continue };
+                let Some(tracker) = trackers.get_mut(&client) else { continue };
                 checked += 1;
                 let sent_last = sent_last.entry(client).or_default();
-                if let Err(witness) = life.in_time(at, patience).and_then(|()| life.take(at, step, sent_last)) {
+                if let Err(witness) =
+                    tracker.check_deadline(at, timeout).and_then(|()| tracker.apply(at, step, sent_last))
+                {
                     return Judgement::violated(checked, UNIT, witness);
                 }
                 if *step == Step::Over {
-                    lives.remove(&client);
+                    trackers.remove(&client);
                 }
             }
             // A chaos point can make a replicated queue declare a node lost without any fault.
             EventKind::Observed { observation: Observation::Revoked { owner, .. }, .. } => {
-                let concerned = lives.values_mut().filter(|life| life.kind.is_durable() && life.node == owner);
-                concerned.for_each(|life| life.state.revoked = true);
+                let concerned =
+                    trackers.values_mut().filter(|tracker| tracker.kind.is_durable() && tracker.node == owner);
+                concerned.for_each(|tracker| tracker.state.revoked = true);
             }
             _ => {}
         }
     }
     let end = ledger.history.events.len().saturating_sub(1);
-    Judgement::unless(checked, UNIT, lives.values().find_map(|life| life.in_time(end, patience).err()))
+    Judgement::from_witness(
+        checked,
+        UNIT,
+        trackers.values().find_map(|tracker| tracker.check_deadline(end, timeout).err()),
+    )
 }
 
 /// Tracks one temporary queue from its declaration onwards.
-struct Life<'l, 'h> {
+struct QueueTracker<'l, 'h> {
     ledger: &'l Ledger<'h>,
     client: ClientId,
     kind: Kind,
@@ -83,38 +90,38 @@ struct State {
     /// The position at which the subscriber last made progress.
     waits_since: Position,
     /// The numbers of the messages that were published to this queue and not yet received.
-    under_way: BTreeSet<u64>,
+    in_flight: BTreeSet<u64>,
     /// The in-flight messages that were confirmed or returned, with the position of the outcome. No later message may
     /// arrive before them.
-    owed: BTreeMap<u64, Position>,
+    expected: BTreeMap<u64, Position>,
     sent_first: Option<u64>,
     /// The highest message number received, and the position of its receipt.
     received: Option<(u64, Position)>,
 }
 
-impl Life<'_, '_> {
-    fn take(&mut self, at: Position, step: &Step, sent_last: &mut u64) -> Result<(), Witness> {
+impl QueueTracker<'_, '_> {
+    fn apply(&mut self, at: Position, step: &Step, sent_last: &mut u64) -> Result<(), Witness> {
         let state = &mut self.state;
         match *step {
             Step::Ready => (state.ready, state.waits_since) = (true, at),
             Step::Sent { number } => {
                 (*sent_last, state.waits_since) = (number, at);
                 state.sent_first.get_or_insert(number);
-                state.under_way.insert(number);
+                state.in_flight.insert(number);
             }
-            Step::Answered { number, outcome } => self.answered(at, number, outcome)?,
+            Step::Answered { number, outcome } => self.on_outcome(at, number, outcome)?,
             Step::Received { number: Some(number), redelivered } if number <= *sent_last => {
-                self.received(at, number, redelivered)?
+                self.on_delivery(at, number, redelivered)?
             }
-            Step::Received { .. } => self.wrong(&[at], "delivered a message that was not published to it")?,
-            Step::Probed(found) => self.probed(at, found)?,
+            Step::Received { .. } => self.fail(&[at], "delivered a message that was not published to it")?,
+            Step::Probed(found) => self.on_probe(at, found)?,
             Step::Blocked => state.blocked = true,
             Step::Leaving => (state.leaving, state.waits_since) = (Some(at), at),
             Step::Closed => state.closed = true,
             Step::Broken(ref reason) => {
                 let expired_unused = !self.state.ready && self.may_have_expired(self.began, at);
-                if self.is_calm(at) && !expired_unused {
-                    self.wrong(&[at], &format!("failed ({reason}) without a fault to explain it"))?;
+                if self.is_fault_free(at) && !expired_unused {
+                    self.fail(&[at], &format!("failed ({reason}) without a fault to explain it"))?;
                 }
             }
             Step::Began { .. } | Step::Over => {}
@@ -122,70 +129,75 @@ impl Life<'_, '_> {
         Ok(())
     }
 
-    fn answered(&mut self, at: Position, number: u64, outcome: PublishOutcome) -> Result<(), Witness> {
-        if outcome != PublishOutcome::Confirmed && self.is_calm(at) {
-            return self.wrong(&[at], &format!("did not accept message {number}, without a fault to explain it"));
+    fn on_outcome(&mut self, at: Position, number: u64, outcome: PublishOutcome) -> Result<(), Witness> {
+        if outcome != PublishOutcome::Confirmed && self.is_fault_free(at) {
+            return self.fail(&[at], &format!("did not accept message {number}, without a fault to explain it"));
         }
-        if outcome != PublishOutcome::Nacked && self.state.under_way.contains(&number) {
-            self.state.owed.insert(number, at);
+        if outcome != PublishOutcome::Nacked && self.state.in_flight.contains(&number) {
+            self.state.expected.insert(number, at);
         }
-        self.without_gap()
+        self.check_no_gap()
     }
 
-    fn received(&mut self, at: Position, number: u64, redelivered: bool) -> Result<(), Witness> {
+    fn on_delivery(&mut self, at: Position, number: u64, redelivered: bool) -> Result<(), Witness> {
         // After a fault, a message sent to an earlier queue with the same name may arrive late.
-        if self.kind == Kind::Exclusive && self.state.sent_first.is_none_or(|first| number < first) && !self.is_calm(at)
+        if self.kind == Kind::Exclusive
+            && self.state.sent_first.is_none_or(|first| number < first)
+            && !self.is_fault_free(at)
         {
             return Ok(());
         }
-        let is_new = self.state.under_way.remove(&number);
-        self.state.owed.remove(&number);
+        let is_new = self.state.in_flight.remove(&number);
+        self.state.expected.remove(&number);
         self.state.waits_since = at;
         match self.state.received {
             _ if redelivered => {}
             _ if !is_new => {
-                self.wrong(&[at], &format!("delivered message {number} again without the redelivered flag"))?
+                self.fail(&[at], &format!("delivered message {number} again without the redelivered flag"))?
             }
             Some((last, before)) if last > number => {
-                self.wrong(&[before, at], &format!("delivered message {number} after message {last}"))?
+                self.fail(&[before, at], &format!("delivered message {number} after message {last}"))?
             }
             _ => self.state.received = Some((number, at)),
         }
-        self.without_gap()
+        self.check_no_gap()
     }
 
-    fn without_gap(&self) -> Result<(), Witness> {
-        match (self.state.owed.first_key_value(), self.state.received) {
-            (Some((&owed, &answered)), Some((last, received))) if owed < last => {
+    fn check_no_gap(&self) -> Result<(), Witness> {
+        match (self.state.expected.first_key_value(), self.state.received) {
+            (Some((&expected, &answered)), Some((last, received))) if expected < last => {
                 let events = [answered.min(received), answered.max(received)];
-                self.wrong(&events, &format!("delivered message {last} without message {owed}, which was not nacked"))
+                self.fail(
+                    &events,
+                    &format!("delivered message {last} without message {expected}, which was not nacked"),
+                )
             }
             _ => Ok(()),
         }
     }
 
-    fn probed(&self, at: Position, found: Found) -> Result<(), Witness> {
+    fn on_probe(&self, at: Position, found: Found) -> Result<(), Witness> {
         match (found, self.state.leaving) {
-            (Found::Open, _) if self.kind.is_exclusive() => self.wrong(&[at], "was open to another connection"),
-            (Found::Locked, _) if !self.kind.is_exclusive() => self.wrong(&[at], "was locked, though not exclusive"),
-            _ if !self.is_calm(at) => Ok(()),
-            (Found::Missing, None) => self.wrong(&[at], "was reported missing while it had its consumer"),
+            (Found::Open, _) if self.kind.is_exclusive() => self.fail(&[at], "was open to another connection"),
+            (Found::Locked, _) if !self.kind.is_exclusive() => self.fail(&[at], "was locked, though not exclusive"),
+            _ if !self.is_fault_free(at) => Ok(()),
+            (Found::Missing, None) => self.fail(&[at], "was reported missing while it had its consumer"),
             (Found::Missing, Some(left)) if self.kind.expires() && !self.may_have_expired(left, at) => {
-                self.wrong(&[left, at], &format!("expired less than its {EXPIRES:?} after its consumer had left"))
+                self.fail(&[left, at], &format!("expired less than its {EXPIRES:?} after its consumer had left"))
             }
             (Found::Locked, Some(left)) if self.state.closed => {
-                self.wrong(&[left, at], "was still there after its connection had been closed")
+                self.fail(&[left, at], "was still there after its connection had been closed")
             }
             _ => Ok(()),
         }
     }
 
     /// Fails if the subscriber has waited for longer than `timeout` while no fault was active.
-    fn in_time(&self, at: Position, patience: u64) -> Result<(), Witness> {
-        let State { ready, leaving, blocked, waits_since, ref under_way, .. } = self.state;
+    fn check_deadline(&self, at: Position, timeout: u64) -> Result<(), Witness> {
+        let State { ready, leaving, blocked, waits_since, ref in_flight, .. } = self.state;
         let (since, now) = (self.ledger.time(waits_since).0, self.ledger.time(at).0);
-        let what = match (ready, leaving, under_way.last()) {
-            _ if now <= self.ledger.calm().due(since, patience) => return Ok(()),
+        let problem = match (ready, leaving, in_flight.last()) {
+            _ if now <= self.ledger.fault_intervals().deadline(since, timeout) => return Ok(()),
             (_, Some(_), _) if self.kind.expires() && self.ledger.history.skewed_clocks => return Ok(()),
             (_, Some(_), _) if self.kind == Kind::Transient => {
                 "was to be deleted and still had its consumer".to_owned()
@@ -195,7 +207,7 @@ impl Life<'_, '_> {
             (true, None, Some(number)) => format!("had neither delivered message {number} nor cancelled its consumer"),
             _ => "had not answered".to_owned(),
         };
-        self.wrong(&[waits_since, at], &format!("{what} after {}", seconds(now - since)))
+        self.fail(&[waits_since, at], &format!("{problem} after {}", seconds(now - since)))
     }
 
     fn may_have_expired(&self, used: Position, at: Position) -> bool {
@@ -204,16 +216,16 @@ impl Life<'_, '_> {
     }
 
     /// Returns whether no fault can have affected the queue up to `at`.
-    fn is_calm(&self, at: Position) -> bool {
-        let from = self.ledger.time(self.began).0.saturating_sub(AFTERMATH);
-        !self.state.revoked && !self.ledger.calm().disturbed(from, self.ledger.time(at).0)
+    fn is_fault_free(&self, at: Position) -> bool {
+        let from = self.ledger.time(self.began).0.saturating_sub(FAULT_GRACE_NS);
+        !self.state.revoked && !self.ledger.fault_intervals().any_fault(from, self.ledger.time(at).0)
     }
 
     /// Returns an error with a witness for `problem`. The last of `events` gives the time of the violation.
-    fn wrong(&self, events: &[Position], what: &str) -> Result<(), Witness> {
+    fn fail(&self, events: &[Position], problem: &str) -> Result<(), Witness> {
         let Self { ledger, client, kind, node, began, .. } = *self;
-        let (who, when) = (ledger.client_index(client.0), ledger.clock(events.last().copied().unwrap_or(began)));
-        let sentence = format!("at {when}, the {} queue of {who} on {node} {what}", kind.name());
-        Err(Witness { sentence, events: [&[began], events].concat() })
+        let (who, when) = (ledger.client_name(client.0), ledger.clock(events.last().copied().unwrap_or(began)));
+        let explanation = format!("at {when}, the {} queue of {who} on {node} {problem}", kind.name());
+        Err(Witness { explanation, events: [&[began], events].concat() })
     }
 }

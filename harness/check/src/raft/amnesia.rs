@@ -15,20 +15,20 @@ use warren_platform::{GroupId, NodeId, Observation, RecoveredState, Term};
 use crate::evidence::ledger::{Ledger, Position};
 
 /// An election decided by a voter that had lost fsynced data without detecting it.
-pub(crate) struct Decided {
+pub(crate) struct AmnesiacElection {
     pub(crate) group: GroupId,
     pub(crate) term: Term,
     pub(crate) leader: NodeId,
-    pub(crate) forgetful: NodeId,
+    pub(crate) amnesiac: NodeId,
     pub(crate) at: Position,
 }
 
-pub(crate) fn decided(ledger: &Ledger<'_>) -> Option<Decided> {
+pub(crate) fn find_amnesiac_election(ledger: &Ledger<'_>) -> Option<AmnesiacElection> {
     // For each replica, the highest log index that it acknowledged and the latest term in which it voted.
-    let mut promised: BTreeMap<(NodeId, GroupId), (u64, Term)> = BTreeMap::new();
+    let mut acknowledged: BTreeMap<(NodeId, GroupId), (u64, Term)> = BTreeMap::new();
     let mut damaged: BTreeSet<NodeId> = BTreeSet::new();
-    let mut forgetful: BTreeSet<(NodeId, GroupId)> = BTreeSet::new();
-    let mut sessions: BTreeMap<NodeId, u64> = BTreeMap::new();
+    let mut amnesiac: BTreeSet<(NodeId, GroupId)> = BTreeSet::new();
+    let mut incarnations: BTreeMap<NodeId, u64> = BTreeMap::new();
     let mut votes: BTreeMap<(GroupId, Term, NodeId), NodeId> = BTreeMap::new();
     for (at, event) in ledger.history.events.iter().enumerate() {
         let (node, observation) = match &event.kind {
@@ -38,8 +38,8 @@ pub(crate) fn decided(ledger: &Ledger<'_>) -> Option<Decided> {
             }
             // Disk damage takes effect at the next start, because a running process still has the data in memory.
             EventKind::NodeUp { node } if damaged.remove(node) => {
-                let of_node = promised.range((*node, GroupId(0))..=(*node, GroupId(u64::MAX)));
-                forgetful.extend(of_node.map(|(of, _)| *of));
+                let of_node = acknowledged.range((*node, GroupId(0))..=(*node, GroupId(u64::MAX)));
+                amnesiac.extend(of_node.map(|(of, _)| *of));
                 continue;
             }
             EventKind::Observed { node, observation } => (*node, observation),
@@ -47,38 +47,38 @@ pub(crate) fn decided(ledger: &Ledger<'_>) -> Option<Decided> {
         };
         match *observation {
             Observation::AppendAcknowledged { group, index, .. } | Observation::Persisted { group, last: index } => {
-                let before = promised.entry((node, group)).or_default();
+                let before = acknowledged.entry((node, group)).or_default();
                 if index.0 >= before.0 {
                     before.0 = index.0;
-                    forgetful.remove(&(node, group));
+                    amnesiac.remove(&(node, group));
                 }
             }
             Observation::VoteGranted { group, term, candidate } => {
-                let before = promised.entry((node, group)).or_default();
+                let before = acknowledged.entry((node, group)).or_default();
                 before.1 = before.1.max(term);
-                if forgetful.contains(&(node, group)) {
+                if amnesiac.contains(&(node, group)) {
                     votes.insert((group, term, candidate), node);
                 }
             }
             Observation::Started { incarnation } => {
-                let before = sessions.insert(node, incarnation);
+                let before = incarnations.insert(node, incarnation);
                 if before.is_some_and(|before| incarnation != before + 1) {
-                    forgetful.retain(|(of, _)| *of != node);
+                    amnesiac.retain(|(of, _)| *of != node);
                 }
             }
             // If the node recovered its acknowledged log and term, the lost data did not matter.
             Observation::Recovered(ref state) => {
                 let RecoveredState { group, term, snapshot, last, .. } = **state;
-                let before = promised.get(&(node, group)).copied().unwrap_or_default();
+                let before = acknowledged.get(&(node, group)).copied().unwrap_or_default();
                 if last.max(snapshot).0.0 >= before.0 && term >= before.1 {
-                    forgetful.remove(&(node, group));
+                    amnesiac.remove(&(node, group));
                 }
             }
-            Observation::BecameLeader { group, term } if !ledger.among_gaps(at) => {
+            Observation::BecameLeader { group, term } if !ledger.in_pruned_prefix(at) => {
                 let voter = votes.get(&(group, term, node)).copied();
-                let itself = forgetful.contains(&(node, group)).then_some(node);
-                if let Some(forgetful) = itself.or(voter) {
-                    return Some(Decided { group, term, leader: node, forgetful, at });
+                let itself = amnesiac.contains(&(node, group)).then_some(node);
+                if let Some(amnesiac) = itself.or(voter) {
+                    return Some(AmnesiacElection { group, term, leader: node, amnesiac, at });
                 }
             }
             _ => {}

@@ -13,7 +13,7 @@ use warren_platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState, Te
 use crate::{
     evidence::{
         ledger::{Ledger, Position},
-        verdict::{Judgement, Witness, down},
+        verdict::{Judgement, Witness, describe_exit},
     },
     raft::logs::Logs,
 };
@@ -23,7 +23,7 @@ const UNIT: &str = "acknowledgements of restarted nodes";
 /// The state that one node has acknowledged for one group and must recover after a restart. Each value includes the
 /// position of the acknowledgement.
 #[derive(Default)]
-struct Promises {
+struct AckedState {
     vote: Option<(Term, NodeId, Position)>,
     /// The highest log index that the node acknowledged or reported as durable.
     log: Option<(u64, Position)>,
@@ -31,7 +31,7 @@ struct Promises {
     term: Option<(Term, Position)>,
     /// The appended entries that are not yet known to be durable, as (index, whether it overwrote other entries). A
     /// node writes in order, so `Persisted` refers to the oldest entry with that index.
-    unwritten: VecDeque<(u64, bool)>,
+    unsynced: VecDeque<(u64, bool)>,
     /// The number of entries in `unsynced` that overwrote other entries.
     replacing: usize,
     /// Whether the process has exited and the next process has not yet reported its recovered state.
@@ -39,7 +39,7 @@ struct Promises {
 }
 
 /// The Raft state that a node recovered from its disk.
-struct Found {
+struct DiskState {
     term: Term,
     vote: Option<NodeId>,
     last: (LogIndex, Term),
@@ -47,21 +47,21 @@ struct Found {
 
 pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
     let mut logs = Logs::default();
-    let mut promises: BTreeMap<(NodeId, GroupId), Promises> = BTreeMap::new();
+    let mut acked: BTreeMap<(NodeId, GroupId), AckedState> = BTreeMap::new();
     let mut checked = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
         let (node, observation) = match &event.kind {
             EventKind::NodeDown { node, .. } => {
-                for (_, promises) in promises.range_mut((*node, GroupId(0))..=(*node, GroupId(u64::MAX))) {
-                    promises.restarted = true;
-                    promises.unwritten.clear();
-                    promises.replacing = 0;
+                for (_, acked) in acked.range_mut((*node, GroupId(0))..=(*node, GroupId(u64::MAX))) {
+                    acked.restarted = true;
+                    acked.unsynced.clear();
+                    acked.replacing = 0;
                 }
                 continue;
             }
             // A node is not required to recover data that a fault destroyed.
             EventKind::SyncedDataLost { node } => {
-                promises.retain(|(of, _), _| of != node);
+                acked.retain(|(of, _), _| of != node);
                 continue;
             }
             EventKind::Observed { node, observation } => (*node, observation),
@@ -71,31 +71,32 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
             Observation::Recovered(ref state) => {
                 let RecoveredState { group, term, vote, snapshot, last, .. } = **state;
                 let last = last.max(snapshot);
-                let made = promises.entry((node, group)).or_default();
-                checked += made.count();
+                let replica = acked.entry((node, group)).or_default();
+                checked += replica.count();
                 let mut term_at = |index| logs.of(node, group).get(index).map(|entry| entry.term);
-                let mut known = made.log.and_then(|(index, _)| term_at(index));
+                let mut acked_term = replica.log.and_then(|(index, _)| term_at(index));
                 // A snapshot from the leader may have reached the disk even though the process exited before reporting
                 // it.
                 if term_at(snapshot.0.0).is_some_and(|own| own != snapshot.1.0) && last == snapshot {
-                    made.release(snapshot.0.0);
-                    known = None;
+                    replica.release_after(snapshot.0.0);
+                    acked_term = None;
                 }
-                let broken = made.broken(&Found { term, vote, last }, known);
-                made.restarted = false;
-                if let Some((index, _)) = &mut made.log {
+                let broken = replica.find_missing(&DiskState { term, vote, last }, acked_term);
+                replica.restarted = false;
+                if let Some((index, _)) = &mut replica.log {
                     *index = (*index).min(last.0.0);
                 }
-                broken.map(|(what, promised)| tell(ledger, node, group, &what, promised, at))
+                broken.map(|(what, acked_at)| lost_state_witness(ledger, node, group, &what, acked_at, at))
             }
             Observation::GroupClosed { group } => {
-                let made = promises.remove(&(node, group)).unwrap_or_default();
-                let kept = ledger.is_deleted(group) || !ledger.is_member(node, group) || !lives_on(ledger, group, at);
+                let replica = acked.remove(&(node, group)).unwrap_or_default();
+                let kept =
+                    ledger.is_deleted(group) || !ledger.is_member(node, group) || !is_active_after(ledger, group, at);
                 if kept {
                     None
                 } else {
-                    checked += made.count();
-                    made.first().map(|promised| forgot(ledger, node, group, promised, at))
+                    checked += replica.count();
+                    replica.any_position().map(|acked_at| closed_group_witness(ledger, node, group, acked_at, at))
                 }
             }
             Observation::VoteGranted { group, .. }
@@ -103,18 +104,19 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
             | Observation::BecameLeader { group, .. }
             | Observation::Persisted { group, .. }
             | Observation::Appended { group, .. } => {
-                let made = promises.entry((node, group)).or_default();
-                let forgotten = made.restarted.then(|| made.first()).flatten();
+                let replica = acked.entry((node, group)).or_default();
+                let forgotten = replica.restarted.then(|| replica.any_position()).flatten();
                 // The node is active in the group again, so later acknowledgements belong to the current process.
-                made.restarted = false;
-                forgotten.map(|promised| tell(ledger, node, group, "everything about the group", promised, at))
+                replica.restarted = false;
+                forgotten
+                    .map(|acked_at| lost_state_witness(ledger, node, group, "everything about the group", acked_at, at))
             }
             _ => None,
         };
-        if let Some(witness) = witness.filter(|_| !ledger.among_gaps(at)) {
+        if let Some(witness) = witness.filter(|_| !ledger.in_pruned_prefix(at)) {
             return Judgement::violated(checked, UNIT, witness);
         }
-        if let Some(group) = group_of_promise(observation) {
+        if let Some(group) = affected_group(observation) {
             let before = logs.of(node, group);
             let replaces = match *observation {
                 Observation::Appended { index, .. } => index.0 <= before.last(),
@@ -123,7 +125,7 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
             };
             logs.observe(node, observation);
             let last = logs.of(node, group).last();
-            promises.entry((node, group)).or_default().observe(observation, replaces, last, at);
+            acked.entry((node, group)).or_default().observe(observation, replaces, last, at);
         } else {
             logs.observe(node, observation);
         }
@@ -132,15 +134,15 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
 }
 
 /// Returns whether the group commits an entry or elects a leader after `at`.
-fn lives_on(ledger: &Ledger<'_>, group: GroupId, at: Position) -> bool {
-    let goes_on = |observation: &Observation| match *observation {
+fn is_active_after(ledger: &Ledger<'_>, group: GroupId, at: Position) -> bool {
+    let is_progress = |observation: &Observation| match *observation {
         Observation::Committed { group: of, .. } | Observation::BecameLeader { group: of, .. } => of == group,
         _ => false,
     };
-    ledger.observations().any(|(later, _, observation)| later > at && goes_on(observation))
+    ledger.observations().any(|(later, _, observation)| later > at && is_progress(observation))
 }
 
-fn group_of_promise(observation: &Observation) -> Option<GroupId> {
+fn affected_group(observation: &Observation) -> Option<GroupId> {
     match *observation {
         Observation::VoteGranted { group, .. }
         | Observation::AppendAcknowledged { group, .. }
@@ -151,32 +153,32 @@ fn group_of_promise(observation: &Observation) -> Option<GroupId> {
     }
 }
 
-impl Promises {
+impl AckedState {
     /// Updates the acknowledged state from an observation. `replaces` is true if an append or snapshot overwrote
     /// existing entries. `last` is the last index of the log afterwards.
     fn observe(&mut self, observation: &Observation, replaces: bool, last: u64, at: Position) {
         match *observation {
             Observation::VoteGranted { term, candidate, .. } => self.vote = Some((term, candidate, at)),
             Observation::AppendAcknowledged { term, index, .. } => {
-                self.hold(index.0.min(last), at);
+                self.require_up_to(index.0.min(last), at);
                 if self.term.is_none_or(|(known, _)| known < term) {
                     self.term = Some((term, at));
                 }
             }
             Observation::Persisted { last: durable, .. } => {
-                if let Some(written) = self.unwritten.iter().position(|(index, _)| *index == durable.0) {
-                    let replacing = self.unwritten.drain(..=written).filter(|(_, replaces)| *replaces).count();
+                if let Some(written) = self.unsynced.iter().position(|(index, _)| *index == durable.0) {
+                    let replacing = self.unsynced.drain(..=written).filter(|(_, replaces)| *replaces).count();
                     self.replacing -= replacing;
                 }
-                self.hold(durable.0.min(last), at);
+                self.require_up_to(durable.0.min(last), at);
             }
             Observation::Appended { index, .. } => {
-                self.unwritten.push_back((index.0, replaces));
+                self.unsynced.push_back((index.0, replaces));
                 self.replacing += usize::from(replaces);
-                self.release(index.0.saturating_sub(1));
+                self.release_after(index.0.saturating_sub(1));
             }
             // A node also reports its local snapshot at each start. That snapshot overwrites no entries.
-            Observation::SnapshotInstalled { index, .. } if replaces && !self.restarted => self.release(index.0),
+            Observation::SnapshotInstalled { index, .. } if replaces && !self.restarted => self.release_after(index.0),
             _ => {}
         }
     }
@@ -185,10 +187,10 @@ impl Promises {
     ///
     /// The index is capped below any pending overwrite, because the old entries are no longer in the log and the new
     /// entries are not yet durable.
-    fn hold(&mut self, index: u64, at: Position) {
+    fn require_up_to(&mut self, index: u64, at: Position) {
         let mut index = index;
         if self.replacing > 0 {
-            let replaced = self.unwritten.iter().filter(|(_, replaces)| *replaces);
+            let replaced = self.unsynced.iter().filter(|(_, replaces)| *replaces);
             index = replaced.map(|(replaced, _)| replaced.saturating_sub(1)).fold(index, u64::min);
         }
         if index > 0 && self.log.is_none_or(|(known, _)| known < index) {
@@ -196,7 +198,7 @@ impl Promises {
         }
     }
 
-    fn release(&mut self, beyond: u64) {
+    fn release_after(&mut self, beyond: u64) {
         if let Some((index, _)) = &mut self.log {
             *index = (*index).min(beyond);
         }
@@ -207,14 +209,14 @@ impl Promises {
     }
 
     /// Returns the position of any one acknowledgement, for use in a witness.
-    fn first(&self) -> Option<Position> {
+    fn any_position(&self) -> Option<Position> {
         let vote = self.vote.map(|(.., at)| at);
         vote.or(self.log.filter(|(index, _)| *index > 0).map(|(_, at)| at)).or(self.term.map(|(_, at)| at))
     }
 
     /// Returns a description of acknowledged state that is missing from `found`, and the position of the
     /// acknowledgement. `acked_term` is the term of the last acknowledged entry.
-    fn broken(&self, found: &Found, known: Option<u64>) -> Option<(String, Position)> {
+    fn find_missing(&self, found: &DiskState, acked_term: Option<u64>) -> Option<(String, Position)> {
         if let Some((term, candidate, at)) = self.vote {
             let kept = found.term > term || (found.term == term && found.vote == Some(candidate));
             if !kept {
@@ -230,44 +232,50 @@ impl Promises {
         }
         // The recovered log is longer but ends in an older term, so in an election it is less up to date than the
         // acknowledged log.
-        if found.last.0.0 > index && known.is_some_and(|term| found.last.1.0 < term) {
+        if found.last.0.0 > index && acked_term.is_some_and(|term| found.last.1.0 < term) {
             let (last, term) = (found.last.0.0, found.last.1.0);
             return Some((format!("that entry {index} had replaced those of term {term}, which go up to {last}"), at));
         }
-        let replaced = found.last.0.0 == index && known.is_some_and(|term| term != found.last.1.0);
+        let replaced = found.last.0.0 == index && acked_term.is_some_and(|term| term != found.last.1.0);
         replaced.then(|| (format!("entry {index} of its log, which now has term {}", found.last.1.0), at))
     }
 }
 
-fn forgot(ledger: &Ledger<'_>, node: NodeId, group: GroupId, promised: Position, closed: Position) -> Witness {
-    let sentence = format!(
+fn closed_group_witness(
+    ledger: &Ledger<'_>,
+    node: NodeId,
+    group: GroupId,
+    acked_at: Position,
+    closed: Position,
+) -> Witness {
+    let explanation = format!(
         "{node} acknowledged or voted in {} at {}, and forgot the group at {}, which no other member has closed",
         ledger.group(group),
-        ledger.clock(promised),
+        ledger.clock(acked_at),
         ledger.clock(closed)
     );
-    Witness { sentence, events: vec![promised, closed] }
+    Witness { explanation, events: vec![acked_at, closed] }
 }
 
-fn tell(
+fn lost_state_witness(
     ledger: &Ledger<'_>,
     node: NodeId,
     group: GroupId,
     what: &str,
-    promised: Position,
+    acked_at: Position,
     recovered: Position,
 ) -> Witness {
-    let mut events = vec![promised, recovered];
-    let crash = ledger.crashes.iter().rfind(|crash| crash.node == node && crash.at > promised && crash.at < recovered);
+    let mut events = vec![acked_at, recovered];
+    let crash = ledger.crashes.iter().rfind(|crash| crash.node == node && crash.at > acked_at && crash.at < recovered);
     let how = crash.map_or("restarted".to_owned(), |crash| {
         events.push(crash.at);
-        format!("{} at {}", down(crash.how), ledger.clock(crash.at))
+        format!("{} at {}", describe_exit(crash.how), ledger.clock(crash.at))
     });
-    let sentence = format!(
+    let explanation = format!(
         "{node} acknowledged or voted in {} at {}, {how}, and came back at {} having forgotten {what}",
         ledger.group(group),
-        ledger.clock(promised),
+        ledger.clock(acked_at),
         ledger.clock(recovered)
     );
-    Witness { sentence, events }
+    Witness { explanation, events }
 }

@@ -20,13 +20,13 @@ use crate::{
 
 /// A node's current term, and the term stored on its disk.
 #[derive(Clone, Copy, Default)]
-struct Stand {
+struct TermState {
     entered: u64,
     durable: u64,
 }
 
 /// A leader and its log at the start of its term, just before its first append.
-struct Reign {
+struct TermStart {
     node: NodeId,
     log: Log,
     began: Position,
@@ -34,16 +34,16 @@ struct Reign {
 
 /// Checks appended entries from earlier terms against the current leader's log. Returns the number checked and the
 /// first mismatch.
-pub(crate) fn stale_appends(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+pub(crate) fn check_stale_appends(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     let mut logs = Logs::default();
-    let mut stands: BTreeMap<(NodeId, GroupId), Stand> = BTreeMap::new();
-    let mut reigns: BTreeMap<(GroupId, u64), Reign> = BTreeMap::new();
+    let mut term_states: BTreeMap<(NodeId, GroupId), TermState> = BTreeMap::new();
+    let mut term_starts: BTreeMap<(GroupId, u64), TermStart> = BTreeMap::new();
     let mut checked = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
         let (node, observation) = match &event.kind {
             EventKind::Observed { node, observation } => (*node, observation),
             EventKind::NodeUp { node } | EventKind::NodeDown { node, .. } => {
-                stands.retain(|(of, _), _| of != node);
+                term_states.retain(|(of, _), _| of != node);
                 continue;
             }
             _ => continue,
@@ -51,34 +51,39 @@ pub(crate) fn stale_appends(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         match *observation {
             Observation::Recovered(ref state) => {
                 let RecoveredState { group, term, .. } = **state;
-                stands.insert((node, group), Stand { entered: term.0, durable: term.0 });
+                term_states.insert((node, group), TermState { entered: term.0, durable: term.0 });
             }
-            Observation::EnteredTerm { group, term } => stands.entry((node, group)).or_default().entered = term.0,
+            Observation::EnteredTerm { group, term } => term_states.entry((node, group)).or_default().entered = term.0,
             Observation::HardStatePersisted { group, term, .. } => {
-                stands.entry((node, group)).or_default().durable = term.0;
+                term_states.entry((node, group)).or_default().durable = term.0;
             }
             Observation::Appended { group, index, term, hash } => {
                 // The first node to append an entry of a term is that term's leader.
-                reigns.entry((group, term.0)).or_insert_with(|| {
+                term_starts.entry((group, term.0)).or_insert_with(|| {
                     let mut log = logs.of(node, group).clone();
-                    log.cut(index.0.saturating_sub(1));
-                    Reign { node, log, began: at }
+                    log.truncate(index.0.saturating_sub(1));
+                    TermStart { node, log, began: at }
                 });
-                let stand = stands.get(&(node, group)).filter(|stand| stand.entered == stand.durable);
-                if let Some(current) = stand.map(|stand| stand.entered).filter(|current| term.0 < *current) {
+                let term_state =
+                    term_states.get(&(node, group)).filter(|term_state| term_state.entered == term_state.durable);
+                if let Some(current) =
+                    term_state.map(|term_state| term_state.entered).filter(|current| term.0 < *current)
+                {
                     checked += 1;
                     let entry = Entry { term: term.0, hash };
-                    let reign = reigns.get(&(group, current));
-                    if let Some(fault) = fault(reign, index.0, entry).filter(|_| !ledger.among_gaps(at)) {
-                        let sentence = format!(
-                            "{node}, which was in term {current} of {}, appended entry {} of term {} at {}; {fault}",
+                    let term_start = term_starts.get(&(group, current));
+                    if let Some(mismatch) =
+                        mismatch_reason(term_start, index.0, entry).filter(|_| !ledger.in_pruned_prefix(at))
+                    {
+                        let explanation = format!(
+                            "{node}, which was in term {current} of {}, appended entry {} of term {} at {}; {mismatch}",
                             ledger.group(group),
                             index.0,
                             term.0,
                             ledger.clock(at)
                         );
-                        let events = reign.map(|reign| reign.began).into_iter().chain([at]).collect();
-                        return (checked, Some(Witness { sentence, events }));
+                        let events = term_start.map(|term_start| term_start.began).into_iter().chain([at]).collect();
+                        return (checked, Some(Witness { explanation, events }));
                     }
                 }
             }
@@ -90,8 +95,8 @@ pub(crate) fn stale_appends(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
 }
 
 /// Returns the reason why the leader cannot have sent the entry, if any.
-fn fault(reign: Option<&Reign>, index: u64, entry: Entry) -> Option<String> {
-    let Some(Reign { node, log, .. }) = reign else {
+fn mismatch_reason(term_start: Option<&TermStart>, index: u64, entry: Entry) -> Option<String> {
+    let Some(TermStart { node, log, .. }) = term_start else {
         return Some("that term had no leader".to_owned());
     };
     if log.ends_before(index) {

@@ -21,7 +21,7 @@ pub(crate) struct Log {
     pub(crate) verified: u64,
     /// Whether the end of the log is unknown, because a snapshot was reported after entries beyond its index. The next
     /// append shows whether those entries were kept.
-    doubtful: bool,
+    end_unknown: bool,
     /// The first index of an overwrite that is not yet durable. A power loss may restore the old entries.
     replaced_from: Option<u64>,
 }
@@ -43,7 +43,7 @@ impl Log {
 
     /// Returns whether the log definitely ends before `index`.
     pub(crate) fn ends_before(&self, index: u64) -> bool {
-        !self.doubtful && index > self.last()
+        !self.end_unknown && index > self.last()
     }
 
     /// Returns whether the log contains, or has compacted, the entry with this index and term. If so, a snapshot at
@@ -53,15 +53,15 @@ impl Log {
     }
 
     fn append(&mut self, index: u64, entry: Entry) {
-        self.doubtful = false;
+        self.end_unknown = false;
         let before = index.saturating_sub(1);
         if before < self.base || before > self.last() {
-            self.restart(before);
+            self.reset(before);
         }
         if before < self.last() {
             self.replaced_from = Some(self.replaced_from.map_or(index, |from| from.min(index)));
         }
-        self.cut(before);
+        self.truncate(before);
         self.entries.push_back(Some(entry));
     }
 
@@ -70,13 +70,13 @@ impl Log {
     }
 
     /// Removes the entries after `last`.
-    pub(crate) fn cut(&mut self, last: u64) {
+    pub(crate) fn truncate(&mut self, last: u64) {
         self.entries.truncate(usize::try_from(last.saturating_sub(self.base)).unwrap_or(usize::MAX));
         self.verified = self.verified.min(last);
     }
 
     /// Clears the log, so that the next entry has index `base + 1`.
-    fn restart(&mut self, base: u64) {
+    fn reset(&mut self, base: u64) {
         self.base = base;
         self.entries.clear();
         self.verified = self.verified.min(base);
@@ -85,7 +85,7 @@ impl Log {
     fn compact(&mut self, index: u64) {
         if index >= self.last() {
             let verified = self.verified;
-            self.restart(index);
+            self.reset(index);
             self.verified = verified;
             return;
         }
@@ -96,28 +96,28 @@ impl Log {
 
     /// Applies a snapshot. A node reports a snapshot only once it is durable, so it may already have appended later
     /// entries.
-    fn install(&mut self, index: u64, term: u64) {
+    fn install_snapshot(&mut self, index: u64, term: u64) {
         if self.contains(index, term) {
             self.compact(index);
         } else {
-            self.doubtful = self.last() > index;
-            self.restart(index);
+            self.end_unknown = self.last() > index;
+            self.reset(index);
         }
     }
 
     fn recover(&mut self, snapshot: u64, (last, term): (u64, u64)) {
-        self.doubtful = false;
+        self.end_unknown = false;
         let last = last.max(snapshot);
         let replaced_from = self.replaced_from.take().filter(|_| self.get(last).is_none_or(|entry| entry.term != term));
         self.compact(snapshot);
         if last < self.base {
-            self.restart(last);
+            self.reset(last);
         }
-        self.cut(last);
+        self.truncate(last);
         // No run appends this many entries. A larger gap means that the recovered log is unrelated to this history.
         const UNKNOWN_MAX: u64 = 1 << 20;
         if last - self.last() > UNKNOWN_MAX {
-            self.restart(last);
+            self.reset(last);
         }
         while self.last() < last {
             self.entries.push_back(None);
@@ -161,7 +161,7 @@ impl Logs {
             }
             Observation::Persisted { group, last } => self.of(node, group).persist(last.0),
             Observation::SnapshotInstalled { group, index, term, .. } => {
-                self.of(node, group).install(index.0, term.0);
+                self.of(node, group).install_snapshot(index.0, term.0);
             }
             Observation::Compacted { group, index, .. } => self.of(node, group).compact(index.0),
             Observation::GroupClosed { group } => {

@@ -1,10 +1,10 @@
 //! Checkers for Raft safety: elections, quorums, log consistency and durability across restarts.
 
 pub(crate) mod amnesia;
-pub(crate) mod anew;
 pub(crate) mod durability;
 pub(crate) mod leadership;
 pub(crate) mod logs;
 pub(crate) mod progress;
 pub(crate) mod quorum;
+pub(crate) mod rebootstrap;
 pub(crate) mod replication;

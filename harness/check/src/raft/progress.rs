@@ -12,7 +12,7 @@ use crate::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Witness},
     },
-    raft::{leadership::stale_appends, logs::Logs},
+    raft::{leadership::check_stale_appends, logs::Logs},
 };
 
 /// Checks that entries with the same index and term have the same contents and the same predecessors.
@@ -26,7 +26,7 @@ pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
     let mut unsynced = Unsynced::default();
     let mut checked = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
-        unsynced.look(&event.kind, &mut known);
+        unsynced.observe(&event.kind, &mut known);
         let EventKind::Observed { node, observation } = &event.kind else { continue };
         let node = *node;
         if let Observation::Appended { group, index, term, hash } = *observation {
@@ -37,7 +37,7 @@ pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
             let before = before.map(|term| (term, node, at));
             match known.entry((group, index.0, term.0)) {
                 Slot::Vacant(slot) => {
-                    slot.insert(Known { hash, before, node, at, holders: vec![node] });
+                    slot.insert(KnownEntry { hash, before, node, at, holders: vec![node] });
                 }
                 Slot::Occupied(mut slot) => {
                     let known = slot.get_mut();
@@ -47,25 +47,29 @@ pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
                     checked += 1;
                     let name = || format!("entry {} of {} in term {}", index.0, ledger.group(group), term.0);
                     if known.hash != hash {
-                        let sentence = format!(
+                        let explanation = format!(
                             "{} has other contents in the log of {node} (at {}) than in that of {} (at {})",
                             name(),
                             ledger.clock(at),
                             known.node,
                             ledger.clock(known.at)
                         );
-                        return Judgement::violated(checked, UNIT, Witness { sentence, events: vec![known.at, at] });
+                        return Judgement::violated(checked, UNIT, Witness { explanation, events: vec![known.at, at] });
                     }
                     match (known.before, before) {
                         (Some((expected, other, since)), Some((found, ..))) if expected != found => {
-                            let sentence = format!(
+                            let explanation = format!(
                                 "{} follows an entry of term {expected} in the log of {other} (at {}), and one of term \
                                  {found} in that of {node} (at {})",
                                 name(),
                                 ledger.clock(since),
                                 ledger.clock(at)
                             );
-                            return Judgement::violated(checked, UNIT, Witness { sentence, events: vec![since, at] });
+                            return Judgement::violated(
+                                checked,
+                                UNIT,
+                                Witness { explanation, events: vec![since, at] },
+                            );
                         }
                         (None, _) => known.before = before,
                         _ => {}
@@ -75,12 +79,12 @@ pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
         }
         logs.observe(node, observation);
     }
-    let (held_against, witness) = stale_appends(ledger);
-    Judgement::unless(checked + held_against, UNIT, witness)
+    let (stale_checked, witness) = check_stale_appends(ledger);
+    Judgement::from_witness(checked + stale_checked, UNIT, witness)
 }
 
 /// An entry that has appeared in some node's log.
-struct Known {
+struct KnownEntry {
     hash: u64,
     /// The term of the previous entry, once known, with the node and position that reported it.
     before: Option<(u64, NodeId, Position)>,
@@ -90,53 +94,53 @@ struct Known {
     holders: Vec<NodeId>,
 }
 
-type Entries = BTreeMap<(GroupId, u64, u64), Known>;
+type Entries = BTreeMap<(GroupId, u64, u64), KnownEntry>;
 
 /// Tracks entries that are lost in a kill or power loss before they were fsynced or acknowledged.
 #[derive(Default)]
 struct Unsynced {
     /// The highest fsynced or acknowledged index of each log.
-    kept: BTreeMap<(NodeId, GroupId), u64>,
+    durable: BTreeMap<(NodeId, GroupId), u64>,
     /// Nodes that went down and have not finished reporting their recovered state.
-    dark: BTreeSet<NodeId>,
+    recovering: BTreeSet<NodeId>,
     /// The last index of each log that a restarting node has recovered so far.
-    found: BTreeMap<(NodeId, GroupId), u64>,
+    recovered: BTreeMap<(NodeId, GroupId), u64>,
 }
 
 impl Unsynced {
-    fn look(&mut self, event: &EventKind, known: &mut Entries) {
+    fn observe(&mut self, event: &EventKind, known: &mut Entries) {
         match event {
             EventKind::NodeDown { node, .. } => {
-                self.dark.insert(*node);
+                self.recovering.insert(*node);
             }
             EventKind::Observed { node, observation } => match *observation {
                 Observation::Persisted { group, last: index }
                 | Observation::AppendAcknowledged { group, index, .. } => {
-                    let kept = self.kept.entry((*node, group)).or_default();
+                    let kept = self.durable.entry((*node, group)).or_default();
                     *kept = (*kept).max(index.0);
                 }
-                Observation::Recovered(ref state) if self.dark.contains(node) => {
-                    self.found.insert((*node, state.group), state.last.max(state.snapshot).0.0);
+                Observation::Recovered(ref state) if self.recovering.contains(node) => {
+                    self.recovered.insert((*node, state.group), state.last.max(state.snapshot).0.0);
                 }
                 // A node reports `Started` after it has reported all recovered groups.
-                Observation::Started { .. } if self.dark.remove(node) => self.forget(*node, known),
+                Observation::Started { .. } if self.recovering.remove(node) => self.discard_lost_entries(*node, known),
                 _ => {}
             },
             _ => {}
         }
     }
 
-    fn forget(&mut self, node: NodeId, known: &mut Entries) {
+    fn discard_lost_entries(&mut self, node: NodeId, known: &mut Entries) {
         known.retain(|(group, index, _), entry| {
             let log = (node, *group);
-            let [kept, found] = [&self.kept, &self.found].map(|last| last.get(&log).copied().unwrap_or(0));
+            let [kept, found] = [&self.durable, &self.recovered].map(|last| last.get(&log).copied().unwrap_or(0));
             if *index > kept.max(found) {
                 entry.holders.retain(|holder| *holder != node);
-                entry.before = entry.before.filter(|(_, told, _)| *told != node);
+                entry.before = entry.before.filter(|(_, reporter, _)| *reporter != node);
             }
             !entry.holders.is_empty()
         });
-        self.found.retain(|(of, _), _| *of != node);
+        self.recovered.retain(|(of, _), _| *of != node);
     }
 }
 
@@ -175,18 +179,18 @@ pub(crate) fn monotonic(ledger: &Ledger<'_>) -> Judgement {
             }
             _ => continue,
         };
-        let Some((group, fall)) = step(&mut all, node, observation, at) else { continue };
+        let Some((group, regression)) = step(&mut all, node, observation, at) else { continue };
         checked += 1;
-        if let Some(Fall { what, from, since, to }) = fall.filter(|_| !ledger.among_gaps(at)) {
-            let sentence = format!(
-                "{node}'s {what} of {} was {from} at {}, and {to} at {}",
+        if let Some(Regression { name, from, since, to }) = regression.filter(|_| !ledger.in_pruned_prefix(at)) {
+            let explanation = format!(
+                "{node}'s {name} of {} was {from} at {}, and {to} at {}",
                 ledger.group(group),
                 ledger.clock(since),
                 ledger.clock(at)
             );
             let crashes = ledger.crashes.iter().filter(|crash| crash.node == node && crash.at > since && crash.at < at);
             let events = [since, at].into_iter().chain(crashes.map(|crash| crash.at)).collect();
-            return Judgement::violated(checked, UNIT, Witness { sentence, events });
+            return Judgement::violated(checked, UNIT, Witness { explanation, events });
         }
     }
     Judgement::holds(checked, UNIT)
@@ -194,8 +198,8 @@ pub(crate) fn monotonic(ledger: &Ledger<'_>) -> Judgement {
 
 type Nodes = BTreeMap<(NodeId, GroupId), Progress>;
 
-struct Fall {
-    what: &'static str,
+struct Regression {
+    name: &'static str,
     from: u64,
     since: Position,
     to: u64,
@@ -208,10 +212,17 @@ impl Progress {
 }
 
 /// Sets `counter` to `to`. Returns a regression if it did not increase by at least `step_min`.
-fn advance(of: &mut Option<(u64, Position)>, what: &'static str, to: u64, least: u64, at: Position) -> Option<Fall> {
-    let fall = of.filter(|(from, _)| to < from + least).map(|(from, since)| Fall { what, from, since, to });
-    *of = Some((to, at));
-    fall
+fn advance(
+    counter: &mut Option<(u64, Position)>,
+    name: &'static str,
+    to: u64,
+    step_min: u64,
+    at: Position,
+) -> Option<Regression> {
+    let regression =
+        counter.filter(|(from, _)| to < from + step_min).map(|(from, since)| Regression { name, from, since, to });
+    *counter = Some((to, at));
+    regression
 }
 
 /// Updates a replica's counters from an observation. Returns the group and any regression, or `None` if the observation
@@ -221,7 +232,7 @@ fn step<'a>(
     node: NodeId,
     observation: &Observation,
     at: Position,
-) -> Option<(GroupId, Option<Fall>)> {
+) -> Option<(GroupId, Option<Regression>)> {
     let of = |all: &'a mut Nodes, group| -> &'a mut Progress { all.entry((node, group)).or_default() };
     Some(match *observation {
         Observation::GroupOpened { group, .. } => {
@@ -260,7 +271,7 @@ fn step<'a>(
             let applied = &mut of(all, group).applied;
             let gap = applied.filter(|(from, _)| *from + 1 != index.0);
             *applied = Some((index.0, at));
-            (group, gap.map(|(from, since)| Fall { what: "applied index", from, since, to: index.0 }))
+            (group, gap.map(|(from, since)| Regression { name: "applied index", from, since, to: index.0 }))
         }
         _ => return None,
     })

@@ -28,13 +28,13 @@ type Members<'h> = [&'h [NodeId]; 2];
 
 /// How long after a queue is deleted and redeclared an operator may still receive a reply about the old queue, in
 /// virtual nanoseconds.
-const ANSWER_MAX: u64 = 10_000_000_000;
+const STALE_REPLY_MAX_NS: u64 = 10_000_000_000;
 
 #[derive(Default)]
 struct Quorum<'h> {
     logs: Logs,
     /// The voters that each replica currently uses, and the position at which it reported them.
-    counted: BTreeMap<(NodeId, GroupId), (&'h [NodeId], Position)>,
+    current_voters: BTreeMap<(NodeId, GroupId), (&'h [NodeId], Position)>,
     /// Every set of voters that any member of a group has reported, in time order.
     voters: BTreeMap<GroupId, Vec<(Position, &'h [NodeId])>>,
     /// The membership at each group and log index, with the node and position of its first report.
@@ -49,11 +49,11 @@ struct Quorum<'h> {
     damaged: BTreeSet<NodeId>,
     /// The last log index of each replica before it lost data. The leader may still count acknowledgements up to that
     /// index.
-    forgotten: BTreeMap<(NodeId, GroupId), u64>,
+    last_before_loss: BTreeMap<(NodeId, GroupId), u64>,
     /// The latest group of each queue.
     groups: BTreeMap<&'h str, GroupId>,
     /// The position at which each queue was last redeclared after a delete.
-    renewed: BTreeMap<&'h str, Position>,
+    redeclared: BTreeMap<&'h str, Position>,
     checked: u64,
 }
 
@@ -72,7 +72,7 @@ pub(crate) fn quorum(ledger: &Ledger<'_>) -> Judgement {
                 continue;
             }
             &EventKind::VoterChanged { queue, node, votes } => {
-                match quorum.confirm_voter(ledger, &ledger.queue(queue), (node, votes), at) {
+                match quorum.check_voter_change(ledger, &ledger.queue(queue), (node, votes), at) {
                     Some(witness) => return Judgement::violated(quorum.checked, UNIT, witness),
                     None => continue,
                 }
@@ -80,7 +80,7 @@ pub(crate) fn quorum(ledger: &Ledger<'_>) -> Judgement {
             _ => continue,
         };
         quorum.logs.observe(node, observation);
-        if let Some(witness) = quorum.see(ledger, node, observation, at) {
+        if let Some(witness) = quorum.observe(ledger, node, observation, at) {
             return Judgement::violated(quorum.checked, UNIT, witness);
         }
     }
@@ -89,7 +89,7 @@ pub(crate) fn quorum(ledger: &Ledger<'_>) -> Judgement {
 
 /// Returns the start of the operator action whose reply is at `at`. The action is identified by its `FaultEnded` event,
 /// which directly follows the reply.
-fn asked(ledger: &Ledger<'_>, at: Position) -> Position {
+fn request_position(ledger: &Ledger<'_>, at: Position) -> Position {
     let events = &ledger.history.events;
     let Some(EventKind::FaultEnded { fault }) = events.get(at + 1).map(|event| &event.kind) else { return at };
     events[..at].iter().rposition(|event| event.kind == EventKind::FaultBegan { fault: *fault }).unwrap_or(at)
@@ -99,13 +99,13 @@ impl<'h> Quorum<'h> {
     fn start(&mut self, node: NodeId) {
         if self.damaged.remove(&node) {
             for (group, log) in self.logs.of_node(node) {
-                let had = self.forgotten.entry((node, group)).or_insert(0);
+                let had = self.last_before_loss.entry((node, group)).or_insert(0);
                 *had = (*had).max(log.last());
             }
         }
     }
 
-    fn see(
+    fn observe(
         &mut self,
         ledger: &Ledger<'h>,
         node: NodeId,
@@ -115,29 +115,33 @@ impl<'h> Quorum<'h> {
         match *observation {
             Observation::GroupOpened { group, ref queue } => {
                 if self.groups.insert(queue, group).is_some_and(|before| before != group) {
-                    self.renewed.insert(queue, at);
+                    self.redeclared.insert(queue, at);
                 }
                 None
             }
             Observation::Members { group, index, ref voters, ref learners } => {
-                self.counted.insert((node, group), (voters, at));
+                self.current_voters.insert((node, group), (voters, at));
                 self.voters.entry(group).or_default().push((at, voters));
                 self.applied.insert((node, group), index.0);
-                self.agree(ledger, (group, index.0), [voters, learners], node, at)
+                self.check_membership(ledger, (group, index.0), [voters, learners], node, at)
             }
-            Observation::Committed { group, index, term } => self.commit(ledger, node, group, (index.0, term.0), at),
+            Observation::Committed { group, index, term } => {
+                self.check_commit(ledger, node, group, (index.0, term.0), at)
+            }
             Observation::Applied { group, index, .. } => {
                 self.applied.insert((node, group), index.0);
                 None
             }
-            Observation::ChangeBegan { group, index, term } => self.begin(ledger, node, group, (index.0, term.0), at),
+            Observation::ChangeBegan { group, index, term } => {
+                self.check_change_start(ledger, node, group, (index.0, term.0), at)
+            }
             Observation::GroupClosed { group } => {
                 self.closed.insert(group);
-                self.counted.remove(&(node, group));
+                self.current_voters.remove(&(node, group));
                 None
             }
             Observation::Whole { group, .. } => {
-                self.forgotten.remove(&(node, group));
+                self.last_before_loss.remove(&(node, group));
                 None
             }
             _ => None,
@@ -145,7 +149,7 @@ impl<'h> Quorum<'h> {
     }
 
     /// Returns a witness if no member has applied a voter change that was confirmed to the operator.
-    fn confirm_voter(
+    fn check_voter_change(
         &mut self,
         ledger: &Ledger<'h>,
         queue: &str,
@@ -154,28 +158,31 @@ impl<'h> Quorum<'h> {
     ) -> Option<Witness> {
         let group = *self.groups.get(queue)?;
         // The reply may refer to an earlier queue with the same name.
-        let renewed = self.renewed.get(queue).map(|renewed| ledger.time(at).0 - ledger.time(*renewed).0);
-        if self.closed.contains(&group) && ledger.is_deleted(group) || renewed.is_some_and(|since| since < ANSWER_MAX) {
+        let redeclared = self.redeclared.get(queue).map(|redeclared| ledger.time(at).0 - ledger.time(*redeclared).0);
+        if self.closed.contains(&group) && ledger.is_deleted(group)
+            || redeclared.is_some_and(|since| since < STALE_REPLY_MAX_NS)
+        {
             return None;
         }
         self.checked += 1;
-        let now = self.counted.iter().filter(|((_, of), _)| *of == group).map(|(_, (voters, _))| *voters);
+        let now = self.current_voters.iter().filter(|((_, of), _)| *of == group).map(|(_, (voters, _))| *voters);
         // Another operator may have reversed the change while the reply was in transit.
-        let asked = asked(ledger, at);
+        let requested = request_position(ledger, at);
         let since = self.voters.get(&group).into_iter().flatten().rev();
-        let since = since.take_while(|(told, _)| *told > asked).map(|(_, voters)| *voters);
+        let since = since.take_while(|(reported, _)| *reported > requested).map(|(_, voters)| *voters);
         if now.chain(since).any(|voters| voters.contains(&node) == votes) {
             return None;
         }
         let state = if votes { "votes" } else { "no longer votes" };
-        let sentence = format!(
-            "an operator received confirmation at {} that {node} {state} in {queue}, but no member has applied that change",
+        let explanation = format!(
+            "an operator received confirmation at {} that {node} {state} in {queue}, but no member has applied that \
+             change",
             ledger.clock(at)
         );
-        Some(Witness { sentence, events: vec![at] })
+        Some(Witness { explanation, events: vec![at] })
     }
 
-    fn agree(
+    fn check_membership(
         &mut self,
         ledger: &Ledger<'h>,
         from: (GroupId, u64),
@@ -195,21 +202,21 @@ impl<'h> Quorum<'h> {
         if expected == members {
             return None;
         }
-        let told =
+        let describe =
             |[voters, learners]: [&[NodeId]; 2]| format!("voters {}, learners {}", nodes(voters), nodes(learners));
-        let sentence = format!(
+        let explanation = format!(
             "for entry {} of {}, {first} reported {} at {}, but {node} reported {} at {}",
             from.1,
             ledger.group(from.0),
-            told(expected),
+            describe(expected),
             ledger.clock(since),
-            told(members),
+            describe(members),
             ledger.clock(at)
         );
-        Some(Witness { sentence, events: vec![since, at] })
+        Some(Witness { explanation, events: vec![since, at] })
     }
 
-    fn commit(
+    fn check_commit(
         &mut self,
         ledger: &Ledger<'h>,
         node: NodeId,
@@ -220,7 +227,7 @@ impl<'h> Quorum<'h> {
         if self.closed.contains(&group) && ledger.is_deleted(group) {
             return None;
         }
-        let &(voters, since) = self.counted.get(&(node, group))?;
+        let &(voters, since) = self.current_voters.get(&(node, group))?;
         let highest = self.committed.entry(group).or_insert(0);
         if index <= *highest {
             return None;
@@ -230,26 +237,26 @@ impl<'h> Quorum<'h> {
         // A voter counts as having the entry if its log is not fully known, or if it may have had the entry before
         // losing data.
         let lacks = |voter: &&NodeId| {
-            let had = self.forgotten.get(&(**voter, group)).is_some_and(|had| index <= *had);
+            let had = self.last_before_loss.get(&(**voter, group)).is_some_and(|had| index <= *had);
             let log = self.logs.of(**voter, group);
             let other = log.get(index).is_some_and(|entry| entry.term != term);
             !had && (log.ends_before(index) || other)
         };
         let lacking: Vec<NodeId> = voters.iter().filter(lacks).copied().collect();
-        if (voters.len() - lacking.len()) * 2 > voters.len() || ledger.among_gaps(at) {
+        if (voters.len() - lacking.len()) * 2 > voters.len() || ledger.in_pruned_prefix(at) {
             return None;
         }
-        let sentence = format!(
+        let explanation = format!(
             "{node} counted entry {index} of {} as committed at {}, but of its voters {} no majority had it: {} lacked it",
             ledger.group(group),
             ledger.clock(at),
             nodes(voters),
             nodes(&lacking)
         );
-        Some(Witness { sentence, events: vec![since, at] })
+        Some(Witness { explanation, events: vec![since, at] })
     }
 
-    fn begin(
+    fn check_change_start(
         &mut self,
         ledger: &Ledger<'h>,
         node: NodeId,
@@ -267,7 +274,7 @@ impl<'h> Quorum<'h> {
             .find(|((earlier, of), _)| *of == term || log.get(*earlier).is_some_and(|entry| entry.term == *of));
         self.checked += 1;
         let witness = pending.map(|(&(earlier, _), &since)| Witness {
-            sentence: format!(
+            explanation: format!(
                 "{node} began a membership change of {} (entry {index}) at {}, while another one (entry {earlier}, \
                  begun at {}) was in its log and not applied",
                 ledger.group(group),

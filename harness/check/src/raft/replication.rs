@@ -26,14 +26,14 @@ pub(crate) fn one_leader_per_term(ledger: &Ledger<'_>) -> Judgement {
     let mut leaders: BTreeMap<(usize, GroupId, u64), (NodeId, Position)> = BTreeMap::new();
     for (at, node, observation) in ledger.observations() {
         let &Observation::BecameLeader { group, term } = observation else { continue };
-        let cluster = ledger.founders_lost.partition_point(|lost| *lost < at);
+        let cluster = ledger.initial_voters_lost.partition_point(|lost| *lost < at);
         match leaders.entry((cluster, group, term.0)) {
             Slot::Vacant(slot) => {
                 slot.insert((node, at));
             }
             Slot::Occupied(slot) if slot.get().0 != node => {
                 let (first, since) = *slot.get();
-                let sentence = format!(
+                let explanation = format!(
                     "{first} became leader of {} in term {} at {}, and {node} became its leader in the same term at {}",
                     ledger.group(group),
                     term.0,
@@ -42,7 +42,7 @@ pub(crate) fn one_leader_per_term(ledger: &Ledger<'_>) -> Judgement {
                 );
                 let mut events = votes(ledger, group, term.0, at);
                 events.extend([since, at]);
-                return Judgement::violated(leaders.len() as u64, UNIT, Witness { sentence, events });
+                return Judgement::violated(leaders.len() as u64, UNIT, Witness { explanation, events });
             }
             Slot::Occupied(_) => {}
         }
@@ -67,7 +67,7 @@ fn votes(ledger: &Ledger<'_>, group: GroupId, term: u64, until: Position) -> Vec
 }
 
 /// A committed entry.
-struct Fact {
+struct CommittedEntry {
     entry: Entry,
     at: Position,
     node: NodeId,
@@ -77,8 +77,8 @@ struct Fact {
 }
 
 #[derive(Default)]
-struct Facts {
-    committed: BTreeMap<GroupId, BTreeMap<u64, Fact>>,
+struct CommitTracker {
+    committed: BTreeMap<GroupId, BTreeMap<u64, CommittedEntry>>,
     term_max: BTreeMap<GroupId, u64>,
     checked: u64,
 }
@@ -90,8 +90,8 @@ struct Facts {
 pub(crate) fn committed_stays(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "committed entries";
     let mut logs = Logs::default();
-    let mut facts = Facts::default();
-    let mut told: BTreeMap<(NodeId, GroupId), u64> = BTreeMap::new();
+    let mut tracker = CommitTracker::default();
+    let mut commit_indexes: BTreeMap<(NodeId, GroupId), u64> = BTreeMap::new();
     for (at, node, observation) in ledger.observations() {
         logs.observe(node, observation);
         let witness = match *observation {
@@ -102,35 +102,36 @@ pub(crate) fn committed_stays(ledger: &Ledger<'_>) -> Judgement {
                 if log.get(index.0).is_none_or(|last| last.term != term.0) {
                     continue;
                 }
-                let known = told.entry((node, group)).or_insert(0);
+                let known = commit_indexes.entry((node, group)).or_insert(0);
                 let from = (*known).max(log.base()) + 1;
                 *known = (*known).max(index.0);
                 (from..=index.0).find_map(|index| {
                     let entry = log.get(index)?;
-                    facts.learn(ledger, group, index, entry, node, at)
+                    tracker.record_commit(ledger, group, index, entry, node, at)
                 })
             }
             Observation::Applied { group, index, term, hash, .. } => {
-                facts.learn(ledger, group, index.0, Entry { term: term.0, hash }, node, at)
+                tracker.record_commit(ledger, group, index.0, Entry { term: term.0, hash }, node, at)
             }
             Observation::BecameLeader { group, term } => {
-                let whole = !ledger.among_gaps(at);
-                let witness = whole.then(|| facts.elected(ledger, &mut logs, group, term.0, node, at)).flatten();
-                let highest = facts.term_max.entry(group).or_insert(0);
+                let unpruned = !ledger.in_pruned_prefix(at);
+                let witness =
+                    unpruned.then(|| tracker.check_new_leader(ledger, &mut logs, group, term.0, node, at)).flatten();
+                let highest = tracker.term_max.entry(group).or_insert(0);
                 *highest = (*highest).max(term.0);
                 witness
             }
             _ => None,
         };
         if let Some(witness) = witness {
-            return Judgement::violated(facts.checked, UNIT, witness);
+            return Judgement::violated(tracker.checked, UNIT, witness);
         }
     }
-    Judgement::holds(facts.checked, UNIT)
+    Judgement::holds(tracker.checked, UNIT)
 }
 
-impl Facts {
-    fn learn(
+impl CommitTracker {
+    fn record_commit(
         &mut self,
         ledger: &Ledger<'_>,
         group: GroupId,
@@ -142,29 +143,29 @@ impl Facts {
         let term_max = self.term_max.get(&group).copied().unwrap_or(0).max(entry.term);
         match self.committed.entry(group).or_default().entry(index) {
             Slot::Vacant(slot) => {
-                slot.insert(Fact { entry, at, node, term_max });
+                slot.insert(CommittedEntry { entry, at, node, term_max });
                 self.checked += 1;
                 None
             }
             Slot::Occupied(slot) if slot.get().entry != entry => {
-                let fact = slot.get();
-                let sentence = format!(
+                let commit = slot.get();
+                let explanation = format!(
                     "entry {index} of {} was committed on {} at {} (term {}) and on {node} at {} with other contents \
                      (term {})",
                     ledger.group(group),
-                    fact.node,
-                    ledger.clock(fact.at),
-                    fact.entry.term,
+                    commit.node,
+                    ledger.clock(commit.at),
+                    commit.entry.term,
                     ledger.clock(at),
                     entry.term
                 );
-                Some(Witness { sentence, events: vec![fact.at, at] })
+                Some(Witness { explanation, events: vec![commit.at, at] })
             }
             Slot::Occupied(_) => None,
         }
     }
 
-    fn elected(
+    fn check_new_leader(
         &self,
         ledger: &Ledger<'_>,
         logs: &mut Logs,
@@ -176,24 +177,25 @@ impl Facts {
         let committed = self.committed.get(&group)?;
         let log = logs.of(node, group);
         let from = log.verified.max(log.base()) + 1;
-        for (&index, fact) in committed.range(from..) {
-            if fact.term_max >= term {
+        for (&index, commit) in committed.range(from..) {
+            if commit.term_max >= term {
                 break;
             }
             let missing = log.ends_before(index);
-            if missing || log.get(index).is_some_and(|entry| entry != fact.entry) {
+            if missing || log.get(index).is_some_and(|entry| entry != commit.entry) {
                 let how = if missing { "without it" } else { "with another entry in its place" };
-                let sentence = format!(
-                    "entry {index} of {} was committed at {} according to {}; {node} became leader in term {term} at {} {how}",
+                let explanation = format!(
+                    "entry {index} of {} was committed at {} according to {}; {node} became leader in term {term} \
+                     at {} {how}",
                     ledger.group(group),
-                    ledger.clock(fact.at),
-                    fact.node,
+                    ledger.clock(commit.at),
+                    commit.node,
                     ledger.clock(at)
                 );
-                let mut events = vec![fact.at, at];
-                let between = ledger.crashes.iter().filter(|crash| crash.at > fact.at && crash.at < at);
+                let mut events = vec![commit.at, at];
+                let between = ledger.crashes.iter().filter(|crash| crash.at > commit.at && crash.at < at);
                 events.extend(between.map(|crash| crash.at));
-                return Some(Witness { sentence, events });
+                return Some(Witness { explanation, events });
             }
             log.verified = index;
         }
@@ -203,8 +205,8 @@ impl Facts {
 
 /// Returns the position at which each node learned that a queue was deleted. From then until it closes the group, the
 /// node has no queue state to compare.
-fn without_queue(ledger: &Ledger<'_>) -> BTreeMap<(NodeId, GroupId), Position> {
-    let mut without = BTreeMap::new();
+fn deletion_positions(ledger: &Ledger<'_>) -> BTreeMap<(NodeId, GroupId), Position> {
+    let mut deleted_at = BTreeMap::new();
     let mut metadata: BTreeMap<NodeId, Position> = BTreeMap::new();
     for (at, event) in ledger.history.events.iter().enumerate() {
         match event.kind {
@@ -212,20 +214,20 @@ fn without_queue(ledger: &Ledger<'_>) -> BTreeMap<(NodeId, GroupId), Position> {
                 metadata.insert(node, at);
             }
             EventKind::Observed { node, observation: Observation::GroupClosed { group } } => {
-                without.entry((node, group)).or_insert_with(|| metadata.get(&node).copied().unwrap_or(at));
+                deleted_at.entry((node, group)).or_insert_with(|| metadata.get(&node).copied().unwrap_or(at));
             }
             _ => {}
         }
     }
-    without.retain(|(_, group), _| ledger.is_deleted(*group));
-    without
+    deleted_at.retain(|(_, group), _| ledger.is_deleted(*group));
+    deleted_at
 }
 
 /// Checks that replicas that have applied the log up to the same index have the same state.
 pub(crate) fn replica_agreement(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "comparisons of replicas";
     let mut states: BTreeMap<(GroupId, u64), (u64, NodeId, Position)> = BTreeMap::new();
-    let without = without_queue(ledger);
+    let deleted_at = deletion_positions(ledger);
     let mut checked = 0;
     for (at, node, observation) in ledger.observations() {
         let (&Observation::Applied { group, index, state_hash, .. }
@@ -233,7 +235,7 @@ pub(crate) fn replica_agreement(ledger: &Ledger<'_>) -> Judgement {
         else {
             continue;
         };
-        if without.get(&(node, group)).is_some_and(|since| at > *since) {
+        if deleted_at.get(&(node, group)).is_some_and(|since| at > *since) {
             continue;
         }
         match states.entry((group, index.0)) {
@@ -244,7 +246,7 @@ pub(crate) fn replica_agreement(ledger: &Ledger<'_>) -> Judgement {
                 checked += 1;
                 let (expected, first, since) = *slot.get();
                 if expected != state_hash {
-                    let sentence = format!(
+                    let explanation = format!(
                         "after entry {} of {} {first} had state {expected:016x} at {}, but {node} had {state_hash:016x} \
                          at {}",
                         index.0,
@@ -252,7 +254,7 @@ pub(crate) fn replica_agreement(ledger: &Ledger<'_>) -> Judgement {
                         ledger.clock(since),
                         ledger.clock(at)
                     );
-                    return Judgement::violated(checked, UNIT, Witness { sentence, events: vec![since, at] });
+                    return Judgement::violated(checked, UNIT, Witness { explanation, events: vec![since, at] });
                 }
             }
         }

@@ -16,21 +16,21 @@ fn a_second_outcome_is_reported() {
 }
 
 #[test]
-fn an_outcome_of_what_was_never_published_is_reported() {
+fn an_outcome_without_a_publish_is_reported() {
     story().put(m(1)).confirm(m(2)).rejected(ConfirmProtocol, "was not published");
 }
 
 #[test]
-fn what_is_returned_is_not_delivered() {
+fn a_returned_message_is_not_delivered() {
     let returned = || story().publish(m(1)).outcome(m(1), PublishOutcome::Returned);
-    returned().fresh(CON, m(1)).rejected(ConfirmProtocol, "was returned as unroutable");
+    returned().deliver(CON, m(1)).rejected(ConfirmProtocol, "was returned as unroutable");
     returned().accepted(ConfirmProtocol);
     // A nacked message may still be delivered.
-    story().publish(m(1)).outcome(m(1), PublishOutcome::Nacked).fresh(CON, m(1)).accepted(ConfirmProtocol);
+    story().publish(m(1)).outcome(m(1), PublishOutcome::Nacked).deliver(CON, m(1)).accepted(ConfirmProtocol);
 }
 
 #[test]
-fn what_is_returned_although_its_queue_is_there_is_reported() {
+fn a_return_is_reported_if_the_queue_exists() {
     let returned = |story: Story| story.publish(m(2)).outcome(m(2), PublishOutcome::Returned);
     returned(story().put(m(1))).rejected(ConfirmProtocol, "but its queue, orders, had accepted pub-1/1");
     // None of these proves that the node knew the queue: the earlier publish used another channel, was not yet
@@ -41,7 +41,7 @@ fn what_is_returned_although_its_queue_is_there_is_reported() {
 }
 
 #[test]
-fn a_publish_that_is_passed_over_is_reported() {
+fn a_skipped_confirm_is_reported() {
     let passed = |seconds| {
         let story = story().publish(m(1)).put(m(2)).wait(seconds);
         story.outcome(m(1), PublishOutcome::Unknown).lost(PUB)

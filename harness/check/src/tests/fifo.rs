@@ -38,7 +38,7 @@ fn a_value_that_is_never_removed_stops_all_that_come_after_it() {
 }
 
 #[test]
-fn strange_values_are_rejected() {
+fn unknown_early_and_duplicate_values_are_rejected() {
     assert_eq!(check(&intervals(&[(1, 2, Remove(1))])), Verdict::Violated(Pattern::NeverAdded { remove: 0 }));
     assert_eq!(
         check(&intervals(&[(3, 4, Add(1)), (1, 2, Remove(1))])),

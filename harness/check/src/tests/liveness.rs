@@ -9,9 +9,9 @@ use super::*;
 /// Returns a healthy history up to the heal: n1 leads, all replicas have applied entry 1, and message 1 is confirmed
 /// and delivered.
 fn run() -> Story {
-    let story = [N1, N2, N3].into_iter().fold(story(), |story, node| story.tell(node, opened()));
-    let story = story.tell(N1, leader(1)).put(m(1)).fresh(CON, m(1));
-    [N1, N2, N3].into_iter().fold(story, |story, node| story.tell(node, applied(1, 1, 10, 5)))
+    let story = [N1, N2, N3].into_iter().fold(story(), |story, node| story.observe(node, opened()));
+    let story = story.observe(N1, leader(1)).put(m(1)).deliver(CON, m(1));
+    [N1, N2, N3].into_iter().fold(story, |story, node| story.observe(node, applied(1, 1, 10, 5)))
 }
 
 #[test]
@@ -21,102 +21,108 @@ fn a_run_that_recovers_holds() {
 
 #[test]
 fn a_run_that_is_never_healed_or_not_drained_decides_nothing() {
-    run().wait(20).drained().is(Liveness, InvariantVerdict::Undecided);
-    run().healed().wait(20).drain_failed().is(Liveness, InvariantVerdict::Undecided);
+    run().wait(20).drained().has_verdict(Liveness, InvariantVerdict::Undecided);
+    run().healed().wait(20).drain_failed().has_verdict(Liveness, InvariantVerdict::Undecided);
 }
 
 #[test]
 fn a_run_that_ends_before_the_bound_holds_if_all_is_done_and_else_decides_nothing() {
     run().healed().wait(2).drained().accepted(Liveness);
-    run().tell(N1, applied(2, 1, 11, 6)).healed().wait(2).drained().is(Liveness, InvariantVerdict::Undecided);
-    run().publish(m(2)).healed().wait(2).drained().is(Liveness, InvariantVerdict::Undecided);
+    run()
+        .observe(N1, applied(2, 1, 11, 6))
+        .healed()
+        .wait(2)
+        .drained()
+        .has_verdict(Liveness, InvariantVerdict::Undecided);
+    run().publish(m(2)).healed().wait(2).drained().has_verdict(Liveness, InvariantVerdict::Undecided);
 }
 
 #[test]
 fn a_cluster_without_a_majority_cannot_recover_and_is_not_blamed() {
     let gone = |how| run().down(N1, how).down(N2, how).healed().wait(20).drain_failed();
-    gone(NodeDown::PowerLost).is(Liveness, InvariantVerdict::NotRecoverable);
+    gone(NodeDown::PowerLost).has_verdict(Liveness, InvariantVerdict::NotRecoverable);
     // A majority that exits on its own is a violation.
     gone(NodeDown::Exited).rejected(Liveness, "n1 exited at 0.018 s and was down at the end");
 }
 
 /// Records that `node` exits with a fatal error.
-fn ends(story: Story, node: NodeId) -> Story {
+fn fatal_exit(story: Story, node: NodeId) -> Story {
     let reason = "g2's snapshot cannot be restored".to_owned();
-    story.tell(node, Observation::Fatal { reason }).down(node, NodeDown::Exited)
+    story.observe(node, Observation::Fatal { reason }).down(node, NodeDown::Exited)
 }
 
 #[test]
-fn a_node_that_ends_by_itself_is_excused_only_by_what_its_disk_has_lost() {
+fn only_data_loss_excuses_a_fatal_exit() {
     let end = |story: Story| story.wait(20).drained();
     let lost = |story: Story, node| story.event(EventKind::SyncedDataLost { node });
     let reason = "n1 exited at 0.019 s (g2's snapshot cannot be restored)";
     // A majority exits and stays down, after all messages were delivered.
-    let two = |story: Story| ends(ends(story, N1), N2);
+    let two = |story: Story| fatal_exit(fatal_exit(story, N1), N2);
     end(two(run()).healed()).rejected(Liveness, reason);
-    end(two(lost(lost(run(), N1), N2)).healed()).is(Liveness, InvariantVerdict::NotRecoverable);
+    end(two(lost(lost(run(), N1), N2)).healed()).has_verdict(Liveness, InvariantVerdict::NotRecoverable);
     // One exited node is a violation, even though the others keep running.
-    end(ends(run(), N1).healed()).rejected(Liveness, reason);
-    end(ends(run(), N1).up(N1).tell(N1, leader(2)).tell(N1, applied(1, 1, 10, 5)).healed()).accepted(Liveness);
-    let n2_leads = |story: Story| story.tell(N2, leader(2));
-    end(n2_leads(ends(lost(run(), N1), N1).healed())).accepted(Liveness);
+    end(fatal_exit(run(), N1).healed()).rejected(Liveness, reason);
+    end(fatal_exit(run(), N1).up(N1).observe(N1, leader(2)).observe(N1, applied(1, 1, 10, 5)).healed())
+        .accepted(Liveness);
+    let n2_leads = |story: Story| story.observe(N2, leader(2));
+    end(n2_leads(fatal_exit(lost(run(), N1), N1).healed())).accepted(Liveness);
     // Data loss after the exit does not excuse the exit.
-    end(n2_leads(lost(ends(run(), N1), N1).healed())).rejected(Liveness, reason);
+    end(n2_leads(lost(fatal_exit(run(), N1), N1).healed())).rejected(Liveness, reason);
 }
 
 /// Records a failed drain that reaches n1 and n3 but not n2. n1 reports an empty queue; n3 does so if `empty`, and
 /// otherwise never replies.
-fn drained_but_for_n2(story: Story, empty: bool) -> Story {
+fn drained_without_n2(story: Story, empty: bool) -> Story {
     let story = story.wait(20).event(EventKind::DrainBegan).opened(2, ChannelId(20), N1);
-    let story = story.ask(ChannelId(20)).got_nothing(ChannelId(20)).opened(2, ChannelId(21), N3).ask(ChannelId(21));
-    if empty { story.got_nothing(ChannelId(21)).drain_failed() } else { story.drain_failed() }
+    let story = story.get(ChannelId(20)).get_empty(ChannelId(20)).opened(2, ChannelId(21), N3).get(ChannelId(21));
+    if empty { story.get_empty(ChannelId(21)).drain_failed() } else { story.drain_failed() }
 }
 
 #[test]
 fn a_drain_through_all_but_a_node_that_lost_its_disk_is_enough() {
-    let lost = |story: Story| ends(story.event(EventKind::SyncedDataLost { node: N2 }), N2).healed();
+    let lost = |story: Story| fatal_exit(story.event(EventKind::SyncedDataLost { node: N2 }), N2).healed();
     let with = |queues: &[&str], empty| {
-        let mut story = drained_but_for_n2(lost(run()), empty);
+        let mut story = drained_without_n2(lost(run()), empty);
         story.history.queues = queues.iter().map(|&name| name.to_owned()).collect();
         story
     };
-    let told = with(&["orders"], true).is(Liveness, InvariantVerdict::Holds).explanation.unwrap_or_default();
-    assert!(told.contains("n2 is down at the end: it exited"), "{told}");
-    assert!(told.contains("g2's snapshot cannot be restored") && told.contains("a `wipe` step"), "{told}");
+    let text = with(&["orders"], true).has_verdict(Liveness, InvariantVerdict::Holds).explanation.unwrap_or_default();
+    assert!(text.contains("n2 is down at the end: it exited"), "{text}");
+    assert!(text.contains("g2's snapshot cannot be restored") && text.contains("a `wipe` step"), "{text}");
     // Undecided if a running node did not reply or the drain skipped a queue.
     for undecided in [with(&["orders"], false), with(&["orders", "other"], true)] {
-        let told = undecided.is(Liveness, InvariantVerdict::Undecided).explanation.unwrap_or_default();
-        assert!(told.contains("the final drain failed: n3 did not answer; n2 is down at the end"), "{told}");
+        let text = undecided.has_verdict(Liveness, InvariantVerdict::Undecided).explanation.unwrap_or_default();
+        assert!(text.contains("the final drain failed: n3 did not answer; n2 is down at the end"), "{text}");
     }
     // Empty replies from an earlier drain round do not count if the last round could not poll.
     let mut refused = with(&["orders"], true);
     let ended = refused.history.events.pop().expect("the drain ended");
     refused = refused.event(EventKind::DrainBegan);
     refused.history.events.push(ended);
-    refused.is(Liveness, InvariantVerdict::Undecided);
+    refused.has_verdict(Liveness, InvariantVerdict::Undecided);
     // An undelivered message is lost if all running nodes report an empty queue. Otherwise the verdict is undecided.
     let missing = |empty| {
-        let mut story = drained_but_for_n2(lost(run().put(m(2))), empty);
+        let mut story = drained_without_n2(lost(run().put(m(2))), empty);
         story.history.queues.truncate(1);
         story
     };
     missing(true).rejected(Invariant::NoConfirmedLoss, "except those that are down (n2 is down at the end");
-    missing(false).is(Invariant::NoConfirmedLoss, InvariantVerdict::Undecided);
+    missing(false).has_verdict(Invariant::NoConfirmedLoss, InvariantVerdict::Undecided);
     // The verdict is also undecided if no majority is running.
-    let mut two = drained_but_for_n2(ends(lost(run().put(m(2))), N1), true);
+    let mut two = drained_without_n2(fatal_exit(lost(run().put(m(2))), N1), true);
     two.history.queues.truncate(1);
-    two.is(Invariant::NoConfirmedLoss, InvariantVerdict::Undecided);
+    two.has_verdict(Invariant::NoConfirmedLoss, InvariantVerdict::Undecided);
 }
 
 #[test]
-fn no_publisher_holds_back_for_long_once_the_queues_are_empty() {
+fn publishers_are_unblocked_once_the_queues_are_empty() {
     let blocked = EventKind::Blocked { channel: PUB };
     let with = |facts: &[Observation]| {
-        let mut healed = run().tell(N1, opened()).healed();
+        let mut healed = run().observe(N1, opened()).healed();
         healed.bound = std::time::Duration::from_secs(15);
         let story = [N1, N2, N3].into_iter().fold(healed, |story, node| {
-            let story = story.tell(node, enqueued(1)).tell(node, applied(2, 1, 2, 2));
-            facts.iter().fold(story, |story, fact| story.tell(node, fact.clone())).tell(node, applied(3, 1, 3, 3))
+            let story = story.observe(node, enqueued(1)).observe(node, applied(2, 1, 2, 2));
+            facts.iter().fold(story, |story, fact| story.observe(node, fact.clone())).observe(node, applied(3, 1, 3, 3))
         });
         story.event(blocked.clone()).wait(8).lost(PUB).wait(12).drained()
     };
@@ -126,7 +132,7 @@ fn no_publisher_holds_back_for_long_once_the_queues_are_empty() {
 }
 
 #[test]
-fn a_publisher_that_is_asked_to_hold_back_is_let_on_in_time() {
+fn a_blocked_publisher_is_unblocked_in_time() {
     let (blocked, unblocked) = (EventKind::Blocked { channel: PUB }, EventKind::Unblocked { channel: PUB });
     let held = || run().event(blocked.clone()).healed();
     let never = "pub-1 was blocked by n1 at 0.018 s and was not unblocked for ";
@@ -144,19 +150,19 @@ fn a_publisher_that_is_asked_to_hold_back_is_let_on_in_time() {
 }
 
 #[test]
-fn the_error_that_a_node_had_in_hand_at_the_heal_may_end_it() {
-    let ended = |seconds| ends(run().healed().wait(seconds), N1).tell(N2, leader(2)).wait(20).drained();
+fn an_error_pending_at_the_heal_may_still_stop_a_node() {
+    let ended = |seconds| fatal_exit(run().healed().wait(seconds), N1).observe(N2, leader(2)).wait(20).drained();
     ended(0).accepted(Liveness);
     ended(3).rejected(Liveness, "n1 exited at");
     // A process started by the heal has seen no fault, so its exit is not excused.
     let mut started = run().down(N1, NodeDown::Killed).up(N1);
     started.now -= 1_000_000;
-    let ended = ends(started.healed(), N1).tell(N2, leader(2)).wait(20).drained();
+    let ended = fatal_exit(started.healed(), N1).observe(N2, leader(2)).wait(20).drained();
     ended.rejected(Liveness, "n1 exited at");
 }
 
 #[test]
-fn a_publish_on_a_living_channel_must_have_an_outcome() {
+fn a_publish_on_an_open_channel_must_have_an_outcome() {
     let open = || run().publish(m(2));
     open().healed().wait(20).drained().rejected(Liveness, "pub-1/2 was published");
     open().healed().confirm(m(2)).wait(20).drained().accepted(Liveness);
@@ -170,7 +176,7 @@ fn a_publish_on_a_living_channel_must_have_an_outcome() {
 #[test]
 fn in_a_live_run_the_bound_of_a_publish_counts_from_the_end_of_its_fault() {
     let end = |story: Story| story.healed().wait(20).drained();
-    let open = || story().hit(&[]).publish(m(1)).wait(30).over();
+    let open = || story().begin_fault(&[]).publish(m(1)).wait(30).end_fault();
     let overdue = "overdue publishes: 1 on channel 0 from pub-1 to n1";
     end(open().wait(2).confirm(m(1))).accepted(Liveness);
     end(open().wait(20).confirm(m(1))).rejected(Liveness, overdue);
@@ -185,22 +191,22 @@ fn in_a_live_run_the_bound_of_a_publish_counts_from_the_end_of_its_fault() {
 
 #[test]
 fn a_queue_with_a_majority_must_have_a_leader() {
-    let stepped = || run().tell(N1, Observation::SteppedDown { group: GROUP, term: Term(1) });
+    let stepped = || run().observe(N1, Observation::SteppedDown { group: GROUP, term: Term(1) });
     stepped().healed().wait(20).drain_failed().rejected(Liveness, "orders had no leader since");
-    stepped().healed().tell(N2, leader(2)).wait(20).drained().accepted(Liveness);
-    let killed = || run().down(N1, NodeDown::Killed).up(N1).tell(N1, recovered(1, None, (1, 1)));
-    let late = killed().tell(N1, applied(1, 1, 10, 5)).healed().wait(20).drained();
+    stepped().healed().observe(N2, leader(2)).wait(20).drained().accepted(Liveness);
+    let killed = || run().down(N1, NodeDown::Killed).up(N1).observe(N1, recovered(1, None, (1, 1)));
+    let late = killed().observe(N1, applied(1, 1, 10, 5)).healed().wait(20).drained();
     late.rejected(Liveness, "orders had no leader since");
 }
 
 #[test]
 fn running_replicas_converge() {
-    let behind = || run().tell(N1, applied(2, 1, 11, 6)).tell(N2, applied(2, 1, 11, 6)).healed();
+    let behind = || run().observe(N1, applied(2, 1, 11, 6)).observe(N2, applied(2, 1, 11, 6)).healed();
     behind().wait(20).drained().rejected(Liveness, "n3, which is running, had applied only up to 1");
-    behind().tell(N3, applied(2, 1, 11, 6)).wait(20).drained().accepted(Liveness);
-    behind().tell(N3, snapshot(2, 1, 6)).wait(20).drained().accepted(Liveness);
+    behind().observe(N3, applied(2, 1, 11, 6)).wait(20).drained().accepted(Liveness);
+    behind().observe(N3, snapshot(2, 1, 6)).wait(20).drained().accepted(Liveness);
     // Replicas need not have applied an entry from just before the end. A node that is down need not catch up.
-    run().healed().wait(20).tell(N1, applied(2, 1, 11, 6)).drained().accepted(Liveness);
+    run().healed().wait(20).observe(N1, applied(2, 1, 11, 6)).drained().accepted(Liveness);
     behind().down(N3, NodeDown::Killed).wait(20).drained().accepted(Liveness);
 }
 
@@ -208,18 +214,18 @@ fn running_replicas_converge() {
 fn no_message_stays_assigned_to_a_process_that_is_gone() {
     let assigned = Observation::Assigned { group: GROUP, message: 1, owner: N3, channel: 1, consumer: None, count: 0 };
     let restarted = || {
-        let story = run().tell(N1, assigned.clone()).down(N3, NodeDown::Killed).up(N3);
-        story.tell(N3, applied(1, 1, 10, 5)).healed()
+        let story = run().observe(N1, assigned.clone()).down(N3, NodeDown::Killed).up(N3);
+        story.observe(N3, applied(1, 1, 10, 5)).healed()
     };
     restarted().wait(20).drained().rejected(Liveness, "message 1 of orders is still assigned to a channel of n3");
     let requeued = Observation::Requeued { group: GROUP, message: 1 };
-    restarted().tell(N1, requeued).wait(20).drained().accepted(Liveness);
+    restarted().observe(N1, requeued).wait(20).drained().accepted(Liveness);
     // The message was assigned after the restart, so the new process holds it.
     run()
         .down(N3, NodeDown::Killed)
         .up(N3)
-        .tell(N3, applied(1, 1, 10, 5))
-        .tell(N1, assigned.clone())
+        .observe(N3, applied(1, 1, 10, 5))
+        .observe(N1, assigned.clone())
         .healed()
         .wait(20)
         .drained()
@@ -228,41 +234,42 @@ fn no_message_stays_assigned_to_a_process_that_is_gone() {
 
 /// Returns a history in which n1 leads and n3 loses power while it holds message 1. Six seconds later, n1 applies an
 /// entry with the effects `given_back`.
-fn exiled(given_back: &[Observation]) -> Story {
+fn owner_down(given_back: &[Observation]) -> Story {
     let assigned = Observation::Assigned { group: GROUP, message: 1, owner: N3, channel: 1, consumer: None, count: 0 };
     let first: &[Observation] = &[enqueued(1), assigned];
-    let story = told_by(story().tell(N1, opened()).tell(N1, leader(1)).put(m(1)), N1, &[first]);
-    let story =
-        given_back.iter().fold(story.down(N3, NodeDown::PowerLost).wait(6), |story, fact| story.tell(N1, fact.clone()));
-    story.tell(N1, applied(2, 1, 2, 2))
+    let story = apply_entries(story().observe(N1, opened()).observe(N1, leader(1)).put(m(1)), N1, &[first]);
+    let story = given_back
+        .iter()
+        .fold(story.down(N3, NodeDown::PowerLost).wait(6), |story, fact| story.observe(N1, fact.clone()));
+    story.observe(N1, applied(2, 1, 2, 2))
 }
 
 #[test]
-fn what_a_node_holds_that_is_gone_goes_back_while_another_one_leads() {
-    let much_later = |story: Story| story.wait(30).tell(N1, committed(3, 1)).healed();
+fn the_leader_must_requeue_messages_held_by_a_dead_node() {
+    let much_later = |story: Story| story.wait(30).observe(N1, committed(3, 1)).healed();
     let kept = "message 1 of orders still belonged to n3";
-    much_later(exiled(&[])).rejected(Liveness, kept);
-    much_later(exiled(&[requeued(1)])).is(Liveness, InvariantVerdict::Undecided);
+    much_later(owner_down(&[])).rejected(Liveness, kept);
+    much_later(owner_down(&[requeued(1)])).has_verdict(Liveness, InvariantVerdict::Undecided);
     // No violation if n3 was down only briefly, has restarted, or the group had no continuous leader.
-    exiled(&[]).tell(N1, committed(3, 1)).healed().is(Liveness, InvariantVerdict::Undecided);
-    much_later(exiled(&[]).up(N3)).is(Liveness, InvariantVerdict::Undecided);
+    owner_down(&[]).observe(N1, committed(3, 1)).healed().has_verdict(Liveness, InvariantVerdict::Undecided);
+    much_later(owner_down(&[]).up(N3)).has_verdict(Liveness, InvariantVerdict::Undecided);
     let stepped = Observation::SteppedDown { group: GROUP, term: Term(1) };
-    much_later(exiled(&[]).tell(N1, stepped.clone())).is(Liveness, InvariantVerdict::Undecided);
-    let elected_late = exiled(&[]).tell(N1, stepped).wait(25).tell(N2, leader(2));
-    elected_late.tell(N2, committed(3, 2)).healed().is(Liveness, InvariantVerdict::Undecided);
+    much_later(owner_down(&[]).observe(N1, stepped.clone())).has_verdict(Liveness, InvariantVerdict::Undecided);
+    let elected_late = owner_down(&[]).observe(N1, stepped).wait(25).observe(N2, leader(2));
+    elected_late.observe(N2, committed(3, 2)).healed().has_verdict(Liveness, InvariantVerdict::Undecided);
 }
 
 #[test]
-fn a_leader_that_could_not_count_the_time_owes_nothing_for_it() {
+fn the_requeue_deadline_excludes_time_while_the_leader_is_slowed() {
     let kept = "message 1 of orders still belonged to n3";
-    let commit = |story: Story, index| story.tell(N1, committed(index, 1));
+    let commit = |story: Story, index| story.observe(N1, committed(index, 1));
     let slowed = |story: Story, node| story.event(EventKind::Slowed { node });
     let up_to_speed = |story: Story, node| story.event(EventKind::UpToSpeed { node });
-    let held = |node| commit(slowed(exiled(&[]), node).wait(16), 3);
+    let held = |node| commit(slowed(owner_down(&[]), node).wait(16), 3);
     // Time does not count while the leader is paused or its clock is stopped, even if it commits during or just after
     // that period.
     let free = commit(up_to_speed(held(N1), N1), 4);
-    free.healed().is(Liveness, InvariantVerdict::Undecided);
+    free.healed().has_verdict(Liveness, InvariantVerdict::Undecided);
     commit(up_to_speed(held(N1), N1).wait(12), 4).healed().rejected(Liveness, kept);
     // Slowing a follower does not excuse the leader.
     held(N2).healed().rejected(Liveness, kept);
@@ -275,22 +282,22 @@ fn consuming(dropped: &[Observation], credit_back: bool) -> Story {
 }
 
 fn consumed(dropped: &[Observation], credit_back: bool) -> Story {
-    let told = Observation::ChannelOpened { channel: 7, client: "con-1:51".to_owned() };
+    let channel_opened = Observation::ChannelOpened { channel: 7, client: "con-1:51".to_owned() };
     let channel = ChannelId(9);
     let attached =
         Observation::ConsumerAttached { group: GROUP, owner: N1, channel: 7, consumer: 1, prefetch: Some(1) };
-    let story = [N1, N2, N3].into_iter().fold(story(), |story, node| story.tell(node, opened()));
-    let story = story.tell(N1, leader(1)).tell(N1, told).opened(2, channel, N1).subscribe(channel, 1);
+    let story = [N1, N2, N3].into_iter().fold(story(), |story, node| story.observe(node, opened()));
+    let story = story.observe(N1, leader(1)).observe(N1, channel_opened).opened(2, channel, N1).subscribe(channel, 1);
     let first: &[Observation] = &[attached, enqueued(1), assigned(1, 7, Some(1), 0)];
-    let story = told_by(story, N1, &[first]).put(m(1)).tell(N1, delivered(1, 7, 0, 1)).fresh(channel, m(1));
+    let story = apply_entries(story, N1, &[first]).put(m(1)).observe(N1, delivered(1, 7, 0, 1)).deliver(channel, m(1));
     let story = if credit_back { story.ack(channel, 1) } else { story };
-    let story = dropped.iter().fold(story.tell(N1, settled(1)), |story, fact| story.tell(N1, fact.clone()));
-    let story = story.tell(N1, applied(2, 1, 2, 2));
-    [N2, N3].into_iter().fold(story, |story, node| story.tell(node, snapshot(2, 1, 2)))
+    let story = dropped.iter().fold(story.observe(N1, settled(1)), |story, fact| story.observe(N1, fact.clone()));
+    let story = story.observe(N1, applied(2, 1, 2, 2));
+    [N2, N3].into_iter().fold(story, |story, node| story.observe(node, snapshot(2, 1, 2)))
 }
 
 #[test]
-fn a_consumer_that_lives_and_has_credit_is_not_forgotten() {
+fn a_connected_consumer_with_credit_must_stay_attached() {
     let detached = Observation::ConsumerDetached { group: GROUP, owner: N1, channel: 7, consumer: 1 };
     let again = Observation::ConsumerAttached { group: GROUP, owner: N1, channel: 7, consumer: 1, prefetch: None };
     let dropped = [detached.clone()];
@@ -301,8 +308,9 @@ fn a_consumer_that_lives_and_has_credit_is_not_forgotten() {
     consuming(&dropped, false).drained().accepted(Liveness);
     // The consumer was detached just before the deadline, so its node may not know yet.
     let late = |after| {
-        let story = consumed(&[], true).healed().wait(after).tell(N1, dropped[0].clone()).tell(N1, applied(3, 1, 3, 3));
-        [N2, N3].into_iter().fold(story, |story, node| story.tell(node, snapshot(3, 1, 3))).wait(20).drained()
+        let story =
+            consumed(&[], true).healed().wait(after).observe(N1, dropped[0].clone()).observe(N1, applied(3, 1, 3, 3));
+        [N2, N3].into_iter().fold(story, |story, node| story.observe(node, snapshot(3, 1, 3))).wait(20).drained()
     };
     late(9).accepted(Liveness);
     late(2).rejected(Liveness, "con-1 consumed from orders through n1");
@@ -310,15 +318,15 @@ fn a_consumer_that_lives_and_has_credit_is_not_forgotten() {
 
 #[test]
 fn a_group_that_one_node_has_closed_must_still_have_a_leader_and_be_kept() {
-    let closed = |story: Story, node| story.tell(node, Observation::GroupClosed { group: GROUP });
-    let stepped = || run().tell(N1, Observation::SteppedDown { group: GROUP, term: Term(1) });
+    let closed = |story: Story, node| story.observe(node, Observation::GroupClosed { group: GROUP });
+    let stepped = || run().observe(N1, Observation::SteppedDown { group: GROUP, term: Term(1) });
     let end = |story: Story| story.healed().wait(20).drained();
     end(closed(stepped(), N2)).rejected(Liveness, "orders had no leader since");
     // The leader closed the group.
     end(closed(run(), N1)).rejected(Liveness, "orders had no leader since");
     end(closed(run(), N2)).rejected(Liveness, "n2, which is running, had applied only up to 0");
     // The log records that the queue was deleted, so the other replicas need no leader.
-    let ended = stepped().tell(N1, Observation::QueueEnded { group: GROUP });
+    let ended = stepped().observe(N1, Observation::QueueEnded { group: GROUP });
     end(closed(ended, N1)).accepted(Liveness);
     // All nodes closed the group, which means that the queue was deleted.
     end([N1, N2, N3].into_iter().fold(stepped(), closed)).accepted(Liveness);

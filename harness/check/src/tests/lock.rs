@@ -14,7 +14,7 @@ fn locked(mut story: Story) -> Story {
 /// Returns the history of a lock queue whose first log entry enqueues message 1, followed by `entries`.
 fn queue(entries: &[&[Observation]]) -> Story {
     let first: &[Observation] = &[enqueued(1)];
-    locked(told_by(story().tell(N1, opened()), N1, &[&[first], entries].concat()))
+    locked(apply_entries(story().observe(N1, opened()), N1, &[&[first], entries].concat()))
 }
 
 #[test]
@@ -38,46 +38,49 @@ fn a_second_message_in_the_queue_makes_a_second_lock() {
 
 #[test]
 fn a_queue_that_is_no_lock_may_have_many_holders() {
-    let story =
-        told_by(story().tell(N1, opened()), N1, &[&[enqueued(2), assigned(1, 7, None, 0), assigned(2, 8, None, 0)]]);
-    story.is(Lock, InvariantVerdict::Vacuous);
+    let story = apply_entries(
+        story().observe(N1, opened()),
+        N1,
+        &[&[enqueued(2), assigned(1, 7, None, 0), assigned(2, 8, None, 0)]],
+    );
+    story.has_verdict(Lock, InvariantVerdict::Vacuous);
     locked(story).rejected(Lock, "held the lock");
 }
 
 #[test]
-fn two_halves_that_go_on_by_themselves_share_the_lock() {
+fn a_split_brain_with_two_holders_is_reported() {
     // n1 and n3 agree on the first entry, then apply different second entries.
     let halves = |other: &[Observation]| {
-        let story = queue(&[]).tell(N3, enqueued(1)).tell(N3, applied(1, 1, 1, 1));
-        let story = story.tell(N1, assigned(1, 7, None, 0)).tell(N1, applied(2, 1, 2, 2));
-        let story = other.iter().fold(story, |story, fact| story.tell(N3, fact.clone()));
-        story.tell(N3, applied(2, 2, 92, 3))
+        let story = queue(&[]).observe(N3, enqueued(1)).observe(N3, applied(1, 1, 1, 1));
+        let story = story.observe(N1, assigned(1, 7, None, 0)).observe(N1, applied(2, 1, 2, 2));
+        let story = other.iter().fold(story, |story, fact| story.observe(N3, fact.clone()));
+        story.observe(N3, applied(2, 2, 92, 3))
     };
     halves(&[assigned(1, 8, None, 0)]).rejected(Lock, "and n3, which had applied other entries, gave it to channel 8");
     // Diverged logs without a second holder are left to other invariants.
-    halves(&[]).is(Lock, InvariantVerdict::Undecided);
-    halves(&[assigned(1, 7, None, 0)]).is(Lock, InvariantVerdict::Undecided);
+    halves(&[]).has_verdict(Lock, InvariantVerdict::Undecided);
+    halves(&[assigned(1, 7, None, 0)]).has_verdict(Lock, InvariantVerdict::Undecided);
 }
 
 #[test]
-fn a_replica_that_lags_behind_has_an_earlier_holder_and_no_other_log() {
+fn a_lagging_replica_is_not_a_second_holder() {
     let entries: [&[Observation]; 3] =
         [&[enqueued(1), assigned(1, 7, None, 0)], &[requeued(1)], &[assigned(1, 8, None, 1)]];
-    let story = told_by(story().tell(N1, opened()), N1, &entries);
-    locked(told_by(story, N3, &entries[..1])).accepted(Lock);
+    let story = apply_entries(story().observe(N1, opened()), N1, &entries);
+    locked(apply_entries(story, N3, &entries[..1])).accepted(Lock);
 }
 
 #[test]
-fn a_cut_off_holder_that_believes_to_have_the_lock_is_overlap_and_only_counted() {
+fn a_stale_lock_holder_is_counted_but_is_not_a_violation() {
     let story = queue(&[&[assigned(1, 7, None, 0)], &[requeued(1)], &[assigned(1, 8, None, 1)]]);
-    let story = story.put(m(1)).fresh(CON, m(1)).again(CON_2, m(1)).wait(2).lost(CON).give_back(CON_2, 1);
-    let result = story.is(Lock, InvariantVerdict::Holds);
+    let story = story.put(m(1)).deliver(CON, m(1)).redeliver(CON_2, m(1)).wait(2).lost(CON).requeue(CON_2, 1);
+    let result = story.has_verdict(Lock, InvariantVerdict::Holds);
     let remark = result.explanation.expect("the overlap is reported");
     assert!(remark.starts_with("1 times a client had the lock") && remark.contains("2.001 s in total"), "{remark}");
     // The clients hold the lock in sequence, so no overlap is reported.
     let story = queue(&[&[assigned(1, 7, None, 0)], &[requeued(1)], &[assigned(1, 8, None, 1)]]);
-    let story = story.put(m(1)).fresh(CON, m(1)).give_back(CON, 1).again(CON_2, m(1)).give_back(CON_2, 1);
-    assert_eq!(story.is(Lock, InvariantVerdict::Holds).explanation, None);
+    let story = story.put(m(1)).deliver(CON, m(1)).requeue(CON, 1).redeliver(CON_2, m(1)).requeue(CON_2, 1);
+    assert_eq!(story.has_verdict(Lock, InvariantVerdict::Holds).explanation, None);
 }
 
 #[test]
@@ -85,9 +88,9 @@ fn a_channel_of_a_restarted_node_is_another_holder_although_it_has_the_same_numb
     let second = |restart: bool, between: &[Observation]| {
         let started = Observation::Started { incarnation: 2 };
         let story = queue(&[&[enqueued(2), assigned(1, 7, None, 0)]]);
-        let story = if restart { story.down(N1, NodeDown::Killed).up(N1).tell(N1, started) } else { story };
-        let story = between.iter().fold(story, |story, fact| story.tell(N3, fact.clone()));
-        story.tell(N3, assigned(2, 7, None, 0)).tell(N3, applied(3, 1, 3, 3))
+        let story = if restart { story.down(N1, NodeDown::Killed).up(N1).observe(N1, started) } else { story };
+        let story = between.iter().fold(story, |story, fact| story.observe(N3, fact.clone()));
+        story.observe(N3, assigned(2, 7, None, 0)).observe(N3, applied(3, 1, 3, 3))
     };
     second(true, &[]).rejected(Lock, "and channel 7 of n1, which had restarted, was given it");
     second(true, &[requeued(1)]).accepted(Lock);

@@ -1,30 +1,30 @@
 //! For each checker, histories that it must reject and nearly identical histories that it must accept.
 
-mod amnesia;
-mod bookkeeping;
 mod changes;
 mod client;
-mod clients_served;
+mod client_liveness;
+mod commit_progress;
 mod confirms;
-mod correct;
+mod false_positives;
 mod fifo;
+mod ignored_settles;
 mod leaderless;
-mod lingering;
 mod liveness;
 mod lock;
 mod ownership;
 mod queue;
 mod quorum;
+mod raft_log;
 mod replicas;
 mod rules;
 mod settles;
-mod stalled;
-mod standstill;
+mod slow_shutdown;
+mod stalled_disk;
+mod stuck_dead_letters;
 mod temporary;
 mod topology;
-mod unburied;
-mod unheeded;
-mod unreclaimed;
+mod unreclaimed_space;
+mod voter_data_loss;
 
 use std::collections::BTreeMap;
 
@@ -109,20 +109,20 @@ impl Story {
 
     /// Records that `channel` is lost in a client crash, which the checkers accept without a fault.
     fn lost(self, channel: ChannelId) -> Self {
-        self.lost_by(channel, "the client crashed")
+        self.lost_with(channel, "the client crashed")
     }
 
-    fn lost_by(self, channel: ChannelId, reason: &str) -> Self {
+    fn lost_with(self, channel: ChannelId, reason: &str) -> Self {
         self.event(EventKind::ChannelLost { channel, reason: reason.to_owned() })
     }
 
     /// Records the start of fault 0, which affects `victims`.
-    fn hit(self, victims: &[Victim]) -> Self {
+    fn begin_fault(self, victims: &[Victim]) -> Self {
         let began = self.event(EventKind::FaultBegan { fault: 0 });
         victims.iter().fold(began, |story, &victim| story.event(EventKind::FaultHits { fault: 0, victim }))
     }
 
-    fn over(self) -> Self {
+    fn end_fault(self) -> Self {
         self.event(EventKind::FaultEnded { fault: 0 })
     }
 
@@ -152,7 +152,7 @@ impl Story {
         self.event(EventKind::Subscribe { channel, queue: ORDERS, prefetch, no_ack: false })
     }
 
-    fn subscribe_without_acks(self, channel: ChannelId) -> Self {
+    fn subscribe_no_ack(self, channel: ChannelId) -> Self {
         self.event(EventKind::Subscribe { channel, queue: ORDERS, prefetch: 0, no_ack: true })
     }
 
@@ -162,41 +162,41 @@ impl Story {
         Delivery { message, redelivered, delivery_count: None, tag: *tag }
     }
 
-    fn fresh(mut self, channel: ChannelId, message: MessageId) -> Self {
+    fn deliver(mut self, channel: ChannelId, message: MessageId) -> Self {
         let delivery = self.delivery(channel, Some(message), false);
         self.event(EventKind::Deliver { channel, queue: ORDERS, delivery })
     }
 
-    fn again(mut self, channel: ChannelId, message: MessageId) -> Self {
+    fn redeliver(mut self, channel: ChannelId, message: MessageId) -> Self {
         let delivery = self.delivery(channel, Some(message), true);
         self.event(EventKind::Deliver { channel, queue: ORDERS, delivery })
     }
 
-    fn ask(self, channel: ChannelId) -> Self {
+    fn get(self, channel: ChannelId) -> Self {
         self.event(EventKind::Get { channel, queue: ORDERS, no_ack: false })
     }
 
-    fn ask_without_acks(self, channel: ChannelId) -> Self {
+    fn get_no_ack(self, channel: ChannelId) -> Self {
         self.event(EventKind::Get { channel, queue: ORDERS, no_ack: true })
     }
 
-    fn got(mut self, channel: ChannelId, message: MessageId) -> Self {
+    fn get_ok(mut self, channel: ChannelId, message: MessageId) -> Self {
         let delivery = Some(self.delivery(channel, Some(message), false));
         self.event(EventKind::GetReply { channel, queue: ORDERS, delivery })
     }
 
-    fn got_again(mut self, channel: ChannelId, message: MessageId) -> Self {
+    fn get_ok_redelivered(mut self, channel: ChannelId, message: MessageId) -> Self {
         let delivery = Some(self.delivery(channel, Some(message), true));
         self.event(EventKind::GetReply { channel, queue: ORDERS, delivery })
     }
 
     /// Records a redelivery with delivery count `count`.
-    fn again_for(mut self, channel: ChannelId, message: MessageId, count: u32) -> Self {
+    fn redeliver_with_count(mut self, channel: ChannelId, message: MessageId, count: u32) -> Self {
         let delivery = Delivery { delivery_count: Some(count), ..self.delivery(channel, Some(message), true) };
         self.event(EventKind::Deliver { channel, queue: ORDERS, delivery })
     }
 
-    fn got_nothing(self, channel: ChannelId) -> Self {
+    fn get_empty(self, channel: ChannelId) -> Self {
         self.event(EventKind::GetReply { channel, queue: ORDERS, delivery: None })
     }
 
@@ -208,7 +208,7 @@ impl Story {
         self.event(EventKind::Settle { channel, tag, settle: Settle::Ack { multiple: true } })
     }
 
-    fn give_back(self, channel: ChannelId, tag: u64) -> Self {
+    fn requeue(self, channel: ChannelId, tag: u64) -> Self {
         self.event(EventKind::Settle { channel, tag, settle: Settle::Nack { requeue: true, multiple: false } })
     }
 
@@ -225,7 +225,7 @@ impl Story {
         self.down(node, NodeDown::PowerLost).event(EventKind::SyncedDataLost { node }).up(node)
     }
 
-    fn tell(self, node: NodeId, observation: Observation) -> Self {
+    fn observe(self, node: NodeId, observation: Observation) -> Self {
         self.event(EventKind::Observed { node, observation })
     }
 
@@ -247,7 +247,7 @@ impl Story {
     }
 
     #[track_caller]
-    fn is(&self, invariant: Invariant, verdict: InvariantVerdict) -> InvariantResult {
+    fn has_verdict(&self, invariant: Invariant, verdict: InvariantVerdict) -> InvariantResult {
         let result = self.result(invariant);
         assert_eq!(result.verdict, verdict, "{:?}", result.explanation);
         result
@@ -255,15 +255,15 @@ impl Story {
 
     #[track_caller]
     fn accepted(&self, invariant: Invariant) {
-        assert!(self.is(invariant, InvariantVerdict::Holds).checked > 0);
+        assert!(self.has_verdict(invariant, InvariantVerdict::Holds).checked > 0);
     }
 
     /// Asserts that `invariant` is violated, with a witness and an explanation that contains `text`.
     #[track_caller]
     fn rejected(&self, invariant: Invariant, text: &str) -> InvariantResult {
-        let result = self.is(invariant, InvariantVerdict::Violated);
-        let sentence = result.explanation.clone().unwrap_or_default();
-        assert!(sentence.contains(text), "{sentence}");
+        let result = self.has_verdict(invariant, InvariantVerdict::Violated);
+        let explanation = result.explanation.clone().unwrap_or_default();
+        assert!(explanation.contains(text), "{explanation}");
         assert!(!result.witness.is_empty());
         assert!(result.witness.is_sorted_by_key(|event| event.at_ns));
         result
@@ -317,10 +317,10 @@ fn delivered(message: u64, channel: u64, count: u32, tag: u64) -> Observation {
 }
 
 /// Records that `node` applies `entries`, starting at index 1. Each entry is given as the list of its effects.
-fn told_by(story: Story, node: NodeId, entries: &[&[Observation]]) -> Story {
+fn apply_entries(story: Story, node: NodeId, entries: &[&[Observation]]) -> Story {
     (1..).zip(entries).fold(story, |story, (index, facts)| {
-        let story = facts.iter().fold(story, |story, fact| story.tell(node, fact.clone()));
-        story.tell(node, applied(index, 1, index, index))
+        let story = facts.iter().fold(story, |story, fact| story.observe(node, fact.clone()));
+        story.observe(node, applied(index, 1, index, index))
     })
 }
 

@@ -9,11 +9,11 @@ use super::*;
 /// Returns a history whose first log entry enqueues message 1, followed by `entries`.
 fn queue(entries: &[&[Observation]]) -> Story {
     let first: &[Observation] = &[enqueued(1)];
-    told_by(story().tell(N1, opened()), N1, &[&[first], entries].concat())
+    apply_entries(story().observe(N1, opened()), N1, &[&[first], entries].concat())
 }
 
 #[test]
-fn a_message_that_is_given_away_after_its_settle_committed_is_reported() {
+fn an_assignment_after_a_committed_settle_is_reported() {
     let given = |last: &[Observation]| queue(&[&[assigned(1, 7, None, 0)], &[settled(1)], last]);
     given(&[assigned(1, 8, None, 0)]).rejected(NoAckResurrection, "was settled at");
     given(&[requeued(1)]).rejected(NoAckResurrection, "and requeued at");
@@ -24,26 +24,30 @@ fn a_message_that_is_given_away_after_its_settle_committed_is_reported() {
 }
 
 #[test]
-fn what_another_replica_tells_of_the_same_entries_is_the_same_and_nothing_new() {
+fn the_same_entries_on_another_replica_are_not_duplicates() {
     let entries: [&[Observation]; 2] = [&[enqueued(1), assigned(1, 7, None, 0)], &[settled(1)]];
-    let story = told_by(told_by(story(), N1, &entries), N2, &entries);
+    let story = apply_entries(apply_entries(story(), N1, &entries), N2, &entries);
     for invariant in [NoAckResurrection, SingleOwner, DeliveryCount] {
         story.accepted(invariant);
     }
     // Replaying the log after a restart is not a duplicate either. Effects of an entry interrupted by the crash are
     // ignored.
-    let story = story.tell(N2, assigned(1, 8, None, 0)).down(N2, NodeDown::Killed).up(N2);
-    told_by(story, N2, &entries).accepted(NoAckResurrection);
-    let resurrected = told_by(told_by(super::story(), N1, &entries), N2, &entries);
-    resurrected.tell(N2, assigned(1, 8, None, 0)).tell(N2, applied(3, 1, 3, 3)).rejected(NoAckResurrection, "given to");
+    let story = story.observe(N2, assigned(1, 8, None, 0)).down(N2, NodeDown::Killed).up(N2);
+    apply_entries(story, N2, &entries).accepted(NoAckResurrection);
+    let resurrected = apply_entries(apply_entries(super::story(), N1, &entries), N2, &entries);
+    resurrected
+        .observe(N2, assigned(1, 8, None, 0))
+        .observe(N2, applied(3, 1, 3, 3))
+        .rejected(NoAckResurrection, "given to");
 }
 
 #[test]
 fn a_message_that_is_sent_to_a_client_again_after_its_settle_committed_is_reported() {
     let sent = |again: Option<Observation>| {
-        let story = told_by(story(), N1, &[&[enqueued(1), assigned(1, 7, None, 0)]]).tell(N1, delivered(1, 7, 0, 1));
-        let story = story.tell(N1, settled(1)).tell(N1, applied(2, 1, 2, 2));
-        again.into_iter().fold(story, |story, again| story.tell(N1, again))
+        let story =
+            apply_entries(story(), N1, &[&[enqueued(1), assigned(1, 7, None, 0)]]).observe(N1, delivered(1, 7, 0, 1));
+        let story = story.observe(N1, settled(1)).observe(N1, applied(2, 1, 2, 2));
+        again.into_iter().fold(story, |story, again| story.observe(N1, again))
     };
     sent(Some(delivered(1, 7, 0, 2))).rejected(NoAckResurrection, "sent it again at");
     sent(Some(delivered(1, 9, 1, 1))).rejected(NoAckResurrection, "it was not assigned");
@@ -51,10 +55,11 @@ fn a_message_that_is_sent_to_a_client_again_after_its_settle_committed_is_report
 }
 
 #[test]
-fn a_node_that_was_out_of_touch_may_still_send_what_it_had_been_given() {
+fn a_partitioned_node_may_deliver_an_old_assignment_late() {
     let entries: [&[Observation]; 4] =
         [&[enqueued(1), assigned(1, 7, None, 0)], &[requeued(1)], &[assigned(1, 8, None, 1)], &[settled(1)]];
-    let late = told_by(story(), N1, &entries).tell(N1, delivered(1, 8, 1, 1)).tell(N1, delivered(1, 7, 0, 1));
+    let late =
+        apply_entries(story(), N1, &entries).observe(N1, delivered(1, 8, 1, 1)).observe(N1, delivered(1, 7, 0, 1));
     for invariant in [NoAckResurrection, SingleOwner, DeliveryCount] {
         late.accepted(invariant);
     }
@@ -69,16 +74,17 @@ fn a_message_that_is_given_to_a_second_owner_before_the_first_is_done_is_reporte
 }
 
 #[test]
-fn a_client_that_is_sent_what_its_channel_was_not_given_is_reported() {
-    let sent = |channel| queue(&[&[assigned(1, 7, None, 0)]]).tell(N1, delivered(1, channel, 0, 1));
+fn a_delivery_without_an_assignment_is_reported() {
+    let sent = |channel| queue(&[&[assigned(1, 7, None, 0)]]).observe(N1, delivered(1, channel, 0, 1));
     sent(8).rejected(SingleOwner, "to which it was not assigned");
     sent(7).accepted(SingleOwner);
 }
 
 #[test]
-fn a_cut_off_client_that_still_holds_a_message_is_overlap_and_only_counted() {
+fn a_stale_holder_is_counted_but_is_not_a_violation() {
     let story = queue(&[&[assigned(1, 7, None, 0)], &[requeued(1)], &[assigned(1, 8, None, 1)]]);
-    let result = story.put(m(1)).fresh(CON, m(1)).again(CON_2, m(1)).is(SingleOwner, InvariantVerdict::Holds);
+    let result =
+        story.put(m(1)).deliver(CON, m(1)).redeliver(CON_2, m(1)).has_verdict(SingleOwner, InvariantVerdict::Holds);
     assert!(result.explanation.is_some_and(|remark| remark.starts_with("1 times")));
 }
 
@@ -87,13 +93,13 @@ fn a_requeue_that_does_not_raise_the_count_is_reported() {
     let again = |count| queue(&[&[assigned(1, 7, None, 0)], &[requeued(1)], &[assigned(1, 8, None, count)]]);
     again(0).rejected(DeliveryCount, "had been requeued 1 times");
     // A wrong delivery count does not violate single ownership.
-    again(0).tell(N1, delivered(1, 8, 0, 1)).accepted(SingleOwner);
+    again(0).observe(N1, delivered(1, 8, 0, 1)).accepted(SingleOwner);
     again(2).rejected(DeliveryCount, "with a delivery count of 2");
     again(1).accepted(DeliveryCount);
 }
 
 #[test]
-fn what_no_client_has_seen_was_never_given_away() {
+fn an_undelivered_assignment_does_not_raise_the_delivery_count() {
     let unseen = || Observation::Unseen { group: GROUP, message: 1, owner: N1, channel: 7 };
     let again = |count| {
         queue(&[&[assigned(1, 7, None, 0)], &[unseen(), requeued(1)], &[assigned(1, 8, None, count), settled(1)]])
@@ -101,56 +107,66 @@ fn what_no_client_has_seen_was_never_given_away() {
     again(0).accepted(DeliveryCount);
     again(1).rejected(DeliveryCount, "had been requeued 0 times");
     // It is a violation if the node does deliver the assignment that it reported as unseen.
-    again(0).tell(N1, delivered(1, 8, 0, 1)).accepted(NoAckResurrection);
-    again(0).tell(N1, delivered(1, 7, 0, 1)).rejected(NoAckResurrection, "to which it was not assigned");
+    again(0).observe(N1, delivered(1, 8, 0, 1)).accepted(NoAckResurrection);
+    again(0).observe(N1, delivered(1, 7, 0, 1)).rejected(NoAckResurrection, "to which it was not assigned");
 }
 
 #[test]
 fn an_assignment_that_is_sent_twice_has_the_same_count_twice() {
     let twice = |count, tag| {
-        let story = queue(&[&[assigned(1, 7, None, 0)]]).tell(N1, delivered(1, 7, 0, 1));
-        let story = story.tell(N1, requeued(1)).tell(N1, assigned(1, 7, None, 1)).tell(N1, applied(3, 1, 3, 3));
-        story.tell(N1, delivered(1, 7, count, tag))
+        let story = queue(&[&[assigned(1, 7, None, 0)]]).observe(N1, delivered(1, 7, 0, 1));
+        let story =
+            story.observe(N1, requeued(1)).observe(N1, assigned(1, 7, None, 1)).observe(N1, applied(3, 1, 3, 3));
+        story.observe(N1, delivered(1, 7, count, tag))
     };
     twice(0, 2).rejected(DeliveryCount, "both times with a delivery count of 0");
     twice(1, 2).accepted(DeliveryCount);
 }
 
 #[test]
-fn a_count_that_falls_or_stands_still_in_the_eyes_of_clients_is_reported() {
+fn a_client_visible_delivery_count_must_increase() {
     let seen = || queue(&[&[assigned(1, 7, None, 0)]]).put(m(1)).subscribe(CON, 0).subscribe(CON_2, 0);
-    seen().again_for(CON, m(1), 2).again_for(CON_2, m(1), 2).rejected(DeliveryCount, "with a delivery count of 2, and");
-    seen().again_for(CON, m(1), 2).again_for(CON, m(1), 1).rejected(DeliveryCount, "at 0.");
+    seen()
+        .redeliver_with_count(CON, m(1), 2)
+        .redeliver_with_count(CON_2, m(1), 2)
+        .rejected(DeliveryCount, "with a delivery count of 2, and");
+    seen().redeliver_with_count(CON, m(1), 2).redeliver_with_count(CON, m(1), 1).rejected(DeliveryCount, "at 0.");
     // On different channels, the later delivery may arrive first.
-    seen().again_for(CON, m(1), 2).again_for(CON_2, m(1), 1).accepted(DeliveryCount);
+    seen().redeliver_with_count(CON, m(1), 2).redeliver_with_count(CON_2, m(1), 1).accepted(DeliveryCount);
     // A lower count is a violation if that delivery is known to have been dispatched later.
-    let reset = |count| seen().again_for(CON, m(1), 2).put(m(2)).fresh(CON_2, m(2)).again_for(CON_2, m(1), count);
+    let reset = |count| {
+        seen().redeliver_with_count(CON, m(1), 2).put(m(2)).deliver(CON_2, m(2)).redeliver_with_count(
+            CON_2,
+            m(1),
+            count,
+        )
+    };
     reset(1).rejected(DeliveryCount, "con-2");
     reset(3).accepted(DeliveryCount);
 }
 
 #[test]
 fn replicas_that_applied_different_entries_leave_ownership_undecided() {
-    let story = queue(&[&[assigned(1, 7, None, 0)]]).tell(N2, applied(1, 1, 1, 1)).tell(N2, applied(2, 2, 99, 2));
-    let result = story.is(SingleOwner, InvariantVerdict::Undecided);
+    let story = queue(&[&[assigned(1, 7, None, 0)]]).observe(N2, applied(1, 1, 1, 1)).observe(N2, applied(2, 2, 99, 2));
+    let result = story.has_verdict(SingleOwner, InvariantVerdict::Undecided);
     assert!(result.explanation.is_some_and(|reason| reason.contains("different entries at 2")));
 }
 
 #[test]
-fn what_cannot_be_told_after_a_majority_lost_its_disks_is_excused_and_what_could_not_before_is_open() {
+fn diverged_logs_are_excused_only_after_majority_data_loss() {
     let wiped = |story: Story| [N1, N2, N3].into_iter().fold(story, Story::wiped);
-    let whole = || queue(&[&[assigned(1, 7, None, 0)], &[settled(1)]]).tell(N2, applied(1, 1, 1, 1));
-    let torn = |story: Story| story.tell(N2, applied(2, 2, 99, 2));
+    let whole = || queue(&[&[assigned(1, 7, None, 0)], &[settled(1)]]).observe(N2, applied(1, 1, 1, 1));
+    let diverged = |story: Story| story.observe(N2, applied(2, 2, 99, 2));
     for invariant in [NoAckResurrection, SingleOwner, DeliveryCount] {
-        let result = torn(wiped(whole())).is(invariant, InvariantVerdict::NotRecoverable);
+        let result = diverged(wiped(whole())).has_verdict(invariant, InvariantVerdict::NotRecoverable);
         let why = "different entries at 2; but 2 of 3 nodes lost";
         assert!(result.explanation.as_ref().is_some_and(|told| told.contains(why)), "{result:?}");
-        wiped(torn(whole())).is(invariant, InvariantVerdict::Undecided);
-        torn(whole()).is(invariant, InvariantVerdict::Undecided);
+        wiped(diverged(whole())).has_verdict(invariant, InvariantVerdict::Undecided);
+        diverged(whole()).has_verdict(invariant, InvariantVerdict::Undecided);
     }
     // A violation before the data loss is still reported, even though the logs diverge afterwards.
-    let shared = || queue(&[&[assigned(1, 7, None, 0)], &[assigned(1, 8, None, 0)]]).tell(N2, applied(1, 1, 1, 1));
-    torn(wiped(shared())).rejected(SingleOwner, "message 1");
+    let shared = || queue(&[&[assigned(1, 7, None, 0)], &[assigned(1, 8, None, 0)]]).observe(N2, applied(1, 1, 1, 1));
+    diverged(wiped(shared())).rejected(SingleOwner, "message 1");
 }
 
 fn attached(consumer: u64, prefetch: Option<u32>) -> Observation {
@@ -158,8 +174,8 @@ fn attached(consumer: u64, prefetch: Option<u32>) -> Observation {
 }
 
 fn healthy(entries: &[&[Observation]]) -> Story {
-    let story = told_by(story().tell(N1, opened()).tell(N1, leader(1)), N1, entries);
-    [N2, N3].into_iter().fold(story, |story, node| told_by(story, node, entries)).put(m(1))
+    let story = apply_entries(story().observe(N1, opened()).observe(N1, leader(1)), N1, entries);
+    [N2, N3].into_iter().fold(story, |story, node| apply_entries(story, node, entries)).put(m(1))
 }
 
 #[test]
@@ -197,9 +213,9 @@ fn consumers_with_credit_take_turns() {
 }
 
 #[test]
-fn nothing_stays_with_a_node_whose_clients_have_all_left() {
+fn a_node_without_clients_holds_no_messages_or_consumers() {
     let held = |last: &[Observation]| {
-        let story = healthy(&[&[enqueued(1), assigned(1, 7, None, 0)], last]).fresh(CON, m(1)).healed();
+        let story = healthy(&[&[enqueued(1), assigned(1, 7, None, 0)], last]).deliver(CON, m(1)).healed();
         story.lost(PUB).lost(CON)
     };
     held(&[]).wait(20).drained().rejected(Liveness, "still belongs to channel 7 of n1");
@@ -209,10 +225,11 @@ fn nothing_stays_with_a_node_whose_clients_have_all_left() {
     held(&consuming).wait(20).drained().rejected(Liveness, "orders still serves a consumer of channel 7 of n1");
     held(&[&consuming[..], &[detached]].concat()).wait(20).drained().accepted(Liveness);
     // If the channel's client is known, the witness contains only the loss of the channel.
-    let told = Observation::ChannelOpened { channel: 7, client: "con-1:51".to_owned() };
-    let known = story().tell(N1, told).opened(2, ChannelId(9), N1).tell(N1, opened()).tell(N1, leader(1));
-    let known = [N1, N2, N3].into_iter().fold(known, |story, node| told_by(story, node, &[&[attached(1, None)]]));
-    let left = known.hit(&[Victim::Node(N1)]).over().healed().lost(PUB).lost(CON).lost(ChannelId(9));
+    let channel_opened = Observation::ChannelOpened { channel: 7, client: "con-1:51".to_owned() };
+    let known =
+        story().observe(N1, channel_opened).opened(2, ChannelId(9), N1).observe(N1, opened()).observe(N1, leader(1));
+    let known = [N1, N2, N3].into_iter().fold(known, |story, node| apply_entries(story, node, &[&[attached(1, None)]]));
+    let left = known.begin_fault(&[Victim::Node(N1)]).end_fault().healed().lost(PUB).lost(CON).lost(ChannelId(9));
     let result = left.wait(20).drained().rejected(Liveness, "channel 7 of n1 at the end, although con-1 left it at");
     assert_eq!(result.witness.len(), 1, "{:?}", result.witness);
     // The last client disconnected too recently for cleanup to be overdue.
@@ -220,32 +237,36 @@ fn nothing_stays_with_a_node_whose_clients_have_all_left() {
 }
 
 #[test]
-fn what_disks_lose_under_nodes_that_run_on_excuses_nothing() {
-    let rot = |story: Story, node| story.event(EventKind::SyncedDataLost { node });
-    let rotten = || rot(rot(story().put(m(1)), N1), N2);
-    rotten().healed().wait(20).drained().rejected(NoConfirmedLoss, "pub-1/1");
+fn disk_corruption_excuses_nothing_while_the_node_runs() {
+    let corrupt = |story: Story, node| story.event(EventKind::SyncedDataLost { node });
+    let corrupted = || corrupt(corrupt(story().put(m(1)), N1), N2);
+    corrupted().healed().wait(20).drained().rejected(NoConfirmedLoss, "pub-1/1");
     // Disk corruption counts as data loss only after the process exits, because the data is still in memory.
     let end = |story: Story, node| story.down(node, NodeDown::Killed).up(node);
-    end(rotten(), N1).healed().wait(20).drained().rejected(NoConfirmedLoss, "pub-1/1");
-    end(end(rotten(), N1), N2).healed().wait(20).drained().is(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
+    end(corrupted(), N1).healed().wait(20).drained().rejected(NoConfirmedLoss, "pub-1/1");
+    end(end(corrupted(), N1), N2)
+        .healed()
+        .wait(20)
+        .drained()
+        .has_verdict(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
 }
 
 #[test]
-fn a_majority_that_lost_what_it_had_synced_owes_nothing() {
+fn majority_loss_of_synced_data_is_not_recoverable() {
     let wiped = |story: Story, node| story.wiped(node);
     let lost = || story().put(m(1));
     let both = wiped(wiped(lost(), N1), N2).healed().wait(20).drained();
-    both.is(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
-    both.is(Liveness, InvariantVerdict::NotRecoverable);
+    both.has_verdict(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
+    both.has_verdict(Liveness, InvariantVerdict::NotRecoverable);
     wiped(lost(), N1).healed().wait(20).drained().rejected(NoConfirmedLoss, "pub-1/1");
     // n1 catches up before n2 loses its disk.
     let whole = |group| Observation::Whole { group, index: LogIndex(1) };
-    let again = wiped(lost(), N1).tell(N1, whole(GroupId::META)).tell(N1, whole(GROUP));
+    let again = wiped(lost(), N1).observe(N1, whole(GroupId::META)).observe(N1, whole(GROUP));
     wiped(again, N2).healed().wait(20).drained().rejected(NoConfirmedLoss, "pub-1/1");
     // n1 has caught up only in the metadata group, so two of the queue's voters are missing data.
     let voters = vec![N1, N2, N3];
     let counts = Observation::Members { group: GROUP, index: LogIndex(1), voters: voters.into(), learners: [].into() };
-    let members = |story: Story, node| story.tell(node, opened()).tell(node, counts.clone());
-    let half = wiped(members(lost(), N1), N1).tell(N1, whole(GroupId::META));
-    wiped(half, N2).healed().wait(20).drained().is(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
+    let members = |story: Story, node| story.observe(node, opened()).observe(node, counts.clone());
+    let half = wiped(members(lost(), N1), N1).observe(N1, whole(GroupId::META));
+    wiped(half, N2).healed().wait(20).drained().has_verdict(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
 }

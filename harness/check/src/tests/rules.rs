@@ -8,13 +8,13 @@ use warren_platform::{Observation, Reason};
 use super::*;
 
 /// Sets the rules of the `orders` queue in `story`.
-fn with(rules: QueueRules, mut story: Story) -> Story {
+fn with_rules(rules: QueueRules, mut story: Story) -> Story {
     story.history.rules = vec![rules, QueueRules::default()];
     story
 }
 
 /// Returns rules that dead-letter to the `other` queue.
-fn letters() -> QueueRules {
+fn dead_letter_rules() -> QueueRules {
     QueueRules { dead_letters: Some(OTHER), ..QueueRules::default() }
 }
 
@@ -36,7 +36,7 @@ impl Story {
     }
 
     /// Records a delivery from `other` of a message that `orders` dead-lettered.
-    fn came_dead(mut self, channel: ChannelId, message: MessageId, reason: Reason) -> Self {
+    fn deliver_dead_letter(mut self, channel: ChannelId, message: MessageId, reason: Reason) -> Self {
         let delivery = self.delivery(channel, Some(message), false);
         let got = self.event(EventKind::Deliver { channel, queue: OTHER, delivery });
         got.event(EventKind::CameDead { channel, from: ORDERS, reason, count: 1 })
@@ -48,65 +48,68 @@ impl Story {
 }
 
 /// Returns a history in which con-1 rejects pub-1/1 without requeue and the queue dead-letters it.
-fn rejected_for_good() -> Story {
-    let story = refused().tell(N1, given_up(1, Reason::Rejected));
-    story.tell(N1, applied(2, 1, 2, 2))
+fn dead_lettered() -> Story {
+    let story = rejected_by_client().observe(N1, given_up(1, Reason::Rejected));
+    story.observe(N1, applied(2, 1, 2, 2))
 }
 
-fn refused() -> Story {
-    let story = with(letters(), story()).tell(N1, opened());
-    let story = story.tell(N1, Observation::ChannelOpened { channel: 7, client: "con-1:42".into() });
+fn rejected_by_client() -> Story {
+    let story = with_rules(dead_letter_rules(), story()).observe(N1, opened());
+    let story = story.observe(N1, Observation::ChannelOpened { channel: 7, client: "con-1:42".into() });
     let story = story.opened(2, ChannelId(9), N1).put(m(1));
-    let story = told_by(story, N1, &[&[enqueued(1), assigned(1, 7, Some(1), 0)]]);
-    story.tell(N1, delivered(1, 7, 0, 1)).fresh(ChannelId(9), m(1)).reject(ChannelId(9), 1)
+    let story = apply_entries(story, N1, &[&[enqueued(1), assigned(1, 7, Some(1), 0)]]);
+    story.observe(N1, delivered(1, 7, 0, 1)).deliver(ChannelId(9), m(1)).reject(ChannelId(9), 1)
 }
 
 #[test]
-fn what_is_rejected_once_the_queue_is_deleted_goes_with_it() {
-    let ended = || refused().tell(N1, Observation::QueueEnded { group: GROUP }).tell(N1, applied(2, 1, 2, 2));
-    let late = ended().tell(N1, given_up(1, Reason::Rejected)).tell(N1, applied(3, 1, 3, 3));
-    late.last_round().drained().is(DeadLetter, InvariantVerdict::Vacuous);
-    let early = rejected_for_good().tell(N1, Observation::QueueEnded { group: GROUP }).tell(N1, applied(3, 1, 3, 3));
+fn a_message_rejected_after_queue_deletion_is_dropped() {
+    let ended =
+        || rejected_by_client().observe(N1, Observation::QueueEnded { group: GROUP }).observe(N1, applied(2, 1, 2, 2));
+    let late = ended().observe(N1, given_up(1, Reason::Rejected)).observe(N1, applied(3, 1, 3, 3));
+    late.last_round().drained().has_verdict(DeadLetter, InvariantVerdict::Vacuous);
+    let early = dead_lettered().observe(N1, Observation::QueueEnded { group: GROUP }).observe(N1, applied(3, 1, 3, 3));
     early.last_round().drained().rejected(DeadLetter, "never reached the dead-letter queue");
 }
 
 #[test]
-fn a_dead_letter_that_a_full_queue_refuses_goes_with_its_own_queue() {
+fn a_refused_dead_letter_is_dropped_with_its_source_queue() {
     let deleted = |refuses: bool| {
         let mut story =
-            rejected_for_good().tell(N1, Observation::QueueEnded { group: GROUP }).tell(N1, applied(3, 1, 3, 3));
-        story.history.rules =
-            vec![letters(), QueueRules { refuses, length_max: refuses.then_some(1), ..QueueRules::default() }];
-        story.wait(5).tell(N1, Observation::GroupClosed { group: GROUP }).last_round().drained()
+            dead_lettered().observe(N1, Observation::QueueEnded { group: GROUP }).observe(N1, applied(3, 1, 3, 3));
+        story.history.rules = vec![
+            dead_letter_rules(),
+            QueueRules { refuses, length_max: refuses.then_some(1), ..QueueRules::default() },
+        ];
+        story.wait(5).observe(N1, Observation::GroupClosed { group: GROUP }).last_round().drained()
     };
-    deleted(true).is(DeadLetter, InvariantVerdict::Vacuous);
+    deleted(true).has_verdict(DeadLetter, InvariantVerdict::Vacuous);
     deleted(false).rejected(DeadLetter, "never reached the dead-letter queue");
 }
 
 #[test]
-fn what_is_given_up_must_arrive_where_dead_letters_go() {
-    let lost = || rejected_for_good().last_round().drained();
+fn a_dead_letter_must_reach_the_dead_letter_queue() {
+    let lost = || dead_lettered().last_round().drained();
     lost().rejected(DeadLetter, "it never reached the dead-letter queue other");
-    let arrived = || rejected_for_good().came_dead(CON_2, m(1), Reason::Rejected);
+    let arrived = || dead_lettered().deliver_dead_letter(CON_2, m(1), Reason::Rejected);
     arrived().last_round().drained().accepted(DeadLetter);
     // Dead-lettering is at-least-once, so a duplicate is allowed.
-    let twice = arrived().came_dead(CON_2, m(1), Reason::Rejected).last_round().drained();
+    let twice = arrived().deliver_dead_letter(CON_2, m(1), Reason::Rejected).last_round().drained();
     twice.accepted(DeadLetter);
     twice.accepted(NoFreshDuplicate);
     twice.accepted(NoPhantom);
     // Without a complete drain, a missing dead letter is not a violation.
-    rejected_for_good().drain_failed().is(DeadLetter, InvariantVerdict::Vacuous);
-    rejected_for_good().last_round().drain_failed().is(DeadLetter, InvariantVerdict::Undecided);
+    dead_lettered().drain_failed().has_verdict(DeadLetter, InvariantVerdict::Vacuous);
+    dead_lettered().last_round().drain_failed().has_verdict(DeadLetter, InvariantVerdict::Undecided);
 }
 
 #[test]
-fn what_is_rejected_comes_back_from_the_queue_where_it_waits() {
+fn a_rejected_message_returns_from_its_retry_queue() {
     let round = |waits: QueueRules, unseen: bool| {
-        let mut story = rejected_for_good();
-        story.history.rules = vec![letters(), QueueRules { dead_letters: Some(ORDERS), ..waits }];
+        let mut story = dead_lettered();
+        story.history.rules = vec![dead_letter_rules(), QueueRules { dead_letters: Some(ORDERS), ..waits }];
         if unseen {
             // After returning to `orders`, the message may have been dead-lettered again before any delivery.
-            story = story.tell(N1, given_up(9, Reason::DeliveryLimit)).tell(N1, applied(3, 1, 3, 3));
+            story = story.observe(N1, given_up(9, Reason::DeliveryLimit)).observe(N1, applied(3, 1, 3, 3));
         }
         story.wait(5)
     };
@@ -121,82 +124,82 @@ fn what_is_rejected_comes_back_from_the_queue_where_it_waits() {
     round(for_a_while(), true).last_round().drained().accepted(DeadLetter);
     // The retry queue may have dropped the message on overflow, or still held it during the last drain round.
     let small = QueueRules { length_max: Some(1), ..for_a_while() };
-    round(small, false).last_round().drained().is(DeadLetter, InvariantVerdict::Vacuous);
+    round(small, false).last_round().drained().has_verdict(DeadLetter, InvariantVerdict::Vacuous);
     let slow = QueueRules { ttl_ms: Some(60_000), ..QueueRules::default() };
-    round(slow, false).last_round().drained().is(DeadLetter, InvariantVerdict::Vacuous);
+    round(slow, false).last_round().drained().has_verdict(DeadLetter, InvariantVerdict::Vacuous);
 }
 
 #[test]
-fn a_dead_letter_says_truly_how_it_came() {
-    rejected_for_good()
-        .came_dead(CON_2, m(1), Reason::Length)
+fn a_dead_letter_has_the_correct_source_and_reason() {
+    dead_lettered()
+        .deliver_dead_letter(CON_2, m(1), Reason::Length)
         .rejected(DeadLetter, "dead-lettered nothing for that reason");
-    let mut elsewhere = rejected_for_good().came_dead(CON_2, m(1), Reason::Rejected);
+    let mut elsewhere = dead_lettered().deliver_dead_letter(CON_2, m(1), Reason::Rejected);
     elsewhere.history.rules[0].dead_letters = None;
     elsewhere.rejected(DeadLetter, "does not send its dead letters there");
 }
 
 #[test]
 fn a_confirmed_message_may_end_as_a_dead_letter_or_expire_but_not_vanish() {
-    let short = QueueRules { ttl_ms: Some(10), ..letters() };
-    let gone = || with(short.clone(), story()).put(m(1)).wait(1);
+    let short = QueueRules { ttl_ms: Some(10), ..dead_letter_rules() };
+    let gone = || with_rules(short.clone(), story()).put(m(1)).wait(1);
     gone().last_round().drained().rejected(NoConfirmedLoss, "pub-1/1");
-    gone().came_dead(CON, m(1), Reason::Expired).last_round().drained().accepted(NoConfirmedLoss);
+    gone().deliver_dead_letter(CON, m(1), Reason::Expired).last_round().drained().accepted(NoConfirmedLoss);
     // Without a dead-letter queue, the log must record the expiry.
     let expires = QueueRules { ttl_ms: Some(10), ..QueueRules::default() };
-    let told = |facts: &[Observation]| {
-        let story = with(expires.clone(), story()).tell(N1, opened()).put(m(1)).wait(1);
-        told_by(story, N1, &[&[enqueued(1)], facts]).last_round().drained()
+    let history = |facts: &[Observation]| {
+        let story = with_rules(expires.clone(), story()).observe(N1, opened()).put(m(1)).wait(1);
+        apply_entries(story, N1, &[&[enqueued(1)], facts]).last_round().drained()
     };
-    told(&[given_up(1, Reason::Expired), settled(1)]).accepted(NoConfirmedLoss);
-    told(&[]).rejected(NoConfirmedLoss, "purges and deletes removed only 0");
+    history(&[given_up(1, Reason::Expired), settled(1)]).accepted(NoConfirmedLoss);
+    history(&[]).rejected(NoConfirmedLoss, "purges and deletes removed only 0");
 }
 
 #[test]
-fn a_message_may_come_back_too_often_without_having_reached_anybody() {
+fn a_message_may_reach_its_delivery_limit_unobserved() {
     let once = QueueRules { delivery_limit: Some(0), ..QueueRules::default() };
-    let told = |fact: Observation| {
-        let story = with(once.clone(), story()).tell(N1, opened()).put(m(1)).wait(1);
-        let story = told_by(story, N1, &[&[enqueued(1), assigned(1, 7, Some(1), 0)], &[fact, settled(1)]]);
+    let history = |fact: Observation| {
+        let story = with_rules(once.clone(), story()).observe(N1, opened()).put(m(1)).wait(1);
+        let story = apply_entries(story, N1, &[&[enqueued(1), assigned(1, 7, Some(1), 0)], &[fact, settled(1)]]);
         story.last_round().drained()
     };
-    told(given_up(1, Reason::DeliveryLimit)).accepted(NoConfirmedLoss);
+    history(given_up(1, Reason::DeliveryLimit)).accepted(NoConfirmedLoss);
     // Without a delivery-limit observation, the missing message counts as lost.
-    told(detached(7, 1)).rejected(NoConfirmedLoss, "purges and deletes removed only 0");
+    history(detached(7, 1)).rejected(NoConfirmedLoss, "purges and deletes removed only 0");
 }
 
 #[test]
-fn a_message_lives_as_long_as_its_queue_says() {
+fn a_message_expires_at_the_queue_ttl() {
     let lives = QueueRules { ttl_ms: Some(3_000), ..QueueRules::default() };
     let after = |seconds, fact: Observation| {
-        let story = with(lives.clone(), story()).tell(N1, opened());
-        let story = story.tell(N1, enqueued(1)).tell(N1, applied(1, 1, 1, 1)).wait(seconds);
-        story.tell(N1, fact).tell(N1, applied(2, 1, 2, 2))
+        let story = with_rules(lives.clone(), story()).observe(N1, opened());
+        let story = story.observe(N1, enqueued(1)).observe(N1, applied(1, 1, 1, 1)).wait(seconds);
+        story.observe(N1, fact).observe(N1, applied(2, 1, 2, 2))
     };
     after(5, assigned(1, 7, None, 0)).rejected(Ttl, "was delivered");
     after(3, assigned(1, 7, None, 0)).accepted(Ttl);
     after(1, given_up(1, Reason::Expired)).rejected(Ttl, "expired early");
     after(3, given_up(1, Reason::Expired)).accepted(Ttl);
     // The TTL starts when the leader appends the message, not when it commits.
-    let written = with(lives.clone(), story()).tell(N1, opened()).tell(N1, appended(1, 1, 1)).wait(2);
-    let written = written.tell(N1, enqueued(1)).tell(N1, applied(1, 1, 1, 1)).wait(1);
-    written.tell(N1, given_up(1, Reason::Expired)).tell(N1, applied(2, 1, 2, 2)).accepted(Ttl);
+    let written = with_rules(lives.clone(), story()).observe(N1, opened()).observe(N1, appended(1, 1, 1)).wait(2);
+    let written = written.observe(N1, enqueued(1)).observe(N1, applied(1, 1, 1, 1)).wait(1);
+    written.observe(N1, given_up(1, Reason::Expired)).observe(N1, applied(2, 1, 2, 2)).accepted(Ttl);
 }
 
 #[test]
-fn a_message_is_given_up_when_it_has_come_back_too_often() {
+fn a_message_is_dropped_at_its_delivery_limit() {
     let limited = QueueRules { delivery_limit: Some(1), ..QueueRules::default() };
     let ends = |first: Observation, second: Observation| {
-        let story = with(limited.clone(), story()).tell(N1, opened());
-        let story = told_by(story, N1, &[&[enqueued(1), assigned(1, 7, None, 0)], &[first]]);
-        let story = story.tell(N1, assigned(1, 7, None, 1)).tell(N1, applied(3, 1, 3, 3));
-        story.tell(N1, second).tell(N1, applied(4, 1, 4, 4))
+        let story = with_rules(limited.clone(), story()).observe(N1, opened());
+        let story = apply_entries(story, N1, &[&[enqueued(1), assigned(1, 7, None, 0)], &[first]]);
+        let story = story.observe(N1, assigned(1, 7, None, 1)).observe(N1, applied(3, 1, 3, 3));
+        story.observe(N1, second).observe(N1, applied(4, 1, 4, 4))
     };
     ends(requeued(1), given_up(1, Reason::DeliveryLimit)).accepted(DeliveryCount);
     ends(requeued(1), requeued(1)).rejected(DeliveryCount, "delivery limit is 1");
-    let early = with(limited.clone(), story()).tell(N1, opened());
+    let early = with_rules(limited.clone(), story()).observe(N1, opened());
     let first = [enqueued(1), assigned(1, 7, None, 0)];
-    let early = told_by(early, N1, &[&first, &[given_up(1, Reason::DeliveryLimit)]]);
+    let early = apply_entries(early, N1, &[&first, &[given_up(1, Reason::DeliveryLimit)]]);
     early.rejected(DeliveryCount, "delivery limit is 1");
 }
 
@@ -204,9 +207,9 @@ fn a_message_is_given_up_when_it_has_come_back_too_often() {
 fn the_most_urgent_message_goes_first() {
     let ranked = QueueRules { priorities: 5, ..QueueRules::default() };
     let first = |message| {
-        let story = with(ranked.clone(), story()).tell(N1, opened());
+        let story = with_rules(ranked.clone(), story()).observe(N1, opened());
         let urgent = Observation::Ranked { group: GROUP, message: 2, priority: 4 };
-        told_by(story, N1, &[&[enqueued(2), urgent], &[assigned(message, 7, None, 0)]])
+        apply_entries(story, N1, &[&[enqueued(2), urgent], &[assigned(message, 7, None, 0)]])
     };
     first(1).rejected(Priority, "message 2, of priority 4, was ready");
     first(2).accepted(Priority);
@@ -216,25 +219,25 @@ fn the_most_urgent_message_goes_first() {
 fn one_consumer_is_served_until_it_is_gone() {
     let single = QueueRules { single_active: true, ..QueueRules::default() };
     let then = |between: &[Observation]| {
-        let story = with(single.clone(), story()).tell(N1, opened());
+        let story = with_rules(single.clone(), story()).observe(N1, opened());
         let first = [enqueued(2), attached(7, 1), attached(8, 1), assigned(1, 7, Some(1), 0)];
-        told_by(story, N1, &[&first, between, &[assigned(2, 8, Some(1), 0)]])
+        apply_entries(story, N1, &[&first, between, &[assigned(2, 8, Some(1), 0)]])
     };
     then(&[]).rejected(SingleActiveConsumer, "while the first was still attached");
     then(&[detached(7, 1)]).accepted(SingleActiveConsumer);
 }
 
 /// Sets the publish options of one publisher in `story`.
-fn published(how: Publishing, mut story: Story) -> Story {
+fn with_publishing(how: Publishing, mut story: Story) -> Story {
     story.history.publishing = vec![how];
     story
 }
 
 #[test]
-fn a_message_with_a_time_to_live_of_its_own_may_leave_its_queue_unseen() {
+fn a_message_with_a_ttl_may_expire_unobserved() {
     let empty = |ttl_ms| {
         let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms, delay_ms: None };
-        published(how, story()).put(m(1)).wait(2).ask(CON).got_nothing(CON)
+        with_publishing(how, story()).put(m(1)).wait(2).get(CON).get_empty(CON)
     };
     empty(Some(1_000)).accepted(QueueLinearizable);
     empty(None).rejected(QueueLinearizable, "reported empty");
@@ -244,62 +247,72 @@ fn a_message_with_a_time_to_live_of_its_own_may_leave_its_queue_unseen() {
 fn a_message_that_may_have_expired_unseen_has_overtaken_nothing() {
     let how = Publishing { client: ClientId(1), taken_by: None, ttl_ms: Some(1_000), delay_ms: None };
     let short_lived = MessageId { publisher: how.client, ..m(2) };
-    let both = || published(how.clone(), story()).put(m(1)).put(short_lived);
+    let both = || with_publishing(how.clone(), story()).put(m(1)).put(short_lived);
     both().accepted(QueueLinearizable);
-    both().ask(CON).got(CON, short_lived).rejected(QueueLinearizable, "when the first was still there");
+    both().get(CON).get_ok(CON, short_lived).rejected(QueueLinearizable, "when the first was still there");
 }
 
 #[test]
 fn a_dead_letter_may_have_gone_to_a_consumer_without_acks() {
     let unseen = |ttl_ms, no_ack| {
         let taker = EventKind::Subscribe { channel: CON, queue: OTHER, prefetch: 0, no_ack };
-        with(QueueRules { ttl_ms, ..letters() }, story().event(taker).put(m(1)).wait(2).lost(CON).drained())
+        with_rules(
+            QueueRules { ttl_ms, ..dead_letter_rules() },
+            story().event(taker).put(m(1)).wait(2).lost(CON).drained(),
+        )
     };
-    unseen(Some(1_000), true).is(NoConfirmedLoss, InvariantVerdict::Undecided);
+    unseen(Some(1_000), true).has_verdict(NoConfirmedLoss, InvariantVerdict::Undecided);
     unseen(Some(1_000), false).rejected(NoConfirmedLoss, "never seen again");
     // Without a TTL, the message cannot have reached the dead-letter queue.
     unseen(None, true).rejected(NoConfirmedLoss, "never seen again");
 }
 
 #[test]
-fn what_is_to_come_later_comes_no_earlier() {
+fn a_delayed_message_is_not_delivered_early() {
     let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms: None, delay_ms: Some(2_000) };
-    let put = || published(how.clone(), story()).put(m(1));
-    put().wait(3).fresh(CON, m(1)).accepted(Delay);
-    put().wait(1).fresh(CON, m(1)).rejected(Delay, "with a delay of 2.000 s");
+    let put = || with_publishing(how.clone(), story()).put(m(1));
+    put().wait(3).deliver(CON, m(1)).accepted(Delay);
+    put().wait(1).deliver(CON, m(1)).rejected(Delay, "with a delay of 2.000 s");
     // Delayed delivery is at-least-once, so a second copy is not a violation.
-    let twice = || put().wait(3).fresh(CON, m(1)).fresh(CON_2, m(1));
+    let twice = || put().wait(3).deliver(CON, m(1)).deliver(CON_2, m(1));
     twice().accepted(NoFreshDuplicate);
     let at_once = Publishing { delay_ms: None, ..how.clone() };
-    published(at_once, story()).put(m(1)).fresh(CON, m(1)).fresh(CON_2, m(1)).rejected(NoFreshDuplicate, "and again");
+    with_publishing(at_once, story())
+        .put(m(1))
+        .deliver(CON, m(1))
+        .deliver(CON_2, m(1))
+        .rejected(NoFreshDuplicate, "and again");
 }
 
 #[test]
-fn what_an_exchange_still_keeps_for_later_is_lost_unless_a_clock_was_wrong_or_its_queue_refuses() {
+fn only_clock_skew_or_a_full_queue_excuses_an_overdue_delayed_message() {
     let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms: None, delay_ms: Some(2_000) };
     let kept = |skewed, facts: &[Observation]| {
-        let mut story = published(how.clone(), story());
+        let mut story = with_publishing(how.clone(), story());
         story.history.skewed_clocks = skewed;
         let keeper = Observation::GroupOpened { group: GROUP, queue: "amq.delayed.later".to_owned() };
-        told_by(story.tell(N1, keeper).put(m(1)), N1, &[&[enqueued(1)], facts]).wait(9).drained()
+        apply_entries(story.observe(N1, keeper).put(m(1)), N1, &[&[enqueued(1)], facts]).wait(9).drained()
     };
-    let handed_on = [given_up(1, Reason::Expired), settled(1), applied(3, 1, 3, 3)];
+    let forwarded = [given_up(1, Reason::Expired), settled(1), applied(3, 1, 3, 3)];
     kept(true, &[]).accepted(NoConfirmedLoss);
     kept(false, &[]).rejected(NoConfirmedLoss, "pub-1/1");
     // A full reject-publish queue accepts delayed messages only gradually, so they may still be waiting.
     let for_a_full_queue = |forwards_refused| {
         let rules = QueueRules { length_max: Some(1), refuses: true, forwards_refused, ..QueueRules::default() };
-        with(rules, kept(false, &[]))
+        with_rules(rules, kept(false, &[]))
     };
     for_a_full_queue(false).accepted(NoConfirmedLoss);
     for_a_full_queue(true).rejected(NoConfirmedLoss, "pub-1/1");
     // The exchange forwarded the message, so clock skew does not excuse its absence.
-    kept(true, &handed_on[..2]).rejected(NoConfirmedLoss, "pub-1/1");
+    kept(true, &forwarded[..2]).rejected(NoConfirmedLoss, "pub-1/1");
     // The exchange forwarded the message only after the drain, so it is not lost.
-    handed_on.iter().fold(kept(true, &[]), |story, fact| story.tell(N1, fact.clone())).accepted(NoConfirmedLoss);
+    forwarded.iter().fold(kept(true, &[]), |story, fact| story.observe(N1, fact.clone())).accepted(NoConfirmedLoss);
     // Clock skew also excuses a waiting message whose target queue can drop messages.
-    let of_a_dropper = |skewed| {
-        let mut story = published(how.clone(), with(QueueRules { delivery_limit: Some(9), ..letters() }, story()));
+    let with_lossy_target = |skewed| {
+        let mut story = with_publishing(
+            how.clone(),
+            with_rules(QueueRules { delivery_limit: Some(9), ..dead_letter_rules() }, story()),
+        );
         story.history.rules[0].dead_letters = None;
         story.history.skewed_clocks = skewed;
         let group = GroupId(99);
@@ -309,65 +322,65 @@ fn what_an_exchange_still_keeps_for_later_is_lost_unless_a_clock_was_wrong_or_it
             Observation::Enqueued { group, last: 1 },
             Observation::Applied { group, index, term, hash: 1, state_hash: 1 },
         ];
-        let story = told_by(story.tell(N1, opened()).put(m(1)), N1, &[&[]]);
-        kept.into_iter().fold(story, |story, fact| story.tell(N1, fact)).wait(9).drained()
+        let story = apply_entries(story.observe(N1, opened()).put(m(1)), N1, &[&[]]);
+        kept.into_iter().fold(story, |story, fact| story.observe(N1, fact)).wait(9).drained()
     };
-    of_a_dropper(true).accepted(NoConfirmedLoss);
-    of_a_dropper(false).rejected(NoConfirmedLoss, "purges and deletes removed only 0");
+    with_lossy_target(true).accepted(NoConfirmedLoss);
+    with_lossy_target(false).rejected(NoConfirmedLoss, "purges and deletes removed only 0");
     // An external broker provides no observations, so the verdict is undecided.
-    let mut foreign = published(how.clone(), story()).put(m(1)).drained();
-    foreign.history.skewed_clocks = true;
-    foreign.is(NoConfirmedLoss, InvariantVerdict::Undecided);
+    let mut external = with_publishing(how.clone(), story()).put(m(1)).drained();
+    external.history.skewed_clocks = true;
+    external.has_verdict(NoConfirmedLoss, InvariantVerdict::Undecided);
 }
 
 #[test]
-fn a_message_that_its_publisher_lets_expire_is_not_handed_out_afterwards_and_may_be_gone() {
+fn a_message_is_not_delivered_after_its_ttl() {
     let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms: Some(2_000), delay_ms: None };
-    let put = || published(how.clone(), story()).put(m(1));
-    put().wait(1).fresh(CON, m(1)).accepted(Ttl);
-    put().wait(5).fresh(CON, m(1)).rejected(Ttl, "with a TTL of");
+    let put = || with_publishing(how.clone(), story()).put(m(1));
+    put().wait(1).deliver(CON, m(1)).accepted(Ttl);
+    put().wait(5).deliver(CON, m(1)).rejected(Ttl, "with a TTL of");
     put().drained().accepted(NoConfirmedLoss);
     story().put(m(1)).drained().rejected(NoConfirmedLoss, "was confirmed");
 }
 
 #[test]
 fn a_queue_is_as_long_as_its_limit_allows_and_no_longer() {
-    let told = |refuses, entries: &[&[Observation]]| {
+    let history = |refuses, entries: &[&[Observation]]| {
         let rules = QueueRules { length_max: Some(2), refuses, ..QueueRules::default() };
-        told_by(with(rules, story()).tell(N1, opened()), N1, entries)
+        apply_entries(with_rules(rules, story()).observe(N1, opened()), N1, entries)
     };
-    told(false, &[&[enqueued(3), given_up(1, Reason::Length)]]).accepted(MaxLength);
-    told(false, &[&[enqueued(2), given_up(1, Reason::Length)]]).rejected(MaxLength, "overflowed with a length of 2");
-    told(true, &[&[enqueued(3)]]).rejected(MaxLength, "had 3 ready messages");
+    history(false, &[&[enqueued(3), given_up(1, Reason::Length)]]).accepted(MaxLength);
+    history(false, &[&[enqueued(2), given_up(1, Reason::Length)]]).rejected(MaxLength, "overflowed with a length of 2");
+    history(true, &[&[enqueued(3)]]).rejected(MaxLength, "had 3 ready messages");
     let (full, back) = ([enqueued(3), assigned(1, 7, None, 0)], [Observation::Requeued { group: GROUP, message: 1 }]);
-    told(true, &[&full, &back]).accepted(MaxLength);
-    told(false, &[&full, &back]).rejected(MaxLength, "had 3 ready messages");
+    history(true, &[&full, &back]).accepted(MaxLength);
+    history(false, &[&full, &back]).rejected(MaxLength, "had 3 ready messages");
 }
 
 #[test]
-fn what_a_full_queue_refuses_is_a_dead_letter_if_it_was_declared_so() {
+fn reject_publish_dlx_dead_letters_nacked_messages() {
     let nacked = || {
-        let rules = QueueRules { length_max: Some(1), refuses: true, forwards_refused: true, ..letters() };
+        let rules = QueueRules { length_max: Some(1), refuses: true, forwards_refused: true, ..dead_letter_rules() };
         let outcome = EventKind::PublishOutcome { message: m(1), outcome: PublishOutcome::Nacked };
-        with(rules, story()).publish(m(1)).event(outcome)
+        with_rules(rules, story()).publish(m(1)).event(outcome)
     };
     nacked().last_round().drained().rejected(DeadLetter, "reject-publish-dlx");
-    nacked().came_dead(CON, m(1), Reason::Length).last_round().drained().accepted(DeadLetter);
+    nacked().deliver_dead_letter(CON, m(1), Reason::Length).last_round().drained().accepted(DeadLetter);
 }
 
 #[test]
 fn a_consumer_of_a_higher_priority_is_served_first() {
     let served = |between: &[Observation], number| {
-        let mut story = story().tell(N1, opened());
+        let mut story = story().observe(N1, opened());
         for (client, name, number, priority) in [(2, "con-1:42", 7, 5), (3, "con-2:42", 8, -1)] {
             let channel = ChannelId(10 + client);
             story = story
-                .tell(N1, Observation::ChannelOpened { channel: number, client: name.into() })
+                .observe(N1, Observation::ChannelOpened { channel: number, client: name.into() })
                 .opened(client, channel, N1)
                 .event(EventKind::ConsumerPriority { channel, priority })
                 .event(EventKind::Subscribe { channel, queue: ORDERS, prefetch: 0, no_ack: false });
         }
-        told_by(
+        apply_entries(
             story,
             N1,
             &[&[attached(7, 1), attached(8, 1)], between, &[enqueued(1), assigned(1, number, Some(1), 0)]],
@@ -380,11 +393,11 @@ fn a_consumer_of_a_higher_priority_is_served_first() {
 
 /// Returns a history in which `orders` has `rules` and n1 applies `entries`.
 fn logged(rules: QueueRules, entries: &[&[Observation]]) -> Story {
-    told_by(with(rules, story()).tell(N1, opened()), N1, entries)
+    apply_entries(with_rules(rules, story()).observe(N1, opened()), N1, entries)
 }
 
 #[test]
-fn a_full_queue_makes_room_by_its_oldest_message() {
+fn a_full_queue_drops_its_oldest_message() {
     let rules = || QueueRules { length_max: Some(1), ..QueueRules::default() };
     let drops = |message| logged(rules(), &[&[enqueued(2), given_up(message, Reason::Length), settled(message)]]);
     drops(1).accepted(MaxLength);
@@ -409,23 +422,23 @@ fn a_publish_is_nacked_by_a_full_queue_or_by_a_fault() {
     let nacked = |ready, meanwhile: fn(Story) -> Story| {
         let story =
             logged(QueueRules { length_max: Some(2), refuses: true, ..QueueRules::default() }, &[&[enqueued(ready)]]);
-        meanwhile(story.publish(m(1))).tell(N1, applied(2, 1, 2, 2)).outcome(m(1), PublishOutcome::Nacked)
+        meanwhile(story.publish(m(1))).observe(N1, applied(2, 1, 2, 2)).outcome(m(1), PublishOutcome::Nacked)
     };
     nacked(2, |story| story).accepted(ConfirmProtocol);
     nacked(1, |story| story).rejected(ConfirmProtocol, "was not full");
-    nacked(1, |story| story.hit(&[Victim::Node(N2)]).over()).accepted(ConfirmProtocol);
-    nacked(1, |story| story.tell(N1, snapshot(1, 1, 1))).accepted(ConfirmProtocol);
+    nacked(1, |story| story.begin_fault(&[Victim::Node(N2)]).end_fault()).accepted(ConfirmProtocol);
+    nacked(1, |story| story.observe(N1, snapshot(1, 1, 1))).accepted(ConfirmProtocol);
 }
 
 #[test]
-fn a_message_expires_without_anybody_asking_for_it() {
+fn a_message_expires_in_an_idle_queue() {
     let expires = |meanwhile: fn(Story) -> Story| {
         let story = logged(QueueRules { ttl_ms: Some(1_000), ..QueueRules::default() }, &[&[enqueued(1)]]);
-        meanwhile(story).tell(N1, given_up(1, Reason::Expired)).tell(N1, applied(2, 1, 2, 2))
+        meanwhile(story).observe(N1, given_up(1, Reason::Expired)).observe(N1, applied(2, 1, 2, 2))
     };
     expires(|story| story.wait(2)).accepted(Ttl);
     expires(|story| story.wait(9)).rejected(Ttl, "was expired late");
-    expires(|story| story.hit(&[Victim::Node(N1)]).wait(8).over().wait(1)).accepted(Ttl);
+    expires(|story| story.begin_fault(&[Victim::Node(N1)]).wait(8).end_fault().wait(1)).accepted(Ttl);
 }
 
 #[test]

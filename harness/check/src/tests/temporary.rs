@@ -13,13 +13,13 @@ impl Story {
 }
 
 /// Returns a fault-free history in which messages 1 and 2 were sent to a temporary queue of `kind`.
-fn calm(kind: Kind) -> Story {
+fn fault_free(kind: Kind) -> Story {
     let began = Step::Began { kind, node: N1, other: N2 };
     story().steps([began, Step::Ready, Step::Sent { number: 1 }, Step::Sent { number: 2 }])
 }
 
-fn disturbed(kind: Kind) -> Story {
-    calm(kind).hit(&[Victim::Node(N1)]).over()
+fn after_fault(kind: Kind) -> Story {
+    fault_free(kind).begin_fault(&[Victim::Node(N1)]).end_fault()
 }
 
 fn got(number: u64) -> Step {
@@ -32,7 +32,7 @@ fn first(outcome: PublishOutcome) -> Step {
 
 #[test]
 fn no_fault_excuses_a_duplicate_a_swap_a_phantom_or_a_gap() {
-    let story = || disturbed(Kind::AutoDelete);
+    let story = || after_fault(Kind::AutoDelete);
     story().steps([first(Confirmed), got(1), got(2)]).accepted(TemporaryQueue);
     story().steps([got(1), got(1)]).rejected(TemporaryQueue, "without the redelivered flag");
     story().steps([got(1), Step::Received { number: Some(1), redelivered: true }]).accepted(TemporaryQueue);
@@ -50,14 +50,14 @@ fn only_a_fault_takes_a_queue_from_its_consumer() {
         (Step::Probed(Found::Missing), "reported missing"),
         (Step::Broken("end of stream".into()), "end of stream"),
     ] {
-        calm(Kind::Expiring).steps([step.clone()]).rejected(TemporaryQueue, words);
-        disturbed(Kind::Expiring).steps([step]).accepted(TemporaryQueue);
+        fault_free(Kind::Expiring).steps([step.clone()]).rejected(TemporaryQueue, words);
+        after_fault(Kind::Expiring).steps([step]).accepted(TemporaryQueue);
     }
 }
 
 #[test]
-fn the_owner_of_a_lost_queue_is_told() {
-    let lost = || disturbed(Kind::Exclusive).steps([first(Returned)]);
+fn the_owner_of_a_lost_queue_is_notified() {
+    let lost = || after_fault(Kind::Exclusive).steps([first(Returned)]);
     lost().wait(20).event(EventKind::Ended).rejected(TemporaryQueue, "nor cancelled its consumer");
     lost().steps([Step::Broken("320".into()), Step::Over]).wait(20).event(EventKind::Ended).accepted(TemporaryQueue);
 }
@@ -65,15 +65,18 @@ fn the_owner_of_a_lost_queue_is_told() {
 #[test]
 fn an_exclusive_queue_is_locked_until_its_connection_is_closed() {
     let locked = || Step::Probed(Found::Locked);
-    disturbed(Kind::ServerNamed).steps([Step::Probed(Found::Open)]).rejected(TemporaryQueue, "open to another");
-    calm(Kind::ServerNamed).steps([locked(), Step::Leaving, locked()]).accepted(TemporaryQueue);
-    calm(Kind::ServerNamed).steps([Step::Leaving, Step::Closed, locked()]).rejected(TemporaryQueue, "still there");
-    calm(Kind::AutoDelete).steps([locked()]).rejected(TemporaryQueue, "not exclusive");
+    after_fault(Kind::ServerNamed).steps([Step::Probed(Found::Open)]).rejected(TemporaryQueue, "open to another");
+    fault_free(Kind::ServerNamed).steps([locked(), Step::Leaving, locked()]).accepted(TemporaryQueue);
+    fault_free(Kind::ServerNamed)
+        .steps([Step::Leaving, Step::Closed, locked()])
+        .rejected(TemporaryQueue, "still there");
+    fault_free(Kind::AutoDelete).steps([locked()]).rejected(TemporaryQueue, "not exclusive");
 }
 
 #[test]
 fn a_queue_expires_neither_early_nor_late() {
-    let gone = |after| calm(Kind::Expiring).steps([Step::Leaving]).wait(after).steps([Step::Probed(Found::Missing)]);
+    let gone =
+        |after| fault_free(Kind::Expiring).steps([Step::Leaving]).wait(after).steps([Step::Probed(Found::Missing)]);
     gone(1).rejected(TemporaryQueue, "expired less than its 2s");
     gone(3).accepted(TemporaryQueue);
     gone(20).rejected(TemporaryQueue, "was not deleted");

@@ -13,7 +13,7 @@
 use std::{io, io::Write};
 
 use ferret_check::{
-    evidence::ledger::{Attempt, Ledger, Position, Sighting},
+    evidence::ledger::{Attempt, Ledger, Position, Receipt},
     queues::{linearizability, loss},
 };
 use ferret_history::{History, PublishOutcome, QueueId};
@@ -27,16 +27,16 @@ use crate::Narrator;
 /// Fails if writing to `out` fails.
 pub fn write(out: &mut dyn Write, history: &History) -> io::Result<u64> {
     let ledger = Ledger::new(history);
-    let mut lines = Lines { out, ledger: &ledger, times: times(history), count: 0 };
-    let excused = loss::excuses(&ledger);
+    let mut lines = OperationWriter { out, ledger: &ledger, times: times(history), count: 0 };
+    let excused = loss::absence_is_explained(&ledger);
     for attempt in &ledger.attempts {
         lines.enqueue(attempt)?;
-        let first = first_sighting(&ledger, attempt);
+        let first = first_delivery(&ledger, attempt);
         if attempt.confirmed().is_some() && first.is_none() && excused(attempt) {
-            lines.unseen(attempt)?;
+            lines.unobserved_dequeue(attempt)?;
         }
     }
-    for sighting in &ledger.sightings {
+    for sighting in &ledger.receipts {
         lines.dequeue(sighting)?;
     }
     for get in &ledger.gets {
@@ -54,8 +54,8 @@ pub fn write(out: &mut dyn Write, history: &History) -> io::Result<u64> {
 /// Fails if writing to `out` fails.
 pub fn write_events(out: &mut dyn Write, history: &History) -> io::Result<u64> {
     let narrator = Narrator::new(history);
-    for (event, told) in history.events.iter().zip(narrator.events()) {
-        let line = json!({ "at": event.at, "who": told.who, "what": told.what, "event": event.kind });
+    for (event, description) in history.events.iter().zip(narrator.events()) {
+        let line = json!({ "at": event.at, "who": description.who, "what": description.what, "event": event.kind });
         writeln!(out, "{line}")?;
     }
     Ok(history.events.len() as u64)
@@ -73,18 +73,18 @@ fn times(history: &History) -> Vec<u64> {
 }
 
 /// Returns the first delivery of a message from the queue that it was published to.
-fn first_sighting<'a>(ledger: &'a Ledger<'_>, attempt: &'a Attempt) -> Option<&'a Sighting> {
-    ledger.sightings_of(attempt).find(|sighting| sighting.queue == attempt.queue)
+fn first_delivery<'a>(ledger: &'a Ledger<'_>, attempt: &'a Attempt) -> Option<&'a Receipt> {
+    ledger.receipts_of(attempt).find(|sighting| sighting.queue == attempt.queue)
 }
 
-struct Lines<'a> {
+struct OperationWriter<'a> {
     out: &'a mut dyn Write,
     ledger: &'a Ledger<'a>,
     times: Vec<u64>,
     count: u64,
 }
 
-impl Lines<'_> {
+impl OperationWriter<'_> {
     /// Writes one operation. If `end` is `None`, its outcome is unknown.
     fn write(
         &mut self,
@@ -110,7 +110,7 @@ impl Lines<'_> {
     }
 
     fn enqueue(&mut self, attempt: &Attempt) -> io::Result<()> {
-        let seen = first_sighting(self.ledger, attempt).map(|sighting| sighting.received);
+        let seen = first_delivery(self.ledger, attempt).map(|sighting| sighting.received);
         let known = attempt.confirmed().into_iter().chain(seen).min();
         let note = match attempt.outcome {
             Some((PublishOutcome::Confirmed, _)) => "confirmed",
@@ -128,18 +128,18 @@ impl Lines<'_> {
 
     /// Writes a dequeue if this is the first delivery of the message, or if the message was never published to this
     /// queue.
-    fn dequeue(&mut self, sighting: &Sighting) -> io::Result<()> {
+    fn dequeue(&mut self, sighting: &Receipt) -> io::Result<()> {
         let ledger = self.ledger;
         let attempt = sighting.attempt.map(|index| &ledger.attempts[index as usize]);
         let attempt = attempt.filter(|attempt| attempt.queue == sighting.queue);
         let (start, note) = match attempt {
             None => (sighting.dispatched_after, "never published to this queue"),
             Some(attempt) => {
-                let here = || ledger.sightings_of(attempt).filter(|it| it.queue == attempt.queue);
+                let here = || ledger.receipts_of(attempt).filter(|it| it.queue == attempt.queue);
                 if here().next().is_none_or(|first| first.received != sighting.received) {
                     return Ok(());
                 }
-                match here().find(|it| it.fresh()) {
+                match here().find(|it| it.is_fresh()) {
                     Some(fresh) => (fresh.dispatched_after, "from the earliest time at which it can have been sent"),
                     // The first delivery was lost in transit at an unknown time.
                     None => (attempt.published, "only ever seen redelivered"),
@@ -156,8 +156,8 @@ impl Lines<'_> {
     }
 
     /// Writes a dequeue with an unknown outcome, which may have removed the message.
-    fn unseen(&mut self, attempt: &Attempt) -> io::Result<()> {
-        let Some(from) = linearizability::blind_from(self.ledger, attempt.queue) else { return Ok(()) };
+    fn unobserved_dequeue(&mut self, attempt: &Attempt) -> io::Result<()> {
+        let Some(from) = linearizability::unobserved_removals_from(self.ledger, attempt.queue) else { return Ok(()) };
         let note = "a message may have been removed unseen";
         self.write("somebody", ("dequeue", Value::Null), attempt.queue, (from, None), note)
     }

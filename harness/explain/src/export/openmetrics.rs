@@ -11,7 +11,7 @@ use ferret_run::event_log;
 use ferret_text::visible;
 
 /// Upper bounds of the latency buckets: the `le` label in seconds, and the value in nanoseconds.
-const EDGES: [(&str, u64); 14] = [
+const BUCKET_BOUNDS: [(&str, u64); 14] = [
     ("0.001", 1_000_000),
     ("0.002", 2_000_000),
     ("0.005", 5_000_000),
@@ -38,16 +38,16 @@ pub fn write(out: &mut dyn Write, record: &RunRecord, history: &History) -> io::
     let seed = record.seed.to_string();
     let mut text =
         Exposition { out, run: [("scenario", &record.scenario.name), ("seed", &seed)], family: "", samples: 0 };
-    about(&mut text, record)?;
+    run_info(&mut text, record)?;
     messages(&mut text, record)?;
     latencies(&mut text, record, &event_log(history))?;
     cluster(&mut text, record)?;
-    judged(&mut text, record)?;
+    invariant_results(&mut text, record)?;
     text.out.write_all(b"# EOF\n")?;
     Ok(text.samples)
 }
 
-fn about(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
+fn run_info(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
     let mut labels = vec![("trace_hash", record.trace_hash.as_str()), ("verdict", record.verdict.name())];
     labels.extend(record.sabotage.as_deref().map(|bug| ("sabotage", bug)));
     text.family("ferret_run", "info", "", "The run and its verdict.")?;
@@ -94,9 +94,9 @@ fn latencies(text: &mut Exposition<'_>, record: &RunRecord, log: &EventLog) -> i
             first.entry(publish).or_insert(receipt.at_ns);
         }
     }
-    let ways = first.iter().map(|(row, at)| at.saturating_sub(log.publishes[*row as usize].at_ns));
+    let end_to_end = first.iter().map(|(row, at)| at.saturating_sub(log.publishes[*row as usize].at_ns));
     let help = "From a publish to the first receipt of its message, in virtual time.";
-    text.histogram("ferret_end_to_end_latency_seconds", help, ways)?;
+    text.histogram("ferret_end_to_end_latency_seconds", help, end_to_end)?;
     let help = "The longest time without any confirm while publishers waited.";
     text.family("ferret_unavailable_max_seconds", "gauge", "seconds", help)?;
     text.sample("", &[], Seconds(record.latency.unavailable_max_ns))?;
@@ -141,7 +141,7 @@ fn cluster(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
     Ok(())
 }
 
-fn judged(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
+fn invariant_results(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
     text.family("ferret_invariant", "stateset", "", "The verdict of an invariant.")?;
     for invariant in &record.invariants {
         for verdict in InvariantVerdict::ALL {
@@ -192,7 +192,7 @@ impl Exposition<'_> {
         let mut values: Vec<u64> = values.collect();
         values.sort_unstable();
         self.family(name, "histogram", "seconds", help)?;
-        for (edge, nanos) in EDGES {
+        for (edge, nanos) in BUCKET_BOUNDS {
             self.sample("_bucket", &[("le", edge)], values.partition_point(|value| *value <= nanos))?;
         }
         self.sample("_bucket", &[("le", "+Inf")], values.len())?;
@@ -213,6 +213,6 @@ impl std::fmt::Display for Seconds {
 /// Escapes a label value. OpenMetrics allows control characters, but they are escaped too, because a terminal would
 /// interpret them.
 fn escaped(value: &str) -> String {
-    let lines: Vec<String> = value.split('\n').map(visible::line).collect();
+    let lines: Vec<String> = value.split('\n').map(visible::escape_line).collect();
     lines.join("\n").replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n")
 }

@@ -18,13 +18,13 @@ use ferret_text::problem::suggestion;
 use serde_json::Value;
 
 use super::{
+    finding::{Explainer, Finding},
     history::{History, Operation, Outcome},
     mistakes::Mistakes,
     model::{ModelKind, Verb},
     search,
-    search::{Limits, Object, Placed},
-    shortened::shortened,
-    tell::{Finding, Teller},
+    search::{Limits, Object, TimedAction},
+    truncate::shortened,
 };
 
 /// The search budget of each object in the first round, in steps beyond the free allowance per operation.
@@ -45,7 +45,7 @@ pub(super) enum Decision {
 pub(super) type Decisions = Vec<(String, usize, Decision)>;
 
 #[derive(Clone, Copy)]
-pub(super) struct Judging<'a> {
+pub(super) struct Checker<'a> {
     pub history: &'a History,
     pub text: &'a str,
     pub model: ModelKind,
@@ -56,13 +56,13 @@ pub(super) struct Judging<'a> {
 }
 
 /// The check of one object, which can be repeated with different budgets.
-struct Part<'p> {
+struct ObjectCheck<'p> {
     name: String,
     checked: usize,
     decide: Box<dyn Fn(&Limits<'_>) -> Decision + 'p>,
 }
 
-impl Judging<'_> {
+impl Checker<'_> {
     /// Checks every object. Operations or values that the model does not support are added to `mistakes`.
     pub fn decide(&self, mistakes: &mut Mistakes) -> Decisions {
         self.check_verbs(mistakes);
@@ -83,7 +83,7 @@ impl Judging<'_> {
     fn check_verbs(&self, mistakes: &mut Mistakes) {
         let known: Vec<&str> = self.model.verbs().iter().map(|verb| verb.name()).collect();
         for (index, operation) in self.history.operations.iter().enumerate() {
-            if mistakes.are_enough() {
+            if mistakes.is_full() {
                 break;
             }
             if !self.model.verbs().contains(&operation.verb) {
@@ -124,47 +124,47 @@ impl Judging<'_> {
     }
 
     /// Returns whether `operation` is a read of nil that is ignored because of `nil_is_unknown`.
-    fn read_nothing(&self, operation: &Operation) -> bool {
+    fn is_ignored_nil_read(&self, operation: &Operation) -> bool {
         self.nil_is_unknown && operation.verb == Verb::Read && operation.value.is_null()
     }
 
     /// Returns whether any operation observed the state of an object. Always true for queues, because enqueued values
     /// need not be dequeued.
-    pub fn anything_came_back(&self) -> bool {
+    pub fn has_observations(&self) -> bool {
         if self.model.is_queue() {
             return true;
         }
         let known = self.history.operations.iter().filter(|operation| operation.outcome == Outcome::Ok);
-        known.filter(|operation| !self.read_nothing(operation)).any(|operation| match operation.verb {
+        known.filter(|operation| !self.is_ignored_nil_read(operation)).any(|operation| match operation.verb {
             Verb::Txn => super::micro_operations::reads(&operation.value, self.nil_is_unknown),
-            verb => verb.returns() || matches!(verb, Verb::Cas | Verb::Acquire | Verb::Release),
+            verb => verb.has_result() || matches!(verb, Verb::Cas | Verb::Acquire | Verb::Release),
         })
     }
 
     /// Returns the number of reads that are ignored because they returned nil.
     pub fn nil_reads(&self) -> usize {
         let known = self.history.operations.iter().filter(|operation| operation.outcome == Outcome::Ok);
-        known.filter(|operation| self.read_nothing(operation)).count()
+        known.filter(|operation| self.is_ignored_nil_read(operation)).count()
     }
 
-    fn place<A>(&self, index: usize, action: A) -> Placed<A> {
+    fn timed_action<A>(&self, index: usize, action: A) -> TimedAction<A> {
         let Operation { start, end, .. } = *self.operation(index);
-        Placed { action, start, end, source: index as u32 }
+        TimedAction { action, start, end, source: index as u32 }
     }
 
-    fn bad_value(&self, index: usize, why: &str, mistakes: &mut Mistakes) {
+    fn report_bad_value(&self, index: usize, why: &str, mistakes: &mut Mistakes) {
         let operation = self.operation(index);
         let (verb, value) = (operation.verb.name(), shortened(&operation.value.to_string()));
         let span = self.history.value_span(self.text, index);
         mistakes.add(span, format!("{value} is not a valid value for `{verb}`"), "this value", why);
     }
 
-    fn teller<'t>(&'t self, object: &'t str) -> Teller<'t> {
-        Teller { history: self.history, model: self.model, object }
+    fn explainer<'t>(&'t self, object: &'t str) -> Explainer<'t> {
+        Explainer { history: self.history, model: self.model, object }
     }
 
     /// Checks all objects in rounds, raising the budget for the undecided objects after each round.
-    fn in_rounds(&self, parts: Vec<Part<'_>>) -> Decisions {
+    fn decide_in_rounds(&self, parts: Vec<ObjectCheck<'_>>) -> Decisions {
         let mut decisions: Vec<Option<Decision>> = parts.iter().map(|_| None).collect();
         let mut budget = FIRST_BUDGET.min(self.limits.budget);
         loop {
@@ -188,7 +188,7 @@ impl Judging<'_> {
     fn search<O: Object>(
         &self,
         name: &str,
-        operations: &[Placed<O::Action>],
+        operations: &[TimedAction<O::Action>],
         initial: impl Fn() -> O,
         limits: &Limits<'_>,
     ) -> Decision {
@@ -208,7 +208,7 @@ impl Judging<'_> {
     fn conclude<A>(
         &self,
         name: &str,
-        operations: &[Placed<A>],
+        operations: &[TimedAction<A>],
         outcome: search::Outcome,
         limits: &Limits<'_>,
         describe: impl FnOnce(&[usize]) -> String,
@@ -216,19 +216,19 @@ impl Judging<'_> {
         match outcome {
             search::Outcome::Linearizable { .. } => Decision::Holds,
             search::Outcome::Stopped => Decision::Stopped,
-            search::Outcome::Spent { stuck } => {
+            search::Outcome::BudgetExhausted { stuck } => {
                 let unknown = operations.iter().filter(|operation| operation.end.is_none()).count();
                 let stuck = stuck.map(|stuck| operations[stuck].source as usize);
-                Decision::Undecided(self.teller(name).undecided(operations.len(), unknown, limits.budget, stuck))
+                Decision::Undecided(self.explainer(name).undecided(operations.len(), unknown, limits.budget, stuck))
             }
             search::Outcome::Violated { stuck, order } => {
                 let state = describe(&order);
                 let stuck = operations[stuck].source as usize;
                 let mut order: Vec<usize> = order.into_iter().map(|index| operations[index].source as usize).collect();
                 // List each multi-step operation once, and omit any steps of the stuck operation that were linearized.
-                let mut told = BTreeSet::from([stuck]);
-                order.retain(|&source| told.insert(source));
-                Decision::Violated(self.teller(name).stuck(stuck, &order, &state))
+                let mut listed = BTreeSet::from([stuck]);
+                order.retain(|&source| listed.insert(source));
+                Decision::Violated(self.explainer(name).stuck(stuck, &order, &state))
             }
         }
     }

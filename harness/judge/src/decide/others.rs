@@ -1,6 +1,6 @@
 //! Checks histories of locks, counters and sets.
 
-use super::{Decisions, Judging, Part};
+use super::{Checker, Decisions, ObjectCheck};
 use crate::{
     counter,
     counter::Counter,
@@ -10,28 +10,28 @@ use crate::{
     mutex,
     mutex::Mutex,
     prefix,
-    search::{Limits, Placed},
+    search::{Limits, TimedAction},
     set,
     values::Values,
 };
 
-impl Judging<'_> {
+impl Checker<'_> {
     pub(super) fn mutexes(&self) -> Decisions {
         let is_owned = self.model == ModelKind::Mutex;
         let part = |(name, indices): (String, Vec<usize>)| {
             let action = |index: usize| {
                 let Operation { verb, process, .. } = self.operation(index);
                 // The holder of an unowned lock is irrelevant, so all operations are attributed to one process.
-                let process = if is_owned { *process } else { mutex::ANYBODY };
+                let process = if is_owned { *process } else { mutex::ANY_PROCESS };
                 if *verb == Verb::Acquire { mutex::Action::Acquire(process) } else { mutex::Action::Release(process) }
             };
-            let operations: Vec<_> = indices.into_iter().map(|index| self.place(index, action(index))).collect();
-            let (called, checked) = (name.clone(), operations.len());
+            let operations: Vec<_> = indices.into_iter().map(|index| self.timed_action(index, action(index))).collect();
+            let (object_name, checked) = (name.clone(), operations.len());
             let free = || Mutex { holder: None, names: &self.history.processes };
-            let decide = move |limits: &Limits<'_>| self.search(&called, &operations, free, limits);
-            Part { name, checked, decide: Box::new(decide) }
+            let decide = move |limits: &Limits<'_>| self.search(&object_name, &operations, free, limits);
+            ObjectCheck { name, checked, decide: Box::new(decide) }
         };
-        self.in_rounds(self.by_key().into_iter().map(part).collect())
+        self.decide_in_rounds(self.by_key().into_iter().map(part).collect())
     }
 
     pub(super) fn counters(&self, mistakes: &mut Mistakes) -> Decisions {
@@ -47,29 +47,29 @@ impl Judging<'_> {
         let mut parts = Vec::new();
         for (name, indices) in self.by_key() {
             let mut operations = Vec::with_capacity(indices.len());
-            for index in indices.into_iter().filter(|&index| !self.read_nothing(self.operation(index))) {
+            for index in indices.into_iter().filter(|&index| !self.is_ignored_nil_read(self.operation(index))) {
                 match counter::action(self.operation(index)) {
-                    Ok(action) => operations.extend(action.map(|action| self.place(index, action))),
-                    Err(why) => self.bad_value(index, why, mistakes),
+                    Ok(action) => operations.extend(action.map(|action| self.timed_action(index, action))),
+                    Err(why) => self.report_bad_value(index, why, mistakes),
                 }
             }
-            let (called, checked) = (name.clone(), operations.len());
+            let (object_name, checked) = (name.clone(), operations.len());
             let counter = move || Counter { sum: initial.into() };
-            let decide = move |limits: &Limits<'_>| self.search(&called, &operations, counter, limits);
-            parts.push(Part { name, checked, decide: Box::new(decide) });
+            let decide = move |limits: &Limits<'_>| self.search(&object_name, &operations, counter, limits);
+            parts.push(ObjectCheck { name, checked, decide: Box::new(decide) });
         }
-        if mistakes.is_empty() { self.in_rounds(parts) } else { Decisions::new() }
+        if mistakes.is_empty() { self.decide_in_rounds(parts) } else { Decisions::new() }
     }
 
     pub(super) fn sets(&self, mistakes: &mut Mistakes) -> Decisions {
         let mut values = Values::default();
         let mut sets = Vec::new();
         for (name, indices) in self.by_key() {
-            let mut operations: Vec<Placed<set::Action>> = Vec::with_capacity(indices.len());
-            for index in indices.into_iter().filter(|&index| !self.read_nothing(self.operation(index))) {
+            let mut operations: Vec<TimedAction<set::Action>> = Vec::with_capacity(indices.len());
+            for index in indices.into_iter().filter(|&index| !self.is_ignored_nil_read(self.operation(index))) {
                 match set::action(self.operation(index), &mut values) {
-                    Ok(action) => operations.extend(action.map(|action| self.place(index, action))),
-                    Err(why) => self.bad_value(index, why, mistakes),
+                    Ok(action) => operations.extend(action.map(|action| self.timed_action(index, action))),
+                    Err(why) => self.report_bad_value(index, why, mistakes),
                 }
             }
             sets.push((name, operations));

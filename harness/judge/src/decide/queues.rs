@@ -1,19 +1,19 @@
 //! Checks histories of FIFO queues and unordered queues.
 
-use super::{Decision, Decisions, Judging, Part};
+use super::{Checker, Decision, Decisions, ObjectCheck};
 use crate::{
     history::Outcome,
     mistakes::Mistakes,
     model::{ModelKind, Verb},
     queue,
-    queue::{Action, Queue, Swept},
-    search::{Limits, Placed},
+    queue::{Action, Queue, SweepResult},
+    search::{Limits, TimedAction},
     unordered,
     unordered::Bag,
     values::Values,
 };
 
-impl Judging<'_> {
+impl Checker<'_> {
     pub(super) fn queues(&self, mistakes: &mut Mistakes) -> Decisions {
         let mut values = Values::default();
         let mut parts = Vec::new();
@@ -25,28 +25,28 @@ impl Judging<'_> {
                 let known = operation.outcome == Outcome::Ok;
                 match operation.verb {
                     Verb::Enqueue if operation.value.is_null() => {
-                        self.bad_value(
+                        self.report_bad_value(
                             index,
                             "null is reserved for a dequeue from an empty queue: enqueue another value",
                             mistakes,
                         );
                     }
                     Verb::Enqueue => {
-                        let value = values.number(&operation.value);
-                        operations.push(self.place(index, Action::Enqueue(value)));
+                        let value = values.intern(&operation.value);
+                        operations.push(self.timed_action(index, Action::Enqueue(value)));
                     }
                     Verb::Dequeue if known => {
-                        let value = (!operation.value.is_null()).then(|| values.number(&operation.value));
-                        operations.push(self.place(index, Action::Dequeue(value)));
+                        let value = (!operation.value.is_null()).then(|| values.intern(&operation.value));
+                        operations.push(self.timed_action(index, Action::Dequeue(value)));
                     }
-                    Verb::Dequeue => operations.push(self.place(index, Action::Blind)),
+                    Verb::Dequeue => operations.push(self.timed_action(index, Action::UnknownDequeue)),
                     _ => match queue::drained(operation) {
                         Ok(drained) => {
-                            let taken = drained.iter().map(|value| Some(values.number(value)));
+                            let taken = drained.iter().map(|value| Some(values.intern(value)));
                             let steps = taken.chain([None]).map(Action::Dequeue);
-                            operations.extend(steps.map(|step| self.place(index, step)));
+                            operations.extend(steps.map(|step| self.timed_action(index, step)));
                         }
-                        Err(why) => self.bad_value(index, why, mistakes),
+                        Err(why) => self.report_bad_value(index, why, mistakes),
                     },
                 }
             }
@@ -55,14 +55,14 @@ impl Judging<'_> {
                 _ => self.queue(name, checked, operations),
             });
         }
-        if mistakes.is_empty() { self.in_rounds(parts) } else { Decisions::new() }
+        if mistakes.is_empty() { self.decide_in_rounds(parts) } else { Decisions::new() }
     }
 
-    fn unordered(&self, name: String, checked: usize, operations: Vec<Placed<Action>>) -> Part<'_> {
-        let apart = unordered::apart(operations);
-        let called = name.clone();
+    fn unordered(&self, name: String, checked: usize, operations: Vec<TimedAction<Action>>) -> ObjectCheck<'_> {
+        let partitions = unordered::partition_by_value(operations);
+        let object_name = name.clone();
         let decide = move |limits: &Limits<'_>| {
-            let each = apart.iter().map(|operations| self.search(&called, operations, Bag::default, limits));
+            let each = partitions.iter().map(|operations| self.search(&object_name, operations, Bag::default, limits));
             let mut worst = Decision::Holds;
             for decision in each {
                 match decision {
@@ -73,22 +73,22 @@ impl Judging<'_> {
             }
             worst
         };
-        Part { name, checked, decide: Box::new(decide) }
+        ObjectCheck { name, checked, decide: Box::new(decide) }
     }
 
-    fn queue(&self, name: String, checked: usize, mut operations: Vec<Placed<Action>>) -> Part<'_> {
+    fn queue(&self, name: String, checked: usize, mut operations: Vec<TimedAction<Action>>) -> ObjectCheck<'_> {
         let swept = match queue::sweep(&operations) {
-            Swept::Linearizable => Some(None),
-            Swept::Violated { pattern, sources } => Some(Some(self.teller(&name).pattern(&pattern, &sources))),
-            Swept::Undecided => None,
+            SweepResult::Linearizable => Some(None),
+            SweepResult::Violated { pattern, sources } => Some(Some(self.explainer(&name).pattern(&pattern, &sources))),
+            SweepResult::Undecided => None,
         };
-        queue::leave_out_unseen(&mut operations);
-        let called = name.clone();
+        queue::remove_unobserved(&mut operations);
+        let object_name = name.clone();
         let decide = move |limits: &Limits<'_>| match &swept {
             Some(None) => Decision::Holds,
             Some(Some(finding)) => Decision::Violated(finding.clone()),
-            None => self.search(&called, &operations, Queue::default, limits),
+            None => self.search(&object_name, &operations, Queue::default, limits),
         };
-        Part { name, checked, decide: Box::new(decide) }
+        ObjectCheck { name, checked, decide: Box::new(decide) }
     }
 }

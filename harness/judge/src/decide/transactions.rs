@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use super::{Decision, Decisions, Judging, Part};
+use super::{Checker, Decision, Decisions, ObjectCheck};
 use crate::{
     cell::Action,
     history::{Names, Operation, Outcome},
     list_append,
-    list_append::{Judged, Transaction},
+    list_append::{ListVerdict, Transaction},
     mistakes::Mistakes,
     multi,
     multi::{Access, Registers},
-    search::{Limits, Placed},
+    search::{Limits, TimedAction},
     values::Values,
 };
 
-impl Judging<'_> {
+impl Checker<'_> {
     pub(super) fn registers(&self, mistakes: &mut Mistakes) -> Decisions {
         let mut values = Values::default();
-        let initial = values.number(self.initial);
+        let initial = values.intern(self.initial);
         let parts = self.by_key();
         let several = parts.len() > 1;
         let mut objects = Vec::new();
@@ -30,8 +30,8 @@ impl Judging<'_> {
                 let known = *outcome == Outcome::Ok;
                 match multi::accesses(value, known, self.nil_is_unknown, &mut registers, &mut values) {
                     Ok(action) if action.is_empty() => {}
-                    Ok(action) => operations.push(self.place(index, action)),
-                    Err(why) => self.bad_value(index, why, mistakes),
+                    Ok(action) => operations.push(self.timed_action(index, action)),
+                    Err(why) => self.report_bad_value(index, why, mistakes),
                 }
             }
             objects.push((of_key, registers.names, operations));
@@ -42,12 +42,12 @@ impl Judging<'_> {
         let mut parts = Vec::new();
         for (of_key, named, operations) in &objects {
             let groups = multi::groups(operations.iter().map(|operation| &operation.action), named.len());
-            let mut together: BTreeMap<u32, Vec<Placed<multi::Action>>> = BTreeMap::new();
+            let mut by_group: BTreeMap<u32, Vec<TimedAction<multi::Action>>> = BTreeMap::new();
             for operation in operations {
-                together.entry(groups[operation.action[0].key() as usize]).or_default().push(operation.clone());
+                by_group.entry(groups[operation.action[0].key() as usize]).or_default().push(operation.clone());
             }
-            let is_one = together.len() <= 1;
-            for (group, operations) in together {
+            let is_one = by_group.len() <= 1;
+            for (group, operations) in by_group {
                 // If there are several independent groups of registers, each group is named after its first register.
                 let register = &named[group as usize];
                 let name = match (of_key.as_str(), is_one) {
@@ -59,33 +59,33 @@ impl Judging<'_> {
                 parts.push(self.register_group(name, operations, named, initial, &values));
             }
         }
-        self.in_rounds(parts)
+        self.decide_in_rounds(parts)
     }
 
     fn register_group<'p>(
         &'p self,
         name: String,
-        operations: Vec<Placed<multi::Action>>,
+        operations: Vec<TimedAction<multi::Action>>,
         named: &'p [String],
         initial: u32,
         values: &'p Values,
-    ) -> Part<'p> {
+    ) -> ObjectCheck<'p> {
         // If every transaction has a single access, use the cheaper single-register check.
-        let alone = |operation: &Placed<multi::Action>| {
+        let single_access = |operation: &TimedAction<multi::Action>| {
             let action = match operation.action.as_slice() {
                 [Access::Read { value, .. }] => Action::Read(*value),
                 [Access::Write { value, .. }] => Action::Write(*value),
                 _ => return None,
             };
-            Some(Placed { action, start: operation.start, end: operation.end, source: operation.source })
+            Some(TimedAction { action, start: operation.start, end: operation.end, source: operation.source })
         };
-        if let Some(alone) = operations.iter().map(alone).collect() {
-            return self.cell(name, alone, initial, values);
+        if let Some(single_access) = operations.iter().map(single_access).collect() {
+            return self.cell(name, single_access, initial, values);
         }
-        let (called, checked) = (name.clone(), operations.len());
+        let (object_name, checked) = (name.clone(), operations.len());
         let registers = move || Registers { initial, written: BTreeMap::new(), fingerprint: 0, keys: named, values };
-        let decide = move |limits: &Limits<'_>| self.search(&called, &operations, registers, limits);
-        Part { name, checked, decide: Box::new(decide) }
+        let decide = move |limits: &Limits<'_>| self.search(&object_name, &operations, registers, limits);
+        ObjectCheck { name, checked, decide: Box::new(decide) }
     }
 
     pub(super) fn lists(&self, mistakes: &mut Mistakes) -> Decisions {
@@ -98,7 +98,7 @@ impl Judging<'_> {
                 match list_append::steps(value, *outcome == Outcome::Ok, &mut lists, &mut values) {
                     Ok(steps) => Some(Transaction { steps, start: *start, end: *end, source: index }),
                     Err(why) => {
-                        self.bad_value(index, why, mistakes);
+                        self.report_bad_value(index, why, mistakes);
                         None
                     }
                 }
@@ -112,11 +112,11 @@ impl Judging<'_> {
                 return Decisions::new();
             }
             let checked = transactions.len();
-            let judged = list_append::judge(transactions, &failed, &lists.names, &values, &self.teller(&name));
+            let judged = list_append::judge(transactions, &failed, &lists.names, &values, &self.explainer(&name));
             let decision = match judged {
-                Judged::Holds => Decision::Holds,
-                Judged::Violated(finding) => Decision::Violated(finding),
-                Judged::Undecided(why) => Decision::Undecided(why),
+                ListVerdict::Holds => Decision::Holds,
+                ListVerdict::Violated(finding) => Decision::Violated(finding),
+                ListVerdict::Undecided(why) => Decision::Undecided(why),
             };
             decisions.push((name, checked, decision));
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Step, Transaction,
-    graph::{Graph, Why},
+    graph::{Dependency, Graph},
     lists::Read,
 };
 
@@ -24,7 +24,7 @@ pub(super) fn graph(
         for value in values {
             let appender = appenders[&(list, *value)];
             if let Some(before) = before {
-                graph.add(before, appender, Why::AppendedBefore(list));
+                graph.add(before, appender, Dependency::WriteWrite(list));
             }
             before = Some(appender);
         }
@@ -34,10 +34,10 @@ pub(super) fn graph(
         let order = &orders[&list];
         let appender = |at: usize| order.get(at).map(|value| appenders[&(list, *value)]);
         if let Some(writer) = length.checked_sub(1).and_then(appender) {
-            graph.add(writer, transaction, Why::Seen(list));
+            graph.add(writer, transaction, Dependency::WriteRead(list));
         }
         match appender(length) {
-            Some(next) => graph.add(transaction, next, Why::Missed(list)),
+            Some(next) => graph.add(transaction, next, Dependency::ReadWrite(list)),
             None => {
                 last.entry(list).or_default().insert(transaction);
             }
@@ -57,16 +57,16 @@ pub(super) fn graph(
         }
     }
     for (list, unseen) in unseen {
-        come_after(&mut graph, list, &last[&list], &unseen);
+        add_unobserved_append_edges(&mut graph, list, &last[&list], &unseen);
     }
-    by_time(&mut graph, transactions);
+    add_real_time_edges(&mut graph, transactions);
     graph
 }
 
 /// Orders every transaction in `last` before every other transaction in `unseen`. An auxiliary node between the sets
 /// avoids an edge for each pair.
-fn come_after(graph: &mut Graph, list: u32, last: &BTreeSet<u32>, unseen: &BTreeSet<u32>) {
-    let why = Why::Missed(list);
+fn add_unobserved_append_edges(graph: &mut Graph, list: u32, last: &BTreeSet<u32>, unseen: &BTreeSet<u32>) {
+    let why = Dependency::ReadWrite(list);
     let between = graph.add_node();
     last.difference(unseen).for_each(|&one| graph.add(one, between, why));
     unseen.difference(last).for_each(|&one| graph.add(between, one, why));
@@ -79,7 +79,7 @@ fn come_after(graph: &mut Graph, list: u32, last: &BTreeSet<u32>, unseen: &BTree
 
 /// Adds real-time order: a transaction precedes all transactions that start after it ends. Each end gets an auxiliary
 /// node with an edge to the next end.
-fn by_time(graph: &mut Graph, transactions: &[Transaction]) {
+fn add_real_time_edges(graph: &mut Graph, transactions: &[Transaction]) {
     let mut events: Vec<(u64, bool, u32)> = Vec::with_capacity(transactions.len() * 2);
     for (transaction, number) in transactions.iter().zip(0..) {
         events.push((transaction.start, false, number));
@@ -90,13 +90,13 @@ fn by_time(graph: &mut Graph, transactions: &[Transaction]) {
     for (_, ends, transaction) in events {
         if ends {
             let node = graph.add_node();
-            graph.add(transaction, node, Why::Time);
+            graph.add(transaction, node, Dependency::RealTime);
             if let Some(latest) = latest {
-                graph.add(latest, node, Why::Time);
+                graph.add(latest, node, Dependency::RealTime);
             }
             latest = Some(node);
         } else if let Some(latest) = latest {
-            graph.add(latest, transaction, Why::Time);
+            graph.add(latest, transaction, Dependency::RealTime);
         }
     }
 }

@@ -25,7 +25,7 @@ pub(super) struct Read {
 
 /// An anomaly that is detected without the dependency graph. Transactions are identified by their index in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Strange {
+pub(super) enum Anomaly {
     AppendedTwice {
         list: u32,
         value: u32,
@@ -42,7 +42,7 @@ pub(super) enum Strange {
         list: u32,
         value: u32,
     },
-    Disagreement {
+    IncompatibleOrder {
         reader: usize,
         other: usize,
         list: u32,
@@ -54,14 +54,14 @@ pub(super) enum Strange {
         list: u32,
     },
     /// A transaction's read contradicts its own appends or earlier reads.
-    NotItsOwn {
+    InternalInconsistency {
         reader: usize,
         list: u32,
     },
 }
 
 impl Lists {
-    pub fn new(mut transactions: Vec<Transaction>) -> Result<Self, Strange> {
+    pub fn new(mut transactions: Vec<Transaction>) -> Result<Self, Anomaly> {
         let orders = orders(&transactions)?;
         let seen: BTreeSet<(u32, u32)> =
             orders.iter().flat_map(|(&list, (values, _))| values.iter().map(move |&value| (list, value))).collect();
@@ -75,7 +75,7 @@ impl Lists {
                 let Step::Append { list, value } = *step else { continue };
                 if let Some(first) = appenders.insert((list, value), number) {
                     let (first, second) = (transactions[first as usize].source, transaction.source);
-                    return Err(Strange::AppendedTwice { list, value, first, second });
+                    return Err(Anomaly::AppendedTwice { list, value, first, second });
                 }
             }
         }
@@ -83,10 +83,10 @@ impl Lists {
             let mut before = BTreeSet::new();
             for &value in values {
                 if !appenders.contains_key(&(list, value)) {
-                    return Err(Strange::NeverAppended { reader: *reader, list, value });
+                    return Err(Anomaly::NeverAppended { reader: *reader, list, value });
                 }
                 if !before.insert(value) {
-                    return Err(Strange::SeenTwice { reader: *reader, list, value });
+                    return Err(Anomaly::SeenTwice { reader: *reader, list, value });
                 }
             }
         }
@@ -101,13 +101,13 @@ impl Lists {
                 let Some(&place) = places.get(&(list, value)) else { continue };
                 if last.insert(list, place).is_some_and(|before| before > place) {
                     let (reader, appender) = (orders[&list].1, transaction.source);
-                    return Err(Strange::Reversed { reader, appender, list });
+                    return Err(Anomaly::Reversed { reader, appender, list });
                 }
             }
         }
         let mut reads = Vec::new();
         for (transaction, number) in transactions.iter().zip(0..) {
-            first_sights(transaction, number, &mut reads)?;
+            collect_first_reads(transaction, number, &mut reads)?;
         }
         // Detect a read whose last value is appended later by the same transaction.
         let ahead = |read: &&Read| {
@@ -116,7 +116,7 @@ impl Lists {
         };
         if let Some(read) = reads.iter().find(ahead) {
             let reader = transactions[read.transaction as usize].source;
-            return Err(Strange::NotItsOwn { reader, list: read.list });
+            return Err(Anomaly::InternalInconsistency { reader, list: read.list });
         }
         let orders = orders.into_iter().map(|(list, (values, _))| (list, values)).collect();
         Ok(Self { transactions, orders, appenders, reads })
@@ -125,7 +125,7 @@ impl Lists {
 
 /// Returns the longest observed version of each list and its reader. Fails if another read is not a prefix of that
 /// version.
-fn orders(transactions: &[Transaction]) -> Result<BTreeMap<u32, (Vec<u32>, usize)>, Strange> {
+fn orders(transactions: &[Transaction]) -> Result<BTreeMap<u32, (Vec<u32>, usize)>, Anomaly> {
     let reads = || {
         transactions.iter().flat_map(|transaction| {
             transaction.steps.iter().filter_map(|step| match step {
@@ -144,7 +144,7 @@ fn orders(transactions: &[Transaction]) -> Result<BTreeMap<u32, (Vec<u32>, usize
     for (list, values, reader) in reads() {
         let (order, other) = longest[&list];
         if !order.starts_with(values) {
-            return Err(Strange::Disagreement { reader, other, list });
+            return Err(Anomaly::IncompatibleOrder { reader, other, list });
         }
     }
     Ok(longest.into_iter().map(|(list, (values, source))| (list, (values.clone(), source))).collect())
@@ -152,7 +152,7 @@ fn orders(transactions: &[Transaction]) -> Result<BTreeMap<u32, (Vec<u32>, usize
 
 /// Adds the transaction's first read of each list to `reads`, without its own appends. Fails if a read contradicts the
 /// transaction's earlier steps.
-fn first_sights(transaction: &Transaction, number: u32, reads: &mut Vec<Read>) -> Result<(), Strange> {
+fn collect_first_reads(transaction: &Transaction, number: u32, reads: &mut Vec<Read>) -> Result<(), Anomaly> {
     // For each list, its length before this transaction (if read) and the values that the transaction has appended.
     let mut own: BTreeMap<u32, (Option<usize>, Vec<u32>)> = BTreeMap::new();
     for step in &transaction.steps {
@@ -167,7 +167,7 @@ fn first_sights(transaction: &Transaction, number: u32, reads: &mut Vec<Read>) -
                         reads.push(Read { transaction: number, list: *list, length: before });
                     }
                     (Some(before), Some(length)) if before == length => {}
-                    _ => return Err(Strange::NotItsOwn { reader: transaction.source, list: *list }),
+                    _ => return Err(Anomaly::InternalInconsistency { reader: transaction.source, list: *list }),
                 }
             }
         }

@@ -12,14 +12,14 @@ mod dependencies;
 mod graph;
 mod lists;
 
-use lists::{Lists, Strange};
+use lists::{Anomaly, Lists};
 use serde_json::Value;
 
 use super::{
-    history::{Names, plain},
+    finding::{Explainer, Finding},
+    history::{Names, value_to_name},
     micro_operations,
-    micro_operations::{Kind, SHAPE},
-    tell::{Finding, Teller},
+    micro_operations::{Kind, SYNTAX_HELP},
     values::Values,
 };
 
@@ -51,14 +51,14 @@ pub(super) fn steps(
     values: &mut Values,
 ) -> Result<Vec<Step>, &'static str> {
     let mut steps = Vec::new();
-    for one in micro_operations::parse(value).ok_or(SHAPE)? {
-        let list = lists.number(&plain(one.key));
+    for one in micro_operations::parse(value).ok_or(SYNTAX_HELP)? {
+        let list = lists.intern(&value_to_name(one.key));
         match (one.kind, one.value) {
-            (Kind::Append, value) => steps.push(Step::Append { list, value: values.number(value) }),
+            (Kind::Append, value) => steps.push(Step::Append { list, value: values.intern(value) }),
             (Kind::Read, _) if !known => {}
             (Kind::Read, Value::Null) => steps.push(Step::Read { list, values: Vec::new() }),
             (Kind::Read, Value::Array(seen)) => {
-                let values = seen.iter().map(|value| values.number(value)).collect();
+                let values = seen.iter().map(|value| values.intern(value)).collect();
                 steps.push(Step::Read { list, values });
             }
             (Kind::Read, _) => return Err("a read must return a list or null: [\"r\", key, [1, 2]]"),
@@ -68,7 +68,7 @@ pub(super) fn steps(
     Ok(steps)
 }
 
-pub(super) enum Judged {
+pub(super) enum ListVerdict {
     Holds,
     Violated(Finding),
     Undecided(String),
@@ -81,80 +81,82 @@ pub(super) fn judge(
     failed: &[Transaction],
     names: &[String],
     values: &Values,
-    teller: &Teller<'_>,
-) -> Judged {
+    explainer: &Explainer<'_>,
+) -> ListVerdict {
     let Lists { transactions, orders, appenders, reads } = match Lists::new(transactions) {
         Ok(lists) => lists,
-        Err(Strange::AppendedTwice { list, value, first, second }) => {
-            let (first, second) = (teller.operation(first), teller.operation(second));
+        Err(Anomaly::AppendedTwice { list, value, first, second }) => {
+            let (first, second) = (explainer.operation(first), explainer.operation(second));
             let (value, list) = (values.value(value), &names[list as usize]);
-            return Judged::Undecided(format!(
-                "{value} was appended to list {list} twice, by {first} and {second}, so reads of it are ambiguous: only lists of distinct values can be checked"
+            return ListVerdict::Undecided(format!(
+                "{value} was appended to list {list} twice, by {first} and {second}, so reads of it are ambiguous: \
+                 only lists of distinct values can be checked"
             ));
         }
-        Err(strange) => return Judged::Violated(tell_strange(&strange, failed, names, values, teller)),
+        Err(anomaly) => return ListVerdict::Violated(describe_anomaly(&anomaly, failed, names, values, explainer)),
     };
     let graph = dependencies::graph(&transactions, &orders, &appenders, &reads);
-    let Some(cycle) = graph.cycle(true) else { return Judged::Holds };
+    let Some(cycle) = graph.cycle(true) else { return ListVerdict::Holds };
     // Prefer a cycle without real-time edges, because it shows that the history is not even serializable.
-    let timeless = graph.cycle(false);
-    let only_in_time = timeless.is_none();
-    let cycle = timeless.unwrap_or(cycle);
+    let data_cycle = graph.cycle(false);
+    let needs_real_time = data_cycle.is_none();
+    let cycle = data_cycle.unwrap_or(cycle);
     let sources: Vec<usize> = cycle.iter().map(|(node, _)| transactions[*node as usize].source).collect();
     let mut sentence = "these transactions form a dependency cycle: ".to_owned();
     for (place, (_, why)) in cycle.iter().enumerate().take(SHOWN_MAX) {
-        let (one, next) = (teller.operation(sources[place]), teller.operation(sources[(place + 1) % sources.len()]));
+        let (one, next) =
+            (explainer.operation(sources[place]), explainer.operation(sources[(place + 1) % sources.len()]));
         sentence += &format!("{}{one} came before {next}, ", if place == 0 { "" } else { "; " });
         sentence += &why.describe(names);
     }
     if cycle.len() > SHOWN_MAX {
         sentence += &format!("; and so on, through {} transactions, back to the first", cycle.len());
     }
-    if only_in_time {
+    if needs_real_time {
         sentence += " (the cycle depends on real-time order: this is serializable, but not strictly)";
     }
-    let last = sources.iter().copied().max_by_key(|&source| teller.history.operations[source].end);
-    Judged::Violated(Finding { sentence, offending: last.into_iter().collect(), witness: sources })
+    let last = sources.iter().copied().max_by_key(|&source| explainer.history.operations[source].end);
+    ListVerdict::Violated(Finding { sentence, offending: last.into_iter().collect(), witness: sources })
 }
 
-fn tell_strange(
-    strange: &Strange,
+fn describe_anomaly(
+    anomaly: &Anomaly,
     failed: &[Transaction],
     names: &[String],
     values: &Values,
-    teller: &Teller<'_>,
+    explainer: &Explainer<'_>,
 ) -> Finding {
     let name = |list: u32| &names[list as usize];
-    let (sentence, offending, others) = match *strange {
-        Strange::AppendedTwice { .. } => unreachable!("the caller handles duplicate appends"),
-        Strange::NeverAppended { reader, list, value } => {
+    let (sentence, offending, others) = match *anomaly {
+        Anomaly::AppendedTwice { .. } => unreachable!("the caller handles duplicate appends"),
+        Anomaly::NeverAppended { reader, list, value } => {
             let step = Step::Append { list, value };
             let by = failed.iter().find(|transaction| transaction.steps.contains(&step)).map(|failed| failed.source);
-            let (who, what) = (teller.operation(reader), values.value(value));
+            let (who, what) = (explainer.operation(reader), values.value(value));
             let why = match by {
-                Some(by) => format!("which was appended only by the failed transaction {}", teller.operation(by)),
+                Some(by) => format!("which was appended only by the failed transaction {}", explainer.operation(by)),
                 None => "which was never appended".to_owned(),
             };
             (format!("{who} saw {what} in list {}, {why}", name(list)), reader, by)
         }
-        Strange::SeenTwice { reader, list, value } => {
-            let (who, what) = (teller.operation(reader), values.value(value));
+        Anomaly::SeenTwice { reader, list, value } => {
+            let (who, what) = (explainer.operation(reader), values.value(value));
             (format!("{who} saw {what} twice in list {}, to which it was appended once", name(list)), reader, None)
         }
-        Strange::Disagreement { reader, other, list } => {
-            let (who, other_one) = (teller.operation(reader), teller.operation(other));
+        Anomaly::IncompatibleOrder { reader, other, list } => {
+            let (who, other_one) = (explainer.operation(reader), explainer.operation(other));
             let sentence = format!(
                 "{who} and {other_one} saw list {} in two orders: neither is a prefix of the other",
                 name(list)
             );
             (sentence, reader, Some(other))
         }
-        Strange::Reversed { reader, appender, list } => {
-            let (who, by) = (teller.operation(reader), teller.operation(appender));
+        Anomaly::Reversed { reader, appender, list } => {
+            let (who, by) = (explainer.operation(reader), explainer.operation(appender));
             (format!("{who} saw the appends of {by} to list {} out of order", name(list)), reader, Some(appender))
         }
-        Strange::NotItsOwn { reader, list } => {
-            let who = teller.operation(reader);
+        Anomaly::InternalInconsistency { reader, list } => {
+            let who = explainer.operation(reader);
             (
                 format!("{who} read list {} with a result that contradicts its own reads or appends", name(list)),
                 reader,

@@ -4,21 +4,21 @@
 use super::*;
 
 /// A client event: process, event type, operation and value.
-type Told = (u32, &'static str, Verb, Value);
+type ClientEvent = (u32, &'static str, Verb, Value);
 
 /// Builds the events and operations of three clients. At each step, an idle client invokes an operation and a busy
 /// client completes its operation. After an unknown outcome, the client continues under a new process number. Reads of
 /// nil are marked as failed, so that they are ignored.
-fn tell(steps: Vec<(u32, (Verb, Value, bool), Outcome)>) -> (Vec<Told>, Vec<Operation>) {
-    let (mut events, mut operations): (Vec<Told>, Vec<Operation>) = (Vec::new(), Vec::new());
+fn build_events(steps: Vec<(u32, (Verb, Value, bool), Outcome)>) -> (Vec<ClientEvent>, Vec<Operation>) {
+    let (mut events, mut operations): (Vec<ClientEvent>, Vec<Operation>) = (Vec::new(), Vec::new());
     let mut busy: [Option<usize>; 3] = [None; 3];
     let mut numbers = [0, 1, 2];
     for (client, (verb, value, _), outcome) in steps {
         let (client, at) = (client as usize, events.len() as u64);
         let Some(index) = busy[client].take() else {
             busy[client] = Some(operations.len());
-            let said = if verb.returns() { Value::Null } else { asked(&value) };
-            events.push((numbers[client], "invoke", verb, said));
+            let event_value = if verb.has_result() { Value::Null } else { invocation_value(&value) };
+            events.push((numbers[client], "invoke", verb, event_value));
             operations.push(operation(numbers[client], verb, value, (at, 0), Outcome::Unknown));
             continue;
         };
@@ -26,19 +26,19 @@ fn tell(steps: Vec<(u32, (Verb, Value, bool), Outcome)>) -> (Vec<Told>, Vec<Oper
         let is_read_of_nothing = operation.verb == Verb::Read && operation.value.is_null();
         operation.outcome = if is_read_of_nothing && outcome == Outcome::Ok { Outcome::Failed } else { outcome };
         operation.end = (outcome != Outcome::Unknown).then_some(at);
-        let (kind, said) = match outcome {
+        let (kind, event_value) = match outcome {
             Outcome::Ok => ("ok", operation.value.clone()),
-            Outcome::Failed => ("fail", asked(&operation.value)),
-            Outcome::Unknown => ("info", asked(&operation.value)),
+            Outcome::Failed => ("fail", invocation_value(&operation.value)),
+            Outcome::Unknown => ("info", invocation_value(&operation.value)),
         };
-        events.push((numbers[client], kind, operation.verb, said));
+        events.push((numbers[client], kind, operation.verb, event_value));
         numbers[client] += if outcome == Outcome::Unknown { 3 } else { 0 };
     }
     (events, operations)
 }
 
 /// Returns `value` as it appears in an invocation, with the results of reads replaced by null.
-fn asked(value: &Value) -> Value {
+fn invocation_value(value: &Value) -> Value {
     let mut value = value.clone();
     for step in value.as_array_mut().into_iter().flatten().filter(|step| step[0] == "r") {
         step[2] = Value::Null;
@@ -55,7 +55,7 @@ fn edn(value: &Value) -> String {
     }
 }
 
-fn written(events: &[Told], format: Format) -> String {
+fn render_events(events: &[ClientEvent], format: Format) -> String {
     let lines = events.iter().map(|(process, kind, verb, value)| {
         let (verb, value_edn) = (verb.name(), edn(value));
         match format {
@@ -79,14 +79,14 @@ fn agree(
     model: ModelKind,
     initial: &Plain,
 ) -> Result<(), TestCaseError> {
-    let (events, mut operations) = tell(steps);
+    let (events, mut operations) = build_events(steps);
     operations.retain(|operation| operation.outcome != Outcome::Failed);
     if model == ModelKind::UnownedMutex {
         operations.iter_mut().for_each(|operation| operation.process = 0);
     }
-    let expected = exists(&operations, initial);
+    let expected = is_linearizable(&operations, initial);
     for format in [Format::JepsenEdn, Format::JepsenJson, Format::JepsenText] {
-        let text = written(&events, format);
+        let text = render_events(&events, format);
         let texts = match format {
             Format::JepsenEdn => vec![format!("[{text}]"), text],
             Format::JepsenJson => vec![format!("[{}]", text.replace('\n', ",\n")), text],

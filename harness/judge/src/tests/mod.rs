@@ -137,7 +137,7 @@ impl Plain {
 
 /// Returns whether the operations are linearizable, by brute force. Each operation is tried next unless another ended
 /// before it started.
-fn exists(left: &[Operation], state: &Plain) -> bool {
+fn is_linearizable(left: &[Operation], state: &Plain) -> bool {
     if left.iter().all(|operation| operation.end.is_none()) {
         return true;
     }
@@ -150,10 +150,10 @@ fn exists(left: &[Operation], state: &Plain) -> bool {
             Some([first, more @ ..]) => {
                 let more = Operation { value: json!(more), ..left[index].clone() };
                 let rest: Vec<Operation> = rest.into_iter().chain([more]).collect();
-                state.without(first).is_some_and(|state| exists(&rest, &state))
+                state.without(first).is_some_and(|state| is_linearizable(&rest, &state))
             }
-            Some([]) => state.0.len() == usize::from(state.is_bag()) && exists(&rest, state),
-            None => state.after(&left[index]).iter().any(|next| exists(&rest, next)),
+            Some([]) => state.0.len() == usize::from(state.is_bag()) && is_linearizable(&rest, state),
+            None => state.after(&left[index]).iter().any(|next| is_linearizable(&rest, next)),
         }
     })
 }
@@ -164,7 +164,7 @@ fn agrees(mut operations: Vec<Operation>, model: ModelKind, initial: Plain) -> R
     if model == ModelKind::UnownedMutex {
         operations.iter_mut().for_each(|operation| operation.process = 0);
     }
-    let expected = exists(&operations, &initial);
+    let expected = is_linearizable(&operations, &initial);
     match verdict.verdict {
         Verdict::Violated => prop_assert!(!expected, "{verdict:?}"),
         Verdict::Holds | Verdict::Vacuous => prop_assert!(expected, "{verdict:?}"),
@@ -184,8 +184,8 @@ fn agrees(mut operations: Vec<Operation>, model: ModelKind, initial: Plain) -> R
             let ended = |end: &u64| *end < horizon || (last && *end == horizon);
             before.map(|operation| Operation { end: operation.end.filter(ended), ..operation.clone() }).collect()
         };
-        prop_assert!(exists(&cut(false), &initial), "the prefix has an order");
-        prop_assert!(!exists(&cut(true), &initial), "the offending operation can be linearized");
+        prop_assert!(is_linearizable(&cut(false), &initial), "the prefix has an order");
+        prop_assert!(!is_linearizable(&cut(true), &initial), "the offending operation can be linearized");
     }
     Ok(())
 }
@@ -247,30 +247,36 @@ fn distinct_queues(drains_max: usize) -> impl Strategy<Value = Vec<Operation>> {
     let drains = proptest::collection::vec((0_u64..16, 0_u64..16, any::<bool>()), drains_max.min(1)..=drains_max);
     let value = (span(), proptest::option::weighted(0.6, span()), any::<bool>());
     let values = proptest::collection::vec(value, 0..=3);
-    let blind = proptest::collection::vec(span(), 0..=2);
+    let unknown_dequeues = proptest::collection::vec(span(), 0..=2);
     let empties = proptest::collection::vec(span(), 0..=1);
     let to_drain = proptest::collection::vec(proptest::option::weighted(0.8, 0..drains_max.max(1)), 3);
-    (values, blind, empties, drains, to_drain).prop_map(|(values, blind, empties, drains, to_drain)| {
-        let mut all = Vec::new();
-        let mut drained = vec![Vec::new(); drains.len()];
-        for (value, (add, remove, sure)) in values.into_iter().enumerate() {
-            let outcome = if sure { Outcome::Ok } else { Outcome::Unknown };
-            all.push(operation(0, Verb::Enqueue, json!(value), add, outcome));
-            match to_drain[value].and_then(|drain| drained.get_mut(drain)) {
-                Some(drained) => drained.push(value),
-                None => all.extend(remove.map(|span| operation(1, Verb::Dequeue, json!(value), span, Outcome::Ok))),
+    (values, unknown_dequeues, empties, drains, to_drain).prop_map(
+        |(values, unknown_dequeues, empties, drains, to_drain)| {
+            let mut all = Vec::new();
+            let mut drained = vec![Vec::new(); drains.len()];
+            for (value, (add, remove, sure)) in values.into_iter().enumerate() {
+                let outcome = if sure { Outcome::Ok } else { Outcome::Unknown };
+                all.push(operation(0, Verb::Enqueue, json!(value), add, outcome));
+                match to_drain[value].and_then(|drain| drained.get_mut(drain)) {
+                    Some(drained) => drained.push(value),
+                    None => all.extend(remove.map(|span| operation(1, Verb::Dequeue, json!(value), span, Outcome::Ok))),
+                }
             }
-        }
-        for (mut values, (start, took, backwards)) in drained.into_iter().zip(drains) {
-            if backwards {
-                values.reverse();
+            for (mut values, (start, took, backwards)) in drained.into_iter().zip(drains) {
+                if backwards {
+                    values.reverse();
+                }
+                all.push(operation(3, Verb::Drain, json!(values), (start, took), Outcome::Ok));
             }
-            all.push(operation(3, Verb::Drain, json!(values), (start, took), Outcome::Ok));
-        }
-        all.extend(blind.into_iter().map(|span| operation(2, Verb::Dequeue, Value::Null, span, Outcome::Unknown)));
-        all.extend(empties.into_iter().map(|span| operation(2, Verb::Dequeue, Value::Null, span, Outcome::Ok)));
-        all
-    })
+            all.extend(
+                unknown_dequeues
+                    .into_iter()
+                    .map(|span| operation(2, Verb::Dequeue, Value::Null, span, Outcome::Unknown)),
+            );
+            all.extend(empties.into_iter().map(|span| operation(2, Verb::Dequeue, Value::Null, span, Outcome::Ok)));
+            all
+        },
+    )
 }
 
 fn one() -> Plain {
@@ -318,8 +324,8 @@ fn elements() -> impl Strategy<Value = (Verb, Value, bool)> {
 /// Generates transactions over two lists. Each value is appended to a list once, and most reads are plausible.
 fn list_transactions() -> impl Strategy<Value = Vec<Operation>> {
     let seen = proptest::sample::subsequence((0_u64..5).collect::<Vec<_>>(), 0..=3);
-    let seen = (seen, proptest::bool::weighted(0.2)).prop_map(|(mut seen, turned)| {
-        if turned {
+    let seen = (seen, proptest::bool::weighted(0.2)).prop_map(|(mut seen, reversed)| {
+        if reversed {
             seen.reverse();
         }
         json!(seen)
@@ -342,7 +348,7 @@ fn list_transactions() -> impl Strategy<Value = Vec<Operation>> {
 /// Generates transactions whose reads match a serial execution, except for at most one corrupted read.
 fn likely_lists() -> impl Strategy<Value = Vec<Operation>> {
     (list_transactions(), proptest::option::weighted(0.5, (0_usize..6, 0_usize..3))).prop_map(
-        |(mut operations, spoilt)| {
+        |(mut operations, corrupted)| {
             let mut state = [Vec::new(), Vec::new()];
             let mut order: Vec<usize> = (0..operations.len()).collect();
             order.sort_by_key(|&index| (operations[index].start + operations[index].end.unwrap_or(99), index));
@@ -357,7 +363,7 @@ fn likely_lists() -> impl Strategy<Value = Vec<Operation>> {
                     }
                 }
             }
-            if let Some((index, place)) = spoilt
+            if let Some((index, place)) = corrupted
                 && let Some(operation) = operations.get_mut(index)
                 && let Some(step) = operation.value.get_mut(place).filter(|step| step[0] == "r")
             {

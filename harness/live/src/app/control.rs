@@ -21,7 +21,7 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// A request to the control API.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum ControlRequest {
     /// Injects a fault, given as a timeline step in JSON.
     Fault(String),
     Heal,
@@ -34,22 +34,22 @@ pub enum Wish {
 pub type Answer = Result<Value, String>;
 
 /// Sends the reply to the HTTP handler. The outer error is a failure that aborts the run.
-type Asker = oneshot::Sender<Result<Answer, String>>;
+type ReplySender = oneshot::Sender<Result<Answer, String>>;
 
 /// The unanswered requests, each with its reply channel.
-type Waiting = Rc<RefCell<Vec<(Wish, Asker)>>>;
+type PendingRequests = Rc<RefCell<Vec<(ControlRequest, ReplySender)>>>;
 
 pub struct Control {
     /// `http://127.0.0.1:PORT`.
     pub url: String,
-    waiting: Waiting,
+    waiting: PendingRequests,
 }
 
 impl Control {
     pub async fn open() -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
-        let waiting = Waiting::default();
+        let waiting = PendingRequests::default();
         let (own, host) = (Rc::clone(&waiting), address.clone());
         spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -67,18 +67,18 @@ impl Control {
         Ok(Self { url: format!("http://{address}"), waiting })
     }
 
-    pub fn is_asked(&self) -> bool {
+    pub fn has_pending(&self) -> bool {
         !self.waiting.borrow().is_empty()
     }
 
     /// Removes and returns the oldest pending request.
-    pub fn next(&self) -> Option<(Wish, Asker)> {
+    pub fn next(&self) -> Option<(ControlRequest, ReplySender)> {
         let mut waiting = self.waiting.borrow_mut();
         (!waiting.is_empty()).then(|| waiting.remove(0))
     }
 }
 
-async fn respond(request: Request<Incoming>, host: &str, waiting: &Waiting) -> Response<Full<Bytes>> {
+async fn respond(request: Request<Incoming>, host: &str, waiting: &PendingRequests) -> Response<Full<Bytes>> {
     let header = |name| request.headers().get(&name).and_then(|value| value.to_str().ok());
     // Reject requests from browsers, so that a web page cannot inject faults.
     if header(ORIGIN).is_some() || header(HOST) != Some(host) {
@@ -92,11 +92,11 @@ async fn respond(request: Request<Incoming>, host: &str, waiting: &Waiting) -> R
         Ok(body) => String::from_utf8_lossy(&body.to_bytes()).into_owned(),
         Err(error) => return reply(StatusCode::BAD_REQUEST, &json!({ "error": error.to_string() })),
     };
-    let (allowed, wish) = match path.as_str() {
-        "/faults" => (Method::POST, Wish::Fault(body)),
-        "/heal" => (Method::POST, Wish::Heal),
-        "/end" => (Method::POST, Wish::End),
-        "/verdict" => (Method::GET, Wish::Verdict),
+    let (allowed, command) = match path.as_str() {
+        "/faults" => (Method::POST, ControlRequest::Fault(body)),
+        "/heal" => (Method::POST, ControlRequest::Heal),
+        "/end" => (Method::POST, ControlRequest::End),
+        "/verdict" => (Method::GET, ControlRequest::Verdict),
         _ => {
             let known = "unknown path: the endpoints are POST /faults, POST /heal, POST /end and GET /verdict";
             return reply(StatusCode::NOT_FOUND, &json!({ "error": known }));
@@ -108,7 +108,7 @@ async fn respond(request: Request<Incoming>, host: &str, waiting: &Waiting) -> R
         return refused;
     }
     let (sender, answer) = oneshot::channel();
-    waiting.borrow_mut().push((wish, sender));
+    waiting.borrow_mut().push((command, sender));
     match answer.await {
         Ok(Ok(Ok(answer))) => reply(StatusCode::OK, &answer),
         Ok(Ok(Err(why))) => reply(StatusCode::UNPROCESSABLE_ENTITY, &json!({ "error": why })),

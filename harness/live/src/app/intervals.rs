@@ -8,7 +8,7 @@ use super::recording::{NEVER, SECOND, Time};
 /// Without a fault, the broker and the proxy see the same event at most this far apart.
 pub const LAG: Time = SECOND;
 /// The effects of a fault, such as an election, can last this long after its end.
-const AFTERMATH: Time = 5 * SECOND;
+const RECOVERY_TIME: Time = 5 * SECOND;
 
 /// Closed intervals, sorted and merged.
 #[derive(Default)]
@@ -72,7 +72,7 @@ pub struct Disturbances {
 
 impl Disturbances {
     pub fn during(active: Intervals) -> Self {
-        let felt = active.iter().map(|(from, to)| (from, to + AFTERMATH)).collect();
+        let felt = active.iter().map(|(from, to)| (from, to + RECOVERY_TIME)).collect();
         Self { active, felt, ..Self::default() }
     }
 

@@ -5,16 +5,16 @@
 //! the rest, which is copied. The application's properties therefore arrive byte for byte.
 
 /// The start of the encoded header: the length of its name, the name, and the type tag for a long string.
-const BEGIN: &[u8] = b"\x0bx-ferret-idS";
-const HEADERS: u16 = 1 << 13;
+const HEADER_PREFIX: &[u8] = b"\x0bx-ferret-idS";
+const HEADERS_FLAG: u16 = 1 << 13;
 
 /// Returns the properties with the id header added, or `None` if they do not parse.
 pub fn put(properties: &[u8], id: u64) -> Option<Vec<u8>> {
     let flags = u16::from_be_bytes(*properties.first_chunk()?);
-    let headers = headers_at(properties, flags)?;
-    let had_none = flags & HEADERS == 0;
-    let entry = entry(id, had_none);
-    let mut marked = (flags | HEADERS).to_be_bytes().to_vec();
+    let headers = headers_offset(properties, flags)?;
+    let had_none = flags & HEADERS_FLAG == 0;
+    let entry = encode_header(id, had_none);
+    let mut marked = (flags | HEADERS_FLAG).to_be_bytes().to_vec();
     marked.extend_from_slice(&properties[2..headers]);
     let (length, rest) = if had_none {
         (0, &properties[headers..])
@@ -31,26 +31,26 @@ pub fn put(properties: &[u8], id: u64) -> Option<Vec<u8>> {
 /// Returns the id, and the properties without the id header. Returns `None` if there is no such header.
 pub fn take(properties: &[u8]) -> Option<(u64, Vec<u8>)> {
     let flags = u16::from_be_bytes(*properties.first_chunk()?);
-    if flags & HEADERS == 0 {
+    if flags & HEADERS_FLAG == 0 {
         return None;
     }
-    let headers = headers_at(properties, flags)?;
+    let headers = headers_offset(properties, flags)?;
     let (length, rest) = properties[headers..].split_first_chunk::<4>()?;
     let length = u32::from_be_bytes(*length);
     let table = rest.get(..length as usize)?;
     // Search for the header, because brokers may reorder headers and add others.
-    let at = table.windows(BEGIN.len()).position(|bytes| bytes == BEGIN)?;
-    let (size, value) = table[at + BEGIN.len()..].split_first_chunk::<4>()?;
+    let at = table.windows(HEADER_PREFIX.len()).position(|bytes| bytes == HEADER_PREFIX)?;
+    let (size, value) = table[at + HEADER_PREFIX.len()..].split_first_chunk::<4>()?;
     let value = value.get(..u32::from_be_bytes(*size) as usize)?;
     let text = std::str::from_utf8(value).ok()?;
     let (had_none, number) = text.strip_prefix('-').map_or((false, text), |number| (true, number));
     let id = number.parse().ok()?;
-    let end = at + BEGIN.len() + 4 + value.len();
+    let end = at + HEADER_PREFIX.len() + 4 + value.len();
     let left = [&table[..at], &table[end..]].concat();
     let rest = &rest[length as usize..];
     let mut bare = Vec::with_capacity(properties.len());
     if had_none && left.is_empty() {
-        bare.extend_from_slice(&(flags & !HEADERS).to_be_bytes());
+        bare.extend_from_slice(&(flags & !HEADERS_FLAG).to_be_bytes());
         bare.extend_from_slice(&properties[2..headers]);
     } else {
         bare.extend_from_slice(&properties[..headers]);
@@ -62,14 +62,14 @@ pub fn take(properties: &[u8]) -> Option<(u64, Vec<u8>)> {
 }
 
 /// Encodes the id header. A leading `-` in the value records that the message had no header table.
-fn entry(id: u64, had_none: bool) -> Vec<u8> {
+fn encode_header(id: u64, had_none: bool) -> Vec<u8> {
     let value = format!("{}{id}", if had_none { "-" } else { "" });
     let size = (value.len() as u32).to_be_bytes();
-    [BEGIN, &size, value.as_bytes()].concat()
+    [HEADER_PREFIX, &size, value.as_bytes()].concat()
 }
 
 /// Returns the offset at which the header table is or would be: after the content type and content encoding.
-fn headers_at(properties: &[u8], flags: u16) -> Option<usize> {
+fn headers_offset(properties: &[u8], flags: u16) -> Option<usize> {
     let mut at = 2;
     for flag in [1 << 15, 1 << 14] {
         if flags & flag != 0 {
@@ -114,7 +114,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_put_on_comes_off_and_leaves_nothing(properties in properties(), id: u64) {
+        fn removing_the_mark_restores_the_properties(properties in properties(), id: u64) {
             let plain = encode_properties(&properties);
             prop_assert_eq!(take(&plain), None);
             let marked = put(&plain, id).expect("valid properties can be marked");
@@ -128,7 +128,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_it_fail(bytes: Vec<u8>, id: u64) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>, id: u64) {
             let _ = (put(&bytes, id), take(&bytes));
         }
     }

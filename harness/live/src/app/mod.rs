@@ -6,11 +6,12 @@
 //! During the run, the application can ask for faults and for a verdict (`control`).
 
 mod client;
+mod command;
 mod control;
 mod drain;
+mod fast_path;
 mod findings;
 mod history;
-mod hot;
 mod intervals;
 mod ledger;
 mod mark;
@@ -20,7 +21,6 @@ mod phases;
 mod process;
 mod proxy;
 mod recording;
-mod running;
 mod session;
 mod step;
 #[cfg(test)]
@@ -48,15 +48,15 @@ use ferret_scenario::Scenario;
 
 pub use self::findings::{REPEATS, UNCONFIRMED, were};
 use self::{
+    command::AppProcess,
     control::Control,
     phases::Application,
     recording::{Recorder, Recording},
-    running::Running,
     session::Session,
     tls::Tls,
     topology::{Definitions, Exports},
 };
-use super::{Broker, Live, LiveError, ground::Ground};
+use super::{Broker, LiveError, LiveOutput, backend::LiveBackend};
 
 /// The application under test: its command, environment and time limit.
 pub struct App<'a> {
@@ -80,7 +80,7 @@ pub async fn play(
     (broker, folder): (&Broker, &Path),
     app: &App<'_>,
     stop: &AtomicBool,
-) -> Result<(Live, MessageLedger), LiveError> {
+) -> Result<(LiveOutput, MessageLedger), LiveError> {
     if let [program, ..] = app.command
         && !is_installed(program)
     {
@@ -90,36 +90,36 @@ pub async fn play(
             source: io::Error::new(io::ErrorKind::NotFound, "there is no such program"),
         });
     }
-    let mut ground = Ground::prepare(scenario, seed, (broker, folder), History::default()).await?;
+    let mut backend = LiveBackend::prepare(scenario, seed, (broker, folder), History::default()).await?;
     let run = RandomState::new().hash_one(std::process::id()) as u32;
-    let recorder = Recorder::new(ground.began, run, !matches!(broker, Broker::Existing(..)));
-    let export = ground.definitions().await.or_else(|| ground.declared_definitions());
+    let recorder = Recorder::new(backend.began, run, !matches!(broker, Broker::Existing(..)));
+    let export = backend.definitions().await.or_else(|| backend.declared_definitions());
     let exports =
         Exports { before: export.map(|export| Definitions::read(export, &mut recorder.write())), after: None };
     let control = Control::open().await.map_err(LiveError::io("open a port"))?;
     let (mut urls, mut addresses) = (Vec::new(), Vec::new());
-    let (doors, tls) = (ground.doors(), Tls::new(folder)?);
-    for (&node, entrance) in &ground.cluster.entrances {
+    let (endpoints, tls) = (backend.endpoints(), Tls::new(folder)?);
+    for (&node, entrance) in &backend.cluster.entrances {
         let address =
             proxy::open(&recorder, node, entrance.clone(), &tls).await.map_err(LiveError::io("open a port"))?;
-        urls.push(doors[&node].url(&address));
+        urls.push(endpoints[&node].url(&address));
         addresses.push(address);
     }
-    let running = Running::start(app.command, &variables(app, &urls, &addresses[0], &control.url, &tls.authority))?;
+    let running = AppProcess::start(app.command, &variables(app, &urls, &addresses[0], &control.url, &tls.authority))?;
     let session = Session { recorder: Rc::clone(&recorder), exports, scenario, seed, broker };
     let mut application = Application::new(app, session, running, control, stop);
-    run_phases(&mut ground, &mut application, &Progress::default()).await?;
+    run_phases(&mut backend, &mut application, &Progress::default()).await?;
     let Application { session, ending, status, complete, .. } = application;
     let is_judged = !app.command.is_empty() || recorder.read().amqp_1_client.is_some();
     let command = is_judged.then(|| command_result(status, &recorder.read(), complete));
-    Ok(session.judged(&ground, ending, command, !complete))
+    Ok(session.judge(&backend, ending, command, !complete))
 }
 
 /// Returns whether `program` exists, as a path or in `PATH`.
 fn is_installed(program: &OsStr) -> bool {
-    let places = env::var_os("PATH").unwrap_or_default();
+    let directories = env::var_os("PATH").unwrap_or_default();
     Path::new(program).components().count() > 1 && Path::new(program).exists()
-        || env::split_paths(&places).any(|place| place.join(program).exists())
+        || env::split_paths(&directories).any(|directory| directory.join(program).exists())
 }
 
 /// Returns the environment variables for the application.

@@ -12,14 +12,14 @@ use ferret_run::engine::{Backend, Faults, PhaseResult, Workload, completed};
 
 use super::{
     App,
-    control::{Control, Wish},
+    command::AppProcess,
+    control::{Control, ControlRequest},
     findings::Ending,
-    running::Running,
     session::Session,
 };
 use crate::{
     LiveError,
-    ground::{Ground, STEP},
+    backend::{LiveBackend, POLL_INTERVAL},
     real,
 };
 
@@ -34,7 +34,7 @@ pub(super) struct Application<'a> {
     pub status: Option<ExitStatus>,
     /// False if the load was interrupted.
     pub complete: bool,
-    command: Running,
+    command: AppProcess,
     control: Control,
     /// Whether Ferret has no command and only provides the cluster (`--serve`).
     serves: bool,
@@ -43,7 +43,13 @@ pub(super) struct Application<'a> {
 }
 
 impl<'a> Application<'a> {
-    pub fn new(app: &App<'_>, session: Session<'a>, command: Running, control: Control, stop: &'a AtomicBool) -> Self {
+    pub fn new(
+        app: &App<'_>,
+        session: Session<'a>,
+        command: AppProcess,
+        control: Control,
+        stop: &'a AtomicBool,
+    ) -> Self {
         let (serves, deadline) = (app.command.is_empty(), app.lasts.map(|lasts| real::now() + lasts));
         Self {
             ending: session.ending(true),
@@ -63,22 +69,22 @@ impl<'a> Application<'a> {
     }
 
     fn needs_attention(&mut self) -> bool {
-        self.command.is_over() || self.control.is_asked() || self.session.recorder.read().amqp_1_client.is_some()
+        self.command.has_exited() || self.control.has_pending() || self.session.recorder.read().amqp_1_client.is_some()
     }
 
     /// Runs the timeline and handles the application's control requests until the load is over.
-    async fn handle_requests(&mut self, backend: &mut Ground) -> Result<(), LiveError> {
+    async fn handle_requests(&mut self, backend: &mut LiveBackend) -> Result<(), LiveError> {
         while self.complete {
             let wait = backend.wait(self.stop, self.time_left(), Faults::On, |_| self.needs_attention());
             self.complete = completed(wait.await)?;
             let Some((request, responder)) = self.control.next() else { break };
-            let is_last = request == Wish::End;
-            let response = self.session.answer(backend, request).await;
+            let is_last = request == ControlRequest::End;
+            let response = self.session.handle_request(backend, request).await;
             // The caller may have disconnected.
             let _ = responder.send(response.as_ref().cloned().map_err(ToString::to_string));
             if let Err(error) = response {
                 // Lets the HTTP task write the response before the runtime shuts down.
-                real::sleep(STEP).await;
+                real::sleep(POLL_INTERVAL).await;
                 return Err(error);
             }
             if is_last {
@@ -89,33 +95,33 @@ impl<'a> Application<'a> {
     }
 }
 
-impl Workload<Ground> for Application<'_> {
-    async fn start(&mut self, backend: &mut Ground) -> PhaseResult<LiveError> {
-        let (stop, limit) = (self.stop, Ground::START_TIMEOUT.min(self.time_left()));
-        let has_begun = |_: &Ground| self.needs_attention() || self.session.recorder.read().is_active();
+impl Workload<LiveBackend> for Application<'_> {
+    async fn start(&mut self, backend: &mut LiveBackend) -> PhaseResult<LiveError> {
+        let (stop, limit) = (self.stop, LiveBackend::START_TIMEOUT.min(self.time_left()));
+        let has_begun = |_: &LiveBackend| self.needs_attention() || self.session.recorder.read().is_active();
         self.complete = completed(backend.wait(stop, limit, Faults::Off, has_begun).await)?;
         Ok(())
     }
 
-    async fn load(&mut self, backend: &mut Ground) -> PhaseResult<LiveError> {
+    async fn load(&mut self, backend: &mut LiveBackend) -> PhaseResult<LiveError> {
         self.handle_requests(backend).await?;
         // An interruption is the normal end of `--serve`.
         self.complete |= self.serves;
-        let has_exited = self.command.is_over();
+        let has_exited = self.command.has_exited();
         self.ending = self.session.ending(!has_exited);
         if !has_exited && !self.serves {
-            self.command.ask_to_end();
-            backend.wait(&AtomicBool::new(false), EXIT_TIMEOUT, Faults::On, |_| self.command.is_over()).await?;
+            self.command.terminate();
+            backend.wait(&AtomicBool::new(false), EXIT_TIMEOUT, Faults::On, |_| self.command.has_exited()).await?;
         }
-        self.status = self.command.end().filter(|_| has_exited);
+        self.status = self.command.kill().filter(|_| has_exited);
         Ok(())
     }
 
-    async fn settle(&mut self, backend: &mut Ground) -> PhaseResult<LiveError> {
+    async fn settle(&mut self, backend: &mut LiveBackend) -> PhaseResult<LiveError> {
         Ok(self.session.wait_for_nodes(backend).await?)
     }
 
-    async fn drain(&mut self, backend: &mut Ground) -> PhaseResult<LiveError> {
+    async fn drain(&mut self, backend: &mut LiveBackend) -> PhaseResult<LiveError> {
         self.session.drain(backend).await;
         Ok(())
     }

@@ -31,7 +31,7 @@ pub async fn open(recorder: &Rc<Recorder>, node: NodeId, entrance: String, tls: 
                 // This fails only for a closed stream, which the first read reports.
                 let _ = client.set_nodelay(true);
                 let owner = Box::new(move || process::connected(from.port(), address.port()));
-                serve(Tracker::new(&recorder, node, Origin::Application(owner)), tls.greet(client).await, &entrance)
+                serve(Tracker::new(&recorder, node, Origin::Application(owner)), tls.accept(client).await, &entrance)
                     .await;
             });
         }

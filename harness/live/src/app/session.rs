@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::{
     client::Login,
-    control::{Answer, Wish},
+    control::{Answer, ControlRequest},
     drain::Drain,
     findings::{Ending, findings},
     history::history,
@@ -22,12 +22,12 @@ use super::{
     step,
     topology::{Definitions, Exports, Topology},
 };
-use crate::{Broker, Live, LiveError, ground::Ground};
+use crate::{Broker, LiveError, LiveOutput, backend::LiveBackend};
 
 /// The minimum time allowed for a stopped node to become ready again. RabbitMQ can be slow to start.
-const RETURN_LIMIT: Duration = Duration::from_secs(120);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a requested fault may wait for its target, such as a queue leader, to become known.
-const BEGIN_LIMIT: Duration = Duration::from_secs(11);
+const FAULT_START_TIMEOUT: Duration = Duration::from_secs(11);
 
 /// The drain waits at least this long for a missing message, even with a shorter `liveness`.
 const GRACE_MIN: Duration = Duration::from_secs(2);
@@ -42,27 +42,31 @@ pub struct Session<'a> {
 
 impl Session<'_> {
     /// Executes a request to the control API.
-    pub async fn answer(&mut self, ground: &mut Ground, wish: Wish) -> Result<Answer, LiveError> {
-        match wish {
-            Wish::Fault(text) => self.begin_fault(ground, &text).await,
-            Wish::Heal => {
-                ground.heal()?;
-                self.wait_for_nodes(ground).await?;
+    pub async fn handle_request(
+        &mut self,
+        backend: &mut LiveBackend,
+        request: ControlRequest,
+    ) -> Result<Answer, LiveError> {
+        match request {
+            ControlRequest::Fault(text) => self.begin_fault(backend, &text).await,
+            ControlRequest::Heal => {
+                backend.heal()?;
+                self.wait_for_nodes(backend).await?;
                 Ok(Ok(json!({ "healed": true })))
             }
-            Wish::Verdict => {
+            ControlRequest::Verdict => {
                 let ending = self.ending(true);
-                ground.heal()?;
-                self.wait_for_nodes(ground).await?;
-                self.drain(ground).await;
-                let (live, ledger) = self.judged(ground, ending, None, false);
+                backend.heal()?;
+                self.wait_for_nodes(backend).await?;
+                self.drain(backend).await;
+                let (live, ledger) = self.judge(backend, ending, None, false);
                 Ok(Ok(summary(&live.record, &ledger)))
             }
-            Wish::End => Ok(Ok(json!({ "ended": true }))),
+            ControlRequest::End => Ok(Ok(json!({ "ended": true }))),
         }
     }
 
-    async fn begin_fault(&mut self, ground: &mut Ground, text: &str) -> Result<Answer, LiveError> {
+    async fn begin_fault(&mut self, backend: &mut LiveBackend, text: &str) -> Result<Answer, LiveError> {
         let (scenario, step) = match step::read(self.scenario, self.broker, text) {
             Ok(read) => read,
             Err(why) => return Ok(Err(why)),
@@ -71,39 +75,39 @@ impl Session<'_> {
         // A restart is preceded by a kill that only makes the timeline valid.
         let drawn = scenario.draw(self.seed).into_iter().find(|drawn| drawn.step + 1 == scenario.steps.len());
         let Some(drawn) = drawn else { return Ok(Err("the step begins after the end of the run".to_owned())) };
-        let fault = ground.timeline.scheduler.add(step, drawn);
+        let fault = backend.injector.scheduler.add(step, drawn);
         // The fault must be in effect when the application gets the response.
-        let has_begun = |ground: &Ground| ground.timeline.has_begun(fault);
-        completed(ground.wait(&AtomicBool::new(false), BEGIN_LIMIT, Faults::On, has_begun).await)?;
-        if !has_begun(ground) {
-            ground.timeline.scheduler.withdraw(fault);
+        let has_begun = |backend: &LiveBackend| backend.injector.has_begun(fault);
+        completed(backend.wait(&AtomicBool::new(false), FAULT_START_TIMEOUT, Faults::On, has_begun).await)?;
+        if !has_begun(backend) {
+            backend.injector.scheduler.withdraw(fault);
             return Ok(Err("the fault did not start: the queue's leader is unknown".to_owned()));
         }
-        if names_nodes && ground.timeline.scheduler.record(fault).nodes.is_empty() {
-            ground.timeline.scheduler.withdraw(fault);
+        if names_nodes && backend.injector.scheduler.record(fault).nodes.is_empty() {
+            backend.injector.scheduler.withdraw(fault);
             return Ok(Err(
                 "the fault hit no node: its queue has no leader. Has a client declared the queue?".to_owned()
             ));
         }
-        if let Some(nothing) = ground.timeline.end_idle(fault, &mut ground.cluster)? {
-            ground.timeline.scheduler.withdraw(fault);
+        if let Some(nothing) = backend.injector.end_if_ineffective(fault, &mut backend.cluster)? {
+            backend.injector.scheduler.withdraw(fault);
             return Ok(Err(format!("it did {nothing}")));
         }
-        let description = &ground.timeline.scheduler.record(fault).description;
+        let description = &backend.injector.scheduler.record(fault).description;
         Ok(Ok(json!({ "fault": description })))
     }
 
     /// After a heal, waits until every node accepts clients.
-    pub async fn wait_for_nodes(&self, ground: &mut Ground) -> Result<(), LiveError> {
-        let (nodes, limit) = (ground.cluster.nodes(), self.scenario.run.liveness.max(RETURN_LIMIT));
+    pub async fn wait_for_nodes(&self, backend: &mut LiveBackend) -> Result<(), LiveError> {
+        let (nodes, limit) = (backend.cluster.nodes(), self.scenario.run.liveness.max(RESTART_TIMEOUT));
         // A node may have been exiting when the heal saw it as running. Heal again, at most once for each node.
         for _ in &nodes {
-            match ground.cluster.ready(&nodes, limit).await {
-                Err(LiveError::Ended { .. }) => ground.heal()?,
+            match backend.cluster.ready(&nodes, limit).await {
+                Err(LiveError::Ended { .. }) => backend.heal()?,
                 other => return other,
             }
         }
-        ground.cluster.ready(&nodes, limit).await
+        backend.cluster.ready(&nodes, limit).await
     }
 
     /// Returns an [`Ending`] at the current time.
@@ -112,49 +116,42 @@ impl Session<'_> {
     }
 
     /// Reads the broker's definitions again, and empties the queues through the first node.
-    pub async fn drain(&mut self, ground: &Ground) {
-        let export = ground.definitions().await;
+    pub async fn drain(&mut self, backend: &LiveBackend) {
+        let export = backend.definitions().await;
         self.exports.after = export.map(|export| Definitions::read(export, &mut self.recorder.write()));
-        let (of_cluster, faults) = ground.so_far();
-        let (node, door) = ground.doors().pop_first().expect("a cluster has a node");
-        let entrance = &ground.cluster.entrances[&node];
-        let drain = Drain { recorder: &self.recorder, node, entrance, login: Login::of_url(&door.url(entrance)) };
+        let (of_cluster, faults) = backend.snapshot();
+        let (node, endpoint) = backend.endpoints().pop_first().expect("a cluster has a node");
+        let entrance = &backend.cluster.entrances[&node];
+        let drain = Drain { recorder: &self.recorder, node, entrance, login: Login::of_url(&endpoint.url(entrance)) };
         let grace = nanos(self.scenario.run.liveness.max(GRACE_MIN));
         drain.run(&self.exports, &Disturbances::of(&faults, &of_cluster), grace).await;
     }
 
     /// Judges the run so far. `command` is the result of the application's command.
-    pub fn judged(
+    pub fn judge(
         &self,
-        ground: &Ground,
+        backend: &LiveBackend,
         ending: Ending,
         command: Option<InvariantResult>,
         stopped: bool,
-    ) -> (Live, MessageLedger) {
-        let (of_cluster, faults) = ground.so_far();
+    ) -> (LiveOutput, MessageLedger) {
+        let (of_cluster, faults) = backend.snapshot();
         let (recording, disturbances) = (&*self.recorder.read(), &Disturbances::of(&faults, &of_cluster));
         let evidence =
             Evidence { recording, topology: Topology::of(recording, &self.exports, disturbances), disturbances };
         let ledger = Ledger::of(&evidence);
-        let mut history = history(&ledger, ground.cluster.nodes());
+        let mut history = history(&ledger, backend.cluster.nodes());
         history.events.extend(of_cluster.events);
         history.events.sort_by_key(|event| event.at);
         history.faults = of_cluster.faults;
         let mut found = findings(&ledger, ending);
         found.extend(command);
         let standstills = standstills(recording, Nanos(ending.at));
-        let (mut record, history) = ferret_run::judged_application(
-            self.scenario,
-            self.seed,
-            history,
-            faults,
-            (&[], found),
-            stopped,
-            standstills,
-        );
-        record.broker = Some(ground.broker.clone());
-        ground.standstills.explain(&mut record, ground.zero);
-        (Live { record, history }, ledger.table())
+        let (mut record, history) =
+            ferret_run::evaluate_app_run(self.scenario, self.seed, history, faults, (&[], found), stopped, standstills);
+        record.broker = Some(backend.broker.clone());
+        backend.standstills.explain(&mut record, backend.zero);
+        (LiveOutput { record, history }, ledger.table())
     }
 }
 

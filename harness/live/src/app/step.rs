@@ -2,7 +2,7 @@
 
 use ferret_scenario::{Expect, Scenario, Step};
 
-use crate::{Broker, impossible, refused};
+use crate::{Broker, describe_unsupported, unsupported_steps};
 
 /// Parses a step such as `{"kill": {"node": "leader:orders"}, "for": "3s"}`. Without `at`, the step begins immediately.
 ///
@@ -15,23 +15,25 @@ pub fn read(scenario: &Scenario, broker: &Broker, json: &str) -> Result<(Scenari
     if !step.contains_key("when") && !step.contains_key("after") {
         step.entry("at").or_insert("0s".into());
     }
-    let around =
-        Scenario { steps: Vec::new(), swarm: None, repro: None, expect: Expect::default(), ..scenario.clone() };
+    let base = Scenario { steps: Vec::new(), swarm: None, repro: None, expect: Expect::default(), ..scenario.clone() };
     // Validation requires a kill before a restart. The real kill was an earlier request, so add a placeholder.
     let before = match step.get("restart") {
         Some(target) => format!("{{ at = \"0s\", kill = {target} }}, "),
         None => String::new(),
     };
-    let text = format!("{}\n[timeline]\nsteps = [{before}{}]\n", around.to_toml(), toml::Value::Table(step));
+    let text = format!("{}\n[timeline]\nsteps = [{before}{}]\n", base.to_toml(), toml::Value::Table(step));
     let parsed = Scenario::parse_for_application("step", &text).map_err(|problems| {
-        let told = problems.iter().map(|problem| match &problem.help {
+        let messages = problems.iter().map(|problem| match &problem.help {
             Some(help) => format!("{} ({help})", problem.message),
             None => problem.message.clone(),
         });
-        told.collect::<Vec<_>>().join("; ")
+        messages.collect::<Vec<_>>().join("; ")
     })?;
-    if let Some(step) = impossible(&parsed, broker, true).first() {
-        return Err(format!("not possible with this broker and an application of your own: {}", refused(step)));
+    if let Some(step) = unsupported_steps(&parsed, broker, true).first() {
+        return Err(format!(
+            "not possible with this broker and an application of your own: {}",
+            describe_unsupported(step)
+        ));
     }
     let step = parsed.steps.last().cloned().ok_or("there is no step")?;
     Ok((parsed, step))
@@ -52,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_in_json_is_that_of_a_timeline() {
+    fn json_is_parsed_as_a_timeline_step() {
         let step = read_step(r#"{"kill": {"node": "leader:orders"}, "for": "3s"}"#).expect("it is a step");
         assert!(matches!(step.action, Action::Kill { .. }) && step.lasts.is_some());
         assert!(read_step(r#"{"partition": {"isolate": "n2"}}"#).is_ok());
@@ -70,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_step_is_refused_with_its_reason() {
+    fn an_invalid_step_is_rejected_with_a_reason() {
         let why = |json| read_step(json).expect_err("the step is invalid");
         assert!(why(r#"{"kil": {"node": "n1"}}"#).contains("`kil`"), "{}", why(r#"{"kil": {"node": "n1"}}"#));
         assert!(why(r#"{"kill": {"node": "leader:invoices"}}"#).contains("invoices"));

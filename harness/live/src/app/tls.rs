@@ -27,12 +27,12 @@ impl Tls {
         let folder = folder.join("tls");
         let file = |name: &str| std::path::absolute(folder.join(name)).unwrap_or_default();
         let [authority, certificate, key] = ["ca.pem", "tls.pem", "tls.key"].map(file);
-        let made = certificates().map_err(std::io::Error::other);
-        let written = made.and_then(|[ours, its, secret]| {
+        let generated = generate_certificates().map_err(std::io::Error::other);
+        let written = generated.and_then(|[ca_pem, certificate_pem, key_pem]| {
             fs::create_dir_all(&folder)?;
-            fs::write(&authority, ours)?;
-            fs::write(&certificate, its)?;
-            fs::write(&key, secret)
+            fs::write(&authority, ca_pem)?;
+            fs::write(&certificate, certificate_pem)?;
+            fs::write(&key, key_pem)
         });
         let identity = written
             .and_then(|()| Identity::read(&certificate, &key, None).map_err(std::io::Error::other))
@@ -41,7 +41,7 @@ impl Tls {
     }
 
     /// Wraps a client's stream, with TLS if its first byte starts a TLS handshake.
-    pub async fn greet(&self, stream: TcpStream) -> RealStream {
+    pub async fn accept(&self, stream: TcpStream) -> RealStream {
         let mut first = [0];
         match stream.peek(&mut first).await {
             Ok(1) if first[0] == HANDSHAKE => RealStream::secure(stream, &self.identity),
@@ -51,15 +51,15 @@ impl Tls {
 }
 
 /// Generates a CA certificate, a server certificate for localhost, and the server's private key, in PEM format.
-fn certificates() -> Result<[String; 3], rcgen::Error> {
+fn generate_certificates() -> Result<[String; 3], rcgen::Error> {
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     authority.distinguished_name.push(DnType::CommonName, "Ferret, for one run");
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
-    let mut own = CertificateParams::new(["127.0.0.1".to_owned(), "localhost".to_owned()])?;
-    own.distinguished_name.push(DnType::CommonName, "localhost");
-    own.use_authority_key_identifier_extension = true;
+    let mut server = CertificateParams::new(["127.0.0.1".to_owned(), "localhost".to_owned()])?;
+    server.distinguished_name.push(DnType::CommonName, "localhost");
+    server.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate()?;
-    let certificate = own.signed_by(&key, &authority)?;
+    let certificate = server.signed_by(&key, &authority)?;
     Ok([authority.pem(), certificate.pem(), key.serialize_pem()])
 }

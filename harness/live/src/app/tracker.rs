@@ -18,8 +18,8 @@ use warren_platform::NodeId;
 use self::{consuming::Consuming, declaring::Declaring, publishing::Publishing};
 use super::{
     client::Login,
-    hot,
-    hot::Hot,
+    fast_path,
+    fast_path::FrequentMethod,
     mark, message,
     process::Process,
     proxy::Origin,
@@ -122,20 +122,20 @@ impl Tracker {
         let (kind, number, payload) = parts(frame);
         if kind == HEADER {
             let properties = payload.get(FIXED_BYTES..).unwrap_or_default();
-            let index = self.on(now, number, |open, cx| open.publishing.header(cx, properties)).flatten();
+            let index = self.with_channel(now, number, |open, cx| open.publishing.header(cx, properties)).flatten();
             let marked = index.and_then(|index| mark::put(properties, self.recorder.mark_of(index)));
             return put_header(out, frame, marked.as_deref());
         }
         out.extend_from_slice(frame);
-        match (kind, (kind == METHOD).then(|| hot::read(payload)).flatten()) {
-            (BODY, _) => self.on(now, number, |open, cx| open.publishing.body(cx, payload)),
-            (_, Some(Hot::Publish { exchange, key })) => self.on(now, number, |open, cx| {
+        match (kind, (kind == METHOD).then(|| fast_path::read(payload)).flatten()) {
+            (BODY, _) => self.with_channel(now, number, |open, cx| open.publishing.body(cx, payload)),
+            (_, Some(FrequentMethod::Publish { exchange, key })) => self.with_channel(now, number, |open, cx| {
                 let flags = out.len() - 2;
                 open.publishing.begin(cx, exchange, key, out[flags] & 1 == 1);
                 out[flags] |= u8::from(!cx.recording.sees_all_clients);
             }),
-            (_, Some(Hot::Ack { tag, multiple })) => {
-                self.on(now, number, |open, cx| open.consuming.settle(cx, tag, Settle::Ack { multiple }))
+            (_, Some(FrequentMethod::Ack { tag, multiple })) => {
+                self.with_channel(now, number, |open, cx| open.consuming.settle(cx, tag, Settle::Ack { multiple }))
             }
             // The broker reports a method that does not parse.
             (METHOD, _) => codec::decode_method(payload).ok().map(|method| self.client_method(now, number, method)),
@@ -153,12 +153,12 @@ impl Tracker {
             (METHOD, Some(open)) if payload.starts_with(&RETURN) => return open.publishing.hold_return(frame),
             _ => out.extend_from_slice(frame),
         }
-        match (kind == METHOD).then(|| hot::read(payload)) {
-            Some(Some(Hot::Deliver { consumer, tag, redelivered })) => {
-                self.on(now, number, |open, cx| open.consuming.deliver(cx, consumer, tag, redelivered))
+        match (kind == METHOD).then(|| fast_path::read(payload)) {
+            Some(Some(FrequentMethod::Deliver { consumer, tag, redelivered })) => {
+                self.with_channel(now, number, |open, cx| open.consuming.deliver(cx, consumer, tag, redelivered))
             }
-            Some(Some(Hot::Ack { tag, multiple })) => {
-                self.on(now, number, |open, cx| open.publishing.confirm(cx, tag, multiple, true))
+            Some(Some(FrequentMethod::Ack { tag, multiple })) => {
+                self.with_channel(now, number, |open, cx| open.publishing.confirm(cx, tag, multiple, true))
             }
             Some(_) => codec::decode_method(payload).ok().map(|method| self.broker_method(now, number, method)),
             None => None,
@@ -170,7 +170,7 @@ impl Tracker {
         let properties = payload.get(FIXED_BYTES..).unwrap_or_default();
         let (mark, bare) = mark::take(properties).unzip();
         let publish = mark.and_then(|mark| self.recorder.publish_of(mark));
-        let is_hidden = self.on(now, number, |open, cx| {
+        let is_hidden = self.with_channel(now, number, |open, cx| {
             let publish = publish.filter(|index| *index < cx.recording.publishes.len());
             open.consuming.header(cx, publish, properties);
             open.publishing.release_return(cx, publish, out);
@@ -198,11 +198,11 @@ impl Tracker {
             }
             AMQPClass::Channel(channel::AMQPMethod::Open(_)) => self.open_channel(now, number),
             AMQPClass::Channel(channel::AMQPMethod::Close(_)) => {
-                _ = self.on(now, number, |_, cx| cx.set_end(End::ByClient))
+                _ = self.with_channel(now, number, |_, cx| cx.set_end(End::ByClient))
             }
             AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)) => self.finish_channel(now, number),
             method => {
-                self.on(now, number, |open, cx| {
+                self.with_channel(now, number, |open, cx| {
                     open.publishing.client_method(cx, &method);
                     // The broker ignores requests on a channel that it has closed.
                     if cx.recording.channel(cx.channel).end.is_none() {
@@ -229,7 +229,7 @@ impl Tracker {
                 self.update(|connection| toggle(&mut connection.blocked, now, false))
             }
             AMQPClass::Channel(channel::AMQPMethod::Close(close)) => {
-                self.on(now, number, |open, cx| {
+                self.with_channel(now, number, |open, cx| {
                     cx.set_end(End::ChannelError { code: close.reply_code, text: close.reply_text.to_string() });
                     open.declaring.refused(cx, close.class_id);
                     open.consuming.refused(cx);
@@ -237,7 +237,7 @@ impl Tracker {
             }
             AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)) => self.finish_channel(now, number),
             method => {
-                self.on(now, number, |open, cx| {
+                self.with_channel(now, number, |open, cx| {
                     open.publishing.broker_method(cx, &method);
                     open.consuming.broker_method(cx, &method);
                     open.declaring.broker_method(cx, &method);
@@ -255,9 +255,9 @@ impl Tracker {
         let (at, end) =
             self.closing.take().unwrap_or((now, if client_left { End::ByClient } else { End::ConnectionLost }));
         while let Some(&number) = self.channels.keys().next() {
-            self.on(at, number, |_, cx| cx.set_end(end.clone()));
+            self.with_channel(at, number, |_, cx| cx.set_end(end.clone()));
             if in_order {
-                self.on(now, number, |open, cx| cx.record(EventKind::ClosedInOrder { channel: open.id }));
+                self.with_channel(now, number, |open, cx| cx.record(EventKind::ClosedInOrder { channel: open.id }));
             }
             self.finish_channel(now, number);
         }
@@ -288,7 +288,7 @@ impl Tracker {
 
     /// Forgets a channel that is closing. If both sides closed it, a late `close-ok` must not end its successor.
     fn finish_channel(&mut self, now: Time, number: u16) {
-        let finished = self.on(now, number, |open, cx| {
+        let finished = self.with_channel(now, number, |open, cx| {
             let (at, end) = cx.recording.channel(open.id).end.clone()?;
             open.publishing.finish(cx, &end);
             open.consuming.finish(cx, at, &end);
@@ -306,7 +306,7 @@ impl Tracker {
     }
 
     /// Calls `act` if the channel is open.
-    fn on<T>(
+    fn with_channel<T>(
         &mut self,
         now: Time,
         number: u16,

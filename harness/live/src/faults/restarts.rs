@@ -6,14 +6,14 @@ use ferret_history::{EventKind, Nanos, NodeDown};
 use ferret_scenario::Action;
 use warren_platform::NodeId;
 
-use super::Timeline;
-use crate::{LiveError, READY_LIMIT, cluster::Cluster, deeds::Deed};
+use super::FaultInjector;
+use crate::{LiveError, READY_TIMEOUT, cluster::Cluster, fault_ops::FaultOp};
 
-impl Timeline {
+impl FaultInjector {
     /// Starts the node, or returns false if it is already running. `NodeUp` is recorded once the node accepts clients.
     pub(super) fn start(&mut self, node: NodeId, cluster: &mut Cluster) -> Result<bool, LiveError> {
-        if let Some(ways) = self.dark.remove(&node) {
-            cluster.wires.join(&ways);
+        if let Some(links) = self.powered_off.remove(&node) {
+            cluster.wires.heal(&links);
         }
         if self.stopping.remove(&node).is_some() && cluster.kill(node)? {
             self.record_down(node, NodeDown::Killed, cluster);
@@ -55,20 +55,20 @@ impl Timeline {
     /// they are cancelled.
     pub(super) fn pace_rolling_restarts(&mut self, now: Nanos, cluster: &Cluster) {
         let elapsed = now.0 - std::mem::replace(&mut self.paced_at, now).0;
-        let stuck = cluster.booting().find(|(_, lasted)| *lasted > READY_LIMIT).map(|(node, _)| node);
+        let stuck = cluster.booting().find(|(_, lasted)| *lasted > READY_TIMEOUT).map(|(node, _)| node);
         let failed = stuck.or(self.failed_boots.first().copied());
         let mut is_delayed = false;
         let mut is_first = true;
         for active in self.active.iter_mut().filter(|active| matches!(active.action, Action::RollingRestart { .. })) {
             let waits = match (active.due.first(), failed) {
                 (None, _) => false,
-                (Some((at, Deed::Start(node))), _) => {
+                (Some((at, FaultOp::Start(node))), _) => {
                     *at <= now && self.stopping.get(node).is_some_and(|until| now < *until)
                 }
                 (Some(_), Some(node)) => {
                     active.due.clear();
-                    if !active.done.is_empty() {
-                        active.done.push(format!("restarted no more nodes, because {node} did not come back"));
+                    if !active.effects.is_empty() {
+                        active.effects.push(format!("restarted no more nodes, because {node} did not come back"));
                     }
                     false
                 }

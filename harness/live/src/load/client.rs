@@ -10,20 +10,20 @@ use ferret_workload::{
 };
 use warren::platform::real::RealPlatform;
 
-use super::tally::Tally;
+use super::stats::LoadStats;
 use crate::sleep;
 
 /// The minimum body size. Each body starts with the message's scheduled send time.
 pub const BODY_BYTES_MIN: usize = 8;
 
 /// The timestamp of backlog messages, whose latency is not measured.
-const NO_TIME: u64 = u64::MAX;
+const NO_TIMESTAMP: u64 = u64::MAX;
 
 pub(super) type Client = Pin<Box<dyn Future<Output = Result<(), String>>>>;
 
 /// The workload of one publisher.
 #[derive(Clone, Copy)]
-pub(super) struct Work {
+pub(super) struct PublisherLoad {
     /// The number of messages to publish and await confirms for. With `None`, the publisher runs until the load ends.
     pub(super) messages: Option<u64>,
     /// The time between publishes. With `None`, only the in-flight limit restricts the rate.
@@ -34,7 +34,7 @@ pub(super) struct Work {
 }
 
 /// Runs all clients concurrently, and returns at the first error.
-pub(super) async fn all(clients: Vec<Client>) -> Result<(), String> {
+pub(super) async fn run_all(clients: Vec<Client>) -> Result<(), String> {
     let mut running: tokio::task::JoinSet<Result<(), String>> = tokio::task::JoinSet::new();
     for client in clients {
         running.spawn_local(client);
@@ -50,14 +50,14 @@ pub(super) async fn publish(
     platform: RealPlatform,
     url: String,
     setup: LinkSetup,
-    tally: Rc<Tally>,
-    work: Work,
+    tally: Rc<LoadStats>,
+    work: PublisherLoad,
 ) -> Result<(), String> {
     let mut link = NativeLink::open(&platform, &url, &setup).await?;
     let route = Route { exchange: String::new(), key: setup.queue, mandatory: false };
     let mut body = vec![b'.'; work.body.max(BODY_BYTES_MIN)];
     // The scheduled send time of each unconfirmed publish. The first entry has the delivery tag `settled + 1`.
-    let mut open: VecDeque<Option<Duration>> = VecDeque::new();
+    let mut unconfirmed: VecDeque<Option<Duration>> = VecDeque::new();
     let (mut settled, mut waiting, mut sent) = (0, 0, 0_u64);
     let mut blocked: Option<Duration> = None;
     let mut blocked_for = Duration::ZERO;
@@ -74,10 +74,10 @@ pub(super) async fn publish(
         let due = |sent: u64| work.interval.map(|interval| interval.mul_f64(sent as f64));
         while may_send(waiting, sent) && due(sent).is_none_or(|due| due <= now) {
             let due = due(sent).unwrap_or(now);
-            let stamp = if work.until.is_some() { due.as_nanos() as u64 } else { NO_TIME };
+            let stamp = if work.until.is_some() { due.as_nanos() as u64 } else { NO_TIMESTAMP };
             body[..BODY_BYTES_MIN].copy_from_slice(&stamp.to_le_bytes());
             link.publish(&route, persistent(), &body);
-            open.push_back(Some(due));
+            unconfirmed.push_back(Some(due));
             (waiting, sent) = (waiting + 1, sent + 1);
         }
         let next = due(sent).filter(|_| may_send(waiting, sent)).or(work.until).unwrap_or(Duration::MAX);
@@ -88,16 +88,16 @@ pub(super) async fn publish(
         };
         match event {
             LinkEvent::Outcome { tag, outcome } => {
-                let place = tag.checked_sub(settled + 1).and_then(|place| open.get_mut(place as usize));
-                if let Some(due) = place.and_then(Option::take) {
+                let slot = tag.checked_sub(settled + 1).and_then(|slot| unconfirmed.get_mut(slot as usize));
+                if let Some(due) = slot.and_then(Option::take) {
                     waiting -= 1;
                     match outcome {
                         PublishOutcome::Confirmed => tally.confirmed(tally.elapsed(), due),
                         _ => tally.refused(),
                     }
                 }
-                while open.front() == Some(&None) {
-                    open.pop_front();
+                while unconfirmed.front() == Some(&None) {
+                    unconfirmed.pop_front();
                     settled += 1;
                 }
             }
@@ -105,12 +105,12 @@ pub(super) async fn publish(
             LinkEvent::Unblocked => {
                 blocked_for += blocked.take().map_or(Duration::ZERO, |since| tally.elapsed() - since);
             }
-            LinkEvent::Closed(why) | LinkEvent::ChannelClosed(why) => return Err(why),
+            LinkEvent::Closed(reason) | LinkEvent::ChannelClosed(reason) => return Err(reason),
             _ => {}
         }
     }
     let now = tally.elapsed();
-    open.into_iter().flatten().for_each(|due| tally.owed(now, due));
+    unconfirmed.into_iter().flatten().for_each(|due| tally.unconfirmed_at_end(now, due));
     tally.blocked_for(blocked_for + blocked.map_or(Duration::ZERO, |since| now - since));
     Ok(())
 }
@@ -120,7 +120,7 @@ pub(super) async fn consume(
     platform: RealPlatform,
     url: String,
     setup: LinkSetup,
-    tally: Rc<Tally>,
+    tally: Rc<LoadStats>,
     until: Duration,
 ) -> Result<(), String> {
     let mut link = NativeLink::open(&platform, &url, &setup).await?;
@@ -137,9 +137,10 @@ pub(super) async fn consume(
             LinkEvent::Delivered(message) => {
                 link.settle(message.tag, Settle::Ack { multiple: false });
                 let stamp = message.body.first_chunk::<BODY_BYTES_MIN>().map(|stamp| u64::from_le_bytes(*stamp));
-                tally.delivered(tally.elapsed(), stamp.filter(|stamp| *stamp != NO_TIME).map(Duration::from_nanos));
+                tally
+                    .delivered(tally.elapsed(), stamp.filter(|stamp| *stamp != NO_TIMESTAMP).map(Duration::from_nanos));
             }
-            LinkEvent::Closed(why) | LinkEvent::ChannelClosed(why) => return Err(why),
+            LinkEvent::Closed(reason) | LinkEvent::ChannelClosed(reason) => return Err(reason),
             _ => {}
         }
         if tally.elapsed() >= until {

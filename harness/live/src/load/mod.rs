@@ -8,7 +8,7 @@
 //! second.
 
 mod client;
-mod tally;
+mod stats;
 
 use std::{
     path::Path,
@@ -19,7 +19,7 @@ use std::{
 
 use amq_protocol::types::FieldTable;
 pub use client::BODY_BYTES_MIN;
-use ferret_reports::{LoadTurn, LoadedBroker};
+use ferret_reports::{LoadRound, LoadedBroker};
 use ferret_scenario::QueueKind;
 use ferret_workload::{
     link::{LinkEvent, LinkSetup},
@@ -30,8 +30,8 @@ use warren::platform::real::RealPlatform;
 use warren_platform::NodeId;
 
 use self::{
-    client::{Client, Work, consume, publish},
-    tally::Tally,
+    client::{Client, PublisherLoad, consume, publish},
+    stats::LoadStats,
 };
 use crate::{Broker, Cluster};
 
@@ -61,7 +61,7 @@ const WARM_UP: Duration = Duration::from_secs(1);
 const STOP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The prefix of the benchmark's queue names.
-const QUEUE: &str = "ferret-load";
+const QUEUE_PREFIX: &str = "ferret-load";
 
 /// A broker to benchmark.
 pub struct Subject {
@@ -80,7 +80,7 @@ pub fn measure(
     load: &Load,
     (nodes, rounds): (u32, u32),
     (folder, stop): (&Path, &AtomicBool),
-    done: impl FnMut(&Subject, u32, &LoadTurn),
+    done: impl FnMut(&Subject, u32, &LoadRound),
 ) -> Result<Vec<LoadedBroker>, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the clients: {error}"))?;
@@ -91,7 +91,7 @@ pub fn measure(
             }
         };
         tokio::select! {
-            measured = in_turns(subjects, load, (nodes, rounds), folder, done) => measured,
+            measured = run_rounds(subjects, load, (nodes, rounds), folder, done) => measured,
             () = stopped => Err("stopped before the end".to_owned()),
         }
     });
@@ -99,27 +99,27 @@ pub fn measure(
     measured
 }
 
-async fn in_turns(
+async fn run_rounds(
     subjects: &[Subject],
     load: &Load,
     (nodes, rounds): (u32, u32),
     folder: &Path,
-    mut done: impl FnMut(&Subject, u32, &LoadTurn),
+    mut done: impl FnMut(&Subject, u32, &LoadRound),
 ) -> Result<Vec<LoadedBroker>, String> {
     let platform = RealPlatform::new(NodeId(0), &folder.join("clients"));
     let platform = platform.map_err(|error| format!("{}: {error}", folder.display()))?;
     let mut brokers: Vec<(LoadedBroker, Option<Cluster>, Vec<String>)> = Vec::new();
     for (number, Subject { name, broker }) in subjects.iter().enumerate() {
         let folder = folder.join(format!("{}", number + 1));
-        let (cluster, doors) = crate::start(broker, nodes, &folder).await.map_err(|error| error.to_string())?;
-        let urls: Vec<String> = doors.iter().map(|door| door.url(&door.address)).collect();
+        let (cluster, endpoints) = crate::start(broker, nodes, &folder).await.map_err(|error| error.to_string())?;
+        let urls: Vec<String> = endpoints.iter().map(|endpoint| endpoint.url(&endpoint.address)).collect();
         let link = NativeLink::open(&platform, &urls[0], &setup(load, String::new())).await;
         let product = link.map_err(|error| format!("{name}: {error}"))?.product().to_owned();
         brokers.push((LoadedBroker { name: name.clone(), product, turns: Vec::new() }, cluster, urls));
     }
     for round in 1..=rounds {
         for (subject, (broker, cluster, urls)) in subjects.iter().zip(&mut brokers) {
-            let turn = turn(&platform, urls, load, cluster.as_ref()).await;
+            let turn = run_turn(&platform, urls, load, cluster.as_ref()).await;
             let turn = turn.map_err(|error| format!("{}: {error}", subject.name))?;
             done(subject, round, &turn);
             broker.turns.push(turn);
@@ -129,45 +129,46 @@ async fn in_turns(
 }
 
 /// Measures one broker once, on fresh queues that are deleted afterwards.
-async fn turn(
+async fn run_turn(
     platform: &RealPlatform,
     urls: &[String],
     load: &Load,
     cluster: Option<&Cluster>,
-) -> Result<LoadTurn, String> {
-    let queues: Vec<String> = (1..=load.queues).map(|number| format!("{QUEUE}-{number}")).collect();
-    let mut desk = NativeLink::open(platform, &urls[0], &setup(load, String::new())).await?;
+) -> Result<LoadRound, String> {
+    let queues: Vec<String> = (1..=load.queues).map(|number| format!("{QUEUE_PREFIX}-{number}")).collect();
+    let mut admin = NativeLink::open(platform, &urls[0], &setup(load, String::new())).await?;
     for queue in &queues {
         // Delete any queue left by an earlier run.
-        ask(&mut desk, Request::DeleteQueue { queue: queue.clone(), if_empty: false, if_unused: false }).await?;
-        ask(&mut desk, Request::DeclareQueue(setup(load, queue.clone()))).await?;
+        send_request(&mut admin, Request::DeleteQueue { queue: queue.clone(), if_empty: false, if_unused: false })
+            .await?;
+        send_request(&mut admin, Request::DeclareQueue(setup(load, queue.clone()))).await?;
     }
-    let measured = serve(platform, urls, load, (&queues, cluster)).await;
+    let measured = run_clients(platform, urls, load, (&queues, cluster)).await;
     for queue in queues {
-        ask(&mut desk, Request::DeleteQueue { queue, if_empty: false, if_unused: false }).await?;
+        send_request(&mut admin, Request::DeleteQueue { queue, if_empty: false, if_unused: false }).await?;
     }
-    desk.close().await;
+    admin.close().await;
     measured
 }
 
 /// Fills the backlog, then runs and measures the publishers and consumers. Clients are assigned to nodes round-robin.
-async fn serve(
+async fn run_clients(
     platform: &RealPlatform,
     urls: &[String],
     load: &Load,
     (queues, cluster): (&[String], Option<&Cluster>),
-) -> Result<LoadTurn, String> {
-    let mut turn = LoadTurn::default();
+) -> Result<LoadRound, String> {
+    let mut turn = LoadRound::default();
     let queue = |number: u32| queues[number as usize % queues.len()].clone();
     let url = |number: u32| urls[number as usize % urls.len()].clone();
-    let publishers = |tally: &Rc<Tally>, work: Work| -> Vec<Client> {
+    let publishers = |tally: &Rc<LoadStats>, work: PublisherLoad| -> Vec<Client> {
         let publisher = |number| -> Client {
             let setup = setup(load, queue(number));
             Box::pin(publish(platform.clone(), url(number), setup, Rc::clone(tally), work))
         };
         (0..load.publishers).map(publisher).collect()
     };
-    let work = Work {
+    let work = PublisherLoad {
         messages: None,
         interval: load.rate.map(|rate| Duration::from_secs_f64(f64::from(load.publishers) / rate)),
         in_flight: load.in_flight,
@@ -176,18 +177,22 @@ async fn serve(
     };
     if load.backlog > 0 {
         let share = load.backlog.div_ceil(load.publishers.into());
-        let tally = Rc::new(Tally::new(load.publishers as usize, Duration::ZERO));
-        client::all(publishers(&tally, Work { messages: Some(share), interval: None, until: None, ..work })).await?;
+        let tally = Rc::new(LoadStats::new(load.publishers as usize, Duration::ZERO));
+        client::run_all(publishers(
+            &tally,
+            PublisherLoad { messages: Some(share), interval: None, until: None, ..work },
+        ))
+        .await?;
         turn.backlog = share * u64::from(load.publishers);
         turn.backlog_per_second = Some(turn.backlog as f64 / tally.elapsed().as_secs_f64());
     }
-    let tally = Rc::new(Tally::new((load.publishers + load.consumers) as usize, WARM_UP));
+    let tally = Rc::new(LoadStats::new((load.publishers + load.consumers) as usize, WARM_UP));
     let mut clients = publishers(&tally, work);
     clients.extend((0..load.consumers).map(|number| -> Client {
         let (setup, tally) = (setup(load, queue(number)), Rc::clone(&tally));
         Box::pin(consume(platform.clone(), url(number), setup, tally, WARM_UP + load.duration))
     }));
-    client::all(clients).await?;
+    client::run_all(clients).await?;
     tally.fill(&mut turn, load.duration);
     turn.memory_bytes = cluster.map(Cluster::memory);
     Ok(turn)
@@ -208,12 +213,12 @@ fn setup(load: &Load, queue: String) -> LinkSetup {
     }
 }
 
-async fn ask(link: &mut NativeLink, request: Request) -> Result<(), String> {
+async fn send_request(link: &mut NativeLink, request: Request) -> Result<(), String> {
     link.ask(&request);
     loop {
         match link.next().await {
             LinkEvent::Changed => return Ok(()),
-            LinkEvent::Refused(why) | LinkEvent::Closed(why) => return Err(why),
+            LinkEvent::Refused(reason) | LinkEvent::Closed(reason) => return Err(reason),
             _ => {}
         }
     }

@@ -21,7 +21,7 @@ const PORT_REPLY: u8 = 119;
 /// `NAMES_REQ`: lists the registered nodes.
 const NAMES: u8 = 110;
 /// Describes a normal Erlang node that uses TCP and versions 5 and 6 of the distribution protocol.
-const KIND: [u8; 6] = [77, 0, 0, 6, 0, 5];
+const NODE_DESCRIPTION: [u8; 6] = [77, 0, 0, 6, 0, 5];
 
 /// Starts a port mapper and returns its port. The keys of `ports` are node names without the `@host` part.
 pub async fn open(ports: BTreeMap<String, u16>) -> io::Result<u16> {
@@ -56,19 +56,19 @@ async fn answer(
             // Keep the registration open until the node disconnects.
             stream.read_u8().await.map(drop)
         }
-        Some((&PORT_PLEASE, name)) => stream.write_all(&whereabouts(name, ports)).await,
+        Some((&PORT_PLEASE, name)) => stream.write_all(&port_reply(name, ports)).await,
         // Reply with an empty list, so that a starting node does not find its name already in use.
         Some((&NAMES, _)) => stream.write_all(&u32::from(own_port).to_be_bytes()).await,
         _ => Ok(()),
     }
 }
 
-fn whereabouts(name: &[u8], ports: &BTreeMap<String, u16>) -> Vec<u8> {
+fn port_reply(name: &[u8], ports: &BTreeMap<String, u16>) -> Vec<u8> {
     let port = std::str::from_utf8(name).ok().and_then(|name| ports.get(name));
     let Some(port) = port else { return vec![PORT_REPLY, 1] };
     let mut reply = vec![PORT_REPLY, 0];
     reply.extend(port.to_be_bytes());
-    reply.extend(KIND);
+    reply.extend(NODE_DESCRIPTION);
     reply.extend((name.len() as u16).to_be_bytes());
     reply.extend(name);
     // The length of the `Extra` field, which is empty.
@@ -81,10 +81,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_found_by_its_name_and_nobody_else() {
+    fn only_known_names_resolve_to_a_port() {
         let ports = BTreeMap::from([("n2".to_owned(), 0x1234)]);
-        let found = whereabouts(b"n2", &ports);
+        let found = port_reply(b"n2", &ports);
         assert_eq!(found, [119, 0, 0x12, 0x34, 77, 0, 0, 6, 0, 5, 0, 2, b'n', b'2', 0, 0]);
-        assert_eq!(whereabouts(b"n1", &ports), [119, 1]);
+        assert_eq!(port_reply(b"n1", &ports), [119, 1]);
     }
 }

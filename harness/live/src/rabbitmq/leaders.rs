@@ -19,7 +19,7 @@ use warren::storage::Members;
 use warren_platform::{GroupMembers, NodeId, Term};
 
 use crate::{
-    ASK, View,
+    LEADER_POLL_INTERVAL, View,
     http_api::HttpApi,
     queue_names::QueueNames,
     real::{sleep, spawn},
@@ -41,7 +41,7 @@ pub(super) fn watch(view: &View, vhost: &str, apis: Vec<HttpApi>, logs: Vec<(Nod
             while is_reliable {
                 let rows = api.get(QUEUES, API_TIMEOUT).await.ok().and_then(|rows| serde_json::from_value(rows).ok());
                 is_reliable = rows.is_some_and(|rows| tracker.borrow_mut().read_rows(rows));
-                sleep(ASK).await;
+                sleep(LEADER_POLL_INTERVAL).await;
             }
         }
     });
@@ -55,7 +55,7 @@ async fn follow_log(tracker: Rc<RefCell<Tracker>>, node: NodeId, log: PathBuf) {
             tracker.borrow_mut().read_log_line(node, &String::from_utf8_lossy(&line));
             line.clear();
         } else {
-            sleep(ASK).await;
+            sleep(LEADER_POLL_INTERVAL).await;
         }
     }
 }
@@ -124,7 +124,7 @@ impl Tracker {
         if self.names.selects(vhost, queue) {
             let members = Members { voters, learners: Vec::new() };
             let group = GroupMembers { queue: Some(queue.to_owned()), leader, term: Term(0), members };
-            self.view.borrow_mut().told(&[group]);
+            self.view.borrow_mut().update_from_status(&[group]);
         }
     }
 }

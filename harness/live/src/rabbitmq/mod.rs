@@ -25,7 +25,7 @@ use warren_platform::NodeId;
 pub use self::{features::unsupported, installation::installed};
 pub(super) use self::{installation::search_path, policies::default_limit_note};
 use super::{
-    LiveError, READY_LIMIT, StartOptions,
+    LiveError, READY_TIMEOUT, StartOptions,
     cluster::{Cluster, Launch, free_ports},
     http_api::{ApiError, HttpApi},
     management::Management,
@@ -58,19 +58,19 @@ pub(super) async fn start(
     let ports: BTreeMap<NodeId, Ports> =
         nodes.iter().map(|node| (*node, Ports { clients: port(), nodes: port(), api: port() })).collect();
     let mut cluster = Cluster::new(&folder, wires.clone());
-    let secret = secret().map_err(LiveError::io("generate an Erlang cookie"))?;
+    let secret = random_cookie().map_err(LiveError::io("generate an Erlang cookie"))?;
     for (&node, own) in &ports {
-        let mut known = BTreeMap::new();
+        let mut peer_ports = BTreeMap::new();
         for (&peer, Ports { nodes: address, .. }) in &ports {
-            let reached = match peer == node {
+            let peer_address = match peer == node {
                 true => address.clone(),
-                false => wires.lay(node, peer, address.clone()).map_err(LiveError::io("open a port"))?,
+                false => wires.open_link(node, peer, address.clone()).map_err(LiveError::io("open a port"))?,
             };
-            known.insert(peer.to_string(), number(&reached));
+            peer_ports.insert(peer.to_string(), port_of(&peer_address));
         }
-        let mapper = epmd::open(known).await.map_err(LiveError::io("open a port"))?;
+        let mapper = epmd::open(peer_ports).await.map_err(LiveError::io("open a port"))?;
         let data = folder.join(node.to_string());
-        let settings = settings(&wanted(scenario), nodes[0], own, &cluster.log(node));
+        let settings = settings(&scenario_settings(scenario), nodes[0], own, &cluster.log(node));
         write_settings(&data, &settings, &secret).map_err(LiveError::io(format!("write to {}", data.display())))?;
         let launch = Launch {
             program: server.to_owned(),
@@ -87,11 +87,11 @@ pub(super) async fn start(
         for node in nodes {
             cluster.start_node(*node)?;
         }
-        cluster.ready(nodes, READY_LIMIT).await?;
+        cluster.ready(nodes, READY_TIMEOUT).await?;
     }
     let apis: Vec<HttpApi> = cluster.node_apis.values().cloned().collect();
     let refused = |error: ApiError| LiveError::Refused { why: error.to_string(), logs: folder.display().to_string() };
-    let overview = apis[0].get(OVERVIEW, READY_LIMIT).await.map_err(refused)?;
+    let overview = apis[0].get(OVERVIEW, READY_TIMEOUT).await.map_err(refused)?;
     let version = overview["rabbitmq_version"].as_str().unwrap_or("of unknown version");
     // A custom start script hides the version until now.
     if let Some(why) = features::removed_feature(scenario, version) {
@@ -99,26 +99,26 @@ pub(super) async fn start(
     }
     for (name, policy) in policies::for_scenario(scenario, !has_app && features::is_at_least_4(version)) {
         let path = format!("/api/policies/%2F/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
-        apis[0].call(Method::PUT, &path, policy.to_string(), READY_LIMIT).await.map_err(refused)?;
+        apis[0].call(Method::PUT, &path, policy.to_string(), READY_TIMEOUT).await.map_err(refused)?;
     }
     cluster.management = Management::Http(apis.clone());
     leaders::watch(view, vhost, apis, nodes.iter().map(|node| (*node, cluster.log(*node))).collect());
     Ok((cluster, format!("RabbitMQ {version}")))
 }
 
-fn number(address: &str) -> u16 {
+fn port_of(address: &str) -> u16 {
     address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).expect("an address has a port")
 }
 
 /// Generates a random Erlang cookie, with which the nodes of this run authenticate each other.
-fn secret() -> io::Result<String> {
+fn random_cookie() -> io::Result<String> {
     let mut bytes = [0; 16];
     fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
     Ok(bytes.iter().map(|byte| format!("{byte:02X}")).collect())
 }
 
 /// Returns the scenario's `rabbitmq.conf` lines. Adds a non-default consumer timeout unless those lines set one.
-fn wanted(scenario: &Scenario) -> String {
+fn scenario_settings(scenario: &Scenario) -> String {
     let (own, timeout) = (scenario.rabbitmq_conf.trim_end(), scenario.cluster.consumer_timeout);
     // RabbitMQ does not accept 0 for `consumer_timeout`.
     let millis = if timeout.is_zero() { NO_TIMEOUT_MS } else { timeout.as_millis() };
@@ -129,16 +129,16 @@ fn wanted(scenario: &Scenario) -> String {
 }
 
 /// Returns a node's `rabbitmq.conf`: the user's lines, followed by the settings that Ferret requires.
-fn settings(wanted: &str, first: NodeId, ports: &Ports, log: &Path) -> String {
-    let mut lines: Vec<String> = vec![wanted.trim_end().to_owned()];
-    if !wanted.contains("cluster_partition_handling") {
+fn settings(user_settings: &str, first: NodeId, ports: &Ports, log: &Path) -> String {
+    let mut lines: Vec<String> = vec![user_settings.trim_end().to_owned()];
+    if !user_settings.contains("cluster_partition_handling") {
         // RabbitMQ's manual recommends this mode for three nodes.
         lines.push("cluster_partition_handling = pause_minority".to_owned());
     }
     lines.extend([
         format!("listeners.tcp.1 = {}", ports.clients),
         "management.tcp.ip = 127.0.0.1".to_owned(),
-        format!("management.tcp.port = {}", number(&ports.api)),
+        format!("management.tcp.port = {}", port_of(&ports.api)),
         "log.console = false".to_owned(),
         format!("log.file = {}", log.display()),
         "cluster_formation.peer_discovery_backend = classic_config".to_owned(),
@@ -172,7 +172,7 @@ fn variables(node: NodeId, ports: &Ports, mapper: u16, data: &Path) -> Vec<(&'st
         // Makes the start script `exec` the Erlang VM, which then exits when its standard input closes.
         ("RABBITMQ_ALLOW_INPUT", "1".to_owned()),
         ("RABBITMQ_NODENAME", name(node)),
-        ("RABBITMQ_DIST_PORT", number(&ports.nodes).to_string()),
+        ("RABBITMQ_DIST_PORT", port_of(&ports.nodes).to_string()),
         ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}".to_owned()),
         ("RABBITMQ_MNESIA_BASE", data.display().to_string()),
         ("RABBITMQ_LOG_BASE", data.display().to_string()),
@@ -190,10 +190,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_users_settings_stay_and_defaults_give_way() {
+    fn user_settings_override_defaults() {
         let address = |port: u16| format!("127.0.0.1:{port}");
         let ports = Ports { clients: address(1), nodes: address(2), api: address(3) };
-        let written = |wanted: &str| settings(wanted, NodeId(1), &ports, Path::new("/x/n1.log"));
+        let written = |user_settings: &str| settings(user_settings, NodeId(1), &ports, Path::new("/x/n1.log"));
         assert!(written("").contains("cluster_partition_handling = pause_minority"));
         let autoheal = written("cluster_partition_handling = autoheal\n");
         assert!(autoheal.starts_with("cluster_partition_handling = autoheal\nlisteners.tcp.1 = 127.0.0.1:1\n"));

@@ -4,7 +4,7 @@ use std::{cell::Cell, rc::Rc, sync::atomic::AtomicBool, time::Duration};
 
 use ferret_history::{nanos, recorder::Recorder};
 use ferret_scenario::Scenario;
-use ferret_workload::{Floor, Phase, drain};
+use ferret_workload::{Phase, WorkloadState, drain};
 
 use super::{Backend, Faults, PhaseResult, Workload};
 
@@ -14,14 +14,14 @@ const IDLE_TIME: Duration = Duration::from_secs(1);
 /// Moves the built-in clients through the phases. The backend runs their tasks.
 pub struct BuiltinClients<'a> {
     pub scenario: &'a Scenario,
-    pub state: Rc<Floor>,
+    pub state: Rc<WorkloadState>,
     pub stop: &'a AtomicBool,
 }
 
 impl BuiltinClients<'_> {
     /// Returns the state that the clients of a new run share.
-    pub fn initial_state(scenario: &Scenario, recorder: &Rc<Recorder>) -> Rc<Floor> {
-        Rc::new(Floor {
+    pub fn initial_state(scenario: &Scenario, recorder: &Rc<Recorder>) -> Rc<WorkloadState> {
+        Rc::new(WorkloadState {
             recorder: Rc::clone(recorder),
             phase: Cell::new(Phase::Load),
             busy: Cell::new(0),
@@ -70,7 +70,7 @@ impl<B: Backend> Workload<B> for BuiltinClients<'_> {
     async fn drain(&mut self, backend: &mut B) -> PhaseResult<B::Error> {
         self.state.phase.set(Phase::Drain);
         let is_drained = |_: &B| self.state.recorder.milestones().drained;
-        backend.wait(self.stop, drain::longest(self.scenario), Faults::Off, is_drained).await?;
+        backend.wait(self.stop, drain::max_duration(self.scenario), Faults::Off, is_drained).await?;
         backend.wait_for_replicas(self.stop).await?;
         self.state.phase.set(Phase::Done);
         Ok(())

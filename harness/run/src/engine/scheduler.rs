@@ -6,13 +6,13 @@ use std::{cell::RefCell, collections::BTreeSet, rc::Rc, time::Duration};
 
 use ferret_history::{ClusterView, EventKind, History, Nanos, nanos, recorder::Recorder};
 use ferret_reports::FaultRecord;
-use ferret_scenario::{Action, DrawnStep, DrawnTarget, Happening, Scenario, Step, Target, Trigger, resolve};
+use ferret_scenario::{Action, DrawnStep, DrawnTarget, Scenario, Step, Target, Trigger, TriggerEvent, resolve};
 use warren_platform::NodeId;
 
 use crate::faults::{
+    description::{self, ResolvedTargets},
+    triggers::{self, TriggerTracker},
     victims,
-    watch::{self, Watch},
-    wording::{self, Named},
 };
 
 /// The longest time for which a step waits for the queue of its target to have a leader.
@@ -32,7 +32,7 @@ pub struct Scheduler {
     pending: Vec<(u32, DrawnStep)>,
     /// Steps whose trigger has not fired.
     awaiting: Vec<(u32, DrawnStep)>,
-    triggers: Watch,
+    triggers: TriggerTracker,
     records: Vec<FaultRecord>,
 }
 
@@ -62,7 +62,7 @@ pub struct DueStep {
 /// A fault for the backend to inject.
 pub struct BegunStep {
     pub fault: u32,
-    pub action: Action<Named>,
+    pub action: Action<ResolvedTargets>,
     pub began: Nanos,
     pub lasts: Option<Duration>,
     /// When the backend must undo the fault. `None`: at the heal.
@@ -88,7 +88,7 @@ impl Scheduler {
             origin: None,
             pending,
             awaiting,
-            triggers: Watch::default(),
+            triggers: TriggerTracker::default(),
             records,
         };
         for step in steps {
@@ -114,15 +114,15 @@ impl Scheduler {
             return;
         }
         let Some(elapsed) = self.elapsed() else { return };
-        self.recorder.with(|history| self.triggers.look(history));
+        self.recorder.with(|history| self.triggers.update(history));
         if self.leaders == Leaders::Polled {
             for queue in 0..self.scenario.queues.len() {
                 if let Some(leader) = self.leader(queue) {
-                    self.triggers.leads(queue, leader);
+                    self.triggers.set_leader(queue, leader);
                 }
             }
         }
-        self.triggers.arm(&self.scenario, elapsed, &mut self.awaiting, &mut self.pending);
+        self.triggers.schedule_triggered(&self.scenario, elapsed, &mut self.awaiting, &mut self.pending);
     }
 
     /// Takes the earliest step that can begin now.
@@ -150,7 +150,7 @@ impl Scheduler {
     /// Resolves the step's targets to nodes, and records that it began and which nodes and clients it may harm.
     pub fn begin_step(&mut self, DueStep { fault, step }: DueStep, roster: &Roster) -> BegunStep {
         let (began, written) = (self.recorder.now(), &self.scenario.steps[step.step]);
-        let waited = wording::length(self.elapsed().unwrap_or_default().saturating_sub(step.at));
+        let waited = description::format_duration(self.elapsed().unwrap_or_default().saturating_sub(step.at));
         let mut targets = Vec::new();
         let _ = written.action.map(|target| targets.push(target.clone()));
         let mut targets = targets.iter();
@@ -158,16 +158,16 @@ impl Scheduler {
         let action = step.action.map(|drawn| {
             let target = targets.next().expect("a drawn step has the targets of its written step");
             let resolved = self.resolve(target, &redirect_any(written, target, drawn, roster), roster);
-            unmatched.extend(resolved.nobody.iter().cloned());
+            unmatched.extend(resolved.unresolved.iter().cloned());
             resolved
         });
-        let mut description = wording::describe(&action, step.lasts, &self.scenario.queues, &roster.members);
+        let mut description = description::describe(&action, step.lasts, &self.scenario.queues, &roster.members);
         if let Some(trigger) = &written.trigger {
-            description += &format!(", {}", watch::once(trigger, |queue| self.queue_name(queue)));
+            description += &format!(", {}", triggers::describe_fired(trigger, |queue| self.queue_name(queue)));
         }
         let record = &mut self.records[fault as usize];
         record.description = description;
-        record.nodes = wording::touched(&action).iter().map(ToString::to_string).collect();
+        record.nodes = description::target_nodes(&action).iter().map(ToString::to_string).collect();
         record.began_ns = Some(began.0);
         self.recorder.record(EventKind::FaultBegan { fault });
         for victim in self.recorder.with(|history| victims(&action, &roster.members, history)) {
@@ -221,9 +221,9 @@ impl Scheduler {
 
     /// Takes the events so far from the recorder, after the triggers have seen them. Call it between two ticks.
     pub(crate) fn release_history(&mut self) -> History {
-        self.recorder.with(|history| self.triggers.look(history));
-        let batch = self.recorder.release();
-        self.triggers.released(batch.events.len());
+        self.recorder.with(|history| self.triggers.update(history));
+        let batch = self.recorder.take_finalized();
+        self.triggers.on_events_released(batch.events.len());
         batch
     }
 
@@ -245,7 +245,7 @@ impl Scheduler {
         for (fault, step) in &self.awaiting {
             let trigger = self.scenario.steps[step.step].trigger.as_ref().expect("an awaiting step has a trigger");
             records[*fault as usize].effect =
-                watch::never_came(trigger, &self.triggers, |queue| self.queue_name(queue));
+                triggers::describe_unfired(trigger, &self.triggers, |queue| self.queue_name(queue));
         }
         records
     }
@@ -288,7 +288,7 @@ impl Scheduler {
         queues.into_iter().find(|queue| self.leader(*queue).is_none())
     }
 
-    fn resolve(&self, written: &[Target], drawn: &[DrawnTarget], roster: &Roster) -> Named {
+    fn resolve(&self, written: &[Target], drawn: &[DrawnTarget], roster: &Roster) -> ResolvedTargets {
         let replicas = |queue: usize| {
             let known = self.view.borrow().members(&self.scenario.queues[queue].name);
             known.unwrap_or_else(|| [roster.members.clone(), Vec::new()])
@@ -296,7 +296,7 @@ impl Scheduler {
         let leader = |queue| self.leader(queue);
         let followers = |target: &DrawnTarget| resolve(&[*target], leader, replicas);
         let size = self.scenario.cluster.node_ids().count();
-        wording::name(written, drawn, size, |queue| self.queue_name(queue), leader, followers)
+        description::resolve_targets(written, drawn, size, |queue| self.queue_name(queue), leader, followers)
     }
 
     fn leader(&self, queue: usize) -> Option<NodeId> {
@@ -314,7 +314,7 @@ impl Scheduler {
 /// unsuitable too, unless the fault also applies to stopped nodes.
 fn redirect_any(step: &Step, written: &[Target], drawn: &[DrawnTarget], roster: &Roster) -> Vec<DrawnTarget> {
     let must_run =
-        matches!(step.trigger, Some(Trigger::Happened(Happening::Down(_)))) && !step.action.is_for_the_down();
+        matches!(step.trigger, Some(Trigger::Happened(TriggerEvent::Down(_)))) && !step.action.applies_to_down_nodes();
     let suitable = if must_run { &roster.running } else { &roster.members };
     match (written, drawn) {
         ([Target::Any], [DrawnTarget::Node(node)]) if !suitable.contains(node) => {

@@ -3,60 +3,64 @@
 use std::collections::BTreeSet;
 
 use ferret_history::{EventKind, NodeDown};
-use ferret_scenario::{Action, ClientTrouble, DiskError, Partition, Reset, StallWhat, Trouble};
+use ferret_scenario::{Action, ClientFault, DiskError, MachineFault, Partition, Reset, StallScope};
 use ferret_sim::{ClockRate, MachineId};
 use warren_platform::NodeId;
 
 use super::{
-    holds::{Grip, Thing, WeatherKind},
+    description,
+    description::ResolvedTargets,
+    impairments::{FaultResource, Impairment, LinkProperty},
     nemesis::Nemesis,
-    wording,
-    wording::Named,
 };
 
 impl Nemesis {
     /// Applies `action` and returns the resources that stay impaired until the fault ends.
-    pub(super) fn apply(&mut self, fault: u32, action: &Action<Named>) -> Vec<Thing> {
+    pub(super) fn apply(&mut self, fault: u32, action: &Action<ResolvedTargets>) -> Vec<FaultResource> {
         match action {
             Action::Partition(Partition::Isolate(inside)) => {
                 let outside = self.nodes.keys().copied().filter(|node| !inside.nodes.contains(node)).collect();
                 let links = self.links_between(&[inside.nodes.clone(), outside]);
-                self.hold(fault, links, &Grip::Cut)
+                self.impair(fault, links, &Impairment::Cut)
             }
             Action::Partition(Partition::Halves(halves)) => {
                 let parts: Vec<Vec<NodeId>> = halves.iter().map(|half| half.nodes.clone()).collect();
                 let links = self.links_between(&parts);
-                self.hold(fault, links, &Grip::Cut)
+                self.impair(fault, links, &Impairment::Cut)
             }
             Action::OneWay { from, to } => {
                 let links = self.links(&from.nodes, &to.nodes);
-                self.hold(fault, links, &Grip::Cut)
+                self.impair(fault, links, &Impairment::Cut)
             }
             Action::Partition(Partition::Bridge(bridge)) => {
-                let links = self.links_between(&wording::halves(bridge, &self.present()));
-                self.hold(fault, links, &Grip::Cut)
+                let links = self.links_between(&description::halves(bridge, &self.cluster_nodes()));
+                self.impair(fault, links, &Impairment::Cut)
             }
             Action::Partition(Partition::Ring) => {
-                let links = self.links_across_the_ring();
-                self.hold(fault, links, &Grip::Cut)
+                let links = self.ring_partition_links();
+                self.impair(fault, links, &Impairment::Cut)
             }
             Action::Kill { node } => self.take_down(fault, &node.nodes, NodeDown::Killed),
             Action::PowerLoss { node } => self.take_down(fault, &node.nodes, NodeDown::PowerLost),
-            Action::DiskStall { node, what: StallWhat::Sync } => self.hold_disks(fault, node, &Grip::StallSync),
-            Action::DiskStall { node, what: StallWhat::All } => self.hold_disks(fault, node, &Grip::StallAll),
-            Action::DiskSlow { node, sync } => self.hold_disks(fault, node, &Grip::SlowSync(sync.min..sync.max)),
+            Action::DiskStall { node, what: StallScope::Sync } => {
+                self.impair_disks(fault, node, &Impairment::StallSync)
+            }
+            Action::DiskStall { node, what: StallScope::All } => self.impair_disks(fault, node, &Impairment::StallAll),
+            Action::DiskSlow { node, sync } => {
+                self.impair_disks(fault, node, &Impairment::SlowSync(sync.min..sync.max))
+            }
             Action::Reset(reset) => {
                 self.reset(fault, reset);
                 Vec::new()
             }
             Action::Pause { node } => self.pause(fault, &node.nodes),
             Action::Heal => {
-                let (under_way, down) = (self.active.len(), self.down());
+                let (active_before, down) = (self.active.len(), self.down_count());
                 self.heal();
-                let (still, left_down) = (self.active.len(), self.down());
-                let effect = self.holds.effect(fault);
-                effect.faults_ended = (under_way - still) as u64;
-                effect.nodes_started = down.saturating_sub(left_down);
+                let (active_after, down_after) = (self.active.len(), self.down_count());
+                let effect = self.impairments.effect(fault);
+                effect.faults_ended = (active_before - active_after) as u64;
+                effect.nodes_started = down.saturating_sub(down_after);
                 Vec::new()
             }
             Action::Restart { node } => {
@@ -64,35 +68,35 @@ impl Nemesis {
                 Vec::new()
             }
             Action::Weather { from, to, weather } => {
-                let what = WeatherKind::of(weather);
-                let of_link = |thing| match thing {
-                    Thing::Link { from, to } => Thing::Weather { from, to, what },
+                let what = LinkProperty::of(weather);
+                let of_link = |resource| match resource {
+                    FaultResource::Link { from, to } => FaultResource::LinkQuality { from, to, property: what },
                     other => other,
                 };
                 let links = self.links(&from.nodes, &to.nodes).into_iter().map(of_link).collect();
-                self.hold(fault, links, &Grip::Weather(weather.clone()))
+                self.impair(fault, links, &Impairment::LinkQuality(weather.clone()))
             }
             Action::BlackHole { node } => {
                 let links = self.links_of(&node.nodes);
-                self.hold(fault, links, &Grip::Cut)
+                self.impair(fault, links, &Impairment::Cut)
             }
             // These actions are recurring: `run_recurring` performs them, starting at once.
             Action::Flap { .. } | Action::RollingRestart { .. } => Vec::new(),
-            Action::Client { trouble: ClientTrouble::Churn { .. }, .. } => Vec::new(),
+            Action::Client { trouble: ClientFault::Churn { .. }, .. } => Vec::new(),
             Action::Wipe { node } => self.wipe(fault, &node.nodes),
-            Action::Trouble { node, trouble } => self.trouble(fault, &node.nodes, trouble),
-            Action::Client { client, trouble: ClientTrouble::Crash } => self.crash(fault, client),
-            Action::Client { client, trouble: ClientTrouble::Slow { poll } } => {
-                let processors = self.machines_of(client).map(Thing::Processor).collect();
-                self.hold(fault, processors, &Grip::SlowCpu(*poll))
+            Action::Trouble { node, trouble } => self.apply_node_fault(fault, &node.nodes, trouble),
+            Action::Client { client, trouble: ClientFault::Crash } => self.crash_clients(fault, client),
+            Action::Client { client, trouble: ClientFault::Slow { poll } } => {
+                let processors = self.machines_of(client).map(FaultResource::Processor).collect();
+                self.impair(fault, processors, &Impairment::SlowCpu(*poll))
             }
-            Action::Client { client, trouble: ClientTrouble::ChannelClose { how, every } } => {
-                let channels = self.machines_of(client).map(Thing::Channel).collect();
-                self.hold(fault, channels, &Grip::EndChannels(*how, *every))
+            Action::Client { client, trouble: ClientFault::ChannelClose { how, every } } => {
+                let channels = self.machines_of(client).map(FaultResource::Channel).collect();
+                self.impair(fault, channels, &Impairment::CloseChannels(*how, *every))
             }
-            Action::Client { client, trouble: ClientTrouble::IgnoreFlow } => {
-                let flows = self.machines_of(client).map(Thing::Flow).collect();
-                self.hold(fault, flows, &Grip::IgnoreFlow)
+            Action::Client { client, trouble: ClientFault::IgnoreFlow } => {
+                let flows = self.machines_of(client).map(FaultResource::Flow).collect();
+                self.impair(fault, flows, &Impairment::IgnoreFlow)
             }
             // `start_recurring` sends the admin request, and `run_recurring` polls for the reply.
             Action::Operate { .. } => Vec::new(),
@@ -103,26 +107,31 @@ impl Nemesis {
         self.clients.get(client).into_iter().flatten().copied()
     }
 
-    pub(super) fn hold(&mut self, fault: u32, things: Vec<Thing>, grip: &Grip) -> Vec<Thing> {
-        for thing in &things {
-            self.holds.take(fault, *thing, grip.clone());
+    pub(super) fn impair(
+        &mut self,
+        fault: u32,
+        resources: Vec<FaultResource>,
+        impairment: &Impairment,
+    ) -> Vec<FaultResource> {
+        for resource in &resources {
+            self.impairments.add(fault, *resource, impairment.clone());
         }
-        things
+        resources
     }
 
-    fn hold_disks(&mut self, fault: u32, named: &Named, grip: &Grip) -> Vec<Thing> {
-        let disks = named.nodes.iter().map(|node| Thing::Disk(self.nodes[node])).collect();
-        self.hold(fault, disks, grip)
+    fn impair_disks(&mut self, fault: u32, named: &ResolvedTargets, impairment: &Impairment) -> Vec<FaultResource> {
+        let disks = named.nodes.iter().map(|node| FaultResource::Disk(self.nodes[node])).collect();
+        self.impair(fault, disks, impairment)
     }
 
     /// Returns the links from each node in `from` to each other node in `to`.
-    fn links(&self, from: &[NodeId], to: &[NodeId]) -> Vec<Thing> {
+    fn links(&self, from: &[NodeId], to: &[NodeId]) -> Vec<FaultResource> {
         let pairs = from.iter().flat_map(|from| to.iter().filter(move |to| *to != from).map(move |to| (from, to)));
-        pairs.map(|(from, to)| Thing::Link { from: self.nodes[from], to: self.nodes[to] }).collect()
+        pairs.map(|(from, to)| FaultResource::Link { from: self.nodes[from], to: self.nodes[to] }).collect()
     }
 
     /// Returns all links between nodes of different `parts`, in both directions and without duplicates.
-    pub(super) fn links_between(&self, parts: &[Vec<NodeId>]) -> Vec<Thing> {
+    pub(super) fn links_between(&self, parts: &[Vec<NodeId>]) -> Vec<FaultResource> {
         let mut links = BTreeSet::new();
         for (position, part) in parts.iter().enumerate() {
             for other in &parts[position + 1..] {
@@ -136,8 +145,8 @@ impl Nemesis {
     /// Kills or powers off `nodes`, and returns the nodes that this fault now keeps down.
     ///
     /// A node that the call did not affect is not returned: the fault that took it down restarts it.
-    pub(super) fn take_down(&mut self, fault: u32, nodes: &[NodeId], how: NodeDown) -> Vec<Thing> {
-        let mut things = Vec::new();
+    pub(super) fn take_down(&mut self, fault: u32, nodes: &[NodeId], how: NodeDown) -> Vec<FaultResource> {
+        let mut resources = Vec::new();
         for node in nodes {
             let machine = self.nodes[node];
             let was_running = self.world.is_running(machine);
@@ -147,7 +156,7 @@ impl Nemesis {
                 NodeDown::PowerLost => self.world.power_off(machine),
             }
             let after = self.world.disk(machine).counters();
-            let effect = self.holds.effect(fault);
+            let effect = self.impairments.effect(fault);
             effect.processes_ended += u64::from(was_running);
             effect.bytes_lost += after.bytes_lost - before.bytes_lost;
             if !was_running {
@@ -156,120 +165,126 @@ impl Nemesis {
             // A machine whose process is already dead can still lose power, which drops its page cache.
             if was_running || after.power_losses > before.power_losses {
                 self.recorder.record(EventKind::NodeDown { node: *node, how });
-                self.holds.take(fault, Thing::Node(*node), Grip::Down);
-                things.push(Thing::Node(*node));
+                self.impairments.add(fault, FaultResource::Node(*node), Impairment::Down);
+                resources.push(FaultResource::Node(*node));
             }
             if was_running {
                 self.view.borrow_mut().node_down(*node);
-                self.release_all(Thing::Process(*node, machine));
+                self.release_all(FaultResource::Process(*node, machine));
             }
         }
-        things
+        resources
     }
 
     /// Powers off `nodes` and erases their disks.
-    fn wipe(&mut self, fault: u32, nodes: &[NodeId]) -> Vec<Thing> {
-        let things = self.take_down(fault, nodes, NodeDown::PowerLost);
+    fn wipe(&mut self, fault: u32, nodes: &[NodeId]) -> Vec<FaultResource> {
+        let resources = self.take_down(fault, nodes, NodeDown::PowerLost);
         let mut wiped = 0;
         for node in nodes {
             if self.world.disk(self.nodes[node]).wipe() > 0 {
                 self.recorder.record(EventKind::SyncedDataLost { node: *node });
                 wiped += 1;
             } else {
-                self.holds.effect(fault).notes.push(format!("{node}'s disk was empty already"));
+                self.impairments.effect(fault).notes.push(format!("{node}'s disk was empty already"));
             }
         }
-        let majority = self.present().len() / 2 + 1;
-        let effect = self.holds.effect(fault);
+        let majority = self.cluster_nodes().len() / 2 + 1;
+        let effect = self.impairments.effect(fault);
         effect.disks_wiped += wiped as u64;
         if wiped >= majority {
             effect.notes.push("a majority was wiped: its data may be permanently lost, by design".into());
         } else if wiped > 0 {
-            let note = "a wiped voter cannot vote until it has caught up: one more failure before then makes its groups unavailable";
+            let note = "a wiped voter cannot vote until it has caught up: one more failure before then makes its \
+                        groups unavailable";
             effect.notes.push(note.into());
         }
-        things
+        resources
     }
 
     /// Kills the running processes of a client group. Clients that are already down are skipped, so this fault does not
     /// restart them.
-    fn crash(&mut self, fault: u32, client: &str) -> Vec<Thing> {
+    fn crash_clients(&mut self, fault: u32, client: &str) -> Vec<FaultResource> {
         let group = self.clients.get(client).cloned().unwrap_or_default();
         let running: Vec<MachineId> = group.into_iter().filter(|machine| self.world.is_running(*machine)).collect();
         for machine in &running {
             self.world.kill(*machine);
         }
-        self.holds.effect(fault).felt += running.len() as u64;
-        self.hold(fault, running.into_iter().map(Thing::Client).collect(), &Grip::Down)
+        self.impairments.effect(fault).hits += running.len() as u64;
+        self.impair(fault, running.into_iter().map(FaultResource::Client).collect(), &Impairment::Down)
     }
 
-    fn trouble(&mut self, fault: u32, nodes: &[NodeId], trouble: &Trouble) -> Vec<Thing> {
+    fn apply_node_fault(&mut self, fault: u32, nodes: &[NodeId], trouble: &MachineFault) -> Vec<FaultResource> {
         let machines: Vec<MachineId> = nodes.iter().map(|node| self.nodes[node]).collect();
-        let (thing, grip): (fn(MachineId) -> Thing, Grip) = match trouble {
-            Trouble::SlowCpu { poll } => (Thing::Processor, Grip::SlowCpu(*poll)),
-            Trouble::DiskError(error @ (DiskError::Sync | DiskError::Read | DiskError::NoSpace)) => {
-                (Thing::Disk, Grip::DiskError(*error))
+        let (resource, impairment): (fn(MachineId) -> FaultResource, Impairment) = match trouble {
+            MachineFault::SlowCpu { poll } => (FaultResource::Processor, Impairment::SlowCpu(*poll)),
+            MachineFault::DiskError(error @ (DiskError::Sync | DiskError::Read | DiskError::NoSpace)) => {
+                (FaultResource::Disk, Impairment::DiskError(*error))
             }
-            Trouble::BitRot { bits } => {
+            MachineFault::BitRot { bits } => {
                 for (node, machine) in nodes.iter().zip(&machines) {
                     let flipped = self.world.disk(*machine).rot(*bits);
-                    self.holds.effect(fault).felt += flipped;
+                    self.impairments.effect(fault).hits += flipped;
                     if flipped > 0 {
                         self.recorder.record(EventKind::SyncedDataLost { node: *node });
                     }
                 }
                 return Vec::new();
             }
-            Trouble::LoseFile { prefix } => return self.lose_file(fault, nodes, prefix),
-            Trouble::BackUp => return self.back_up(fault, nodes),
-            Trouble::Restore => return self.restore(fault, nodes),
-            Trouble::Misdirect { writes } => (Thing::Platter, Grip::Misdirect(*writes)),
-            Trouble::ClockJump { by_nanos } => (Thing::WallClock, Grip::WallJump(*by_nanos)),
-            Trouble::ClockDrift { gain } => (Thing::Clock, Grip::Rate(ClockRate::Drift(*gain))),
-            Trouble::ClockFreeze { wall_only: true } => (Thing::WallClock, Grip::WallFreeze),
-            Trouble::ClockFreeze { wall_only: false } => (Thing::Clock, Grip::Rate(ClockRate::Frozen)),
+            MachineFault::LoseFile { prefix } => return self.lose_file(fault, nodes, prefix),
+            MachineFault::BackUp => return self.back_up(fault, nodes),
+            MachineFault::Restore => return self.restore(fault, nodes),
+            MachineFault::Misdirect { writes } => (FaultResource::WritePlacement, Impairment::Misdirect(*writes)),
+            MachineFault::ClockJump { by_nanos } => (FaultResource::WallClock, Impairment::WallJump(*by_nanos)),
+            MachineFault::ClockDrift { gain } => (FaultResource::Clock, Impairment::Rate(ClockRate::Drift(*gain))),
+            MachineFault::ClockFreeze { wall_only: true } => (FaultResource::WallClock, Impairment::WallFreeze),
+            MachineFault::ClockFreeze { wall_only: false } => {
+                (FaultResource::Clock, Impairment::Rate(ClockRate::Frozen))
+            }
         };
-        self.hold(fault, machines.into_iter().map(thing).collect(), &grip)
+        self.impair(fault, machines.into_iter().map(resource).collect(), &impairment)
     }
 
     /// Returns all links to and from `nodes`, including client links.
-    fn links_of(&self, nodes: &[NodeId]) -> Vec<Thing> {
+    fn links_of(&self, nodes: &[NodeId]) -> Vec<FaultResource> {
         let all: Vec<MachineId> =
             self.nodes.values().copied().chain(self.clients.values().flatten().copied()).collect();
         let mut links = BTreeSet::new();
         for inside in nodes.iter().map(|node| self.nodes[node]) {
             for other in all.iter().copied().filter(|other| *other != inside) {
-                links.insert(Thing::Link { from: inside, to: other });
-                links.insert(Thing::Link { from: other, to: inside });
+                links.insert(FaultResource::Link { from: inside, to: other });
+                links.insert(FaultResource::Link { from: other, to: inside });
             }
         }
         links.into_iter().collect()
     }
 
     /// Returns the links to cut for a ring partition, in which each node reaches only the majority nearest to it.
-    fn links_across_the_ring(&self) -> Vec<Thing> {
-        let links = wording::across_the_ring(&self.present());
-        links.into_iter().map(|(from, to)| Thing::Link { from: self.nodes[&from], to: self.nodes[&to] }).collect()
+    fn ring_partition_links(&self) -> Vec<FaultResource> {
+        let links = description::ring_partition_links(&self.cluster_nodes());
+        links
+            .into_iter()
+            .map(|(from, to)| FaultResource::Link { from: self.nodes[&from], to: self.nodes[&to] })
+            .collect()
     }
 
-    fn pause(&mut self, fault: u32, nodes: &[NodeId]) -> Vec<Thing> {
+    fn pause(&mut self, fault: u32, nodes: &[NodeId]) -> Vec<FaultResource> {
         let mut processes = Vec::new();
         for node in nodes {
             let machine = self.nodes[node];
             if self.world.is_running(machine) {
-                processes.push(Thing::Process(*node, machine));
+                processes.push(FaultResource::Process(*node, machine));
             } else {
-                self.holds.effect(fault).notes.push(format!("{node} was down"));
+                self.impairments.effect(fault).notes.push(format!("{node} was down"));
             }
         }
-        self.hold(fault, processes, &Grip::Pause)
+        self.impair(fault, processes, &Impairment::Pause)
     }
 
     fn restart(&mut self, fault: u32, nodes: &[NodeId]) {
         for node in nodes {
-            self.release_all(Thing::Node(*node));
+            self.release_all(FaultResource::Node(*node));
             let started = self.start(*node);
-            let effect = self.holds.effect(fault);
+            let effect = self.impairments.effect(fault);
             effect.nodes_started += u64::from(started);
             if !started {
                 effect.notes.push(format!("{node} was running already"));
@@ -277,15 +292,15 @@ impl Nemesis {
         }
     }
 
-    fn reset(&mut self, fault: u32, reset: &Reset<Named>) {
+    fn reset(&mut self, fault: u32, reset: &Reset<ResolvedTargets>) {
         let chosen: Vec<MachineId> = match reset {
             Reset::Node(named) => named.nodes.iter().map(|node| self.nodes[node]).collect(),
             Reset::Client(name) => self.clients.get(name).cloned().unwrap_or_default(),
         };
-        self.break_streams(fault, &chosen);
+        self.reset_connections(fault, &chosen);
     }
 
-    pub(super) fn break_streams(&mut self, fault: u32, chosen: &[MachineId]) {
+    pub(super) fn reset_connections(&mut self, fault: u32, chosen: &[MachineId]) {
         let all: Vec<MachineId> =
             self.nodes.values().copied().chain(self.clients.values().flatten().copied()).collect();
         let mut broken = 0;
@@ -294,6 +309,6 @@ impl Nemesis {
                 broken += self.world.reset_streams(*one, *two) as u64;
             }
         }
-        self.holds.effect(fault).streams_reset += broken;
+        self.impairments.effect(fault).streams_reset += broken;
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ferret_reports::grouped;
 
 /// The minimum total fsync delay that counts as an effect. Timers have a resolution of one millisecond.
-const SLOWNESS_MIN: Duration = Duration::from_millis(1);
+const SYNC_DELAY_MIN: Duration = Duration::from_millis(1);
 
 /// The effect of one fault so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,8 +23,8 @@ pub struct Effect {
     pub nodes_started: u64,
     pub disks_wiped: u64,
     /// A counter whose meaning depends on the fault kind. `hit_label` has the verb and noun that describe it.
-    pub felt: u64,
-    pub felt_as: (&'static str, &'static str),
+    pub hits: u64,
+    pub hit_label: (&'static str, &'static str),
     /// Remarks on unexpected conditions, such as "n2 was down already".
     pub notes: Vec<String>,
 }
@@ -34,7 +34,7 @@ impl Effect {
     ///
     /// A power loss is effective if it kills a process. If no process was running, it is effective only if unsynced
     /// bytes were lost.
-    pub fn bit(&self) -> bool {
+    pub fn is_effective(&self) -> bool {
         let Self {
             packets_dropped,
             processes_ended,
@@ -47,11 +47,11 @@ impl Effect {
             faults_ended,
             nodes_started,
             disks_wiped,
-            felt,
-            felt_as: _,
+            hits: felt,
+            hit_label: _,
             notes: _,
         } = self;
-        *slowed_for >= SLOWNESS_MIN
+        *slowed_for >= SYNC_DELAY_MIN
             || [
                 packets_dropped,
                 processes_ended,
@@ -69,11 +69,11 @@ impl Effect {
     }
 
     /// Describes the effect in one phrase. Returns `fallback` if there is neither an effect nor a note.
-    pub fn describe(&self, nothing: &str) -> String {
+    pub fn describe(&self, fallback: &str) -> String {
         let mut parts = Vec::new();
-        let mut part = |verb: &str, count: u64, what: &str, plural: &str| {
+        let mut part = |verb: &str, count: u64, noun: &str, plural: &str| {
             if count > 0 {
-                parts.push(format!("{verb} {} {what}{}", grouped(count), if count == 1 { "" } else { plural }));
+                parts.push(format!("{verb} {} {noun}{}", grouped(count), if count == 1 { "" } else { plural }));
             }
         };
         part("dropped", self.packets_dropped, "packet", "s");
@@ -81,15 +81,15 @@ impl Effect {
         part("lost", self.bytes_lost, "unsynced byte", "s");
         part("reset", self.streams_reset, "connection", "s");
         part("held", self.operations_held, "disk operation", "s");
-        part("slowed", if self.slowed_for >= SLOWNESS_MIN { self.syncs_slowed } else { 0 }, "sync", "s");
+        part("slowed", if self.slowed_for >= SYNC_DELAY_MIN { self.syncs_slowed } else { 0 }, "sync", "s");
         part("held", self.polls_held, "poll", "s");
         part("ended", self.faults_ended, "fault", "s");
         part("started", self.nodes_started, "node", "s");
         part("wiped", self.disks_wiped, "disk", "s");
-        part(self.felt_as.0, self.felt, self.felt_as.1, "s");
+        part(self.hit_label.0, self.hits, self.hit_label.1, "s");
         let done = parts.join(", ");
         match (done.is_empty(), self.notes.is_empty()) {
-            (true, true) => nothing.to_owned(),
+            (true, true) => fallback.to_owned(),
             (true, false) => self.notes.join("; "),
             (false, true) => done,
             (false, false) => format!("{done}; {}", self.notes.join("; ")),
@@ -98,7 +98,7 @@ impl Effect {
 }
 
 /// Returns the text to report when a fault of this kind had no effect.
-pub fn nothing(kind: &str) -> &'static str {
+pub fn no_effect_text(kind: &str) -> &'static str {
     match kind {
         "partition" | "one-way" => "nothing: no packet was sent on the affected links",
         "disk-stall" => "nothing: no disk operation ran during the fault",
@@ -129,7 +129,7 @@ pub fn nothing(kind: &str) -> &'static str {
 }
 
 /// Returns the verb and noun that describe the counter of this fault kind, such as "delayed" and "packet".
-pub fn felt_as(kind: &str) -> (&'static str, &'static str) {
+pub fn hit_label(kind: &str) -> (&'static str, &'static str) {
     match kind {
         "latency" => ("delayed", "packet"),
         "loss" => ("lost", "packet"),
@@ -159,20 +159,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_effect_is_told_in_words_and_none_is_told_as_none() {
+    fn describe_lists_counters_and_notes_or_returns_the_fallback() {
         let mut effect = Effect { packets_dropped: 12_345, processes_ended: 1, ..Effect::default() };
         assert_eq!(effect.describe(""), "dropped 12,345 packets, ended 1 process");
         effect.notes.push("n2 was down already".into());
         assert_eq!(effect.describe(""), "dropped 12,345 packets, ended 1 process; n2 was down already");
-        assert!(effect.bit());
+        assert!(effect.is_effective());
         assert_eq!(Effect::default().describe("no packet came"), "no packet came");
-        assert!(!Effect::default().bit());
+        assert!(!Effect::default().is_effective());
     }
 
     #[test]
-    fn a_note_is_no_effect() {
+    fn a_note_alone_is_not_an_effect() {
         let effect = Effect { notes: vec!["n2 was down already".into()], ..Effect::default() };
-        assert!(!effect.bit());
+        assert!(!effect.is_effective());
         assert_eq!(effect.describe("nothing"), "n2 was down already");
     }
 }

@@ -6,20 +6,23 @@
 
 mod apply;
 mod catalogue;
+mod data_folder;
+pub mod description;
 pub mod effect;
-mod folder;
-mod holds;
+mod impairments;
 mod nemesis;
 mod operator;
-mod pulse;
+mod recurring;
 mod slowed;
+pub(crate) mod triggers;
 mod victims;
-pub(crate) mod watch;
-pub mod wording;
 
-pub use catalogue::{BEGINNINGS, CATALOGUE, Listed};
+pub use catalogue::{CATALOGUE, CatalogueEntry, TRIGGERS};
 pub use ferret_history::ClusterView;
-pub use holds::Conducts;
+pub use impairments::PublisherControls;
 pub use nemesis::Nemesis;
 pub use operator::Operator;
 pub(crate) use victims::victims;
+
+#[doc(hidden)]
+pub use crate::compat::faults::*;

@@ -16,13 +16,13 @@ use warren_platform::NodeId;
 use super::{
     ClusterView, effect,
     effect::Effect,
-    holds::{Conducts, Grip, Holds, Thing},
+    impairments::{FaultResource, Impairment, Impairments, PublisherControls},
     operator::Operator,
-    pulse::Pulse,
+    recurring::Recurring,
 };
 use crate::engine::{BegunStep, Leaders, Roster, Scheduler};
 
-const UNDER_WAY: &str = "still active when the run ended";
+const STILL_ACTIVE_NOTE: &str = "still active when the run ended";
 
 /// Executes a fault timeline in the simulation. Call [`Nemesis::act`] between ticks.
 pub struct Nemesis {
@@ -36,7 +36,7 @@ pub struct Nemesis {
     /// Nodes that are shutting down gracefully, each with the fault that requested the shutdown.
     pub(super) stopping: BTreeMap<NodeId, u32>,
     /// Nodes that a heal did not start, because a request to remove them is in flight.
-    leaving: BTreeSet<NodeId>,
+    pending_removal: BTreeSet<NodeId>,
     /// The machines of each client group, by group name.
     pub(super) clients: BTreeMap<String, Vec<MachineId>>,
     pub(crate) scheduler: Scheduler,
@@ -46,24 +46,24 @@ pub struct Nemesis {
     pub(super) missing_files: BTreeMap<NodeId, Vec<String>>,
     /// The latest copy of each node's data folder.
     pub(super) backups: BTreeMap<NodeId, FolderCopy>,
-    pub(super) active: Vec<Active>,
-    pub(super) holds: Holds,
+    pub(super) active: Vec<ActiveFault>,
+    pub(super) impairments: Impairments,
     pub(super) operator: Operator,
 }
 
 /// A fault that has started and not yet ended.
-pub(super) struct Active {
+pub(super) struct ActiveFault {
     pub(super) fault: u32,
     ends: Option<Nanos>,
     /// The resources that the fault still impairs. The fault ends when this is empty and no recurring action remains.
-    pub(super) things: Vec<Thing>,
-    pub(super) pulse: Option<Pulse>,
+    pub(super) resources: Vec<FaultResource>,
+    pub(super) recurring: Option<Recurring>,
 }
 
-impl Active {
+impl ActiveFault {
     /// Returns the target node and action of this fault's pending admin request, if any.
     fn admin_action(&self) -> Option<(NodeId, AdminAction)> {
-        self.pulse.as_ref().and_then(Pulse::admin_action)
+        self.recurring.as_ref().and_then(Recurring::admin_action)
     }
 }
 
@@ -76,11 +76,11 @@ impl Nemesis {
         (world, view): (World, Rc<RefCell<ClusterView>>),
         recorder: Rc<Recorder>,
         scenario: Rc<Scenario>,
-        (nodes, clients, conducts): (BTreeMap<NodeId, MachineId>, BTreeMap<String, Vec<MachineId>>, Conducts),
+        (nodes, clients, controls): (BTreeMap<NodeId, MachineId>, BTreeMap<String, Vec<MachineId>>, PublisherControls),
         operator: Operator,
         drawn: Vec<DrawnStep>,
     ) -> Self {
-        let holds = Holds::new(world.clone(), conducts, drawn.len());
+        let holds = Impairments::new(world.clone(), controls, drawn.len());
         let scheduler = Scheduler::new(scenario.clone(), recorder.clone(), view.clone(), Leaders::Observed, drawn);
         let absent = scenario.cluster.spare_ids().collect();
         Self {
@@ -91,14 +91,14 @@ impl Nemesis {
             nodes,
             absent,
             stopping: BTreeMap::new(),
-            leaving: BTreeSet::new(),
+            pending_removal: BTreeSet::new(),
             clients,
             scheduler,
             misdirected: BTreeMap::new(),
             missing_files: BTreeMap::new(),
             backups: BTreeMap::new(),
             active: Vec::new(),
-            holds,
+            impairments: holds,
             operator,
         }
     }
@@ -113,15 +113,15 @@ impl Nemesis {
         if self.scheduler.elapsed().is_none() {
             return;
         }
-        self.note_misdirected();
+        self.record_misdirected_writes();
         let now = self.world.now();
-        while let Some(over) = self.active.iter().position(|active| active.ends.is_some_and(|ends| ends <= now)) {
-            self.end(over);
+        while let Some(position) = self.active.iter().position(|active| active.ends.is_some_and(|ends| ends <= now)) {
+            self.end(position);
         }
-        self.beat(now);
+        self.run_recurring(now);
         self.scheduler.poll_triggers();
         while let Some(due) = self.scheduler.next_due() {
-            let members = self.present();
+            let members = self.cluster_nodes();
             let running = members.iter().copied().filter(|node| self.world.is_running(self.nodes[node])).collect();
             let step = self.scheduler.begin_step(due, &Roster { members, running });
             self.inject(step);
@@ -130,10 +130,10 @@ impl Nemesis {
 
     /// Records `SyncedDataLost` for each node with new misdirected writes. Such a write loses both its own data and the
     /// data that it overwrites.
-    fn note_misdirected(&mut self) {
+    fn record_misdirected_writes(&mut self) {
         for (node, machine) in &self.nodes {
-            let astray = self.world.disk(*machine).counters().sectors_misdirected;
-            if self.misdirected.insert(*node, astray).unwrap_or(0) < astray {
+            let sectors = self.world.disk(*machine).counters().sectors_misdirected;
+            if self.misdirected.insert(*node, sectors).unwrap_or(0) < sectors {
                 self.recorder.record(EventKind::SyncedDataLost { node: *node });
             }
         }
@@ -142,56 +142,56 @@ impl Nemesis {
     /// Ends every fault and starts every node. Pending admin requests cannot be cancelled: see
     /// [`Self::poll_admin_replies`].
     pub fn heal(&mut self) {
-        self.note_misdirected();
-        while let Some(over) = self.active.iter().position(|active| active.admin_action().is_none()) {
-            self.end(over);
+        self.record_misdirected_writes();
+        while let Some(position) = self.active.iter().position(|active| active.admin_action().is_none()) {
+            self.end(position);
         }
-        let errands = self.active.iter().filter_map(Active::admin_action);
+        let requests = self.active.iter().filter_map(ActiveFault::admin_action);
         let leaving =
-            errands.filter(|(_, admin_action)| *admin_action == AdminAction::RemoveMember).map(|(node, _)| node);
-        self.leaving = leaving.filter(|node| !self.world.is_running(self.nodes[node])).collect();
-        for node in self.present() {
-            if !self.leaving.contains(&node) {
+            requests.filter(|(_, admin_action)| *admin_action == AdminAction::RemoveMember).map(|(node, _)| node);
+        self.pending_removal = leaving.filter(|node| !self.world.is_running(self.nodes[node])).collect();
+        for node in self.cluster_nodes() {
+            if !self.pending_removal.contains(&node) {
                 self.start(node);
             }
         }
     }
 
     /// Records replies to admin requests that arrive after the final heal.
-    pub fn hear(&mut self) {
-        self.beat(self.world.now());
+    pub fn poll_admin_replies(&mut self) {
+        self.run_recurring(self.world.now());
     }
 
     /// Starts `node` if a heal left it down for a removal that then did not happen.
-    pub(super) fn stays(&mut self, node: NodeId) {
-        if self.leaving.remove(&node) {
+    pub(super) fn cancel_removal(&mut self, node: NodeId) {
+        if self.pending_removal.remove(&node) {
             self.start(node);
         }
     }
 
     /// Records that a node's process has exited, by itself or after a shutdown request.
     pub fn node_exited(&mut self, node: NodeId) {
-        let told = self.stopping.remove(&node);
-        let how = if told.is_some() { NodeDown::Stopped } else { NodeDown::Exited };
+        let stopped_by = self.stopping.remove(&node);
+        let how = if stopped_by.is_some() { NodeDown::Stopped } else { NodeDown::Exited };
         // A node may refuse to run without a deleted file. The loss is recorded only on such an exit, so a node that
         // starts with missing data still fails the checks.
-        if told.is_none() && self.exited_for_lost_file(node) {
+        if stopped_by.is_none() && self.exited_for_lost_file(node) {
             self.recorder.record(EventKind::SyncedDataLost { node });
         }
         self.recorder.record(EventKind::NodeDown { node, how });
         self.view.borrow_mut().node_down(node);
-        self.release_all(Thing::Process(node, self.nodes[&node]));
-        let Some(fault) = told else { return };
-        self.holds.effect(fault).processes_ended += 1;
+        self.release_all(FaultResource::Process(node, self.nodes[&node]));
+        let Some(fault) = stopped_by else { return };
+        self.impairments.effect(fault).processes_ended += 1;
         match self.active.iter().position(|active| active.fault == fault) {
             Some(position) => {
-                self.holds.take(fault, Thing::Node(node), Grip::Down);
-                self.active[position].things.push(Thing::Node(node));
+                self.impairments.add(fault, FaultResource::Node(node), Impairment::Down);
+                self.active[position].resources.push(FaultResource::Node(node));
             }
             // The fault ended before the node finished shutting down, so restart the node now.
             None => {
                 self.start(node);
-                self.tell(fault);
+                self.record_effect(fault);
             }
         }
     }
@@ -199,35 +199,39 @@ impl Nemesis {
     /// Returns the record of every step. Steps that never started are reported as having no effect.
     pub fn records(mut self) -> Vec<FaultRecord> {
         for active in mem::take(&mut self.active) {
-            let is_errand = active.admin_action().is_some();
-            let Active { fault, things, .. } = active;
-            for thing in things {
-                self.holds.credit(thing);
+            let is_admin_request = active.admin_action().is_some();
+            let ActiveFault { fault, resources, .. } = active;
+            for resource in resources {
+                self.impairments.credit(resource);
             }
-            let note = if is_errand { "the admin request was still pending when the run ended" } else { UNDER_WAY };
-            self.holds.effect(fault).notes.push(note.into());
-            self.tell(fault);
+            let note = if is_admin_request {
+                "the admin request was still pending when the run ended"
+            } else {
+                STILL_ACTIVE_NOTE
+            };
+            self.impairments.effect(fault).notes.push(note.into());
+            self.record_effect(fault);
         }
         self.scheduler.records()
     }
 
     /// Returns the nodes that belong to the cluster, whether they are running or down.
-    pub(super) fn present(&self) -> Vec<NodeId> {
+    pub(super) fn cluster_nodes(&self) -> Vec<NodeId> {
         self.nodes.keys().copied().filter(|node| !self.absent.contains(node)).collect()
     }
 
     fn inject(&mut self, BegunStep { fault, action, ends, notes, .. }: BegunStep) {
-        self.holds.effect(fault).notes.extend(notes);
-        self.holds.effect(fault).felt_as = effect::felt_as(action.kind());
-        let things = self.apply(fault, &action);
-        let pulse = self.pulse(fault, &action);
-        self.active.push(Active { fault, ends, things, pulse });
-        self.end_spent();
+        self.impairments.effect(fault).notes.extend(notes);
+        self.impairments.effect(fault).hit_label = effect::hit_label(action.kind());
+        let resources = self.apply(fault, &action);
+        let recurring = self.start_recurring(fault, &action);
+        self.active.push(ActiveFault { fault, ends, resources, recurring });
+        self.end_finished();
     }
 
     /// Returns the number of cluster nodes that are not running.
-    pub(super) fn down(&self) -> u64 {
-        self.present().iter().filter(|node| !self.world.is_running(self.nodes[*node])).count() as u64
+    pub(super) fn down_count(&self) -> u64 {
+        self.cluster_nodes().iter().filter(|node| !self.world.is_running(self.nodes[*node])).count() as u64
     }
 
     /// Starts a node. Returns false if it was already running.
@@ -242,48 +246,49 @@ impl Nemesis {
     }
 
     /// Removes the impairments of all faults from `resource`.
-    pub(super) fn release_all(&mut self, thing: Thing) {
-        for fault in self.holds.holders(thing) {
-            self.holds.release(fault, thing);
+    pub(super) fn release_all(&mut self, resource: FaultResource) {
+        for fault in self.impairments.faults_on(resource) {
+            self.impairments.release(fault, resource);
         }
         for active in &mut self.active {
-            active.things.retain(|held| *held != thing);
+            active.resources.retain(|held| *held != resource);
         }
     }
 
     /// Ends the faults that have no impaired resources and no recurring action left.
-    pub(super) fn end_spent(&mut self) {
-        while let Some(spent) = self.active.iter().position(|active| active.things.is_empty() && active.pulse.is_none())
+    pub(super) fn end_finished(&mut self) {
+        while let Some(finished) =
+            self.active.iter().position(|active| active.resources.is_empty() && active.recurring.is_none())
         {
-            self.end(spent);
+            self.end(finished);
         }
     }
 
     fn end(&mut self, position: usize) {
-        let Active { fault, things, .. } = self.active.remove(position);
-        self.let_go(fault, things);
+        let ActiveFault { fault, resources, .. } = self.active.remove(position);
+        self.release_resources(fault, resources);
         self.scheduler.end_step(fault);
-        self.tell(fault);
+        self.record_effect(fault);
     }
 
-    pub(super) fn let_go(&mut self, fault: u32, things: Vec<Thing>) {
-        for thing in things {
-            let free = self.holds.release(fault, thing);
-            if let (Thing::Node(node), true) = (thing, free) {
+    pub(super) fn release_resources(&mut self, fault: u32, resources: Vec<FaultResource>) {
+        for resource in resources {
+            let free = self.impairments.release(fault, resource);
+            if let (FaultResource::Node(node), true) = (resource, free) {
                 self.start(node);
             }
         }
     }
 
     /// Writes the fault's measured effect into its record.
-    fn tell(&mut self, fault: u32) {
-        let covered = self.holds.was_covered(fault);
-        let effect: &Effect = self.holds.effect(fault);
-        let description = effect.describe(if covered {
+    fn record_effect(&mut self, fault: u32) {
+        let masked = self.impairments.was_masked(fault);
+        let effect: &Effect = self.impairments.effect(fault);
+        let description = effect.describe(if masked {
             "nothing: another fault masked it for its whole duration"
         } else {
-            effect::nothing(&self.scheduler.record(fault).kind)
+            effect::no_effect_text(&self.scheduler.record(fault).kind)
         });
-        self.scheduler.set_effect(fault, effect.bit(), description);
+        self.scheduler.set_effect(fault, effect.is_effective(), description);
     }
 }

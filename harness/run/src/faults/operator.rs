@@ -14,14 +14,14 @@ use ferret_history::{EventKind, QueueId};
 use ferret_scenario::AdminAction;
 use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use tokio::sync::Notify;
-use warren::operator::{AskError, Change, Reply, Request, ask};
+use warren::operator::{Change, Reply, Request, RequestError, send_request};
 use warren_platform::{NodeId, Platform};
 
-use super::{Nemesis, wording::Named};
+use super::{Nemesis, description::ResolvedTargets};
 use crate::addresses::cluster_address;
 
 /// The timeout of an admin request, including retries. It is long enough for a leader election to finish.
-const WITHIN: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The handle through which the nemesis passes admin requests to the operator's machine and reads the replies.
 #[derive(Clone, Default)]
@@ -29,9 +29,9 @@ pub struct Operator(Rc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    errands: RefCell<VecDeque<(u32, Request)>>,
-    answers: RefCell<BTreeMap<u32, Result<Reply, AskError>>>,
-    come: Notify,
+    requests: RefCell<VecDeque<(u32, Request)>>,
+    replies: RefCell<BTreeMap<u32, Result<Reply, RequestError>>>,
+    request_queued: Notify,
 }
 
 impl Operator {
@@ -46,23 +46,23 @@ impl Operator {
     }
 
     fn send(&self, fault: u32, request: Request) {
-        self.0.errands.borrow_mut().push_back((fault, request));
-        self.0.come.notify_one();
+        self.0.requests.borrow_mut().push_back((fault, request));
+        self.0.request_queued.notify_one();
     }
 }
 
 impl Shared {
     async fn run(self: Rc<Self>, platform: SimPlatform, addresses: Vec<String>) {
         loop {
-            let admin_action = self.errands.borrow_mut().pop_front();
+            let admin_action = self.requests.borrow_mut().pop_front();
             let Some((fault, request)) = admin_action else {
-                self.come.notified().await;
+                self.request_queued.notified().await;
                 continue;
             };
             let (shared, addresses, platform_) = (Rc::clone(&self), addresses.clone(), platform.clone());
             platform.spawn("errand", async move {
-                let answer = ask(&platform_, &addresses, &request, WITHIN).await;
-                shared.answers.borrow_mut().insert(fault, answer);
+                let reply = send_request(&platform_, &addresses, &request, REQUEST_TIMEOUT).await;
+                shared.replies.borrow_mut().insert(fault, reply);
             });
         }
     }
@@ -70,7 +70,7 @@ impl Shared {
 
 impl Nemesis {
     /// Sends the admin request for a step. Returns false if the step's target matches no node.
-    pub(super) fn operate(&mut self, fault: u32, node: &Named, admin_action: AdminAction) -> bool {
+    pub(super) fn send_admin_request(&mut self, fault: u32, node: &ResolvedTargets, admin_action: AdminAction) -> bool {
         let Some(&node) = node.nodes.first() else { return false };
         let name = |queue: usize| self.scenario.queues[queue].name.clone();
         let request = match admin_action {
@@ -89,23 +89,23 @@ impl Nemesis {
     }
 
     /// Records the reply to the fault's admin request. Returns false if the request is still pending.
-    pub(super) fn answered(&mut self, fault: u32, node: NodeId, admin_action: AdminAction) -> bool {
-        let Some(answer) = self.operator.0.answers.borrow_mut().remove(&fault) else { return false };
+    pub(super) fn record_admin_reply(&mut self, fault: u32, node: NodeId, admin_action: AdminAction) -> bool {
+        let Some(reply) = self.operator.0.replies.borrow_mut().remove(&fault) else { return false };
         if let (Ok(Reply::Done(_)), AdminAction::Grow { queue } | AdminAction::Shrink { queue }) =
-            (&answer, admin_action)
+            (&reply, admin_action)
         {
             let queue = QueueId(u32::try_from(queue).expect("a scenario has few queues"));
             let votes = matches!(admin_action, AdminAction::Grow { .. });
             self.recorder.record(EventKind::VoterChanged { queue, node, votes });
         }
-        let effect = self.holds.effect(fault);
-        match answer {
+        let effect = self.impairments.effect(fault);
+        match reply {
             Ok(Reply::Done(change)) => {
                 if admin_action == AdminAction::RemoveMember {
                     self.absent.insert(node);
                 }
-                effect.felt += 1;
-                effect.felt_as = match change {
+                effect.hits += 1;
+                effect.hit_label = match change {
                     Change::Leader { .. } => ("changed", "leader"),
                     Change::Voters { .. } => ("changed", "group"),
                     Change::Cluster { .. } => ("changed", "cluster"),
@@ -117,7 +117,7 @@ impl Nemesis {
             Err(error) => effect.notes.push(format!("nothing: {error}")),
         }
         if !self.absent.contains(&node) {
-            self.stays(node);
+            self.cancel_removal(node);
         }
         true
     }

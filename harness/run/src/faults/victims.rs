@@ -6,21 +6,23 @@
 use std::collections::BTreeSet;
 
 use ferret_history::{ClientId, History, Victim};
-use ferret_scenario::{Action, AdminAction, Partition, Reset, Trouble};
+use ferret_scenario::{Action, AdminAction, MachineFault, Partition, Reset};
 use warren_platform::NodeId;
 
-use super::wording::{Named, touched};
+use super::description::{ResolvedTargets, target_nodes};
 
 /// Returns the nodes and clients that `action` may affect. `cluster` lists the current members.
-pub fn victims(action: &Action<Named>, cluster: &[NodeId], history: &History) -> BTreeSet<Victim> {
+pub fn victims(action: &Action<ResolvedTargets>, cluster: &[NodeId], history: &History) -> BTreeSet<Victim> {
     match action {
         Action::Reset(Reset::Client(group)) | Action::Client { client: group, .. } => clients(group, history),
         Action::Partition(Partition::Ring | Partition::Bridge(_)) => {
             cluster.iter().copied().map(Victim::Node).collect()
         }
         Action::Operate { admin_action, .. } if *admin_action != AdminAction::RemoveMember => BTreeSet::new(),
-        Action::Heal | Action::Restart { .. } | Action::Trouble { trouble: Trouble::BackUp, .. } => BTreeSet::new(),
-        action => touched(action).into_iter().map(Victim::Node).collect(),
+        Action::Heal | Action::Restart { .. } | Action::Trouble { trouble: MachineFault::BackUp, .. } => {
+            BTreeSet::new()
+        }
+        action => target_nodes(action).into_iter().map(Victim::Node).collect(),
     }
 }
 
@@ -33,16 +35,16 @@ fn clients(group: &str, history: &History) -> BTreeSet<Victim> {
 
 #[cfg(test)]
 mod tests {
-    use ferret_scenario::ClientTrouble;
+    use ferret_scenario::ClientFault;
 
     use super::*;
 
-    fn named(nodes: &[u64]) -> Named {
-        Named { nodes: nodes.iter().copied().map(NodeId).collect(), ..Named::default() }
+    fn named(nodes: &[u64]) -> ResolvedTargets {
+        ResolvedTargets { nodes: nodes.iter().copied().map(NodeId).collect(), ..ResolvedTargets::default() }
     }
 
     #[test]
-    fn a_step_harms_whom_it_names_and_an_operator_nobody_but_who_is_to_leave() {
+    fn a_fault_affects_its_targets_and_an_admin_action_only_a_removed_node() {
         let names = ["pub-1", "con-1", "con-2", "con-old-1"].map(str::to_owned);
         let history = History { clients: names.into(), ..History::default() };
         let harmed = |action| victims(&action, &[1, 2, 3].map(NodeId), &history).into_iter().collect::<Vec<_>>();
@@ -51,7 +53,7 @@ mod tests {
         assert_eq!(harmed(Action::Partition(Partition::Ring)), nodes(&[1, 2, 3]));
         assert_eq!(harmed(Action::Operate { node: named(&[3]), admin_action: AdminAction::Shrink { queue: 0 } }), []);
         assert_eq!(harmed(Action::Operate { node: named(&[3]), admin_action: AdminAction::RemoveMember }), nodes(&[3]));
-        let crash = Action::Client { client: "con".into(), trouble: ClientTrouble::Crash };
+        let crash = Action::Client { client: "con".into(), trouble: ClientFault::Crash };
         assert_eq!(harmed(crash), [1, 2].map(|client| Victim::Client(ClientId(client))));
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_check::evidence::letters::reached_from;
+use ferret_check::evidence::queue_rules::dead_letter_targets;
 use ferret_history::{
     Change, ChannelId, Delivery, EventKind, ExchangeId, History, MessageId, PublishOutcome, Publishing, QueueId, Settle,
 };
@@ -67,7 +67,7 @@ impl DiscardCounter {
         Self { setup: history.without_events(), ..Self::default() }
     }
 
-    pub(super) fn see(&mut self, event: &EventKind, draining: bool) {
+    pub(super) fn observe(&mut self, event: &EventKind, draining: bool) {
         match *event {
             EventKind::Routed { exchange, .. } => self.exchange = exchange,
             EventKind::Publish { message, queue, .. } => self.publish(message, queue),
@@ -99,7 +99,7 @@ impl DiscardCounter {
         let mut discards = Discards::default();
         for (&(message, queue), &state) in &self.unacked {
             let Some(cause) = self.cause(message, queue, state) else { continue };
-            let onward = reached_from(&self.setup, &[queue]);
+            let onward = dead_letter_targets(&self.setup, &[queue]);
             let is_final = state == State::Rejected && onward.is_empty();
             let may_wait =
                 state == State::Confirmed && self.publishing(message).is_some_and(|it| it.delay_ms.is_some());
@@ -175,7 +175,7 @@ impl DiscardCounter {
     fn dead_lettered(&mut self, from: QueueId) {
         let Some((message, to)) = self.received else { return };
         for key @ (_, queue) in self.copies(message) {
-            if queue != to && (queue == from || reached_from(&self.setup, &[queue]).contains(&from)) {
+            if queue != to && (queue == from || dead_letter_targets(&self.setup, &[queue]).contains(&from)) {
                 self.unacked.remove(&key);
             }
         }

@@ -18,7 +18,7 @@ pub(super) struct Depths {
 struct Depth {
     name: String,
     /// The highest message number so far. Numbers start at 1.
-    numbered: u64,
+    enqueued: u64,
     /// A bit set of the settled message numbers.
     settled: Vec<u64>,
     settled_count: u64,
@@ -31,7 +31,7 @@ impl Depths {
         Self { bucket_ns, queues: BTreeMap::new(), deepest: (0, String::new()) }
     }
 
-    pub(super) fn see(&mut self, at: Nanos, observation: &Observation) {
+    pub(super) fn observe(&mut self, at: Nanos, observation: &Observation) {
         let bucket = || usize::try_from(at.0 / self.bucket_ns).expect("few buckets");
         match observation {
             Observation::GroupOpened { group, queue } if *group != GroupId::META => {
@@ -40,8 +40,8 @@ impl Depths {
             Observation::Enqueued { group, last } => {
                 let queue = self.queues.entry(*group).or_default();
                 let bucket = bucket();
-                queue.reach(bucket);
-                queue.numbered = queue.numbered.max(*last);
+                queue.extend_to(bucket);
+                queue.enqueued = queue.enqueued.max(*last);
                 let depth = queue.depth();
                 queue.peaks[bucket] = queue.peaks[bucket].max(depth);
                 if depth > self.deepest.0 {
@@ -51,7 +51,7 @@ impl Depths {
             }
             Observation::Settled { group, message } => {
                 let queue = self.queues.entry(*group).or_default();
-                queue.reach(bucket());
+                queue.extend_to(bucket());
                 queue.settle(*message);
             }
             _ => {}
@@ -79,7 +79,7 @@ impl Depths {
             queue_depth_max_queue,
         };
         let peaks = |(group, mut queue): (GroupId, Depth)| {
-            queue.reach(queue.peaks.len());
+            queue.extend_to(queue.peaks.len());
             (group, queue.peaks)
         };
         (growth, self.queues.into_iter().map(peaks).collect())
@@ -88,11 +88,11 @@ impl Depths {
 
 impl Depth {
     fn depth(&self) -> u64 {
-        self.numbered.saturating_sub(self.settled_count)
+        self.enqueued.saturating_sub(self.settled_count)
     }
 
     /// Extends `peaks` up to and including `bucket`, filling it with the current depth.
-    fn reach(&mut self, bucket: usize) {
+    fn extend_to(&mut self, bucket: usize) {
         self.peaks.resize(self.peaks.len().max(bucket + 1), self.depth());
     }
 

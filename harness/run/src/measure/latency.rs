@@ -76,12 +76,12 @@ impl Latencies {
     }
 
     fn bucket(&mut self, at: Nanos) -> &mut LatencyBucket {
-        let place = usize::try_from(at.0 / self.bucket_ns).expect("few buckets");
-        if place >= self.buckets.len() {
+        let index = usize::try_from(at.0 / self.bucket_ns).expect("few buckets");
+        if index >= self.buckets.len() {
             self.close_bucket();
-            self.buckets.resize(place + 1, LatencyBucket::default());
+            self.buckets.resize(index + 1, LatencyBucket::default());
         }
-        &mut self.buckets[place]
+        &mut self.buckets[index]
     }
 
     fn close_bucket(&mut self) {

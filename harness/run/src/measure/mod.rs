@@ -1,9 +1,9 @@
 //! Computes a run's metrics in one pass over its events. Only in-flight operations are kept in memory.
 
+mod availability;
 mod discards;
 mod growth;
 mod latency;
-mod service;
 mod sometimes;
 
 use std::collections::BTreeMap;
@@ -13,10 +13,13 @@ use ferret_reports::{Growth, Latency, MessageCounts, Outcome, Timeline};
 use ferret_scenario::Sometimes;
 
 pub(super) use self::discards::{Cause, Discards};
-use self::{discards::DiscardCounter, growth::Depths, latency::Latencies, service::Waiting, sometimes::Reached};
-use super::timeline::{ClientRole, Lanes};
+use self::{
+    availability::AvailabilityMeter, discards::DiscardCounter, growth::Depths, latency::Latencies,
+    sometimes::SometimesCounter,
+};
+use super::timeline::{ClientRole, TimelineBuilder};
 
-pub(super) struct Figures {
+pub(super) struct RunMetrics {
     pub(super) messages: MessageCounts,
     pub(super) latency: Latency,
     pub(super) growth: Growth,
@@ -30,18 +33,18 @@ pub(super) struct Figures {
     pub(super) discards: Discards,
 }
 
-impl Figures {
+impl RunMetrics {
     /// Computes the metrics of a complete history.
     pub(super) fn of(history: &History, roles: &[ClientRole]) -> Self {
         let mut meter = Meter::new(history, roles, history.events.last().map_or(Nanos(0), |last| last.at));
-        history.events.iter().for_each(|event| meter.see(event));
+        history.events.iter().for_each(|event| meter.observe(event));
         meter.finish(history)
     }
 }
 
 /// A publish or get that awaits its reply.
 #[derive(Clone, Copy)]
-struct Sent {
+struct PendingRequest {
     at: Nanos,
     queue: QueueId,
 }
@@ -49,14 +52,14 @@ struct Sent {
 pub(super) struct Meter {
     now: Nanos,
     draining: bool,
-    unanswered: BTreeMap<MessageId, Sent>,
+    unanswered: BTreeMap<MessageId, PendingRequest>,
     undelivered: BTreeMap<MessageId, Nanos>,
     counts: MessageCounts,
     latencies: Latencies,
-    waiting: Waiting,
+    availability: AvailabilityMeter,
     depths: Depths,
-    reached: Reached,
-    lanes: Lanes,
+    sometimes: SometimesCounter,
+    lanes: TimelineBuilder,
     discards: DiscardCounter,
 }
 
@@ -71,26 +74,26 @@ impl Meter {
             undelivered: BTreeMap::new(),
             counts: MessageCounts::default(),
             latencies: Latencies::new(bucket_ns),
-            waiting: Waiting::default(),
+            availability: AvailabilityMeter::default(),
             depths: Depths::new(bucket_ns),
-            reached: Reached::default(),
-            lanes: Lanes::new(history, roles, bucket_ns),
+            sometimes: SometimesCounter::default(),
+            lanes: TimelineBuilder::new(history, roles, bucket_ns),
             discards: DiscardCounter::new(history),
         }
     }
 
-    pub(super) fn see(&mut self, event: &Event) {
+    pub(super) fn observe(&mut self, event: &Event) {
         let at = event.at;
         self.now = at;
-        self.waiting.see(event);
-        self.reached.see(&event.kind, self.draining);
-        self.lanes.see(event);
-        self.discards.see(&event.kind, self.draining);
+        self.availability.observe(event);
+        self.sometimes.observe(&event.kind, self.draining);
+        self.lanes.observe(event);
+        self.discards.observe(&event.kind, self.draining);
         match event.kind {
             EventKind::Publish { message, queue, .. } => {
                 self.counts.published += 1;
                 self.latencies.published(at);
-                self.unanswered.insert(message, Sent { at, queue });
+                self.unanswered.insert(message, PendingRequest { at, queue });
                 self.undelivered.insert(message, at);
             }
             EventKind::PublishOutcome { message, outcome } => self.outcome(at, message, outcome),
@@ -102,7 +105,7 @@ impl Meter {
             }
             EventKind::Settle { .. } => self.counts.settled += 1,
             EventKind::DrainBegan => self.draining = true,
-            EventKind::Observed { ref observation, .. } => self.depths.see(at, observation),
+            EventKind::Observed { ref observation, .. } => self.depths.observe(at, observation),
             _ => {}
         }
     }
@@ -115,25 +118,25 @@ impl Meter {
             PublishOutcome::Unknown => self.counts.unknown += 1,
         }
         let Some(sent) = self.unanswered.remove(&message) else { return };
-        self.waiting.answered(at, message, sent, outcome);
+        self.availability.answered(at, message, sent, outcome);
         if outcome == PublishOutcome::Confirmed {
             self.latencies.confirmed(at, sent.at);
         }
     }
 
     /// Returns the run's metrics. `history` supplies the retained events and the resource samples.
-    pub(super) fn finish(self, history: &History) -> Figures {
+    pub(super) fn finish(self, history: &History) -> RunMetrics {
         let (mut latency, deliveries) = self.latencies.finish(self.now);
         let (growth, depths) = self.depths.finish(history);
-        let unwatched = self.waiting.unwatched().and_then(|queue| history.queues.get(queue.0 as usize).cloned());
-        let throughput_min = self.waiting.throughput_min();
-        let service = self.waiting.finish(self.now, &history.queues, &mut latency);
-        Figures {
+        let unwatched = self.availability.unwatched().and_then(|queue| history.queues.get(queue.0 as usize).cloned());
+        let throughput_min = self.availability.throughput_min();
+        let service = self.availability.finish(self.now, &history.queues, &mut latency);
+        RunMetrics {
             messages: self.counts,
             latency,
             growth,
             timeline: self.lanes.finish(self.now),
-            sometimes: self.reached.finish(history),
+            sometimes: self.sometimes.finish(history),
             throughput_min,
             unwatched,
             overview: Overview { service, deliveries, depths },
@@ -143,7 +146,7 @@ impl Meter {
 }
 
 /// Converts a publish outcome to the report's type.
-pub(super) fn in_report(outcome: PublishOutcome) -> Outcome {
+pub(super) fn report_outcome(outcome: PublishOutcome) -> Outcome {
     match outcome {
         PublishOutcome::Confirmed => Outcome::Confirmed,
         PublishOutcome::Nacked => Outcome::Nacked,
@@ -159,8 +162,8 @@ mod tests {
 
     use super::*;
 
-    fn figures(history: &History) -> Figures {
-        Figures::of(history, &[ClientRole { name: "pub-1".to_owned(), role: "publisher" }])
+    fn figures(history: &History) -> RunMetrics {
+        RunMetrics::of(history, &[ClientRole { name: "pub-1".to_owned(), role: "publisher" }])
     }
 
     fn latency(history: &History) -> Latency {
@@ -213,7 +216,7 @@ mod tests {
 
     /// All nodes are down from 5 s to 15 s. They have not recovered when the load ends at 20 s, but have by 25 s.
     #[test]
-    fn what_does_not_recover_by_the_end_of_the_load_counts_up_to_there() {
+    fn an_unrecovered_outage_counts_until_the_end_of_the_load() {
         let unknown = EventKind::PublishOutcome { message: message(2), outcome: PublishOutcome::Unknown };
         let run = |again: &[(u64, EventKind)]| {
             let fault = (15_000, EventKind::FaultEnded { fault: 0 });
@@ -235,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_is_down_for_those_who_get_from_it_too_and_unknown_if_nobody_asks() {
+    fn availability_includes_gets_and_is_unknown_without_replies() {
         let (channel, queue) = (ChannelId(0), QueueId(0));
         let get = || EventKind::Get { channel, queue, no_ack: false };
         let nothing = || EventKind::GetReply { channel, queue, delivery: None };

@@ -7,15 +7,15 @@ use ferret_scenario::Sometimes;
 use warren_platform::{GroupId, Observation};
 
 #[derive(Default)]
-pub(super) struct Reached {
+pub(super) struct SometimesCounter {
     counts: BTreeMap<Sometimes, u64>,
     led: BTreeSet<GroupId>,
     connected: BTreeSet<ClientId>,
 }
 
-impl Reached {
-    pub(super) fn see(&mut self, event: &EventKind, draining: bool) {
-        let what = match event {
+impl SometimesCounter {
+    pub(super) fn observe(&mut self, event: &EventKind, draining: bool) {
+        let condition = match event {
             EventKind::PublishOutcome { outcome, .. } => match outcome {
                 PublishOutcome::Confirmed => return,
                 PublishOutcome::Nacked => Sometimes::Nacked,
@@ -46,7 +46,7 @@ impl Reached {
             },
             _ => return,
         };
-        *self.counts.entry(what).or_default() += 1;
+        *self.counts.entry(condition).or_default() += 1;
     }
 
     /// Adds the number of lock overlaps, and returns all counts. A lock's message is never settled, so even a pruned

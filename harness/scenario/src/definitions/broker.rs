@@ -6,8 +6,8 @@ use fancy_regex::Regex;
 use serde_json::{Map, Value as Json};
 
 use super::{
-    Setting,
-    plan::Plan,
+    RunSettings,
+    convert::Converter,
     source::cluster_export,
     tables::{Table, Tables},
 };
@@ -21,7 +21,7 @@ const LISTS: [&str; 4] = ["queues", "exchanges", "bindings", "policies"];
 const DELIVERY_LIMIT: &str = "x-delivery-limit";
 
 /// The queue arguments that a scenario can set by policy instead of in the declaration.
-const RULES: [&str; 7] = [
+const POLICY_ARGUMENTS: [&str; 7] = [
     "x-message-ttl",
     "x-max-length",
     "x-max-length-bytes",
@@ -32,7 +32,7 @@ const RULES: [&str; 7] = [
 ];
 
 /// The reason why a definitions file cannot be imported, and an optional help text.
-pub(crate) type Refused = (String, Option<&'static str>);
+pub(crate) type ImportError = (String, Option<&'static str>);
 pub(super) type Arguments = Map<String, Json>;
 
 /// The queue and exchange names that a scenario refers to or defines.
@@ -40,7 +40,7 @@ pub(super) type Arguments = Map<String, Json>;
 pub(super) struct Mentions {
     pub(super) texts: BTreeSet<String>,
     /// The exchange names that the scenario refers to.
-    pub(super) of_exchanges: BTreeSet<String>,
+    pub(super) exchange_refs: BTreeSet<String>,
     /// The queues that the scenario defines itself.
     pub(super) queues: BTreeSet<String>,
     pub(super) exchanges: BTreeSet<String>,
@@ -48,7 +48,7 @@ pub(super) struct Mentions {
 
 impl Mentions {
     fn is_empty(&self) -> bool {
-        self.texts.is_empty() && self.of_exchanges.is_empty()
+        self.texts.is_empty() && self.exchange_refs.is_empty()
     }
 
     /// Returns whether the scenario refers to the queue, directly or in a target such as `leader:NAME`.
@@ -61,14 +61,14 @@ impl Mentions {
     fn count(&self, names: &BTreeSet<(bool, &str)>) -> usize {
         let has = |(is_queue, name): &&(bool, &str)| match is_queue {
             true => self.has_queue(name),
-            false => self.of_exchanges.contains(*name),
+            false => self.exchange_refs.contains(*name),
         };
         names.iter().filter(has).count()
     }
 }
 
 /// The queues, exchanges, bindings and policies of one virtual host.
-pub(super) struct Broker {
+pub(super) struct VhostDefinitions {
     pub(super) vhost: String,
     /// The other virtual hosts in the file that have queues or exchanges.
     pub(super) other_vhosts: Vec<String>,
@@ -78,7 +78,7 @@ pub(super) struct Broker {
     pub(super) bindings: BTreeMap<String, Vec<Json>>,
     policies: Vec<Policy>,
     /// Operator policies, which apply in addition to the regular policies.
-    operators: Vec<Policy>,
+    operator_policies: Vec<Policy>,
 }
 
 struct Policy {
@@ -99,20 +99,20 @@ impl Policy {
         })
     }
 
-    fn counts(&self, name: &str, kinds: &[&str]) -> bool {
+    fn matches(&self, name: &str, kinds: &[&str]) -> bool {
         let applies = self.applies_to == "all" || kinds.contains(&self.applies_to.as_str());
         applies && self.pattern.is_match(name).unwrap_or(false)
     }
 }
 
-impl Broker {
+impl VhostDefinitions {
     /// Parses the definitions of `vhost`. The default is the virtual host with the most names that the scenario refers
     /// to.
     ///
     /// # Errors
     /// Fails if the text has no definitions, or the virtual host is unknown or ambiguous.
-    pub(super) fn read(text: &str, vhost: Option<&str>, mentions: &Mentions) -> Result<Self, Refused> {
-        let json = cluster_export(text, vhost.unwrap_or(ROOT)).map_err(|why| (why, None))?;
+    pub(super) fn read(text: &str, vhost: Option<&str>, mentions: &Mentions) -> Result<Self, ImportError> {
+        let json = cluster_export(text, vhost.unwrap_or(ROOT)).map_err(|reason| (reason, None))?;
         let list = |name: &str| json[name].as_array().map(Vec::as_slice).unwrap_or_default();
         if LISTS.iter().all(|name| list(name).is_empty()) {
             let help = "export them with `rabbitmqctl export_definitions FILE`, or in the console";
@@ -139,33 +139,33 @@ impl Broker {
             let label = format!("it has queues and exchanges in the virtual hosts {}", known.join(", "));
             return Err((label, Some("write `vhost` with one of them under `[cluster]`")));
         };
-        let mine = |name: &str| list(name).iter().filter(|item| vhost_of(item) == vhost).cloned();
+        let in_vhost = |name: &str| list(name).iter().filter(|item| vhost_of(item) == vhost).cloned();
         let by_name = |name: &str| {
-            let named = mine(name).filter_map(|item| Some((item["name"].as_str()?.to_owned(), item)));
+            let named = in_vhost(name).filter_map(|item| Some((item["name"].as_str()?.to_owned(), item)));
             named.collect::<BTreeMap<String, Json>>()
         };
         let mut bindings: BTreeMap<String, Vec<Json>> = BTreeMap::new();
-        for binding in mine("bindings") {
+        for binding in in_vhost("bindings") {
             bindings.entry(binding["source"].as_str().unwrap_or_default().to_owned()).or_default().push(binding);
         }
-        let operators = mine("parameters").filter(|item| item["component"] == "operator_policy");
+        let operators = in_vhost("parameters").filter(|item| item["component"] == "operator_policy");
         Ok(Self {
             vhost: vhost.to_owned(),
             other_vhosts: vhosts.keys().filter(|other| **other != vhost).map(|other| (*other).to_owned()).collect(),
             queues: by_name("queues"),
             exchanges: by_name("exchanges"),
             bindings,
-            policies: mine("policies").filter_map(|item| Policy::read(&item)).collect(),
-            operators: operators.filter_map(|item| Policy::read(&item["value"])).collect(),
+            policies: in_vhost("policies").filter_map(|item| Policy::read(&item)).collect(),
+            operator_policies: operators.filter_map(|item| Policy::read(&item["value"])).collect(),
         })
     }
 
     /// Returns tables for the queues and exchanges that the scenario refers to, and all those reachable from them. If
     /// it refers to none, all are included.
-    pub(super) fn tables(&self, mentions: &Mentions, setting: &Setting) -> Tables {
-        let plan = Plan::new(self, mentions, setting);
+    pub(super) fn tables(&self, mentions: &Mentions, setting: &RunSettings) -> Tables {
+        let plan = Converter::new(self, mentions, setting);
         let mut queues: Vec<&String> = self.queues.keys().filter(|name| mentions.has_queue(name)).collect();
-        let mut exchanges: Vec<&String> = mentions.of_exchanges.iter().collect();
+        let mut exchanges: Vec<&String> = mentions.exchange_refs.iter().collect();
         if queues.is_empty() && exchanges.is_empty() {
             (queues, exchanges) = (self.queues.keys().collect(), self.exchanges.keys().collect());
         }
@@ -184,21 +184,21 @@ impl Broker {
 
     /// Returns a queue's arguments merged with its policies, and whether all of its [`POLICY_ARGUMENTS`] come from
     /// policies.
-    pub(super) fn of_queue(&self, item: &Json) -> (Arguments, bool) {
-        let is_quorum = kind_of(item) == Some("quorum");
+    pub(super) fn queue_arguments(&self, item: &Json) -> (Arguments, bool) {
+        let is_quorum = queue_type(item) == Some("quorum");
         let mut arguments =
             self.arguments(item, &["queues", if is_quorum { "quorum_queues" } else { "classic_queues" }]);
         // RabbitMQ applies a policy's delivery limit only to quorum queues.
         if !is_quorum && item["arguments"].get(DELIVERY_LIMIT).is_none() {
             arguments.remove(DELIVERY_LIMIT);
         }
-        let has = |arguments: &Arguments| RULES.iter().any(|rule| arguments.contains_key(*rule));
+        let has = |arguments: &Arguments| POLICY_ARGUMENTS.iter().any(|rule| arguments.contains_key(*rule));
         let declared = item["arguments"].as_object().is_some_and(has);
-        let ruled = has(&arguments);
-        (arguments, ruled && !declared)
+        let has_rules = has(&arguments);
+        (arguments, has_rules && !declared)
     }
 
-    pub(super) fn of_exchange(&self, item: &Json) -> Arguments {
+    pub(super) fn exchange_arguments(&self, item: &Json) -> Arguments {
         self.arguments(item, &["exchanges"])
     }
 
@@ -207,18 +207,18 @@ impl Broker {
     fn arguments(&self, item: &Json, kinds: &[&str]) -> Arguments {
         let mut arguments = item["arguments"].as_object().cloned().unwrap_or_default();
         let name = item["name"].as_str().unwrap_or_default();
-        for policies in [&self.policies, &self.operators] {
+        for policies in [&self.policies, &self.operator_policies] {
             let policy =
-                policies.iter().filter(|policy| policy.counts(name, kinds)).max_by_key(|policy| policy.priority);
+                policies.iter().filter(|policy| policy.matches(name, kinds)).max_by_key(|policy| policy.priority);
             for (key, value) in policy.into_iter().flat_map(|policy| &policy.definition) {
                 let key = if key == "alternate-exchange" { key.clone() } else { format!("x-{key}") };
                 let known = arguments.get(&key);
                 // If both values are numeric limits, the lower wins. Otherwise the existing value wins.
-                let counts = match (known.and_then(Json::as_u64), value.as_u64()) {
-                    (Some(declared), Some(said)) => said < declared,
+                let overrides = match (known.and_then(Json::as_u64), value.as_u64()) {
+                    (Some(declared), Some(from_policy)) => from_policy < declared,
                     _ => known.is_none(),
                 };
-                if counts {
+                if overrides {
                     arguments.insert(key, value.clone());
                 }
             }
@@ -232,7 +232,7 @@ fn vhost_of(item: &Json) -> &str {
 }
 
 /// Returns the queue's type, if its definition specifies one.
-pub(super) fn kind_of(item: &Json) -> Option<&str> {
+pub(super) fn queue_type(item: &Json) -> Option<&str> {
     item["type"].as_str().or(item["arguments"]["x-queue-type"].as_str())
 }
 

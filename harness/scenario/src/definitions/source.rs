@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use toml::de::DeTable;
 use warren_types::ROOT;
 
-use super::{DONE, broker::Broker, mentions};
+use super::{EXPANDED_KEY, broker::VhostDefinitions, mentions};
 use crate::Scenario;
 
 /// The lists whose entries belong to a virtual host.
@@ -23,7 +23,7 @@ impl Scenario {
         let Ok(document) = DeTable::parse(&self.text) else { return Ok(None) };
         let document = document.get_ref();
         let setting = |key: &str| document.get("cluster")?.get_ref().as_table()?.get(key)?.get_ref().as_str();
-        let Some(name) = setting(DONE) else { return Ok(None) };
+        let Some(name) = setting(EXPANDED_KEY) else { return Ok(None) };
         let path = Path::new(&self.path).with_file_name(name);
         let invalid = |why: String| io::Error::other(format!("{}: {why}", path.display()));
         if !path.is_file() {
@@ -33,7 +33,7 @@ impl Scenario {
         let text = warren_types::text::decode(bytes).map_err(|error| invalid(error.to_string()))?;
         let default_vhost = setting("vhost").unwrap_or(ROOT);
         let json = cluster_export(&text, default_vhost).map_err(invalid)?;
-        let broker = Broker::read(&text, setting("vhost"), &mentions(document));
+        let broker = VhostDefinitions::read(&text, setting("vhost"), &mentions(document));
         Ok(Some((json, broker.map_or_else(|_| default_vhost.to_owned(), |broker| broker.vhost))))
     }
 }

@@ -32,11 +32,11 @@ impl Table {
         self.0.push((key, value.to_string()));
     }
 
-    pub(super) fn text(&mut self, key: &'static str, value: &str) {
+    pub(super) fn put_string(&mut self, key: &'static str, value: &str) {
         self.put(key, quoted(value));
     }
 
-    pub(super) fn inline(&self) -> String {
+    pub(super) fn to_inline(&self) -> String {
         let fields: Vec<String> = self.0.iter().map(|(key, value)| format!("{key} = {value}")).collect();
         format!("{{ {} }}", fields.join(", "))
     }

@@ -42,7 +42,7 @@ consumers = [{ name = "desk", queue = "new", reject = 0.1 }]
 "#;
 
 fn read(scenario: &str, broker: &str) -> Result<String, Vec<Problem>> {
-    written_out("here/mine.toml", scenario.to_owned(), |path| {
+    expand_definitions("here/mine.toml", scenario.to_owned(), |path| {
         assert_eq!(path, Path::new("here/broker.json"));
         Ok(broker.to_owned())
     })
@@ -57,7 +57,7 @@ fn names(scenario: &Scenario) -> Vec<&str> {
 }
 
 #[test]
-fn what_the_scenario_names_is_taken_with_all_that_its_messages_can_reach() {
+fn referenced_and_reachable_definitions_are_imported() {
     for (queues, first) in [
         ("", None),
         ("queues = [{ name = \"own\" }]", Some("own")),
@@ -80,13 +80,13 @@ fn what_the_scenario_names_is_taken_with_all_that_its_messages_can_reach() {
             written.lines().nth(3),
             Some(&*SCENARIO.lines().nth(3).expect("a line").replace("definitions", "defined-by"))
         );
-        let again = written_out("mine.toml", written.clone(), |_| panic!("there is nothing to read"));
+        let again = expand_definitions("mine.toml", written.clone(), |_| panic!("there is nothing to read"));
         assert_eq!(again.ok().as_deref(), Some(written.as_str()));
     }
 }
 
 #[test]
-fn what_a_scenario_cannot_say_is_refused_only_if_it_is_used() {
+fn unsupported_definitions_are_rejected_only_if_used() {
     let used = SCENARIO.replace("QUEUES", "getters = [{ name = \"tail\", queue = \"stream\", rate = 1 }]");
     let problems = read(&used, BROKER).expect_err("there are no streams");
     assert_eq!(problems.len(), 1, "{problems:?}");
@@ -107,12 +107,12 @@ fn a_scenario_for_an_application_accepts_streams_and_files_without_queues() {
 }
 
 #[test]
-fn what_is_wrong_with_the_taken_part_is_told_where_its_file_is_named() {
+fn errors_in_imported_tables_point_to_the_definitions_line() {
     let text = SCENARIO.replace("QUEUES", "");
     let wrong = BROKER.replace("\"x-message-ttl\"", "\"x-max-priority\": 300, \"x-message-ttl\"");
     assert_ne!(wrong, BROKER);
     let read = |_: &Path| Ok(wrong.clone());
-    let problems = parse_written_out("mine.toml", text, read, Scenario::parse).expect_err("that is too many");
+    let problems = parse_with_definitions("mine.toml", text, read, Scenario::parse).expect_err("that is too many");
     assert_eq!(problems.iter().map(Problem::line).collect::<Vec<_>>(), [4]);
     assert!(problems[0].label().contains("imported as `priorities = 300`"), "{problems:?}");
 }
@@ -128,11 +128,14 @@ const WITHOUT_KEY: &str = r#"{
 }"#;
 
 #[test]
-fn who_begins_with_definitions_hears_of_dead_letters_that_nobody_gets() {
+fn a_starter_scenario_warns_of_unroutable_dead_letters() {
     let notes = |broker: &str| scenario_for("mine", "broker.json", broker, None).expect("there are queues").notes;
-    let told = notes(BROKER);
-    assert!(told.iter().any(|note| note == "using virtual host shop; select another with --vhost: /"), "{told:?}");
-    assert!(!told.iter().any(|note| note.contains("are lost")), "{told:?}");
+    let reported = notes(BROKER);
+    assert!(
+        reported.iter().any(|note| note == "using virtual host shop; select another with --vhost: /"),
+        "{reported:?}"
+    );
+    assert!(!reported.iter().any(|note| note.contains("are lost")), "{reported:?}");
     let misspelled = notes(&BROKER.replace("\"dead-letter-exchange\": \"dead\"", "\"dead-letter-exchange\": \"daed\""));
     let lost = "dead letters of `new` are lost: there is no exchange `daed` with a queue";
     assert!(misspelled.iter().any(|note| note == lost), "{misspelled:?}");
@@ -145,7 +148,7 @@ fn who_begins_with_definitions_hears_of_dead_letters_that_nobody_gets() {
 }
 
 #[test]
-fn a_scenario_knows_which_dead_letters_nobody_gets() {
+fn a_scenario_reports_unroutable_dead_letters() {
     let text = r#"version = 1
 name = "mine"
 run = { duration = "5s" }
@@ -190,7 +193,7 @@ const RETRIES: &str = r##"{
 }"##;
 
 #[test]
-fn a_real_topology_with_loops_bystanders_and_odd_names_can_be_used() {
+fn a_topology_with_loops_unused_queues_and_odd_names_is_imported() {
     let text = r#"version = 1
 name = "mine"
 run = { duration = "5s" }
@@ -217,7 +220,7 @@ timeline = { steps = [{ at = "1s", kill = { node = "leader:orders:new" }, for = 
 }
 
 #[test]
-fn a_scenario_to_begin_with_uses_what_can_be_used() {
+fn a_starter_scenario_skips_unsupported_queues() {
     let text = scenario_for("mine", "broker.json", RETRIES, None).expect("there are queues").text;
     assert!(text.contains("# Note: `log` is left out: the queue `log` uses a feature"), "{text}");
     let scenario = parsed(&read(&text, RETRIES).expect("the definitions are supported"));
@@ -241,7 +244,7 @@ fn a_file_without_definitions_is_refused_with_the_reason() {
 }
 
 #[test]
-fn a_text_without_its_folder_says_what_is_missing() {
+fn unexpanded_definitions_are_reported() {
     let problems = Scenario::parse("mine.toml", &SCENARIO.replace("QUEUES", "queues = [{ name = \"new\" }]"));
     let problems = problems.expect_err("the file was not read");
     assert!(problems.iter().any(|problem| problem.message == "`broker.json` was not read"), "{problems:?}");

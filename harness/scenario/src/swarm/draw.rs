@@ -10,11 +10,10 @@ use toml_edit::{Array, InlineTable, Value};
 use warren_platform::NodeId;
 
 use super::{
-    Swarm,
-    chance::Chance,
-    growth,
-    kind::{Kind, free_spares, groups},
+    Swarm, growth,
+    kind::{Kind, client_groups, free_spares},
     members::Members,
+    sampling::Sampling,
 };
 use crate::Scenario;
 
@@ -22,13 +21,13 @@ use crate::Scenario;
 const STREAM: u128 = 0x7377_6172_6d69_6e67;
 /// The fault-free time before a node loses synced data, in milliseconds. It lets all other replicas receive the
 /// committed entries.
-const CALM_BEFORE: u64 = 4_000;
+const QUIET_BEFORE_MS: u64 = 4_000;
 /// The fault-free time after a node returns from data loss, in milliseconds. It lets the node catch up.
-const CALM_AFTER: u64 = 6_000;
+const QUIET_AFTER_MS: u64 = 6_000;
 /// The time from the first step of a data loss until the node is back, in milliseconds.
-const LOSS_LASTS: u64 = 9_000;
+const DATA_LOSS_MS: u64 = 9_000;
 /// With this many usually effective faults, at least one is assumed to have an effect.
-const SELDOM_IDLE_MIN: usize = 3;
+const LIKELY_EFFECTIVE_MIN: usize = 3;
 /// The number of attempts to find a valid time for a fault before it is omitted.
 const TRIES: u32 = 20;
 
@@ -45,52 +44,60 @@ pub(super) struct DrawnStep {
 }
 
 /// Network and disk behavior when no fault is active. Times are in microseconds, and probabilities in thousandths.
-pub(super) struct Weather {
+pub(super) struct Baseline {
     pub(super) latency: Range<u64>,
     pub(super) loss: u64,
     pub(super) duplicate: u64,
     pub(super) sync: Range<u64>,
 }
 
-pub(super) struct Drawn {
+pub(super) struct GeneratedTimeline {
     /// The initial cluster size, if the cluster starts small and grows during the run.
-    pub(super) founders: Option<u64>,
+    pub(super) initial_nodes: Option<u64>,
     /// The steps, sorted by start time.
     pub(super) steps: Vec<DrawnStep>,
-    pub(super) weather: Option<Weather>,
+    pub(super) baseline: Option<Baseline>,
     /// How many spares the steps need.
     pub(super) spares: u64,
 }
 
-pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> Drawn {
+pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> GeneratedTimeline {
     let growth = growth::draw(scenario, swarm, seed);
-    let begun = growth.as_ref().map_or(scenario, |growth| &growth.begun);
-    let nodes = begun.cluster.nodes;
-    let mut members = Members::new(nodes, free_spares(begun, swarm));
+    let initial = growth.as_ref().map_or(scenario, |growth| &growth.initial);
+    let nodes = initial.cluster.nodes;
+    let mut members = Members::new(nodes, free_spares(initial, swarm));
     for joins in growth.iter().flat_map(|growth| &growth.joins) {
         members.join(*joins).expect("there are spares enough");
     }
     let rng = Pcg64::new(u128::from(seed), STREAM);
-    let mut draw = Draw { scenario: begun, whole: scenario, swarm, rng, nodes: members.seen(0), members, grown: 0 };
-    let weather = swarm.weather.then(|| draw.weather());
-    let founders = growth.is_some().then_some(nodes);
+    let mut draw = FaultGenerator {
+        scenario: initial,
+        original: scenario,
+        swarm,
+        rng,
+        nodes: members.known_at(0),
+        members,
+        growth_end: 0,
+    };
+    let baseline = swarm.weather.then(|| draw.baseline());
+    let initial_nodes = growth.is_some().then_some(nodes);
     let mut steps = Vec::new();
     if let Some(growth) = &growth {
-        draw.grown = growth.done;
+        draw.growth_end = growth.done;
         steps = draw.timeline();
         steps.extend(growth.steps.iter().cloned());
         steps.sort_by_key(|step| step.at);
     } else {
         steps.extend(draw.timeline());
     }
-    Drawn { founders, steps, weather, spares: draw.members.last() - nodes }
+    GeneratedTimeline { initial_nodes, steps, baseline, spares: draw.members.highest_id() - nodes }
 }
 
 /// Returns the reason why no seed can generate a fault, or `None` if faults are possible.
-pub(super) fn nothing(scenario: &Scenario, swarm: &Swarm) -> Option<&'static str> {
-    let fitting: Vec<Kind> = swarm.faults.iter().copied().filter(|kind| kind.fits(scenario, swarm)).collect();
-    let room = has_room(scenario, swarm, 0);
-    if fitting.iter().any(|kind| room || !kind.loses_data()) {
+pub(super) fn no_fault_reason(scenario: &Scenario, swarm: &Swarm) -> Option<&'static str> {
+    let fitting: Vec<Kind> = swarm.faults.iter().copied().filter(|kind| kind.applies_to(scenario, swarm)).collect();
+    let data_loss_allowed = allows_data_loss(scenario, swarm, 0);
+    if fitting.iter().any(|kind| data_loss_allowed || !kind.loses_data()) {
         return None;
     }
     Some(match fitting.is_empty() {
@@ -100,25 +107,25 @@ pub(super) fn nothing(scenario: &Scenario, swarm: &Swarm) -> Option<&'static str
         }
         true => "none of the selected faults applies to this cluster, its queues and its clients: name another fault",
         false if has_own_steps(scenario, swarm) => {
-            "data-loss faults need a fault-free period, which `[timeline]` steps could interrupt: name another fault, or \
-             leave the timeline out"
+            "data-loss faults need a fault-free period, which `[timeline]` steps could interrupt: name another \
+             fault, or leave the timeline out"
         }
         false => {
-            "data-loss faults need a fault-free period, so the run must last 19 s or more: name another fault, or raise \
-             `duration`"
+            "data-loss faults need a fault-free period, so the run must last 19 s or more: name another fault, or \
+             raise `duration`"
         }
     })
 }
 
 /// Returns whether the run has time for a data loss and the fault-free periods around it. Always `false` if the file's
 /// steps are kept, because they could fall into those periods.
-fn has_room(scenario: &Scenario, swarm: &Swarm, grown: u64) -> bool {
+fn allows_data_loss(scenario: &Scenario, swarm: &Swarm, growth_end: u64) -> bool {
     let load = millis(scenario.run.duration);
-    grown + CALM_BEFORE + LOSS_LASTS + CALM_AFTER <= load && !has_own_steps(scenario, swarm)
+    growth_end + QUIET_BEFORE_MS + DATA_LOSS_MS + QUIET_AFTER_MS <= load && !has_own_steps(scenario, swarm)
 }
 
 /// Returns whether there are publishers and none of them publishes for the whole load.
-fn rests(scenario: &Scenario) -> bool {
+fn has_intermittent_load(scenario: &Scenario) -> bool {
     let publishers = &scenario.publishers;
     !publishers.is_empty()
         && publishers.iter().all(|it| it.start.is_some() || it.until.is_some() || it.messages.is_some())
@@ -128,23 +135,23 @@ pub(super) fn has_own_steps(scenario: &Scenario, swarm: &Swarm) -> bool {
     swarm.keeps && !scenario.steps.is_empty()
 }
 
-struct Draw<'a> {
+struct FaultGenerator<'a> {
     /// The scenario with the initial cluster size, before any growth.
     scenario: &'a Scenario,
     /// The scenario as written in the file.
-    whole: &'a Scenario,
+    original: &'a Scenario,
     swarm: &'a Swarm,
     rng: Pcg64,
     members: Members,
     /// The possible targets of the current step: the nodes that have joined by its start.
     nodes: Vec<NodeId>,
     /// The time at which cluster growth is complete, in milliseconds. Faults start after it.
-    grown: u64,
+    growth_end: u64,
 }
 
 /// Generates individual faults at times that the caller chooses. Excludes data loss and membership changes.
 pub(super) struct SingleFaults<'a> {
-    draw: Draw<'a>,
+    draw: FaultGenerator<'a>,
     kinds: Vec<Kind>,
 }
 
@@ -152,8 +159,16 @@ impl<'a> SingleFaults<'a> {
     pub(super) fn new(scenario: &'a Scenario, swarm: &'a Swarm, seed: u64) -> Self {
         let members = Members::new(scenario.cluster.nodes, Vec::new());
         let rng = Pcg64::new(u128::from(seed), STREAM);
-        let draw = Draw { scenario, whole: scenario, swarm, rng, nodes: members.seen(0), members, grown: 0 };
-        let single = |kind: &Kind| kind.fits(scenario, swarm) && !kind.loses_data() && !kind.changes_members();
+        let draw = FaultGenerator {
+            scenario,
+            original: scenario,
+            swarm,
+            rng,
+            nodes: members.known_at(0),
+            members,
+            growth_end: 0,
+        };
+        let single = |kind: &Kind| kind.applies_to(scenario, swarm) && !kind.loses_data() && !kind.changes_voters();
         Self { draw, kinds: swarm.faults.iter().copied().filter(single).collect() }
     }
 
@@ -163,23 +178,23 @@ impl<'a> SingleFaults<'a> {
     }
 
     /// Generates a fault that always has an effect, if the swarm allows such a kind. Otherwise generates any fault.
-    pub(super) fn surest(&mut self, at: u64) -> Vec<DrawnStep> {
-        if self.kinds.iter().any(|kind| kind.never_idle()) {
-            self.kinds.retain(|kind| kind.never_idle());
+    pub(super) fn effective_fault(&mut self, at: u64) -> Vec<DrawnStep> {
+        if self.kinds.iter().any(|kind| kind.is_always_effective()) {
+            self.kinds.retain(|kind| kind.is_always_effective());
         }
         self.any(at, 500)
     }
 }
 
-impl Draw<'_> {
-    fn weather(&mut self) -> Weather {
+impl FaultGenerator<'_> {
+    fn baseline(&mut self) -> Baseline {
         let latency = self.rng.random_range(200..5_000);
         let sync = self.rng.random_range(100..5_000);
-        Weather {
-            latency: latency..latency + self.rng.doubling(100, 30_000),
+        Baseline {
+            latency: latency..latency + self.rng.log_uniform(100, 30_000),
             loss: if self.rng.coin() { 0 } else { self.rng.random_range(1..=30) },
             duplicate: if self.rng.coin() { 0 } else { self.rng.random_range(1..=30) },
-            sync: sync..sync + self.rng.doubling(100, 30_000),
+            sync: sync..sync + self.rng.log_uniform(100, 30_000),
         }
     }
 
@@ -189,56 +204,59 @@ impl Draw<'_> {
         // cluster.
         let fits = |kind: &&Kind| {
             let roles = matches!(kind, Kind::TransferLeader | Kind::Shrink);
-            kind.fits(if roles { self.scenario } else { self.whole }, self.swarm)
+            kind.applies_to(if roles { self.scenario } else { self.original }, self.swarm)
         };
         let mut possible: Vec<Kind> = self.swarm.faults.iter().filter(fits).copied().collect();
-        let room = has_room(self.scenario, self.swarm, self.grown);
-        possible.retain(|kind| room || !kind.loses_data());
-        let mut on: Vec<Kind> = possible.iter().copied().filter(|_| self.rng.coin()).collect();
-        if let (true, Some(one)) = (on.is_empty(), self.rng.one_of(&possible)) {
-            on.push(one);
+        let data_loss_allowed = allows_data_loss(self.scenario, self.swarm, self.growth_end);
+        possible.retain(|kind| data_loss_allowed || !kind.loses_data());
+        let mut enabled: Vec<Kind> = possible.iter().copied().filter(|_| self.rng.coin()).collect();
+        if let (true, Some(one)) = (enabled.is_empty(), self.rng.one_of(&possible)) {
+            enabled.push(one);
         }
         let mut steps = Vec::new();
-        let mut losses: Vec<Kind> = on.extract_if(.., |kind| kind.loses_data()).collect();
+        let mut losses: Vec<Kind> = enabled.extract_if(.., |kind| kind.loses_data()).collect();
         // Data loss needs a long period without other faults, so skip it in two thirds of the seeds.
-        if !on.is_empty() && self.rng.random_range(0..3) > 0 {
+        if !enabled.is_empty() && self.rng.random_range(0..3) > 0 {
             losses.clear();
         }
         // Do not combine data loss with membership changes. A queue with fewer voters may not tolerate losing one.
-        on.retain(|kind| losses.is_empty() || !kind.changes_members());
-        let calm = self.rng.one_of(&losses).map(|kind| {
-            let from = self.rng.random_range(self.grown + CALM_BEFORE..=load - LOSS_LASTS - CALM_AFTER);
-            self.nodes = self.members.seen(from);
+        enabled.retain(|kind| losses.is_empty() || !kind.changes_voters());
+        let quiet_period = self.rng.one_of(&losses).map(|kind| {
+            let from = self.rng.random_range(self.growth_end + QUIET_BEFORE_MS..=load - DATA_LOSS_MS - QUIET_AFTER_MS);
+            self.nodes = self.members.known_at(from);
             steps.extend(self.data_loss(kind, from));
-            from - CALM_BEFORE..from + LOSS_LASTS + CALM_AFTER
+            from - QUIET_BEFORE_MS..from + DATA_LOSS_MS + QUIET_AFTER_MS
         });
-        let (quarters, per_minute) = (self.rng.random_range(25..=100u64), self.swarm.intensity);
-        let count = per_minute * quarters as f64 / 100.0 * load as f64 / 60_000.0;
-        let mut kinds: Vec<Kind> = (0..(count as u64).clamp(2, 1_000)).map_while(|_| self.rng.one_of(&on)).collect();
+        let (percent, per_minute) = (self.rng.random_range(25..=100u64), self.swarm.intensity);
+        let count = per_minute * percent as f64 / 100.0 * load as f64 / 60_000.0;
+        let mut kinds: Vec<Kind> =
+            (0..(count as u64).clamp(2, 1_000)).map_while(|_| self.rng.one_of(&enabled)).collect();
         // Generate membership changes first, because they determine which nodes other faults can target.
         for kind in kinds.extract_if(.., |kind| kind.changes_cluster()) {
-            let change = (0..TRIES).find_map(|_| self.change_of_cluster(kind, load));
+            let change = (0..TRIES).find_map(|_| self.membership_change(kind, load));
             steps.extend(change.into_iter().flatten());
         }
         // At least one fault must have an effect. A single fault may hit an idle link, but several rarely all do.
-        let seldom_idle = kinds.iter().filter(|kind| !kind.often_idle()).count();
-        let sure = kinds.iter().any(|kind| kind.never_idle()) || seldom_idle >= SELDOM_IDLE_MIN;
-        let never_idle: Vec<Kind> = possible.iter().copied().filter(|kind| kind.never_idle()).collect();
-        if calm.is_none() && !sure {
-            kinds.extend(self.rng.one_of(&never_idle));
+        let likely_effective = kinds.iter().filter(|kind| !kind.is_often_ineffective()).count();
+        let sure = kinds.iter().any(|kind| kind.is_always_effective()) || likely_effective >= LIKELY_EFFECTIVE_MIN;
+        let always_effective: Vec<Kind> = possible.iter().copied().filter(|kind| kind.is_always_effective()).collect();
+        if quiet_period.is_none() && !sure {
+            kinds.extend(self.rng.one_of(&always_effective));
         }
         // If publishers are idle for part of the run, even several faults may all have no effect.
-        let may_all_miss = calm.is_none() && rests(self.whole) && !kinds.iter().any(|kind| kind.never_idle());
+        let may_all_miss = quiet_period.is_none()
+            && has_intermittent_load(self.original)
+            && !kinds.iter().any(|kind| kind.is_always_effective());
         for kind in kinds {
-            let broken = |fault: &[DrawnStep]| {
-                let ends = fault.iter().map(DrawnStep::ends).max().unwrap_or(0);
+            let overlaps_quiet_period = |fault: &[DrawnStep]| {
+                let ends = fault.iter().map(DrawnStep::end_time).max().unwrap_or(0);
                 let begins = fault.iter().map(|step| step.at).min().unwrap_or(0);
-                calm.as_ref().is_some_and(|calm| begins < calm.end && ends > calm.start)
+                quiet_period.as_ref().is_some_and(|quiet_period| begins < quiet_period.end && ends > quiet_period.start)
             };
-            let fault = (0..TRIES).map(|_| self.fault(kind, load)).find(|fault| !broken(fault));
+            let fault = (0..TRIES).map(|_| self.fault(kind, load)).find(|fault| !overlaps_quiet_period(fault));
             steps.extend(fault.into_iter().flatten());
         }
-        if may_all_miss && let Some(kind) = self.rng.one_of(&never_idle) {
+        if may_all_miss && let Some(kind) = self.rng.one_of(&always_effective) {
             steps.extend(self.fault(kind, load));
         }
         steps.sort_by_key(|step| step.at);
@@ -248,11 +266,11 @@ impl Draw<'_> {
     /// Generates steps that destroy synced data on one node and then repair the node. Corruption is detected at the
     /// next start. The node may then refuse to run, so its disk is wiped, as an operator would do.
     fn data_loss(&mut self, kind: Kind, from: u64) -> Vec<DrawnStep> {
-        let node = self.named();
+        let node = self.random_node();
         let of = |node: &str| table([("node", node.into())]);
         let wipe = |at, lasts| step(Kind::Wipe, at, Some(lasts), of(&node));
         if kind == Kind::Wipe {
-            return vec![wipe(from, self.rng.random_range(3_000..=LOSS_LASTS))];
+            return vec![wipe(from, self.rng.random_range(3_000..=DATA_LOSS_MS))];
         }
         let begins = match kind {
             Kind::BitRot => {
@@ -275,9 +293,9 @@ impl Draw<'_> {
 
     /// Generates one fault at a random time, with any steps that are needed to recover from it.
     fn fault(&mut self, kind: Kind, load: u64) -> Vec<DrawnStep> {
-        let at = self.rng.random_range(self.grown..load * 19 / 20);
-        self.nodes = self.members.seen(at);
-        let lasts = self.rng.doubling(millis(self.swarm.lasts.min), millis(self.swarm.lasts.max));
+        let at = self.rng.random_range(self.growth_end..load * 19 / 20);
+        self.nodes = self.members.known_at(at);
+        let lasts = self.rng.log_uniform(millis(self.swarm.lasts.min), millis(self.swarm.lasts.max));
         self.fault_at(kind, at, lasts, load)
     }
 
@@ -285,62 +303,62 @@ impl Draw<'_> {
         let until = |action: InlineTable| vec![step(kind, at, Some(lasts), action)];
         match kind {
             Kind::Partition => until(self.partition()),
-            Kind::OneWay => until(self.ends([])),
+            Kind::OneWay => until(self.link_endpoints([])),
             Kind::Flap => {
-                let period = time(self.rng.doubling(100, 4_000));
-                until(table([("isolate", self.few()), ("period", period.into())]))
+                let period = time(self.rng.log_uniform(100, 4_000));
+                until(table([("isolate", self.some_nodes()), ("period", period.into())]))
             }
-            Kind::BlackHole => until(table([("node", self.few())])),
+            Kind::BlackHole => until(table([("node", self.some_nodes())])),
             Kind::Latency => {
-                let add = self.rng.doubling(10, 500);
+                let add = self.rng.log_uniform(10, 500);
                 let add = format!("{}ms..{}ms", add / 2, add);
-                until(self.ends([("add", add.into())]))
+                until(self.link_endpoints([("add", add.into())]))
             }
             Kind::Loss | Kind::Duplicate => {
                 let share = self.share(20, 500);
-                until(self.ends([("share", share)]))
+                until(self.link_endpoints([("share", share)]))
             }
             Kind::Reorder => {
-                let (share, delay) = (self.share(20, 500), self.rng.doubling(4, 200));
+                let (share, delay) = (self.share(20, 500), self.rng.log_uniform(4, 200));
                 let delay = format!("{}ms..{}ms", delay / 2, delay);
-                until(self.ends([("share", share), ("delay", delay.into())]))
+                until(self.link_endpoints([("share", share), ("delay", delay.into())]))
             }
             Kind::Bandwidth => {
-                let rate = format!("{}KiB", self.rng.doubling(5, 500));
-                until(self.ends([("rate", rate.into())]))
+                let rate = format!("{}KiB", self.rng.log_uniform(5, 500));
+                until(self.link_endpoints([("rate", rate.into())]))
             }
             Kind::Reset => {
                 let client = self.client().filter(|_| self.rng.coin());
-                let whose = client.map(|client| ("client", client));
-                vec![step(kind, at, None, table([whose.unwrap_or_else(|| ("node", self.any()))]))]
+                let owner = client.map(|client| ("client", client));
+                vec![step(kind, at, None, table([owner.unwrap_or_else(|| ("node", self.any_nodes()))]))]
             }
-            Kind::Kill | Kind::PowerLoss | Kind::Pause => until(table([("node", self.any())])),
+            Kind::Kill | Kind::PowerLoss | Kind::Pause => until(table([("node", self.any_nodes())])),
             Kind::RollingRestart => {
-                let (down, pause) = (self.rng.doubling(100, 2_000), self.rng.doubling(100, 3_000));
-                let whom = [("node", "all".into()), ("down", time(down).into()), ("pause", time(pause).into())];
+                let (down, pause) = (self.rng.log_uniform(100, 2_000), self.rng.log_uniform(100, 3_000));
+                let target = [("node", "all".into()), ("down", time(down).into()), ("pause", time(pause).into())];
                 // Derived from `down` instead of the RNG, so that existing seeds keep the rest of their timeline.
                 let how = (down % 2 == 0).then_some(("how", "stop".into()));
-                let mut rolling = step(kind, at, None, table(whom.into_iter().chain(how)));
+                let mut rolling = step(kind, at, None, table(target.into_iter().chain(how)));
                 rolling.lasts = Some((down + pause) * self.nodes.len() as u64);
                 vec![rolling]
             }
             Kind::SlowCpu => {
-                let poll = format!("{}us", self.rng.doubling(50, 10_000));
-                until(table([("node", self.any()), ("poll", poll.into())]))
+                let poll = format!("{}us", self.rng.log_uniform(50, 10_000));
+                until(table([("node", self.any_nodes()), ("poll", poll.into())]))
             }
             Kind::DiskSlow => {
-                let sync = self.rng.doubling(10, 1_000);
+                let sync = self.rng.log_uniform(10, 1_000);
                 let sync = format!("{}ms..{}ms", sync / 2, sync);
-                until(table([("node", self.any()), ("sync", sync.into())]))
+                until(table([("node", self.any_nodes()), ("sync", sync.into())]))
             }
             Kind::DiskStall => {
                 let what = if self.rng.coin() { "sync" } else { "all" };
-                until(table([("node", self.any()), ("what", what.into())]))
+                until(table([("node", self.any_nodes()), ("what", what.into())]))
             }
             Kind::DiskError => self.disk_error(at, lasts, load),
             Kind::ClockJump => {
-                let (way, by) = (if self.rng.coin() { "forward" } else { "back" }, self.rng.doubling(1, 3_600_000));
-                until(table([("node", self.any()), (way, time(by).into())]))
+                let (way, by) = (if self.rng.coin() { "forward" } else { "back" }, self.rng.log_uniform(1, 3_600_000));
+                until(table([("node", self.any_nodes()), (way, time(by).into())]))
             }
             Kind::ClockDrift => {
                 let thousandths = match self.rng.random_range(200..=3_000) {
@@ -349,28 +367,28 @@ impl Draw<'_> {
                     other => other,
                 };
                 let rate = f64::from(thousandths) / 1_000.0;
-                until(table([("node", self.any()), ("rate", rate.into())]))
+                until(table([("node", self.any_nodes()), ("rate", rate.into())]))
             }
             Kind::ClockFreeze => {
                 let what = if self.rng.coin() { "both" } else { "wall" };
-                until(table([("node", self.any()), ("what", what.into())]))
+                until(table([("node", self.any_nodes()), ("what", what.into())]))
             }
             Kind::SlowConsumer => {
-                let poll = time(self.rng.doubling(1, 200));
-                until(self.of_client([("poll", poll.into())]))
+                let poll = time(self.rng.log_uniform(1, 200));
+                until(self.client_action([("poll", poll.into())]))
             }
-            Kind::ClientCrash => until(self.of_client([])),
+            Kind::ClientCrash => until(self.client_action([])),
             Kind::Churn => {
-                let every = time(self.rng.doubling(100, 3_000));
-                until(self.of_client([("every", every.into())]))
+                let every = time(self.rng.log_uniform(100, 3_000));
+                until(self.client_action([("every", every.into())]))
             }
             Kind::ChannelClose => {
-                let every = time(self.rng.doubling(100, 3_000));
+                let every = time(self.rng.log_uniform(100, 3_000));
                 // `half` is less frequent because it closes the connection, which `churn` already covers.
                 let how = ["clean", "clean", "error", "error", "half"][self.rng.random_range(0..5)];
-                until(self.of_publisher([("every", every.into()), ("how", how.into())]))
+                until(self.publisher_action([("every", every.into()), ("how", how.into())]))
             }
-            Kind::IgnoreFlow => until(self.of_publisher([])),
+            Kind::IgnoreFlow => until(self.publisher_action([])),
             Kind::TransferLeader | Kind::Grow | Kind::Shrink => vec![step(kind, at, None, self.admin_action(kind))],
             Kind::Wipe | Kind::BitRot | Kind::Misdirect | Kind::LoseFile | Kind::BackUp | Kind::Restore => {
                 unreachable!("data-loss faults are generated separately")
@@ -381,9 +399,9 @@ impl Draw<'_> {
 
     /// Generates steps that add, remove or replace a node. Returns `None` if that is impossible at the randomly chosen
     /// time.
-    fn change_of_cluster(&mut self, kind: Kind, load: u64) -> Option<Vec<DrawnStep>> {
+    fn membership_change(&mut self, kind: Kind, load: u64) -> Option<Vec<DrawnStep>> {
         let latest = load * 19 / 20;
-        let at = self.rng.random_range(self.grown..latest);
+        let at = self.rng.random_range(self.growth_end..latest);
         let add = |at, node: NodeId| step(Kind::AddMember, at, None, table([("node", node.to_string().into())]));
         if kind == Kind::AddMember {
             return Some(vec![add(at, self.members.join(at)?)]);
@@ -392,7 +410,7 @@ impl Draw<'_> {
             return Some(vec![self.removal(at)]);
         }
         // The cluster is too small to shrink, so add a replacement node first.
-        let leaves = (at + self.rng.doubling(500, 8_000)).min(latest);
+        let leaves = (at + self.rng.log_uniform(500, 8_000)).min(latest);
         let may_join = self.swarm.faults.contains(&Kind::AddMember);
         if !may_join || !self.members.can_be_replaced(at, leaves) {
             return None;
@@ -402,20 +420,20 @@ impl Draw<'_> {
     }
 
     fn removal(&mut self, at: u64) -> DrawnStep {
-        let (named, role) = (self.members.stay(at), self.queue_with_followers());
-        let whom = self.rng.one_of(&named);
-        let (whom, node) = match (self.rng.random_range(0..4), role, whom) {
+        let (named, role) = (self.members.remaining_at(at), self.queue_with_followers());
+        let target = self.rng.one_of(&named);
+        let (target, node) = match (self.rng.random_range(0..4), role, target) {
             (0, Some(queue), _) => (None, format!("leader:{queue}")),
             (1, Some(queue), _) => (None, format!("one-follower:{queue}")),
             (_, _, node) => (node, node.expect("at least one node remains").to_string()),
         };
-        self.members.leave(at, whom);
+        self.members.leave(at, target);
         step(Kind::RemoveMember, at, None, table([("node", node.into())]))
     }
 
     /// Generates a disk error and a restart after it ends, because a node exits on a fatal disk error.
     fn disk_error(&mut self, at: u64, lasts: u64, load: u64) -> Vec<DrawnStep> {
-        let node = self.named();
+        let node = self.random_node();
         let of = |more: Option<(&'static str, Value)>| table([("node", node.as_str().into())].into_iter().chain(more));
         let what = ["sync", "read", "no-space"][self.rng.random_range(0..3)];
         let mut steps = vec![step(Kind::DiskError, at, Some(lasts), of(Some(("what", what.into()))))];
@@ -423,7 +441,7 @@ impl Draw<'_> {
             // The log is read only at startup, so restart the node during the fault.
             steps.push(step(Kind::Kill, at + 1, Some((lasts / 2).max(1)), of(None)));
         }
-        let mut restart = step(Kind::Kill, at + lasts + self.rng.doubling(10, 2_000), None, of(None));
+        let mut restart = step(Kind::Kill, at + lasts + self.rng.log_uniform(10, 2_000), None, of(None));
         restart.kind = "restart";
         // A restart after the load is unnecessary, because all nodes are started when the load ends.
         steps.extend((restart.at < load).then_some(restart));
@@ -439,9 +457,9 @@ impl Draw<'_> {
                 let halves: Array = [names, other].into_iter().map(Value::from_iter).collect();
                 table([("halves", Value::Array(halves))])
             }
-            2 if nodes > 2 => table([("bridge", self.named().into())]),
+            2 if nodes > 2 => table([("bridge", self.random_node().into())]),
             3 if self.scenario.cluster.nodes > 3 => table([("ring", "all".into())]),
-            _ => table([("isolate", self.few())]),
+            _ => table([("isolate", self.some_nodes())]),
         }
     }
 
@@ -451,26 +469,26 @@ impl Draw<'_> {
         let queue = &queues[self.rng.random_range(0..queues.len())];
         let (followers, queue) = (queue.group_size > 1, queue.name.as_str());
         let role = match (kind, self.rng.random_range(0..4)) {
-            (_, 0) => self.named(),
+            (_, 0) => self.random_node(),
             (Kind::Shrink, 1) => format!("leader:{queue}"),
             (Kind::Grow, _) => format!("one-learner:{queue}"),
             _ if followers => format!("one-follower:{queue}"),
             // The queue starts without followers. Pick any node, since it may have become a voter.
-            _ => self.named(),
+            _ => self.random_node(),
         };
-        let whom = if kind == Kind::TransferLeader { "to" } else { "node" };
-        table([("queue", queue.into()), (whom, role.into())])
+        let target = if kind == Kind::TransferLeader { "to" } else { "node" };
+        table([("queue", queue.into()), (target, role.into())])
     }
 
     /// Generates the `from` and `to` keys of a link fault, followed by the keys in `more`.
-    fn ends(&mut self, more: impl IntoIterator<Item = (&'static str, Value)>) -> InlineTable {
+    fn link_endpoints(&mut self, more: impl IntoIterator<Item = (&'static str, Value)>) -> InlineTable {
         let queue = self.queue_with_followers();
         let (from, to): (Value, Value) = match (self.rng.random_range(0..8), queue) {
             (0 | 1, Some(queue)) => (format!("leader:{queue}").into(), format!("followers:{queue}").into()),
             (2 | 3, Some(queue)) => (format!("followers:{queue}").into(), format!("leader:{queue}").into()),
             (4, _) => ("all".into(), "all".into()),
-            (5, _) => (self.named().into(), "all".into()),
-            (6, _) => ("all".into(), self.named().into()),
+            (5, _) => (self.random_node().into(), "all".into()),
+            (6, _) => ("all".into(), self.random_node().into()),
             _ => {
                 let mut names = self.shuffled().into_iter();
                 let (one, other) = (names.next(), names.next());
@@ -481,7 +499,7 @@ impl Draw<'_> {
     }
 
     /// Returns a random target for one or several nodes, but not all.
-    fn few(&mut self) -> Value {
+    fn some_nodes(&mut self) -> Value {
         let nodes = self.nodes.len();
         match self.rng.random_range(0..10) {
             0..5 => self.role(),
@@ -490,13 +508,13 @@ impl Draw<'_> {
                 names.truncate(self.rng.random_range(1..=nodes / 2 + 1));
                 Value::from_iter(names)
             }
-            _ => self.named().into(),
+            _ => self.random_node().into(),
         }
     }
 
     /// Returns a random target for one, several or all nodes.
-    fn any(&mut self) -> Value {
-        if self.rng.random_range(0..12) == 0 { "all".into() } else { self.few() }
+    fn any_nodes(&mut self) -> Value {
+        if self.rng.random_range(0..12) == 0 { "all".into() } else { self.some_nodes() }
     }
 
     /// Returns a random role target such as `leader:Q`, which is resolved when the step starts.
@@ -517,7 +535,7 @@ impl Draw<'_> {
         self.rng.one_of(&names).map(ToOwned::to_owned)
     }
 
-    fn named(&mut self) -> String {
+    fn random_node(&mut self) -> String {
         self.nodes[self.rng.random_range(0..self.nodes.len())].to_string()
     }
 
@@ -532,28 +550,28 @@ impl Draw<'_> {
     }
 
     fn client(&mut self) -> Option<Value> {
-        let groups = groups(self.scenario);
+        let groups = client_groups(self.scenario);
         self.rng.one_of(&groups).map(Value::from)
     }
 
-    fn of_client(&mut self, more: impl IntoIterator<Item = (&'static str, Value)>) -> InlineTable {
+    fn client_action(&mut self, more: impl IntoIterator<Item = (&'static str, Value)>) -> InlineTable {
         let client = self.client().expect("the scenario has clients");
         table([("client", client)].into_iter().chain(more))
     }
 
-    fn of_publisher(&mut self, more: impl IntoIterator<Item = (&'static str, Value)>) -> InlineTable {
+    fn publisher_action(&mut self, more: impl IntoIterator<Item = (&'static str, Value)>) -> InlineTable {
         let names: Vec<&str> = self.scenario.publishers.iter().map(|group| group.name.as_str()).collect();
         let client = self.rng.one_of(&names).expect("the scenario has publishers");
         table([("client", client.into())].into_iter().chain(more))
     }
 
     fn share(&mut self, least: u64, most: u64) -> Value {
-        (self.rng.doubling(least, most) as f64 / 1_000.0).into()
+        (self.rng.log_uniform(least, most) as f64 / 1_000.0).into()
     }
 }
 
 impl DrawnStep {
-    fn ends(&self) -> u64 {
+    fn end_time(&self) -> u64 {
         self.at + self.lasts.unwrap_or(0)
     }
 }

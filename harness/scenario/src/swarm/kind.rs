@@ -76,14 +76,14 @@ impl Kind {
 
     /// Returns whether this kind often has no effect, such as growing a full-size queue or changing a clock that is not
     /// read.
-    pub(super) fn often_idle(self) -> bool {
+    pub(super) fn is_often_ineffective(self) -> bool {
         let clock = matches!(self, Self::ClockJump | Self::ClockDrift | Self::ClockFreeze);
-        let admin_action = matches!(self, Self::TransferLeader) || self.changes_members();
+        let admin_action = matches!(self, Self::TransferLeader) || self.changes_voters();
         clock || admin_action || matches!(self, Self::SlowConsumer | Self::DiskError | Self::IgnoreFlow)
     }
 
     /// Returns whether this kind has an effect regardless of its time and target.
-    pub(super) fn never_idle(self) -> bool {
+    pub(super) fn is_always_effective(self) -> bool {
         matches!(self, Self::Kill | Self::PowerLoss | Self::RollingRestart)
     }
 
@@ -99,7 +99,7 @@ impl Kind {
     }
 
     /// Returns whether this kind changes a queue's number of voters, and thus its fault tolerance.
-    pub(super) fn changes_members(self) -> bool {
+    pub(super) fn changes_voters(self) -> bool {
         matches!(self, Self::Grow | Self::Shrink) || self.changes_cluster()
     }
 
@@ -109,9 +109,9 @@ impl Kind {
     }
 
     /// Returns whether the scenario has the nodes, queues and clients that this kind needs.
-    pub(super) fn fits(self, scenario: &Scenario, swarm: &Swarm) -> bool {
+    pub(super) fn applies_to(self, scenario: &Scenario, swarm: &Swarm) -> bool {
         let nodes = scenario.cluster.nodes;
-        let clients = !groups(scenario).is_empty();
+        let clients = !client_groups(scenario).is_empty();
         match self {
             Self::Partition
             | Self::OneWay
@@ -132,9 +132,9 @@ impl Kind {
             // A cluster of minimum size needs a replacement before a removal. Removals in the file's steps are not
             // tracked, so they rule out generated removals.
             Self::RemoveMember => {
-                let replaced = swarm.faults.contains(&Self::AddMember) && Self::AddMember.fits(scenario, swarm);
+                let replaced = swarm.faults.contains(&Self::AddMember) && Self::AddMember.applies_to(scenario, swarm);
                 (nodes > MEMBERS_MIN || nodes == MEMBERS_MIN && replaced)
-                    && !keeps(scenario, swarm, AdminAction::RemoveMember)
+                    && !keeps_admin_action(scenario, swarm, AdminAction::RemoveMember)
             }
             // Every queue must tolerate the loss of one voter.
             _ if self.loses_data() => scenario.queues.iter().all(|queue| queue.group_size > 2),
@@ -146,18 +146,18 @@ impl Kind {
 /// Returns the node ids that generated steps may add. Excludes spares that the file's steps may use.
 pub(super) fn free_spares(scenario: &Scenario, swarm: &Swarm) -> Vec<NodeId> {
     let cluster = scenario.cluster;
-    let used = if keeps(scenario, swarm, AdminAction::AddMember) { cluster.spares } else { 0 };
+    let used = if keeps_admin_action(scenario, swarm, AdminAction::AddMember) { cluster.spares } else { 0 };
     (cluster.nodes + used + 1..=cluster.nodes + SPARES_MAX).map(NodeId).collect()
 }
 
 /// Returns whether the file's steps are kept and include the action `wanted`.
-fn keeps(scenario: &Scenario, swarm: &Swarm, wanted: AdminAction) -> bool {
+fn keeps_admin_action(scenario: &Scenario, swarm: &Swarm, wanted: AdminAction) -> bool {
     let sends = |action: &Action<_>| matches!(action, Action::Operate { admin_action, .. } if *admin_action == wanted);
     swarm.keeps && scenario.steps.iter().any(|step| sends(&step.action))
 }
 
 /// The names of the groups of clients.
-pub(super) fn groups(scenario: &Scenario) -> Vec<&str> {
+pub(super) fn client_groups(scenario: &Scenario) -> Vec<&str> {
     let publishers = scenario.publishers.iter().map(|group| group.name.as_str());
     let consumers = scenario.consumers.iter().map(|group| group.name.as_str());
     let getters = scenario.getters.iter().map(|group| group.name.as_str());

@@ -8,11 +8,11 @@ use warren_platform::NodeId;
 use super::kind::MEMBERS_MIN;
 
 /// The minimum number of initial members that are never removed.
-const FOUNDERS_MIN: u64 = 2;
+const INITIAL_NODES_KEPT_MIN: u64 = 2;
 
 /// The membership changes generated so far. All times are in milliseconds.
 pub(super) struct Members {
-    founders: u64,
+    initial_nodes: u64,
     /// Unused node ids. The next id to use is last.
     free: Vec<NodeId>,
     /// The time and node of each `add-member` step.
@@ -23,8 +23,8 @@ pub(super) struct Members {
 
 impl Members {
     /// Creates a tracker. `free` lists the ids of the nodes that may join.
-    pub(super) fn new(founders: u64, free: Vec<NodeId>) -> Self {
-        Self { founders, free: free.into_iter().rev().collect(), joins: Vec::new(), leaves: Vec::new() }
+    pub(super) fn new(initial_nodes: u64, free: Vec<NodeId>) -> Self {
+        Self { initial_nodes, free: free.into_iter().rev().collect(), joins: Vec::new(), leaves: Vec::new() }
     }
 
     /// Records a join at `at` and returns the new node. Returns `None` if no spare is left.
@@ -38,8 +38,8 @@ impl Members {
     pub(super) fn can_leave(&self, at: u64) -> bool {
         let mut leaves: Vec<u64> = self.leaves.iter().map(|(at, _)| *at).chain([at]).collect();
         leaves.sort_unstable();
-        let enough = |(gone, at): (u64, &u64)| self.founders + self.joined(*at) >= MEMBERS_MIN + gone;
-        leaves.len() as u64 + FOUNDERS_MIN <= self.founders && (1..).zip(&leaves).all(enough)
+        let enough = |(removed, at): (u64, &u64)| self.initial_nodes + self.joined(*at) >= MEMBERS_MIN + removed;
+        leaves.len() as u64 + INITIAL_NODES_KEPT_MIN <= self.initial_nodes && (1..).zip(&leaves).all(enough)
     }
 
     /// Returns whether a node can be removed at `at` if another node joins at `before`.
@@ -56,21 +56,21 @@ impl Members {
     }
 
     /// Returns the initial members and the nodes added before `at`, including nodes that were removed since.
-    pub(super) fn seen(&self, at: u64) -> Vec<NodeId> {
+    pub(super) fn known_at(&self, at: u64) -> Vec<NodeId> {
         let joined = self.joins.iter().filter(|(joins, _)| *joins < at).map(|(_, node)| *node);
-        (1..=self.founders).map(NodeId).chain(joined).collect()
+        (1..=self.initial_nodes).map(NodeId).chain(joined).collect()
     }
 
     /// Returns the nodes known at `at` that no step removes by name.
-    pub(super) fn stay(&self, at: u64) -> Vec<NodeId> {
-        let mut nodes = self.seen(at);
+    pub(super) fn remaining_at(&self, at: u64) -> Vec<NodeId> {
+        let mut nodes = self.known_at(at);
         nodes.retain(|node| self.leaves.iter().all(|(_, left)| *left != Some(*node)));
         nodes
     }
 
     /// Returns the highest node id in use.
-    pub(super) fn last(&self) -> u64 {
-        self.joins.iter().map(|(_, node)| node.0).max().unwrap_or(self.founders)
+    pub(super) fn highest_id(&self) -> u64 {
+        self.joins.iter().map(|(_, node)| node.0).max().unwrap_or(self.initial_nodes)
     }
 
     fn joined(&self, at: u64) -> u64 {

@@ -15,13 +15,13 @@
 //!
 //! With [`combinations`], a seed also generates whole workloads and sequences of related faults.
 
-mod chance;
 mod clients;
 mod combinations;
 mod draw;
 mod growth;
 mod kind;
 mod members;
+mod sampling;
 mod text;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -76,8 +76,8 @@ impl Scenario {
         let Some(swarm) = &self.swarm else { return self };
         let concrete = |swarm: &Swarm| {
             let text = if swarm.combinations {
-                let (wider, drawn) = combinations::draw(&self, swarm, seed);
-                text::write(&wider, swarm, seed, &drawn)
+                let (extended, drawn) = combinations::draw(&self, swarm, seed);
+                text::write(&extended, swarm, seed, &drawn)
             } else {
                 text::write(&self, swarm, seed, &draw::draw(&self, swarm, seed))
             };
@@ -95,7 +95,7 @@ impl Scenario {
     }
 
     /// Enables random fault generation with default settings, unless the file has a `[swarm]` table.
-    pub fn let_swarm(&mut self) {
+    pub fn enable_swarm(&mut self) {
         self.swarm.get_or_insert_default();
     }
 }
@@ -109,7 +109,7 @@ impl Swarm {
 
 impl Checker<'_> {
     /// Reports swarm settings that conflict with the scenario or cannot generate a fault for any seed.
-    pub(super) fn swarm_draws(&mut self, field: &Field<SwarmTable>, scenario: &Scenario) {
+    pub(super) fn check_swarm(&mut self, field: &Field<SwarmTable>, scenario: &Scenario) {
         let (Field(Some(at)), Some(swarm), true) = (field, &scenario.swarm, self.problems.is_empty()) else { return };
         if swarm.combinations && scenario.run.duration < combinations::LOAD_MIN {
             let help = format!("write `duration = \"{}s\"` or more", combinations::LOAD_MIN.as_secs());
@@ -128,12 +128,12 @@ impl Checker<'_> {
                 label,
                 Some(help.to_owned()),
             );
-        } else if let Some(why) = draw::nothing(scenario, swarm) {
+        } else if let Some(reason) = draw::no_fault_reason(scenario, swarm) {
             self.problems.add(
                 &at.span,
                 "this swarm cannot generate any fault",
                 "no usable fault kind",
-                Some(why.to_owned()),
+                Some(reason.to_owned()),
             );
         }
     }
@@ -149,30 +149,30 @@ impl Checker<'_> {
                 self.problems.add(span, format!("`{key}` has no effect"), "overridden by `combinations`", help);
             }
         }
-        let usual = Swarm::default();
+        let defaults = Swarm::default();
         let mut kinds = match faults {
-            Field(None) => usual.faults,
+            Field(None) => defaults.faults,
             Field(Some(names)) => names.value.iter().filter_map(|name| Kind::from_name(&name.value.text)).collect(),
         };
         for name in without {
             kinds.retain(|kind| kind.name() != name.value.text);
         }
         let shortest = Duration::from_millis(1);
-        let lasts = self.times(lasts, usual.lasts, (shortest, Duration::from_secs(3_600)));
+        let lasts = self.duration_range(lasts, defaults.lasts, (shortest, Duration::from_secs(3_600)));
         if kinds.is_empty() && !self.problems.any_within(&at.span) {
             let help = "list a kind under `faults` that is not under `without`, or remove both keys".to_owned();
             self.problems.add(&at.span, "all fault kinds are excluded", "no usable fault kind", Some(help));
         }
-        let grows = growth::TAKES.iter().all(|kind| kinds.contains(kind));
+        let grows = growth::REQUIRED_KINDS.iter().all(|kind| kinds.contains(kind));
         if let Some(span) = span(growth).filter(|_| growth.or(false) && !grows && !combinations.or(false)) {
             let help = "allow `add-member` and `grow` among the faults, or leave `growth` out".to_owned();
             self.problems.add(span, "`growth` has no effect", "`add-member` or `grow` is excluded", Some(help));
         }
         Some(Swarm {
             faults: kinds,
-            intensity: intensity.or(usual.intensity),
+            intensity: intensity.or(defaults.intensity),
             lasts,
-            weather: weather.or(usual.weather),
+            weather: weather.or(defaults.weather),
             clients: clients.or(false),
             growth: growth.or(false),
             combinations: combinations.or(false),

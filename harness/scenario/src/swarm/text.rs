@@ -4,16 +4,16 @@ use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value};
 
 use super::{
     Swarm, clients,
-    draw::{Drawn, DrawnStep, Weather},
+    draw::{Baseline, DrawnStep, GeneratedTimeline},
 };
 use crate::Scenario;
 
 /// Returns the scenario text with the generated values and without `[swarm]`. Comments and all other settings are
 /// preserved.
-pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &Drawn) -> String {
+pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &GeneratedTimeline) -> String {
     let mut file: DocumentMut = scenario.text.parse().expect("it has been parsed before");
     file.remove("swarm");
-    let steps: Vec<InlineTable> = drawn.steps.iter().map(told).collect();
+    let steps: Vec<InlineTable> = drawn.steps.iter().map(step_to_table).collect();
     put_steps(&mut file, swarm.keeps, steps);
     if swarm.clients {
         clients::draw(scenario, seed).write(&mut file);
@@ -23,8 +23,8 @@ pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &Drawn
     if let Some(sabotage) = scenario.sabotage {
         file["sabotage"] = sabotage.name().into();
     }
-    if let Some(founders) = drawn.founders {
-        begin_with(&mut file, founders);
+    if let Some(initial_nodes) = drawn.initial_nodes {
+        set_initial_nodes(&mut file, initial_nodes);
     }
     // Keep all spares that the file declares, even unused ones, so that their ids stay valid.
     let spares = drawn.spares.max(scenario.cluster.spares);
@@ -34,7 +34,7 @@ pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &Drawn
     }
     let seeds = [("from", Value::from(i64::try_from(seed).unwrap_or(i64::MAX))), ("count", 1.into())];
     file["run"]["seeds"] = inline(seeds);
-    if let Some(Weather { latency, loss, duplicate, sync }) = &drawn.weather {
+    if let Some(Baseline { latency, loss, duplicate, sync }) = &drawn.baseline {
         let share = |thousandths: u64| Value::from(thousandths as f64 / 1_000.0);
         let latency = format!("{}us..{}us", latency.start, latency.end);
         let net = [("latency", latency.into()), ("loss", share(*loss)), ("duplicate", share(*duplicate))];
@@ -64,10 +64,10 @@ pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &Drawn
 }
 
 /// Sets the initial cluster size and caps each queue's `group-size` at that size.
-fn begin_with(file: &mut DocumentMut, founders: u64) {
-    let founders = i64::try_from(founders).expect("the node count fits in i64");
-    file["cluster"]["nodes"] = founders.into();
-    let narrow = |size: Option<i64>| size.filter(|size| *size > founders).map(|_| Value::from(founders));
+fn set_initial_nodes(file: &mut DocumentMut, initial_nodes: u64) {
+    let initial_nodes = i64::try_from(initial_nodes).expect("the node count fits in i64");
+    file["cluster"]["nodes"] = initial_nodes.into();
+    let narrow = |size: Option<i64>| size.filter(|size| *size > initial_nodes).map(|_| Value::from(initial_nodes));
     match file.get_mut("queues") {
         Some(Item::ArrayOfTables(queues)) => {
             for queue in queues.iter_mut() {
@@ -114,17 +114,17 @@ fn array(item: Item) -> Option<Array> {
 }
 
 /// Converts a generated step to an inline TOML table.
-fn told(step: &DrawnStep) -> InlineTable {
-    let mut told = InlineTable::new();
-    told.extend(step.when.as_deref().map(|event| ("when", event)));
-    told.insert(if step.when.is_some() { "delay" } else { "at" }, format!("{}ms", step.at).into());
-    told.insert(step.kind, step.action.clone());
+fn step_to_table(step: &DrawnStep) -> InlineTable {
+    let mut table = InlineTable::new();
+    table.extend(step.when.as_deref().map(|event| ("when", event)));
+    table.insert(if step.when.is_some() { "delay" } else { "at" }, format!("{}ms", step.at).into());
+    table.insert(step.kind, step.action.clone());
     // A rolling restart ends by itself and does not accept `for`.
     if let (Some(lasts), false) = (step.lasts, step.kind == "rolling-restart") {
-        told.insert("for", format!("{lasts}ms").into());
+        table.insert("for", format!("{lasts}ms").into());
     }
-    told.insert("may-miss", true.into());
-    told
+    table.insert("may-miss", true.into());
+    table
 }
 
 fn inline<const N: usize>(keys: [(&str, Value); N]) -> Item {

@@ -6,8 +6,8 @@ use warren_platform::NodeId;
 
 use super::{
     super::{
-        Action, AdminAction, ChannelEnd, ClientTrouble, DiskError, Happening, Partition, Repeat, Reset, Scenario,
-        Spread, StallWhat, Step, Target, Trigger, Trouble, Weather,
+        Action, AdminAction, ChannelEnd, ClientFault, DiskError, LinkFault, MachineFault, Partition, Repeat, Reset,
+        Scenario, Spread, StallScope, Step, Target, Trigger, TriggerEvent,
     },
     quoted, time, times,
 };
@@ -15,7 +15,7 @@ use super::{
 impl Scenario {
     /// Formats a step as an inline TOML table on one line.
     pub fn step(&self, step: &Step) -> String {
-        let mut text = format!("{{ {}, {}", self.begins(step), self.action(&step.action));
+        let mut text = format!("{{ {}, {}", self.format_schedule(step), self.format_action(&step.action));
         if let Some(lasts) = step.lasts {
             let _ = write!(text, ", for = {}", times(lasts));
         }
@@ -25,15 +25,17 @@ impl Scenario {
         text + " }"
     }
 
-    fn begins(&self, step: &Step) -> String {
+    fn format_schedule(&self, step: &Step) -> String {
         let delay = if step.at == Spread::exactly(Duration::ZERO) {
             String::new()
         } else {
             format!(", delay = {}", times(step.at))
         };
         match &step.trigger {
-            Some(Trigger::Reached(tally, count)) => return format!("after = {{ {} = {count} }}{delay}", tally.name()),
-            Some(Trigger::Happened(happening)) => return format!("when = {}{delay}", self.happening(happening)),
+            Some(Trigger::Reached(counter, count)) => {
+                return format!("after = {{ {} = {count} }}{delay}", counter.name());
+            }
+            Some(Trigger::Happened(happening)) => return format!("when = {}{delay}", self.format_event(happening)),
             None => {}
         }
         let mut text = format!("at = {}", times(step.at));
@@ -49,23 +51,23 @@ impl Scenario {
         text
     }
 
-    fn happening(&self, happening: &Happening) -> String {
+    fn format_event(&self, happening: &TriggerEvent) -> String {
         let of_queue = |event: &str, queue: usize| quoted(&format!("{event}:{}", self.queues[queue].name));
         let of_node = |event: &str, node: &Option<NodeId>| {
             quoted(&node.map_or_else(|| format!("{event}:any"), |node| format!("{event}:{node}")))
         };
         match happening {
-            Happening::LeaderChanged(queue) => of_queue("leader-changed", *queue),
-            Happening::Redelivered(queue) => of_queue("redelivered", *queue),
-            Happening::SnapshotInstalled(queue) => of_queue("snapshot-installed", *queue),
-            Happening::Compacted(queue) => of_queue("compacted", *queue),
-            Happening::Down(node) => of_node("down", node),
-            Happening::Restarted(node) => of_node("restarted", node),
-            Happening::Reconnected(client) => quoted(&format!("reconnected:{client}")),
+            TriggerEvent::LeaderChanged(queue) => of_queue("leader-changed", *queue),
+            TriggerEvent::Redelivered(queue) => of_queue("redelivered", *queue),
+            TriggerEvent::SnapshotInstalled(queue) => of_queue("snapshot-installed", *queue),
+            TriggerEvent::Compacted(queue) => of_queue("compacted", *queue),
+            TriggerEvent::Down(node) => of_node("down", node),
+            TriggerEvent::Restarted(node) => of_node("restarted", node),
+            TriggerEvent::Reconnected(client) => quoted(&format!("reconnected:{client}")),
         }
     }
 
-    fn action(&self, action: &Action<Vec<Target>>) -> String {
+    fn format_action(&self, action: &Action<Vec<Target>>) -> String {
         let one = |key: &str, nodes: &Vec<Target>| format!("{{ {key} = {} }}", self.targets(nodes));
         let node = |nodes: &Vec<Target>| format!("node = {}", self.targets(nodes));
         let value = match action {
@@ -84,17 +86,19 @@ impl Scenario {
             | Action::BlackHole { node }
             | Action::Wipe { node }
             | Action::Reset(Reset::Node(node)) => one("node", node),
-            Action::DiskStall { node, what: StallWhat::Sync } => one("node", node),
-            Action::DiskStall { node: nodes, what: StallWhat::All } => format!("{{ {}, what = \"all\" }}", node(nodes)),
+            Action::DiskStall { node, what: StallScope::Sync } => one("node", node),
+            Action::DiskStall { node: nodes, what: StallScope::All } => {
+                format!("{{ {}, what = \"all\" }}", node(nodes))
+            }
             Action::DiskSlow { node: nodes, sync } => format!("{{ {}, sync = {} }}", node(nodes), times(*sync)),
             Action::Reset(Reset::Client(client)) => format!("{{ client = {} }}", quoted(client)),
             Action::Heal => quoted("all"),
             Action::Weather { from, to, weather } => {
                 let how = match weather {
-                    Weather::Latency(add) => format!("add = {}", times(*add)),
-                    Weather::Loss(share) | Weather::Duplicate(share) => format!("share = {share}"),
-                    Weather::Reorder { share, delay } => format!("share = {share}, delay = {}", times(*delay)),
-                    Weather::Bandwidth { bytes_per_second, queue_bytes } => {
+                    LinkFault::Latency(add) => format!("add = {}", times(*add)),
+                    LinkFault::Loss(share) | LinkFault::Duplicate(share) => format!("share = {share}"),
+                    LinkFault::Reorder { share, delay } => format!("share = {share}, delay = {}", times(*delay)),
+                    LinkFault::Bandwidth { bytes_per_second, queue_bytes } => {
                         format!("rate = \"{bytes_per_second}B\", queue = \"{queue_bytes}B\"")
                     }
                 };
@@ -109,20 +113,22 @@ impl Scenario {
             }
             Action::Trouble { node: nodes, trouble } => {
                 let how = match trouble {
-                    Trouble::SlowCpu { poll } => format!(", poll = {}", time(*poll)),
-                    Trouble::DiskError(DiskError::Sync) => ", what = \"sync\"".to_owned(),
-                    Trouble::DiskError(DiskError::Read) => ", what = \"read\"".to_owned(),
-                    Trouble::DiskError(DiskError::NoSpace) => ", what = \"no-space\"".to_owned(),
-                    Trouble::BitRot { bits } => format!(", bits = {bits}"),
-                    Trouble::Misdirect { writes } => format!(", writes = {writes}"),
-                    Trouble::ClockJump { by_nanos } => {
+                    MachineFault::SlowCpu { poll } => format!(", poll = {}", time(*poll)),
+                    MachineFault::DiskError(DiskError::Sync) => ", what = \"sync\"".to_owned(),
+                    MachineFault::DiskError(DiskError::Read) => ", what = \"read\"".to_owned(),
+                    MachineFault::DiskError(DiskError::NoSpace) => ", what = \"no-space\"".to_owned(),
+                    MachineFault::BitRot { bits } => format!(", bits = {bits}"),
+                    MachineFault::Misdirect { writes } => format!(", writes = {writes}"),
+                    MachineFault::ClockJump { by_nanos } => {
                         let key = if *by_nanos < 0 { "back" } else { "forward" };
                         format!(", {key} = {}", time(Duration::from_nanos(by_nanos.unsigned_abs())))
                     }
-                    Trouble::ClockDrift { gain } => format!(", rate = {}", 1.0 + f64::from(*gain) / 1e6),
-                    Trouble::ClockFreeze { wall_only: true } => ", what = \"wall\"".to_owned(),
-                    Trouble::LoseFile { prefix } => format!(", prefix = {}", quoted(prefix)),
-                    Trouble::ClockFreeze { wall_only: false } | Trouble::BackUp | Trouble::Restore => String::new(),
+                    MachineFault::ClockDrift { gain } => format!(", rate = {}", 1.0 + f64::from(*gain) / 1e6),
+                    MachineFault::ClockFreeze { wall_only: true } => ", what = \"wall\"".to_owned(),
+                    MachineFault::LoseFile { prefix } => format!(", prefix = {}", quoted(prefix)),
+                    MachineFault::ClockFreeze { wall_only: false } | MachineFault::BackUp | MachineFault::Restore => {
+                        String::new()
+                    }
                 };
                 format!("{{ {}{how} }}", node(nodes))
             }
@@ -133,16 +139,16 @@ impl Scenario {
             }
             Action::Client { client, trouble } => {
                 let how = match trouble {
-                    ClientTrouble::Slow { poll } => format!(", poll = {}", time(*poll)),
-                    ClientTrouble::Crash => String::new(),
-                    ClientTrouble::Churn { every } => format!(", every = {}", time(*every)),
-                    ClientTrouble::ChannelClose { how: ChannelEnd::Clean, every } => {
+                    ClientFault::Slow { poll } => format!(", poll = {}", time(*poll)),
+                    ClientFault::Crash => String::new(),
+                    ClientFault::Churn { every } => format!(", every = {}", time(*every)),
+                    ClientFault::ChannelClose { how: ChannelEnd::Clean, every } => {
                         format!(", every = {}", time(*every))
                     }
-                    ClientTrouble::ChannelClose { how, every } => {
+                    ClientFault::ChannelClose { how, every } => {
                         format!(", every = {}, how = {}", time(*every), quoted(how.name()))
                     }
-                    ClientTrouble::IgnoreFlow => String::new(),
+                    ClientFault::IgnoreFlow => String::new(),
                 };
                 format!("{{ client = {}{how} }}", quoted(client))
             }

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_reports::{Quantiles, RunRecord};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::gate_baseline::*;
 use crate::results::text_hash;
 
 /// The format version of [`Baseline`].
@@ -112,7 +114,7 @@ impl Baseline {
     }
 
     /// Returns whether `text` has the structure of a baseline, even if it is outdated or fails validation.
-    pub fn is_one(text: &str) -> bool {
+    pub fn is_baseline(text: &str) -> bool {
         serde_json::from_str::<Self>(text).is_ok()
     }
 
@@ -163,7 +165,7 @@ impl Default for Tolerance {
 }
 
 impl Tolerance {
-    pub(super) fn of(&self, metric: &str) -> f64 {
+    pub(super) fn for_metric(&self, metric: &str) -> f64 {
         self.by_metric.get(metric).copied().unwrap_or(self.usual)
     }
 }
@@ -172,7 +174,7 @@ impl Tolerance {
 ///
 /// # Errors
 /// Returns a message that shows the expected format.
-pub fn share(text: &str) -> Result<f64, String> {
+pub fn parse_percent(text: &str) -> Result<f64, String> {
     let number = text.trim().strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
     match number {
         Some(number) if number.is_finite() && number >= 0.0 => Ok(number / 100.0),
@@ -186,7 +188,7 @@ impl BaselineMetric {
         if self.is_time { SLACK_NS } else { SLACK_MESSAGES }
     }
 
-    pub(super) fn text(self, value: f64) -> String {
+    pub(super) fn format_value(self, value: f64) -> String {
         if self.is_time {
             format!("{:.1?}", std::time::Duration::from_nanos(value.round() as u64))
         } else {
@@ -200,14 +202,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_are_per_cent() {
-        assert_eq!(share("5%"), Ok(0.05));
-        assert_eq!(share("0 %"), Ok(0.0));
-        assert!(share("5").is_err() && share("-1%").is_err() && share("%").is_err());
+    fn percentages_are_parsed_as_fractions() {
+        assert_eq!(parse_percent("5%"), Ok(0.05));
+        assert_eq!(parse_percent("0 %"), Ok(0.0));
+        assert!(parse_percent("5").is_err() && parse_percent("-1%").is_err() && parse_percent("%").is_err());
     }
 
     #[test]
-    fn a_baseline_survives_its_file() {
+    fn baseline_round_trips_through_json() {
         let metrics = [("confirm.p50".to_owned(), 7)].into();
         let run = BaselineRun { scenario: "a".into(), text_hash: "b".into(), seed: 3, metrics };
         let runs = vec![run.clone(), BaselineRun { seed: 4, ..run }];

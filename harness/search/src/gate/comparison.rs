@@ -10,14 +10,16 @@ use ferret_reports::{MetricMove, RunRecord, Verdict};
 
 use super::{
     baseline::{Baseline, BaselineMetric, BaselineRun, METRICS, Tolerance},
-    rank_sum::{chance_of_greater, least_chance},
+    rank_sum::{min_p_value, p_value_greater},
 };
+#[doc(hidden)]
+pub use crate::compat::gate_comparison::*;
 use crate::results::text_hash;
 
 /// The highest p-value at which a change counts as significant.
-const CHANCE_MAX: f64 = 0.001;
+const SIGNIFICANT_P_MAX: f64 = 0.001;
 /// The highest p-value at which a possible regression justifies running more seeds.
-const SUSPICIOUS: f64 = 0.01;
+const SUSPICIOUS_P_MAX: f64 = 0.01;
 
 /// The result of comparing runs with a baseline.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -27,7 +29,7 @@ pub struct Comparison {
     /// The changed metrics: regressions first, then by descending relative change.
     pub moves: Vec<MetricMove>,
     /// Scenarios with a suspected regression but too few seeds to confirm it.
-    pub open: Vec<Open>,
+    pub open: Vec<UndecidedScenario>,
     /// Scenarios that are not in the baseline, because they are new or were edited.
     pub unknown: Vec<String>,
     /// Scenarios that only the baseline has.
@@ -39,7 +41,7 @@ pub struct Comparison {
 
 /// A scenario that needs more seeds to confirm or rule out a regression.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Open {
+pub struct UndecidedScenario {
     pub scenario: String,
     /// The hash of the scenario's text, as stored in the baseline.
     pub text_hash: String,
@@ -68,15 +70,17 @@ impl Comparison {
 
     pub fn finding(&self) -> String {
         let worse = self.moves.iter().filter(|one| one.regression).count();
-        let compared = some(self.compared, "run");
+        let compared = pluralize(self.compared, "run");
         let mut text = match (worse, self.moves.len()) {
             (0, 0) => format!("{compared} compared, nothing changed"),
-            (0, moved) => format!("{compared} compared, {} changed, no significant regression", some(moved, "metric")),
-            (worse, moved) => format!("{compared} compared, {} changed, {worse} regressed", some(moved, "metric")),
+            (0, moved) => {
+                format!("{compared} compared, {} changed, no significant regression", pluralize(moved, "metric"))
+            }
+            (worse, moved) => format!("{compared} compared, {} changed, {worse} regressed", pluralize(moved, "metric")),
         };
         let open: Vec<String> = self.open.iter().map(|open| open.scenario.clone()).collect();
         if worse == 0
-            && let Some(first) = told(&open)
+            && let Some(first) = summarize_names(&open)
         {
             let next = match self.open.iter().filter_map(|open| open.seeds).max() {
                 Some(seeds) => format!("run {seeds} seeds of each scenario"),
@@ -84,13 +88,13 @@ impl Comparison {
             };
             text += &format!("; {first} may be worse, and there are too few seeds to be sure: {next}");
         }
-        if let Some(first) = told(&self.absent) {
+        if let Some(first) = summarize_names(&self.absent) {
             text += &format!("; {first} of the baseline was not run");
         }
-        if let Some(first) = told(&self.one_sided) {
+        if let Some(first) = summarize_names(&self.one_sided) {
             text += &format!("; {first}");
         }
-        if let Some(first) = told(&self.unknown) {
+        if let Some(first) = summarize_names(&self.unknown) {
             text += &format!("; {first} is not in the baseline: save it again");
         }
         text
@@ -98,12 +102,12 @@ impl Comparison {
 }
 
 /// Formats a count with its noun: `1 run`, `3 runs`.
-fn some(count: usize, what: &str) -> String {
+fn pluralize(count: usize, what: &str) -> String {
     if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
 }
 
 /// Formats the first name and the number of remaining names. Returns `None` for an empty list.
-fn told(names: &[String]) -> Option<String> {
+fn summarize_names(names: &[String]) -> Option<String> {
     let (first, rest) = names.split_first()?;
     Some(if rest.is_empty() { first.clone() } else { format!("{first} (and {} more)", rest.len()) })
 }
@@ -146,32 +150,37 @@ pub fn compare_runs(baseline: &Baseline, runs: &[BaselineRun], tolerance: &Toler
     for run in &baseline.runs {
         known.entry((&run.scenario, &run.text_hash)).or_default().push(run);
     }
-    let mut made: BTreeMap<(&str, &str), Vec<&BaselineRun>> = BTreeMap::new();
+    let mut current: BTreeMap<(&str, &str), Vec<&BaselineRun>> = BTreeMap::new();
     for run in runs {
-        made.entry((&run.scenario, &run.text_hash)).or_default().push(run);
+        current.entry((&run.scenario, &run.text_hash)).or_default().push(run);
     }
     let mut comparison = Comparison::default();
-    for ((scenario, hash), now) in &made {
+    for ((scenario, hash), now) in &current {
         let Some(was) = known.get(&(*scenario, *hash)) else {
             comparison.unknown.push((*scenario).to_owned());
             continue;
         };
         comparison.compared += now.len();
         comparison.one_sided.extend(one_sided(scenario, was, now));
-        let mut open: Option<Open> = None;
+        let mut open: Option<UndecidedScenario> = None;
         for metric in METRICS {
-            let Some(found) = (Samples { metric, was, now }).compare(scenario, tolerance.of(metric.name)) else {
+            let Some(found) = (Samples { metric, was, now }).compare(scenario, tolerance.for_metric(metric.name))
+            else {
                 continue;
             };
-            if let Some(seeds) = found.needs {
+            if let Some(seeds) = found.seeds_needed {
                 let most = open.take().map_or(seeds, |open| open.seeds.max(seeds));
-                open = Some(Open { scenario: (*scenario).to_owned(), text_hash: (*hash).to_owned(), seeds: most });
+                open = Some(UndecidedScenario {
+                    scenario: (*scenario).to_owned(),
+                    text_hash: (*hash).to_owned(),
+                    seeds: most,
+                });
             }
-            comparison.moves.push(found.moved);
+            comparison.moves.push(found.change);
         }
         comparison.open.extend(open);
     }
-    let ran: BTreeSet<&str> = made.keys().map(|(scenario, _)| *scenario).collect();
+    let ran: BTreeSet<&str> = current.keys().map(|(scenario, _)| *scenario).collect();
     let absent: BTreeSet<&str> =
         known.keys().map(|(scenario, _)| *scenario).filter(|name| !ran.contains(name)).collect();
     comparison.absent = absent.into_iter().map(str::to_owned).collect();
@@ -205,17 +214,17 @@ struct Samples<'a> {
     now: &'a [&'a BaselineRun],
 }
 
-struct Found {
-    moved: MetricMove,
+struct MetricComparison {
+    change: MetricMove,
     /// `Some` if a suspected regression needs more seeds. The inner value is the number needed, or `None` if no number
     /// is enough.
-    needs: Option<Option<usize>>,
+    seeds_needed: Option<Option<usize>>,
 }
 
 impl Samples<'_> {
     /// Compares the samples. Returns `None` if the metric is unchanged: common seeds have equal values, and the other
     /// seeds do not differ significantly.
-    fn compare(&self, scenario: &str, tolerance: f64) -> Option<Found> {
+    fn compare(&self, scenario: &str, tolerance: f64) -> Option<MetricComparison> {
         let metric = self.metric;
         let values = |runs: &[&BaselineRun]| -> Vec<(u64, f64)> {
             let value = |run: &&BaselineRun| Some((run.seed, *run.metrics.get(metric.name)? as f64));
@@ -238,16 +247,16 @@ impl Samples<'_> {
         let mean = |values: &[(u64, f64)]| values.iter().map(|(_, value)| value).sum::<f64>() / values.len() as f64;
         let (mean_was, mean_now) = (mean(&was), mean(&now));
         let is_worse = bad(mean_now) > tolerated(mean_was);
-        let chance = if is_worse {
-            chance_of_greater(&limits, &bad_ones(&now))
+        let p_value = if is_worse {
+            p_value_greater(&limits, &bad_ones(&now))
         } else {
             let (was, now) = (bad_ones(&was), bad_ones(&now));
             // Use a two-sided test.
-            (2.0 * chance_of_greater(&was, &now).min(chance_of_greater(&now, &was))).min(1.0)
+            (2.0 * p_value_greater(&was, &now).min(p_value_greater(&now, &was))).min(1.0)
         };
-        let least = least_chance(was.len(), now.len());
-        let suspicious = is_worse && chance <= least.max(SUSPICIOUS) * (1.0 + 1e-9);
-        if !differs && !suspicious && chance > CHANCE_MAX {
+        let p_min = min_p_value(was.len(), now.len());
+        let suspicious = is_worse && p_value <= p_min.max(SUSPICIOUS_P_MAX) * (1.0 + 1e-9);
+        if !differs && !suspicious && p_value > SIGNIFICANT_P_MAX {
             return None;
         }
         let worst = now.iter().max_by(|one, other| bad(one.1).total_cmp(&bad(other.1)));
@@ -258,18 +267,18 @@ impl Samples<'_> {
             baseline_seeds: was.len() as u64,
             was: mean_was,
             now: mean_now,
-            was_text: metric.text(mean_was),
-            now_text: metric.text(mean_now),
+            was_text: metric.format_value(mean_was),
+            now_text: metric.format_value(mean_now),
             change_percent: (mean_was > 0.0).then(|| (mean_now - mean_was) / mean_was * 100.0),
-            regression: is_worse && chance <= CHANCE_MAX,
-            sure_percent: (1.0 - chance) * 100.0,
+            regression: is_worse && p_value <= SIGNIFICANT_P_MAX,
+            sure_percent: (1.0 - p_value) * 100.0,
             worst_seed: worst.filter(|_| bad(mean_now) > bad(mean_was)).map(|(seed, _)| *seed),
         };
-        let needs = (suspicious && least > CHANCE_MAX).then(|| {
-            let enough = |seeds: &usize| least_chance(was.len(), *seeds) <= CHANCE_MAX;
+        let needs = (suspicious && p_min > SIGNIFICANT_P_MAX).then(|| {
+            let enough = |seeds: &usize| min_p_value(was.len(), *seeds) <= SIGNIFICANT_P_MAX;
             (now.len() + 1..=SEEDS_MAX).find(enough)
         });
-        Some(Found { moved, needs })
+        Some(MetricComparison { change: moved, seeds_needed: needs })
     }
 }
 
@@ -301,16 +310,16 @@ mod tests {
     }
 
     #[test]
-    fn the_same_runs_did_not_move_and_one_of_many_that_did_is_told() {
+    fn identical_runs_are_unchanged_and_one_changed_seed_is_reported() {
         let was = seeds(1, 10, |seed| seed * MS);
         assert_eq!(compared("confirm.p99", &was, &was[..2], 0.0).finding(), "2 runs compared, nothing changed");
         let now = [(1, MS), (2, 3 * MS)];
-        let told = compared("confirm.p99", &was, &now, 0.5);
-        assert_eq!((told.moves.len(), told.verdict()), (1, Verdict::Pass), "{told:?}");
+        let result = compared("confirm.p99", &was, &now, 0.5);
+        assert_eq!((result.moves.len(), result.verdict()), (1, Verdict::Pass), "{result:?}");
     }
 
     #[test]
-    fn worse_beyond_the_tolerance_in_enough_seeds_is_a_regression_and_near_twins_are_none() {
+    fn a_regression_must_exceed_the_tolerance_in_enough_seeds() {
         let was = seeds(1, 10, |seed| (100 + seed) * MS);
         let verdict = |now: &[(u64, u64)], tolerance| compared("confirm.p99", &was, now, tolerance).verdict();
         let slower = seeds(1, 10, |seed| (130 + seed) * MS);
@@ -330,13 +339,13 @@ mod tests {
     }
 
     #[test]
-    fn what_other_seeds_meet_as_well_is_no_regression() {
+    fn variation_between_seeds_is_not_a_regression() {
         // Half of the seeds have redeliveries: 0 or 100, by chance.
         let by_chance = |seed: u64| if seed.count_ones().is_multiple_of(2) { 100 } else { 0 };
         let was = seeds(1, 10, by_chance);
         for first in (11..200).step_by(2) {
-            let told = compared("messages.redelivered", &was, &seeds(first, 2, by_chance), 0.5);
-            assert_eq!(told.verdict(), Verdict::Pass, "{first}: {told:?}");
+            let result = compared("messages.redelivered", &was, &seeds(first, 2, by_chance), 0.5);
+            assert_eq!(result.verdict(), Verdict::Pass, "{first}: {result:?}");
         }
         assert_eq!(
             compared("messages.redelivered", &was, &seeds(11, 10, |_| 300), 0.5).verdict(),
@@ -346,12 +355,16 @@ mod tests {
     }
 
     #[test]
-    fn too_few_seeds_to_be_sure_are_no_pass_and_it_is_said_how_many_would_do() {
+    fn too_few_seeds_are_vacuous_and_the_needed_count_is_reported() {
         let few = |was| compared("confirm.p99", &seeds(1, was, |_| 100 * MS), &seeds(1, 2, |_| 300 * MS), 0.1);
         for (was, enough) in [(10, Some(4)), (3, Some(17)), (2, Some(44)), (1, None)] {
-            let told = few(was);
-            assert_eq!(told.open, [Open { scenario: "s".into(), text_hash: "t".into(), seeds: enough }], "{was}");
-            assert_eq!(told.verdict(), Verdict::Vacuous);
+            let result = few(was);
+            assert_eq!(
+                result.open,
+                [UndecidedScenario { scenario: "s".into(), text_hash: "t".into(), seeds: enough }],
+                "{was}"
+            );
+            assert_eq!(result.verdict(), Verdict::Vacuous);
             let sure = enough.map(|enough| seeds(1, enough as u64, |_| 300 * MS));
             let sure = sure.map(|now| compared("confirm.p99", &seeds(1, was, |_| 100 * MS), &now, 0.1).verdict());
             assert_eq!(sure, enough.map(|_| Verdict::Regression), "{was}");
@@ -360,22 +373,22 @@ mod tests {
     }
 
     #[test]
-    fn a_scenario_that_only_one_has_is_told_and_is_no_pass() {
+    fn a_scenario_on_only_one_side_is_reported_and_vacuous() {
         let was = runs("confirm.p99", [(1, 5)]);
         let baseline = Baseline { version: BASELINE_VERSION, build: String::new(), runs: was.clone() };
-        let told = |scenario: &str, hash: &str| {
+        let result = |scenario: &str, hash: &str| {
             let run = BaselineRun { scenario: scenario.into(), text_hash: hash.into(), ..was[0].clone() };
-            let told = compare_runs(&baseline, &[run], &Tolerance::default());
-            assert_eq!(told.verdict(), Verdict::Vacuous);
-            (told.unknown, told.absent)
+            let result = compare_runs(&baseline, &[run], &Tolerance::default());
+            assert_eq!(result.verdict(), Verdict::Vacuous);
+            (result.unknown, result.absent)
         };
-        assert_eq!(told("other", "t"), (vec!["other".to_owned()], vec!["s".to_owned()]));
-        assert_eq!(told("s", "edited"), (vec!["s".to_owned()], vec![]), "reported once, not from both sides");
+        assert_eq!(result("other", "t"), (vec!["other".to_owned()], vec!["s".to_owned()]));
+        assert_eq!(result("s", "edited"), (vec!["s".to_owned()], vec![]), "reported once, not from both sides");
         assert_eq!(Comparison::default().verdict(), Verdict::Vacuous);
     }
 
     #[test]
-    fn what_was_measured_in_all_seeds_once_and_now_in_none_is_told() {
+    fn a_metric_on_only_one_side_is_reported() {
         let (with, without) = (runs("confirm.p50", [(1, 7), (2, 7)]), runs("confirm.p99", [(1, 7), (2, 7)]));
         let both = |one: &[BaselineRun], other: &[BaselineRun]| {
             one_sided("s", &one.iter().collect::<Vec<_>>(), &other.iter().collect::<Vec<_>>())

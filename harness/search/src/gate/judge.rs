@@ -10,9 +10,11 @@ use warren_platform::Sabotage;
 use super::{
     Policy,
     comparison::Comparison,
-    policy::{Lined, Planted},
+    policy::{Planted, WithLine},
 };
-use crate::hunt::Catch;
+#[doc(hidden)]
+pub use crate::compat::gate_judge::*;
+use crate::hunt::Detection;
 
 /// The results that a policy is evaluated against.
 pub struct Evidence<'a> {
@@ -24,7 +26,7 @@ pub struct Evidence<'a> {
     /// Scenarios that were edited after their runs were recorded. Their runs do not count.
     pub edited: Vec<String>,
     /// The result for each planted bug, in policy order. Empty if the planted bugs were skipped.
-    pub planted: &'a [Chased],
+    pub planted: &'a [PlantedBugResult],
     /// Extra runs made to distinguish a regression from random variation.
     pub more: &'a [RunRecord],
     /// The bug planted in all runs with `--sabotage`, and the number of runs that detected it.
@@ -36,10 +38,10 @@ pub struct Evidence<'a> {
 
 /// The result of hunting one planted bug.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Chased {
+pub struct PlantedBugResult {
     pub runs: u64,
     /// The detection of the bug by an expected invariant, if any.
-    pub catch: Option<Catch>,
+    pub catch: Option<Detection>,
     /// Invariants that detected the bug but are not listed in `caught-by`.
     pub others: Vec<String>,
     /// The reason why the hunt stopped before trying all seeds, if it did.
@@ -50,10 +52,12 @@ pub struct Chased {
 pub fn judge(policy: &Policy, evidence: Evidence<'_>) -> GateRecord {
     let records = evidence.records;
     let mut checks = vec![runs(policy, &evidence)];
-    checks.extend(evidence.sabotage.map(|(bug, telling)| noticed(policy, bug, telling, records)));
-    checks.extend(policy.thresholds.iter().map(|threshold| limit(threshold, records)));
-    checks.extend(policy.sometimes.iter().map(|sometimes| happened(sometimes, records)));
-    checks.extend(policy.planted.iter().zip(evidence.planted).map(|(planted, chased)| caught(planted, chased)));
+    checks.extend(evidence.sabotage.map(|(bug, detections)| check_bug_detected(policy, bug, detections, records)));
+    checks.extend(policy.thresholds.iter().map(|threshold| check_threshold(threshold, records)));
+    checks.extend(policy.sometimes.iter().map(|sometimes| check_sometimes(sometimes, records)));
+    checks.extend(
+        policy.planted.iter().zip(evidence.planted).map(|(planted, result)| check_planted_bug(planted, result)),
+    );
     if let (Some(baseline), Some(comparison)) = (&policy.baseline, &evidence.comparison) {
         checks.push(GateCheck {
             name: "baseline".to_owned(),
@@ -62,7 +66,7 @@ pub fn judge(policy: &Policy, evidence: Evidence<'_>) -> GateRecord {
             line: baseline.line,
             replay: None,
         });
-        checks.extend(further(evidence.more, baseline.line));
+        checks.extend(check_extra_runs(evidence.more, baseline.line));
     }
     GateRecord {
         version: GATE_VERSION,
@@ -111,7 +115,7 @@ fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
 }
 
 /// Checks that the extra runs for the baseline comparison also pass. Returns `None` if there are none.
-fn further(more: &[RunRecord], line: u32) -> Option<GateCheck> {
+fn check_extra_runs(more: &[RunRecord], line: u32) -> Option<GateCheck> {
     let passed = more.iter().filter(|record| record.verdict == Verdict::Pass).count();
     let worst = more.iter().rev().max_by_key(|record| record.verdict)?;
     let mut finding = format!("{passed} of {} more runs pass, made to distinguish a change from chance", more.len());
@@ -124,23 +128,23 @@ fn further(more: &[RunRecord], line: u32) -> Option<GateCheck> {
 }
 
 /// Checks that at least one run detected the bug planted with `--sabotage`, which proves that the gate can fail.
-fn noticed(policy: &Policy, bug: Sabotage, telling: usize, records: &[RunRecord]) -> GateCheck {
-    let (verdict, finding) = match telling {
+fn check_bug_detected(policy: &Policy, bug: Sabotage, detections: usize, records: &[RunRecord]) -> GateCheck {
+    let (verdict, finding) = match detections {
         0 => {
             let runs = if records.len() == 1 { "1 run".to_owned() } else { format!("{} runs", records.len()) };
             let finding = format!("not detected in {runs}: add more `seeds`, or faults that trigger the bug");
             (Verdict::Vacuous, finding)
         }
-        telling => (Verdict::Pass, format!("detected in {telling} of {} runs", records.len())),
+        detections => (Verdict::Pass, format!("detected in {detections} of {} runs", records.len())),
     };
     GateCheck { name: format!("planted {}", bug.name()), verdict, finding, line: policy.scenarios_line, replay: None }
 }
 
 /// Checks that at least one run measures the threshold's metric, and that all such runs meet the limit.
-fn limit(threshold: &Lined<Threshold>, records: &[RunRecord]) -> GateCheck {
+fn check_threshold(threshold: &WithLine<Threshold>, records: &[RunRecord]) -> GateCheck {
     let Threshold { metric, comparison, limit, text } = &threshold.what;
     let measured: Vec<(Measured, &RunRecord)> =
-        records.iter().filter_map(|record| Some((within_load(threshold, record)?, record))).collect();
+        records.iter().filter_map(|record| Some((measure_for_policy(threshold, record)?, record))).collect();
     let upward = comparison.holds(0, 1);
     // Select the first run with the worst value.
     let worst = match upward {
@@ -168,7 +172,7 @@ fn limit(threshold: &Lined<Threshold>, records: &[RunRecord]) -> GateCheck {
 /// Returns a run's value for a policy threshold. Ignores a recovery or outage that was unfinished but still within the
 /// limit when the load ended, because a policy also covers scenarios with faults up to the end. A scenario with its own
 /// recovery threshold must leave time to recover.
-fn within_load(threshold: &Lined<Threshold>, record: &RunRecord) -> Option<Measured> {
+fn measure_for_policy(threshold: &WithLine<Threshold>, record: &RunRecord) -> Option<Measured> {
     let Threshold { metric, limit, .. } = &threshold.what;
     let latency = &record.latency;
     let waited = Duration::from_nanos(latency.recovery_max_ns);
@@ -188,7 +192,7 @@ fn within_load(threshold: &Lined<Threshold>, record: &RunRecord) -> Option<Measu
     }
 }
 
-fn happened(sometimes: &Lined<Sometimes>, records: &[RunRecord]) -> GateCheck {
+fn check_sometimes(sometimes: &WithLine<Sometimes>, records: &[RunRecord]) -> GateCheck {
     let name = sometimes.what.name();
     let of = |record: &RunRecord| record.sometimes.iter().find(|result| result.name == name).map_or(0, |one| one.count);
     let runs = records.iter().filter(|record| of(record) > 0).count();
@@ -200,29 +204,29 @@ fn happened(sometimes: &Lined<Sometimes>, records: &[RunRecord]) -> GateCheck {
     GateCheck { name: format!("sometimes {name}"), verdict, finding, line: sometimes.line, replay: None }
 }
 
-fn caught(planted: &Lined<Planted>, chased: &Chased) -> GateCheck {
-    let (verdict, finding) = match (&chased.catch, chased.stopped) {
-        (Some(catch), _) => (Verdict::Pass, format!("caught by {} in run {}", catch.by.join(", "), chased.runs)),
+fn check_planted_bug(planted: &WithLine<Planted>, result: &PlantedBugResult) -> GateCheck {
+    let (verdict, finding) = match (&result.catch, result.stopped) {
+        (Some(catch), _) => (Verdict::Pass, format!("caught by {} in run {}", catch.by.join(", "), result.runs)),
         (None, Some(stopped)) => {
             let why = if stopped == Stopped::Budget { "the budget is spent" } else { "interrupted" };
-            (Verdict::Incomplete, format!("not caught in {} runs; {why}", chased.runs))
+            (Verdict::Incomplete, format!("not caught in {} runs; {why}", result.runs))
         }
         (None, None) => {
             let expected: Vec<&str> = planted.what.caught_by.iter().map(|invariant| invariant.name()).collect();
             let by = if expected.is_empty() { String::new() } else { format!(" by {}", expected.join(" or ")) };
-            let others = match chased.others.as_slice() {
+            let others = match result.others.as_slice() {
                 [] => String::new(),
                 others => format!("; only by {}", others.join(", ")),
             };
-            (Verdict::Vacuous, format!("not caught{by} in {} runs{others}", chased.runs))
+            (Verdict::Vacuous, format!("not caught{by} in {} runs{others}", result.runs))
         }
     };
-    let replay = chased.catch.as_ref().map(|catch| catch.replay.clone());
+    let replay = result.catch.as_ref().map(|catch| catch.replay.clone());
     GateCheck { name: format!("planted {}", planted.what.bug.name()), verdict, finding, line: planted.line, replay }
 }
 
 /// Returns whether the bug was caught by an invariant that the policy accepts for it.
-pub fn tells(planted: &Planted, catch: &Catch) -> bool {
+pub fn is_expected_catch(planted: &Planted, catch: &Detection) -> bool {
     planted.caught_by.is_empty()
         || planted.caught_by.iter().any(|invariant| catch.by.iter().any(|by| by == invariant.name()))
 }

@@ -16,6 +16,8 @@ use super::{
     file::{BaselineTable, File, PlantedTable},
     schema,
 };
+#[doc(hidden)]
+pub use crate::compat::gate_policy::*;
 use crate::{
     filter::Filter,
     plan::{SeedRange, seed_range},
@@ -43,15 +45,15 @@ pub struct Policy {
     pub seeds: Option<SeedRange>,
     pub budget: Option<Duration>,
     pub max_fail: Option<usize>,
-    pub sometimes: Vec<Lined<Sometimes>>,
-    pub thresholds: Vec<Lined<Threshold>>,
-    pub planted: Vec<Lined<Planted>>,
-    pub baseline: Option<Lined<BaselinePolicy>>,
+    pub sometimes: Vec<WithLine<Sometimes>>,
+    pub thresholds: Vec<WithLine<Threshold>>,
+    pub planted: Vec<WithLine<Planted>>,
+    pub baseline: Option<WithLine<BaselinePolicy>>,
 }
 
 /// A policy requirement with its line number in the file.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Lined<T> {
+pub struct WithLine<T> {
     pub line: u32,
     pub what: T,
 }
@@ -80,7 +82,7 @@ impl Policy {
     /// Returns all errors, in file order.
     pub fn parse(path: &str, text: &str) -> Result<Self, Vec<Problem>> {
         let mut problems = Problems::new(path, text);
-        if let Some(key) = scenarios_key(text) {
+        if let Some(key) = find_scenario_key(text) {
             let span = text.find(key).map_or(0..0, |at| at..at + key.len());
             let help = "write a policy that names it: `scenarios = [\"FILE\"]`".to_owned();
             problems.add(&span, "this is a scenario, not a policy", "policies have no such key", Some(help));
@@ -90,26 +92,26 @@ impl Policy {
             return Err(problems.into_sorted());
         };
         let folder = Path::new(path).parent().unwrap_or(Path::new(""));
-        let policy = Checker { problems: &mut problems, text, folder }.policy(path, file);
+        let policy = Validator { problems: &mut problems, text, folder }.policy(path, file);
         if problems.is_empty() { Ok(policy) } else { Err(problems.into_sorted()) }
     }
 }
 
 /// Returns a top-level key of `text` that only scenarios have, if any. Detects a scenario passed as a policy.
-fn scenarios_key(text: &str) -> Option<&'static str> {
+fn find_scenario_key(text: &str) -> Option<&'static str> {
     let table: toml::Table = text.parse().ok()?;
     ["cluster", "queues", "timeline"].into_iter().find(|key| table.contains_key(*key))
 }
 
 /// Converts the raw tables into a [`Policy`]. An invalid value is reported and replaced by a placeholder, so that
 /// validation can continue.
-struct Checker<'a> {
+struct Validator<'a> {
     problems: &'a mut Problems,
     text: &'a str,
     folder: &'a Path,
 }
 
-impl Checker<'_> {
+impl Validator<'_> {
     fn policy(mut self, path: &str, file: File) -> Policy {
         if let Field(Some(version)) = &file.version
             && version.value != 1
@@ -129,7 +131,7 @@ impl Checker<'_> {
         let thresholds = file.expect.thresholds.iter().filter_map(|(name, at)| self.threshold(name, at)).collect();
         let sometimes =
             file.expect.sometimes.iter().filter_map(|at| {
-                Some(Lined { line: self.line(&at.span), what: Sometimes::from_name(&at.value.text)? })
+                Some(WithLine { line: self.line(&at.span), what: Sometimes::from_name(&at.value.text)? })
             });
         Policy {
             name: file.name.0.as_ref().map(|at| at.value.clone()).unwrap_or_default(),
@@ -204,25 +206,25 @@ impl Checker<'_> {
     fn budget(&mut self, field: &Field<String>) -> Option<Duration> {
         let Field(Some(at)) = field else { return None };
         budget(&at.value)
-            .map_err(|wrong| self.problems.add(&at.span, "invalid duration", wrong.what, Some(wrong.help)))
+            .map_err(|wrong| self.problems.add(&at.span, "invalid duration", wrong.label, Some(wrong.help)))
             .ok()
     }
 
-    fn threshold(&mut self, name: &str, at: &At<String>) -> Option<Lined<Threshold>> {
+    fn threshold(&mut self, name: &str, at: &At<String>) -> Option<WithLine<Threshold>> {
         let metric = Metric::from_name(name)?;
         match limit(metric, &at.value) {
             Ok((comparison, limit)) => {
                 let what = Threshold { metric, comparison, limit, text: at.value.trim().to_owned() };
-                Some(Lined { line: self.line(&at.span), what })
+                Some(WithLine { line: self.line(&at.span), what })
             }
             Err(wrong) => {
-                self.problems.add(&at.span, "invalid limit", wrong.what, Some(wrong.help));
+                self.problems.add(&at.span, "invalid limit", wrong.label, Some(wrong.help));
                 None
             }
         }
     }
 
-    fn planted(&mut self, at: &At<PlantedTable>) -> Option<Lined<Planted>> {
+    fn planted(&mut self, at: &At<PlantedTable>) -> Option<WithLine<Planted>> {
         let table = &at.value;
         let Field(Some(bug)) = &table.bug else { return None };
         let names = table.caught_by.0.iter().flat_map(|names| &names.value);
@@ -232,19 +234,19 @@ impl Checker<'_> {
             seeds: self.seeds(&table.seeds).unwrap_or(SeedRange { first: 1, last: Some(5) }),
             caught_by: names.filter_map(|name| Invariant::from_name(&name.value.text)).collect(),
         };
-        Some(Lined { line: self.line(&bug.span), what })
+        Some(WithLine { line: self.line(&bug.span), what })
     }
 
-    fn baseline(&mut self, at: &At<BaselineTable>) -> Option<Lined<BaselinePolicy>> {
+    fn baseline(&mut self, at: &At<BaselineTable>) -> Option<WithLine<BaselinePolicy>> {
         let table = &at.value;
         let mut tolerance = Tolerance::default();
         if let Field(Some(at)) = &table.tolerance
-            && let Some(share) = self.share(at)
+            && let Some(share) = self.percentage(at)
         {
             tolerance.usual = share;
         }
         for (metric, at) in &table.metrics {
-            let share = self.share(at);
+            let share = self.percentage(at);
             tolerance.by_metric.extend(share.map(|share| (metric.clone(), share)));
         }
         let Field(Some(file)) = &table.file else { return None };
@@ -253,11 +255,11 @@ impl Checker<'_> {
             let help = Some(format!("create it: ferret baseline save RUN {}", path.display()));
             self.problems.add(&file.span, format!("no baseline at `{}`", file.value), "not found", help);
         }
-        Some(Lined { line: self.line(&file.span), what: BaselinePolicy { file: path, tolerance } })
+        Some(WithLine { line: self.line(&file.span), what: BaselinePolicy { file: path, tolerance } })
     }
 
-    fn share(&mut self, at: &At<String>) -> Option<f64> {
-        baseline::share(&at.value)
+    fn percentage(&mut self, at: &At<String>) -> Option<f64> {
+        baseline::parse_percent(&at.value)
             .map_err(|help| self.problems.add(&at.span, "invalid tolerance", "expected a percentage", Some(help)))
             .ok()
     }

@@ -8,8 +8,8 @@ const VALUES_MAX: usize = 48;
 
 /// Returns the exact one-sided p-value: the probability that `now` ranks at least this far above `was` if both come
 /// from the same distribution.
-pub(super) fn chance_of_greater(was: &[f64], now: &[f64]) -> f64 {
-    let (was, now) = (thinned(was), thinned(now));
+pub(super) fn p_value_greater(was: &[f64], now: &[f64]) -> f64 {
+    let (was, now) = (downsample(was), downsample(now));
     if was.is_empty() || now.is_empty() {
         return 1.0;
     }
@@ -35,13 +35,13 @@ pub(super) fn chance_of_greater(was: &[f64], now: &[f64]) -> f64 {
 }
 
 /// Returns the smallest possible result of [`p_value_greater`] for samples of these sizes.
-pub(super) fn least_chance(was: usize, now: usize) -> f64 {
+pub(super) fn min_p_value(was: usize, now: usize) -> f64 {
     let (was, now) = (was.min(VALUES_MAX), now.min(VALUES_MAX));
     // Computes 1 / C(was + now, now).
     (1..=now).map(|place| place as f64 / (was + place) as f64).product()
 }
 
-fn thinned(values: &[f64]) -> Vec<f64> {
+fn downsample(values: &[f64]) -> Vec<f64> {
     let mut values = values.to_vec();
     if values.len() > VALUES_MAX {
         values.sort_unstable_by(f64::total_cmp);
@@ -59,30 +59,30 @@ mod tests {
     }
 
     #[test]
-    fn the_chance_is_the_share_of_all_ways_to_deal_the_values_out() {
+    fn p_value_matches_the_exact_permutation_count() {
         // One of the 20 ways to choose three of six.
-        assert!(near(chance_of_greater(&[1.0, 2.0, 3.0], &[4.0, 5.0, 6.0]), 1.0 / 20.0));
-        assert!(near(chance_of_greater(&[1.0, 2.0, 4.0], &[3.0, 5.0, 6.0]), 2.0 / 20.0));
-        assert!(near(chance_of_greater(&[4.0, 5.0, 6.0], &[1.0, 2.0, 3.0]), 1.0));
+        assert!(near(p_value_greater(&[1.0, 2.0, 3.0], &[4.0, 5.0, 6.0]), 1.0 / 20.0));
+        assert!(near(p_value_greater(&[1.0, 2.0, 4.0], &[3.0, 5.0, 6.0]), 2.0 / 20.0));
+        assert!(near(p_value_greater(&[4.0, 5.0, 6.0], &[1.0, 2.0, 3.0]), 1.0));
         // Equal values give no evidence of a difference.
-        assert!(near(chance_of_greater(&[7.0; 4], &[7.0; 3]), 1.0));
-        assert!(near(chance_of_greater(&[], &[1.0]), 1.0));
+        assert!(near(p_value_greater(&[7.0; 4], &[7.0; 3]), 1.0));
+        assert!(near(p_value_greater(&[], &[1.0]), 1.0));
         // Of the ten pairs from 0, 0, 0, 5, 5, one contains both fives and six contain one five.
-        assert!(near(chance_of_greater(&[0.0, 0.0, 5.0], &[0.0, 5.0]), 7.0 / 10.0));
+        assert!(near(p_value_greater(&[0.0, 0.0, 5.0], &[0.0, 5.0]), 7.0 / 10.0));
     }
 
     #[test]
-    fn the_least_chance_is_that_of_samples_that_stand_apart() {
+    fn disjoint_samples_have_the_minimum_p_value() {
         for (was, now) in [(1, 1), (3, 3), (2, 16), (10, 6), (20, 2)] {
             let (low, high) = (vec![1.0; was], vec![2.0; now]);
-            assert!(near(chance_of_greater(&low, &high), least_chance(was, now)), "{was} {now}");
+            assert!(near(p_value_greater(&low, &high), min_p_value(was, now)), "{was} {now}");
         }
     }
 
     #[test]
-    fn large_samples_are_thinned_and_still_told_apart() {
+    fn large_samples_are_distinguished_after_downsampling() {
         let sample = |from: u32| (0..5000).map(|n| f64::from(from + n)).collect::<Vec<_>>();
-        assert!(chance_of_greater(&sample(0), &sample(0)) > 0.4);
-        assert!(chance_of_greater(&sample(0), &sample(5000)) < 1e-12);
+        assert!(p_value_greater(&sample(0), &sample(0)) > 0.4);
+        assert!(p_value_greater(&sample(0), &sample(5000)) < 1e-12);
     }
 }

@@ -43,8 +43,8 @@ impl Goal {
         match self {
             Self::Violates(invariant) => of_invariant(invariant).unwrap_or_else(|| invariant.describe().to_owned()),
             Self::Panics => {
-                let fallen = record.violated().find(|result| result.name == PANIC);
-                fallen.and_then(|result| result.explanation.clone()).unwrap_or_default()
+                let panicked = record.violated().find(|result| result.name == PANIC);
+                panicked.and_then(|result| result.explanation.clone()).unwrap_or_default()
             }
         }
     }

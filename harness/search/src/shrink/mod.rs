@@ -10,13 +10,13 @@
 //!
 //! This module uses no threads, clocks or files. [`Trials`] runs the proposals in parallel and enforces the time limit.
 
-mod crowd;
 mod goal;
 mod passes;
+mod simplify;
 mod size;
 #[cfg(test)]
 mod tests;
-mod weather;
+mod topology;
 
 use std::time::Duration;
 
@@ -25,24 +25,26 @@ use ferret_reports::{InvariantResult, RunRecord};
 use ferret_scenario::Scenario;
 
 pub use self::{goal::Goal, size::Size};
+#[doc(hidden)]
+pub use crate::compat::shrink::*;
 
 /// A scenario that reproduces the goal, with the results of its run.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct Reproduction {
     /// The scenario. Its [`crate::scenario::Run::seeds`] contains only the failing seed.
     pub scenario: Scenario,
     pub record: RunRecord,
-    pub sights: Sights,
+    pub sights: ShrinkHints,
 }
 
 /// Facts from a run's history that guide later shrink passes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Sights {
+pub struct ShrinkHints {
     /// The time of the last witness event in the load phase, measured from the start of the load.
     pub told_until: Option<Duration>,
 }
 
-impl Sights {
+impl ShrinkHints {
     pub fn of(goal: Goal, record: &RunRecord, history: &History) -> Self {
         let first = |wanted: fn(&EventKind) -> bool| {
             history.events.iter().find(|event| wanted(&event.kind)).map(|event| event.at)
@@ -50,13 +52,13 @@ impl Sights {
         let began = first(|kind| matches!(kind, EventKind::Publish { .. })).unwrap_or_default();
         let stopped = first(|kind| matches!(kind, EventKind::LoadStopped)).unwrap_or(Nanos(u64::MAX));
         let result = record.invariants.iter().find(|result| result.name == goal.name());
-        let deeds = result.into_iter().flat_map(InvariantResult::deeds);
-        let last = deeds.map(|event| event.at_ns).filter(|at| *at < stopped.0).max();
+        let witness_events = result.into_iter().flat_map(InvariantResult::deeds);
+        let last = witness_events.map(|event| event.at_ns).filter(|at| *at < stopped.0).max();
         Self { told_until: last.map(|at| Duration::from_nanos(at.saturating_sub(began.0))) }
     }
 }
 
-impl Found {
+impl Reproduction {
     pub fn size(&self) -> Size {
         Size::of(&self.scenario, &self.record)
     }
@@ -70,44 +72,44 @@ impl Found {
 pub trait Trials {
     /// Returns the first of `proposals` whose run reproduces the goal and is smaller than `than`. Returns `None` if
     /// there is none or the time limit is reached.
-    fn first(&mut self, proposals: Vec<Scenario>, than: &Size) -> Option<Found>;
+    fn first(&mut self, proposals: Vec<Scenario>, than: &Size) -> Option<Reproduction>;
 
     /// Returns whether shrinking should stop and keep the best result so far.
     fn over(&self) -> bool;
 
     /// Reports a new best result, for progress output.
-    fn better(&mut self, best: &Found);
+    fn better(&mut self, best: &Reproduction);
 }
 
 /// Shrinks `start` until no pass makes progress or the time limit is reached.
-pub fn shrink(goal: Goal, start: Found, trials: &mut impl Trials) -> Found {
-    let mut shrinking = Shrinking { goal, best: start, trials };
-    shrinking.settle(passes::opening);
-    shrinking.settle(passes::end);
+pub fn shrink(goal: Goal, start: Reproduction, trials: &mut impl Trials) -> Reproduction {
+    let mut shrinker = Shrinker { goal, best: start, trials };
+    shrinker.run_pass(passes::minimal_scenarios);
+    shrinker.run_pass(passes::earlier_end);
     loop {
-        let before = shrinking.best.size();
+        let before = shrinker.best.size();
         for pass in [
-            passes::timeline as Pass,
-            passes::end,
-            crowd::crowd,
-            passes::messages,
-            crowd::nodes,
-            passes::lengths,
-            passes::end,
-            passes::messages,
-            weather::plain,
-            weather::tidy,
+            passes::fewer_faults as Pass,
+            passes::earlier_end,
+            topology::fewer_clients,
+            passes::fewer_messages,
+            topology::fewer_nodes,
+            passes::shorter_faults,
+            passes::earlier_end,
+            passes::fewer_messages,
+            simplify::restore_defaults,
+            simplify::round_times,
         ] {
-            shrinking.settle(pass);
+            shrinker.run_pass(pass);
         }
-        if shrinking.trials.over() || shrinking.best.size() >= before {
-            return shrinking.best;
+        if shrinker.trials.over() || shrinker.best.size() >= before {
+            return shrinker.best;
         }
     }
 }
 
 /// A shrink pass. It proposes scenarios smaller than the current best, largest reduction first.
-type Pass = fn(Goal, &Found) -> Vec<Proposal>;
+type Pass = fn(Goal, &Reproduction) -> Vec<Proposal>;
 
 /// A smaller scenario, and the number of extra seeds to try in addition to the current seed.
 struct Proposal {
@@ -115,15 +117,15 @@ struct Proposal {
     seeds: u64,
 }
 
-struct Shrinking<'a, T> {
+struct Shrinker<'a, T> {
     goal: Goal,
-    best: Found,
+    best: Reproduction,
     trials: &'a mut T,
 }
 
-impl<T: Trials> Shrinking<'_, T> {
+impl<T: Trials> Shrinker<'_, T> {
     /// Repeats `pass`, accepting each improvement, until it finds no smaller failing scenario.
-    fn settle(&mut self, pass: Pass) {
+    fn run_pass(&mut self, pass: Pass) {
         while !self.trials.over() {
             let best = &self.best;
             let mut proposals = Vec::new();

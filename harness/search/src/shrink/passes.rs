@@ -8,15 +8,15 @@ use std::time::Duration;
 use ferret_scenario::{Consumers, Invariant, Publishers, Scenario, Spread};
 
 use super::{
-    Found, Goal, Proposal,
-    crowd::{one_each, only_queue},
-    size::{faults, mends},
+    Goal, Proposal, Reproduction,
+    size::{faults, is_recovery},
+    topology::{one_client_per_group, only_queue},
 };
 
 /// With at most this many faults, each single fault and each pair of faults is tried in isolation.
 const FEW_FAULTS: usize = 8;
 /// The number of extra seeds to try for a proposal that is cheap to run.
-pub(super) const LUCK: u64 = 3;
+pub(super) const EXTRA_SEEDS: u64 = 3;
 /// A scenario with at most this many messages counts as small.
 const FEW_MESSAGES: u64 = 20;
 /// The default of `compact_after`, the log length that triggers compaction. `COMPACT_AFTER_MIN` is the lowest allowed
@@ -47,27 +47,27 @@ pub(super) fn with(scenario: &Scenario, change: impl FnOnce(&mut Scenario)) -> S
 
 /// Proposes minimal scenarios directly: one fault, one client per group, one queue and few messages. Most failures need
 /// no more, and trying all these short runs costs less than one run of a large scenario.
-pub(super) fn opening(goal: Goal, best: &Found) -> Vec<Proposal> {
+pub(super) fn minimal_scenarios(goal: Goal, best: &Reproduction) -> Vec<Proposal> {
     let scenario = &best.scenario;
     if faults(scenario) <= 1 && best.record.messages.published <= FEW_MESSAGES {
         return Vec::new();
     }
     let mut proposals: Vec<Proposal> = Vec::new();
     for queue in 0..scenario.queues.len() {
-        let of_queue = one_each(&only_queue(scenario, queue));
+        let of_queue = one_client_per_group(&only_queue(scenario, queue));
         // Inject the fault halfway through the messages, or after the last message.
-        proposals.extend(openings(goal, &of_queue, &[60, 600, 2_000], &[1, 2]));
+        proposals.extend(minimal_variants(goal, &of_queue, &[60, 600, 2_000], &[1, 2]));
         // A prefetch violation needs more messages than the prefetch limit, so lower the limit.
         if goal == PREFETCH {
             let narrow = with(&of_queue, |scenario| scenario.consumers.iter_mut().for_each(narrow_prefetch));
-            proposals.extend(openings(goal, &narrow, &[60, 600], &[1]));
+            proposals.extend(minimal_variants(goal, &narrow, &[60, 600], &[1]));
         }
         // If the scenario compacts logs often, the failure may depend on compaction. With few messages, that needs an
         // even lower threshold.
         if of_queue.cluster.compact_after < COMPACT_AFTER {
             let short_log = with(&of_queue, |scenario| scenario.cluster.compact_after = COMPACT_AFTER_MIN);
             // A node that misses the messages needs a snapshot.
-            proposals.extend(openings(goal, &short_log, &[600, 2_000], &[0, 1]));
+            proposals.extend(minimal_variants(goal, &short_log, &[600, 2_000], &[0, 1]));
         }
     }
     // Try the shortest runs first.
@@ -84,15 +84,15 @@ fn narrow_prefetch(group: &mut Consumers) {
 /// Proposes scenarios with a few messages and at most one of the original faults. Each publisher group must have one
 /// client. `spans` are the publishing durations to try, in milliseconds. `halves` are the fault start times to try, in
 /// units of half a span.
-fn openings(goal: Goal, scenario: &Scenario, spans: &[u64], halves: &[u32]) -> Vec<Proposal> {
+fn minimal_variants(goal: Goal, scenario: &Scenario, spans: &[u64], halves: &[u32]) -> Vec<Proposal> {
     let publishers = scenario.publishers.len() as u64;
     if publishers == 0 {
         return Vec::new();
     }
     let each = (FEW_MESSAGES / publishers).max(1);
     let mut proposals = Vec::new();
-    let breaking = scenario.steps.iter().filter(|step| !mends(&step.action)).map(Some);
-    for fault in std::iter::once(None).chain(breaking) {
+    let fault_steps = scenario.steps.iter().filter(|step| !is_recovery(&step.action)).map(Some);
+    for fault in std::iter::once(None).chain(fault_steps) {
         for span in spans.iter().copied().map(millis) {
             for half in &halves[..if fault.is_some() { halves.len() } else { 1 }] {
                 let few = capped(each, &spread(scenario, each, span));
@@ -118,7 +118,7 @@ fn openings(goal: Goal, scenario: &Scenario, spans: &[u64], halves: &[u32]) -> V
 }
 
 /// Proposes an earlier end of the load and a shorter liveness bound. Steps after the new end are removed.
-pub(super) fn end(goal: Goal, best: &Found) -> Vec<Proposal> {
+pub(super) fn earlier_end(goal: Goal, best: &Reproduction) -> Vec<Proposal> {
     let scenario = &best.scenario;
     let duration = scenario.run.duration;
     let mut ends: Vec<Duration> = Vec::new();
@@ -165,7 +165,7 @@ fn cut_at(scenario: &mut Scenario, end: Duration) {
 }
 
 /// Proposes scenarios with fewer faults.
-pub(super) fn timeline(_: Goal, best: &Found) -> Vec<Proposal> {
+pub(super) fn fewer_faults(_: Goal, best: &Reproduction) -> Vec<Proposal> {
     let scenario = &best.scenario;
     let all = scenario.steps.len();
     if all == 0 {
@@ -178,38 +178,39 @@ pub(super) fn timeline(_: Goal, best: &Found) -> Vec<Proposal> {
                 index += 1;
                 wanted(index - 1)
             });
-            drop_idle_mends(scenario);
+            drop_leading_recovery_steps(scenario);
         })
     };
-    let breaking: Vec<usize> = (0..all).filter(|index| !mends(&scenario.steps[*index].action)).collect();
-    let mends_too = |index: usize| mends(&scenario.steps[index].action);
+    let fault_steps: Vec<usize> = (0..all).filter(|index| !is_recovery(&scenario.steps[*index].action)).collect();
+    let is_recovery_step = |index: usize| is_recovery(&scenario.steps[index].action);
     let mut proposals = vec![propose(keep(&|_| false), 1)];
-    let many = faults(scenario);
-    if many <= FEW_FAULTS {
-        let seeds = if many > 2 { 1 } else { LUCK };
-        if many > 1 {
+    let fault_count = faults(scenario);
+    if fault_count <= FEW_FAULTS {
+        let seeds = if fault_count > 2 { 1 } else { EXTRA_SEEDS };
+        if fault_count > 1 {
             // Try each fault alone, keeping the heal and restart steps. Without those, a fault lasts for its stated
             // duration or until the end.
-            for one in &breaking {
-                proposals.push(propose(keep(&|index| index == *one || mends_too(index)), seeds));
+            for one in &fault_steps {
+                proposals.push(propose(keep(&|index| index == *one || is_recovery_step(index)), seeds));
             }
         }
-        if many > 2 {
-            for (position, one) in breaking.iter().enumerate() {
-                for other in &breaking[position + 1..] {
-                    proposals.push(propose(keep(&|index| index == *one || index == *other || mends_too(index)), 0));
+        if fault_count > 2 {
+            for (position, one) in fault_steps.iter().enumerate() {
+                for other in &fault_steps[position + 1..] {
+                    proposals
+                        .push(propose(keep(&|index| index == *one || index == *other || is_recovery_step(index)), 0));
                 }
             }
         }
     } else {
         // Split the faults into halves, quarters and so on. Try each chunk alone, then its complement.
         let mut parts = 2;
-        while parts <= breaking.len() {
-            let chunk = breaking.len().div_ceil(parts);
-            for chunk in breaking.chunks(chunk) {
-                proposals.push(propose(keep(&|index| chunk.contains(&index) || mends_too(index)), 0));
+        while parts <= fault_steps.len() {
+            let chunk = fault_steps.len().div_ceil(parts);
+            for chunk in fault_steps.chunks(chunk) {
+                proposals.push(propose(keep(&|index| chunk.contains(&index) || is_recovery_step(index)), 0));
             }
-            for chunk in breaking.chunks(chunk) {
+            for chunk in fault_steps.chunks(chunk) {
                 proposals.push(propose(keep(&|index| !chunk.contains(&index)), 0));
             }
             parts *= 2;
@@ -221,31 +222,31 @@ pub(super) fn timeline(_: Goal, best: &Found) -> Vec<Proposal> {
 
 /// Removes `restart` and `heal` steps that precede the first fault. Such a `restart` is invalid, and such a `heal` has
 /// no effect.
-fn drop_idle_mends(scenario: &mut Scenario) {
+fn drop_leading_recovery_steps(scenario: &mut Scenario) {
     let mut broken = false;
     scenario.steps.retain(|step| {
-        broken |= !mends(&step.action);
+        broken |= !is_recovery(&step.action);
         broken
     });
 }
 
 /// Proposes scenarios with fewer messages. First caps the message count, at the original rate or spread over the load
 /// phase. Then tries other rates, with the first fault moved into the publishing period.
-pub(super) fn messages(_: Goal, best: &Found) -> Vec<Proposal> {
+pub(super) fn fewer_messages(_: Goal, best: &Reproduction) -> Vec<Proposal> {
     let scenario = &best.scenario;
     let clients: u64 = scenario.publishers.iter().map(|group| u64::from(group.count)).sum();
-    let now = best.record.messages.published;
-    if clients == 0 || now <= 1 {
+    let published = best.record.messages.published;
+    if clients == 0 || published <= 1 {
         return Vec::new();
     }
     let mut proposals = Vec::new();
-    let few: Vec<u64> = [1, 2, 3, 5, 8, 12, 16, FEW_MESSAGES].into_iter().filter(|few| *few < now).collect();
-    let small = now <= FEW_MESSAGES;
+    let few: Vec<u64> = [1, 2, 3, 5, 8, 12, 16, FEW_MESSAGES].into_iter().filter(|few| *few < published).collect();
+    let small = published <= FEW_MESSAGES;
     for total in &few {
         let each = total.div_ceil(clients);
         let few = capped(each, scenario);
-        proposals.push(propose(few.clone(), if small { LUCK } else { 1 }));
-        proposals.push(propose(spread(&few, each, scenario.run.duration), if small { LUCK } else { 1 }));
+        proposals.push(propose(few.clone(), if small { EXTRA_SEEDS } else { 1 }));
+        proposals.push(propose(spread(&few, each, scenario.run.duration), if small { EXTRA_SEEDS } else { 1 }));
     }
     // Try combinations of message count, publishing duration and start time of the first fault.
     let sizes: Vec<u64> = if small { few.into_iter().rev().take(2).collect() } else { vec![FEW_MESSAGES, 8] };
@@ -274,7 +275,7 @@ pub(super) fn messages(_: Goal, best: &Found) -> Vec<Proposal> {
             proposals.push(propose(spread(&few, each, scenario.run.duration), 1));
         }
         for part in [16, 8, 4, 2] {
-            let each = (now / part / clients).max(1);
+            let each = (published / part / clients).max(1);
             proposals.push(propose(capped(each, scenario), 0));
             proposals.push(propose(spread(&capped(each, scenario), each, scenario.run.duration), 0));
             proposals.push(propose(slower(scenario, part), 0));
@@ -293,7 +294,7 @@ pub(super) fn messages(_: Goal, best: &Found) -> Vec<Proposal> {
             })
         };
         for change in [|_| 1, |messages| messages / 2, |messages| messages - 1] {
-            proposals.push(propose(fewer(change), LUCK));
+            proposals.push(propose(fewer(change), EXTRA_SEEDS));
         }
     }
     proposals
@@ -330,7 +331,7 @@ fn move_first_to(scenario: &mut Scenario, first: Duration) {
 }
 
 /// Proposes scenarios whose faults are shorter, start earlier or are closer together.
-pub(super) fn lengths(_: Goal, best: &Found) -> Vec<Proposal> {
+pub(super) fn shorter_faults(_: Goal, best: &Reproduction) -> Vec<Proposal> {
     let scenario = &best.scenario;
     let mut proposals = Vec::new();
     for index in 0..scenario.steps.len() {

@@ -64,10 +64,10 @@ impl Size {
 
 /// Counts the steps that inject a fault.
 pub(super) fn faults(scenario: &Scenario) -> usize {
-    scenario.steps.iter().filter(|step| !mends(&step.action)).count()
+    scenario.steps.iter().filter(|step| !is_recovery(&step.action)).count()
 }
 
-pub(super) fn mends<N>(action: &Action<N>) -> bool {
+pub(super) fn is_recovery<N>(action: &Action<N>) -> bool {
     matches!(action, Action::Heal | Action::Restart { .. })
 }
 

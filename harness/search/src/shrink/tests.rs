@@ -3,7 +3,7 @@
 use ferret_check::Invariant;
 use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Verdict};
 use ferret_run::blank_record;
-use ferret_scenario::{Action, ClientTrouble, Target};
+use ferret_scenario::{Action, ClientFault, Target};
 
 use super::*;
 
@@ -53,14 +53,14 @@ steps = [
 
 /// A fake trial runner. A run fails if the `fails` predicate holds. The message count is computed from the publishers'
 /// rates and limits.
-struct Rule<F> {
+struct FakeTrials<F> {
     fails: F,
     runs: u64,
     budget: u64,
 }
 
-impl<F: Fn(&Scenario, u64) -> bool> Rule<F> {
-    fn run(&mut self, scenario: &Scenario) -> Option<Found> {
+impl<F: Fn(&Scenario, u64) -> bool> FakeTrials<F> {
+    fn run(&mut self, scenario: &Scenario) -> Option<Reproduction> {
         self.runs += 1;
         let seconds = scenario.run.duration.as_secs_f64();
         let each = |group: &ferret_scenario::Publishers| {
@@ -86,12 +86,12 @@ impl<F: Fn(&Scenario, u64) -> bool> Rule<F> {
             explanation: None,
             witness: Vec::new(),
         });
-        Some(Found { scenario: scenario.clone(), record, sights: Sights::default() })
+        Some(Reproduction { scenario: scenario.clone(), record, sights: ShrinkHints::default() })
     }
 }
 
-impl<F: Fn(&Scenario, u64) -> bool> Trials for Rule<F> {
-    fn first(&mut self, proposals: Vec<Scenario>, than: &Size) -> Option<Found> {
+impl<F: Fn(&Scenario, u64) -> bool> Trials for FakeTrials<F> {
+    fn first(&mut self, proposals: Vec<Scenario>, than: &Size) -> Option<Reproduction> {
         let valid = |proposal: Scenario| Scenario::parse("large.toml", &proposal.to_toml()).ok();
         proposals.into_iter().filter_map(valid).find_map(|proposal| {
             if self.over() {
@@ -105,14 +105,14 @@ impl<F: Fn(&Scenario, u64) -> bool> Trials for Rule<F> {
         self.runs >= self.budget
     }
 
-    fn better(&mut self, _: &Found) {}
+    fn better(&mut self, _: &Reproduction) {}
 }
 
-fn shrunk(budget: u64, fails: impl Fn(&Scenario, u64) -> bool) -> (Found, Found) {
+fn shrunk(budget: u64, fails: impl Fn(&Scenario, u64) -> bool) -> (Reproduction, Reproduction) {
     let large = Scenario::parse("large.toml", LARGE).expect("the scenario is valid");
-    let mut rule = Rule { fails, runs: 0, budget };
-    let start = rule.run(&large).expect("the large scenario fails");
-    let best = shrink(GOAL, start.clone(), &mut rule);
+    let mut trials = FakeTrials { fails, runs: 0, budget };
+    let start = trials.run(&large).expect("the large scenario fails");
+    let best = shrink(GOAL, start.clone(), &mut trials);
     (start, best)
 }
 
@@ -136,7 +136,7 @@ fn one_fault_and_a_few_messages_are_found_among_many() {
 }
 
 #[test]
-fn two_faults_that_only_together_do_harm_stay_together() {
+fn two_faults_are_kept_if_the_failure_needs_both() {
     let (_, best) = shrunk(u64::MAX, |scenario, _| {
         let kinds = kinds(scenario);
         kinds.contains(&"pause") && kinds.contains(&"disk-stall")
@@ -145,7 +145,7 @@ fn two_faults_that_only_together_do_harm_stay_together() {
 }
 
 #[test]
-fn what_mends_stays_with_what_it_mends_if_both_are_needed() {
+fn a_kill_and_its_restart_are_kept_if_both_are_needed() {
     let (_, best) = shrunk(u64::MAX, |scenario, _| {
         let kinds = kinds(scenario);
         kinds.contains(&"kill") && kinds.contains(&"restart")
@@ -161,22 +161,22 @@ fn a_failure_that_needs_no_fault_is_left_with_none() {
 }
 
 #[test]
-fn a_limit_that_is_exceeded_is_lowered_so_that_few_messages_do() {
+fn an_exceeded_prefetch_limit_is_lowered_to_need_fewer_messages() {
     let large = Scenario::parse("large.toml", LARGE).expect("the scenario is valid");
     let limits = |scenario: &Scenario| scenario.consumers.iter().map(|group| u64::from(group.prefetch)).max();
     assert!(limits(&large) > Some(20));
     let fails = |scenario: &Scenario, messages| limits(scenario).is_some_and(|limit| limit > 0 && messages > limit);
-    let mut rule = Rule { fails, runs: 0, budget: u64::MAX };
-    let start = rule.run(&large).expect("the large scenario fails");
-    let best = shrink(Goal::Violates(Invariant::Prefetch), start, &mut rule);
+    let mut trials = FakeTrials { fails, runs: 0, budget: u64::MAX };
+    let start = trials.run(&large).expect("the large scenario fails");
+    let best = shrink(Goal::Violates(Invariant::Prefetch), start, &mut trials);
     assert_eq!((best.record.messages.published, limits(&best.scenario)), (2, Some(1)));
 }
 
 #[test]
-fn a_fault_against_clients_goes_with_its_clients() {
+fn a_needed_client_fault_keeps_its_client() {
     let (_, best) = shrunk(u64::MAX, |scenario, _| {
         let crashes =
-            |action: &Action<Vec<Target>>| matches!(action, Action::Client { trouble: ClientTrouble::Crash, .. });
+            |action: &Action<Vec<Target>>| matches!(action, Action::Client { trouble: ClientFault::Crash, .. });
         scenario.steps.iter().any(|step| crashes(&step.action))
     });
     assert_eq!(kinds(&best.scenario), ["client-crash"]);
@@ -193,11 +193,11 @@ fn a_spent_budget_keeps_the_best_so_far() {
 #[test]
 fn the_liveness_bound_is_not_touched_when_liveness_is_what_fails() {
     let large = Scenario::parse("large.toml", LARGE).expect("the scenario is valid");
-    let mut rule = Rule { fails: |_: &Scenario, _| true, runs: 0, budget: u64::MAX };
-    let start = rule.run(&large).expect("the large scenario fails");
+    let mut trials = FakeTrials { fails: |_: &Scenario, _| true, runs: 0, budget: u64::MAX };
+    let start = trials.run(&large).expect("the large scenario fails");
     let goal = Goal::Violates(Invariant::Liveness);
-    let best = shrink(goal, start.clone(), &mut rule);
+    let best = shrink(goal, start.clone(), &mut trials);
     assert_eq!(best.scenario.run.liveness, start.scenario.run.liveness);
-    let best = shrink(GOAL, start.clone(), &mut rule);
+    let best = shrink(GOAL, start.clone(), &mut trials);
     assert!(best.scenario.run.liveness < start.scenario.run.liveness, "another invariant does not need it");
 }

@@ -100,18 +100,18 @@ impl Contents {
         let old_len = self.bytes.len();
         self.version += 1;
         // The zero-filled gap before `start` is unsynced too.
-        self.remember(start.min(old_len), end);
+        self.mark_unsynced(start.min(old_len), end);
         if start > old_len {
             self.bytes.resize(start, 0);
         }
         let (over, beyond) = data.split_at(data.len().min(self.bytes.len() - start));
         self.bytes[start..start + over.len()].copy_from_slice(over);
         self.bytes.extend_from_slice(beyond);
-        self.forget_corruption(offset, end as u64);
+        self.clear_corruption(offset, end as u64);
     }
 
     /// Clears the corruption marks in `start..end`, because those bytes were overwritten or truncated.
-    fn forget_corruption(&mut self, start: u64, end: u64) {
+    fn clear_corruption(&mut self, start: u64, end: u64) {
         if !self.corrupt.is_empty() {
             self.corrupt.retain(|position| !(start..end).contains(position));
         }
@@ -152,13 +152,13 @@ impl Contents {
     ///
     /// Returns both sector numbers, or `None` if there is no source or target. Call it after [`Self::end_sync`], with
     /// the result of an earlier [`SyncPlan::sectors`].
-    pub fn misdirect(&mut self, written: &[WrittenSector], which: u64, whither: u64) -> Option<(u64, u64)> {
+    pub fn misdirect(&mut self, written: &[WrittenSector], source_draw: u64, target_draw: u64) -> Option<(u64, u64)> {
         // Skip sectors that were rewritten during the fsync. The next fsync writes them to the correct location.
         let candidates: Vec<&WrittenSector> =
             written.iter().filter(|it| self.unsynced.get(it.sector).is_none()).collect();
-        let source = candidates.get((which % candidates.len().max(1) as u64) as usize)?;
+        let source = candidates.get((source_draw % candidates.len().max(1) as u64) as usize)?;
         let others: Vec<u64> = self.durable_sectors().filter(|sector| *sector != source.sector).collect();
-        let other = *others.get((whither % others.len().max(1) as u64) as usize)?;
+        let other = *others.get((target_draw % others.len().max(1) as u64) as usize)?;
         let content = copy_sector(sector_of(&self.bytes, source.sector)?);
         let before = source.before.clone().unwrap_or_else(|| Box::new([0; SECTOR_BYTES]));
         self.overwrite(source.sector, &before);
@@ -185,14 +185,14 @@ impl Contents {
             return;
         }
         self.version += 1;
-        self.remember(old.min(new), old.max(new));
-        self.forget_corruption(len, u64::MAX);
+        self.mark_unsynced(old.min(new), old.max(new));
+        self.clear_corruption(len, u64::MAX);
         self.bytes.resize(new, 0);
     }
 
     /// Marks the sectors that cover `start..end` as unsynced and saves their durable content. Call it before changing
     /// those bytes.
-    fn remember(&mut self, start: usize, end: usize) {
+    fn mark_unsynced(&mut self, start: usize, end: usize) {
         let sectors = (start / SECTOR_BYTES) as u64..(end.div_ceil(SECTOR_BYTES)) as u64;
         self.unsynced.write(&self.bytes, sectors, self.version);
     }
@@ -200,7 +200,7 @@ impl Contents {
     /// Begins an fsync. It covers only the writes made before this call.
     pub fn begin_sync(&self) -> SyncPlan {
         let pending = self.unsynced.extents().filter(|extent| !extent.dropped);
-        let spans = pending.map(|extent| Span::of(&self.bytes, extent.sectors())).collect();
+        let spans = pending.map(|extent| Span::copy_from(&self.bytes, extent.sectors())).collect();
         SyncPlan { version: self.version, len: self.len(), spans }
     }
 
@@ -212,7 +212,7 @@ impl Contents {
                 if stays && extent.durable_version < plan.version {
                     // The extent was rewritten during the fsync. Its durable content is now the data that the fsync
                     // captured.
-                    extent.durable = span.part(extent.sectors());
+                    extent.durable = span.slice(extent.sectors());
                     extent.durable_version = plan.version;
                 }
                 stays
@@ -287,7 +287,7 @@ impl Contents {
             self.bytes[start..start + SECTOR_BYTES].copy_from_slice(&*copy_sector(durable));
         }
         self.bytes.truncate(len as usize);
-        self.forget_corruption(len, u64::MAX);
+        self.clear_corruption(len, u64::MAX);
         self.version += 1;
         self.durable_len = len;
         self.durable_len_version = self.version;

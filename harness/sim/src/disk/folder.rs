@@ -27,7 +27,7 @@ impl SimDiskControl {
         if names.is_empty() {
             return None;
         }
-        let name = names.swap_remove(disk.dice.borrow_mut().below(names.len() as u64) as usize);
+        let name = names.swap_remove(disk.rng.borrow_mut().below(names.len() as u64) as usize);
         disk.change_names(REMOVAL, NameChange::Remove(name.clone()));
         let changes = disk.name_changes.take();
         disk.name_changes_synced.set(disk.name_changes_synced.get() + changes.len() as u64);

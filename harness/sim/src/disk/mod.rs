@@ -37,7 +37,7 @@ pub use fault::{DiskCounters, DiskFault, PowerLoss, SimDiskControl};
 pub use folder::FolderCopy;
 use warren_platform::{Disk, File, OpenMode};
 
-use super::{MachineId, TraceKind, dice::Dice, world::Shared};
+use super::{MachineId, TraceKind, rng::SimRng, world::Shared};
 
 /// A file's identity and contents, independent of its name.
 struct Inode {
@@ -75,7 +75,7 @@ impl NameChange {
 pub(super) struct DiskState {
     machine: MachineId,
     world: Rc<Shared>,
-    dice: RefCell<Dice>,
+    rng: RefCell<SimRng>,
     sync: Range<Duration>,
     /// The physical sector size in bytes. A write torn by a power loss corrupts a whole sector.
     sector: usize,
@@ -106,13 +106,13 @@ enum Operation {
 }
 
 /// Tracks an operation blocked by a disk stall. Records the blocked time on drop, even if the task is cancelled.
-struct Hold<'a> {
+struct StallGuard<'a> {
     disk: &'a DiskState,
     is_sync: bool,
     since: u64,
 }
 
-impl Drop for Hold<'_> {
+impl Drop for StallGuard<'_> {
     fn drop(&mut self) {
         let held = Duration::from_nanos(self.disk.world.now() - self.since);
         self.disk.count(|counters| {
@@ -128,13 +128,13 @@ impl DiskState {
     pub(super) fn new(
         machine: MachineId,
         world: Rc<Shared>,
-        dice: Dice,
+        rng: SimRng,
         (sync, sector, size): (Range<Duration>, usize, u64),
     ) -> Self {
         Self {
             machine,
             world,
-            dice: RefCell::new(dice),
+            rng: RefCell::new(rng),
             sync,
             sector,
             size,
@@ -173,7 +173,7 @@ impl DiskState {
         self.policy.set(policy);
     }
 
-    fn is_held(&self, operation: Operation) -> bool {
+    fn is_stalled(&self, operation: Operation) -> bool {
         match *self.fault.borrow() {
             DiskFault::StallAll => true,
             DiskFault::StallSync => operation == Operation::Sync,
@@ -182,8 +182,8 @@ impl DiskState {
     }
 
     /// Waits while the disk is stalled, then returns an error if the active fault makes `operation` fail.
-    async fn admit(&self, operation: Operation) -> io::Result<()> {
-        if self.is_held(operation) {
+    async fn apply_fault(&self, operation: Operation) -> io::Result<()> {
+        if self.is_stalled(operation) {
             let is_sync = operation == Operation::Sync;
             self.count(|counters| {
                 counters.operations_held += 1;
@@ -191,9 +191,9 @@ impl DiskState {
                 counters.operations_held_now += 1;
                 counters.syncs_held_now += u64::from(is_sync);
             });
-            let _hold = Hold { disk: self, is_sync, since: self.world.now() };
+            let _hold = StallGuard { disk: self, is_sync, since: self.world.now() };
             poll_fn(|context| {
-                if !self.is_held(operation) {
+                if !self.is_stalled(operation) {
                     return Poll::Ready(());
                 }
                 self.waiting.borrow_mut().push(context.waker().clone());
@@ -217,10 +217,10 @@ impl DiskState {
 
     /// Waits for the duration of an fsync. Returns `EIO` if the active fault makes fsyncs fail.
     async fn sync_latency(&self) -> io::Result<()> {
-        self.admit(Operation::Sync).await?;
-        let mut latency = self.dice.borrow_mut().duration(&self.sync);
+        self.apply_fault(Operation::Sync).await?;
+        let mut latency = self.rng.borrow_mut().duration(&self.sync);
         if let DiskFault::Slow(extra) = &*self.fault.borrow() {
-            let extra = self.dice.borrow_mut().duration(extra);
+            let extra = self.rng.borrow_mut().duration(extra);
             latency += extra;
             self.count(|counters| {
                 counters.syncs_slowed += 1;
@@ -231,7 +231,7 @@ impl DiskState {
             self.world.sleep(latency).await;
         }
         // The disk may have stalled during the sleep. The fsync cannot complete until the stall ends.
-        self.admit(Operation::Sync).await?;
+        self.apply_fault(Operation::Sync).await?;
         self.count(|counters| counters.syncs += 1);
         if *self.fault.borrow() == DiskFault::FailSync {
             self.count(|counters| counters.syncs_failed += 1);
@@ -247,8 +247,8 @@ impl DiskState {
         let total: u64 = durable.iter().sum();
         let mut flipped = 0;
         for _ in 0..count.min(total) {
-            let mut position = self.dice.borrow_mut().below(total);
-            let bit = self.dice.borrow_mut().below(8) as u32;
+            let mut position = self.rng.borrow_mut().below(total);
+            let bit = self.rng.borrow_mut().below(8) as u32;
             for (inode, bytes) in inodes.iter().zip(&durable) {
                 if position < *bytes {
                     if let Some(offset) = inode.contents.borrow_mut().flip(position, bit) {
@@ -277,9 +277,9 @@ impl DiskState {
         }
         let written = plan.sectors(&contents);
         contents.end_sync(plan);
-        let which = self.dice.borrow_mut().next();
-        let whither = self.dice.borrow_mut().next();
-        if let Some((sector, landed)) = contents.misdirect(&written, which, whither) {
+        let source_draw = self.rng.borrow_mut().next();
+        let target_draw = self.rng.borrow_mut().next();
+        if let Some((sector, landed)) = contents.misdirect(&written, source_draw, target_draw) {
             self.misdirections.set(misdirections - 1);
             self.count(|counters| counters.sectors_misdirected += 1);
             self.trace(TraceKind::DiskMisdirected, inode.number, sector << 32 | landed);
@@ -317,7 +317,7 @@ impl DiskState {
     }
 
     /// Fails with `ENOSPC` if growing the file to `len` bytes would exceed the disk's capacity.
-    fn admit_growth(&self, inode: &Inode, len: u64) -> io::Result<()> {
+    fn check_free_space(&self, inode: &Inode, len: u64) -> io::Result<()> {
         let growth = len.saturating_sub(inode.contents.borrow().len());
         if self.size == u64::MAX || growth == 0 || self.stored_bytes() + growth <= self.size {
             return Ok(());
@@ -333,10 +333,10 @@ impl DiskState {
     /// Simulates a power loss. Only the data that reached stable storage remains.
     pub(super) fn lose_power(&self) {
         let torn = self.policy.get() == PowerLoss::Torn;
-        let mut dice = self.dice.borrow_mut();
+        let mut rng = self.rng.borrow_mut();
         let changes = self.name_changes.take();
         let total = changes.len() as u64;
-        let kept = if torn { dice.below(total + 1) } else { 0 };
+        let kept = if torn { rng.below(total + 1) } else { 0 };
         let mut durable = self.durable_names.borrow_mut();
         for change in changes.into_iter().take(kept as usize) {
             change.apply(&mut durable);
@@ -355,10 +355,10 @@ impl DiskState {
         for inode in durable.values() {
             let mut contents = inode.contents.borrow_mut();
             let writing = contents.unsynced_sectors(self.sector);
-            let of_file = contents.lose_power(|| torn && dice.chance(0.5));
-            if torn && !writing.is_empty() && dice.chance(0.5) {
-                let sector = writing[dice.below(writing.len() as u64) as usize];
-                ruined += u64::from(contents.ruin(self.sector, sector, dice.next()));
+            let of_file = contents.lose_power(|| torn && rng.chance(0.5));
+            if torn && !writing.is_empty() && rng.chance(0.5) {
+                let sector = writing[rng.below(writing.len() as u64) as usize];
+                ruined += u64::from(contents.ruin(self.sector, sector, rng.next()));
             }
             loss.lost += of_file.lost;
             loss.survived += of_file.survived;
@@ -391,11 +391,11 @@ impl Disk for SimDisk {
             (Some(_), OpenMode::New) => return Err(io::ErrorKind::AlreadyExists.into()),
             (None, OpenMode::Existing) => return Err(io::ErrorKind::NotFound.into()),
             (Some(inode), _) => {
-                disk.admit(Operation::Read).await?;
+                disk.apply_fault(Operation::Read).await?;
                 inode
             }
             (None, _) => {
-                disk.admit(Operation::Name).await?;
+                disk.apply_fault(Operation::Name).await?;
                 disk.inodes.set(disk.inodes.get() + 1);
                 let inode = Rc::new(Inode { number: disk.inodes.get(), contents: RefCell::default() });
                 disk.change_names(1, NameChange::Create(name.to_owned(), Rc::clone(&inode)));
@@ -406,7 +406,7 @@ impl Disk for SimDisk {
     }
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.0.admit(Operation::Name).await?;
+        self.0.apply_fault(Operation::Name).await?;
         if !self.0.names.borrow().contains_key(from) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -417,7 +417,7 @@ impl Disk for SimDisk {
     }
 
     async fn remove(&self, name: &str) -> io::Result<()> {
-        self.0.admit(Operation::Read).await?;
+        self.0.apply_fault(Operation::Read).await?;
         if !self.0.names.borrow().contains_key(name) {
             return Err(io::ErrorKind::NotFound.into());
         }
@@ -426,7 +426,7 @@ impl Disk for SimDisk {
     }
 
     async fn list(&self) -> io::Result<Vec<String>> {
-        self.0.admit(Operation::Read).await?;
+        self.0.apply_fault(Operation::Read).await?;
         Ok(self.0.names.borrow().keys().cloned().collect())
     }
 
@@ -464,7 +464,7 @@ pub struct SimFile {
 
 impl File for SimFile {
     async fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        self.disk.admit(Operation::Read).await?;
+        self.disk.apply_fault(Operation::Read).await?;
         let bytes = self.inode.contents.borrow().read(offset, len);
         let corrupt = self.inode.contents.borrow().corrupt_bytes(offset, bytes.len());
         self.disk.count(|counters| {
@@ -476,8 +476,8 @@ impl File for SimFile {
     }
 
     async fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.disk.admit(Operation::Write).await?;
-        self.disk.admit_growth(&self.inode, offset + bytes.len() as u64)?;
+        self.disk.apply_fault(Operation::Write).await?;
+        self.disk.check_free_space(&self.inode, offset + bytes.len() as u64)?;
         self.inode.contents.borrow_mut().write(offset, bytes);
         self.disk.count(|counters| {
             counters.writes += 1;
@@ -510,8 +510,8 @@ impl File for SimFile {
     }
 
     async fn set_len(&self, len: u64) -> io::Result<()> {
-        self.disk.admit(Operation::Write).await?;
-        self.disk.admit_growth(&self.inode, len)?;
+        self.disk.apply_fault(Operation::Write).await?;
+        self.disk.check_free_space(&self.inode, len)?;
         self.inode.contents.borrow_mut().set_len(len);
         self.disk.trace(TraceKind::DiskWrite, self.inode.number, len);
         Ok(())

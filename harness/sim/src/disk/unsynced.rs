@@ -19,19 +19,19 @@ pub(super) struct Span {
 
 impl Span {
     /// Copies `sectors` from `file`.
-    pub(super) fn of(file: &[u8], sectors: Range<u64>) -> Self {
+    pub(super) fn copy_from(file: &[u8], sectors: Range<u64>) -> Self {
         let at = |sector: u64| file.len().min(sector as usize * SECTOR_BYTES);
         Self { bytes: Bytes::copy_from_slice(&file[at(sectors.start)..at(sectors.end)]), sectors }
     }
 
     /// Returns the part of this span that covers `sectors`.
-    pub(super) fn part(&self, sectors: Range<u64>) -> Self {
-        Self { bytes: self.bytes.slice(self.at(sectors.start)..self.at(sectors.end)), sectors }
+    pub(super) fn slice(&self, sectors: Range<u64>) -> Self {
+        Self { bytes: self.bytes.slice(self.offset_of(sectors.start)..self.offset_of(sectors.end)), sectors }
     }
 
     /// Returns one sector's bytes, without zero padding.
     pub(super) fn sector(&self, sector: u64) -> &[u8] {
-        &self.bytes[self.at(sector)..self.at(sector + 1)]
+        &self.bytes[self.offset_of(sector)..self.offset_of(sector + 1)]
     }
 
     /// Returns the span's size in bytes, including zero padding.
@@ -39,7 +39,7 @@ impl Span {
         (self.sectors.end - self.sectors.start) * SECTOR_BYTES as u64
     }
 
-    fn at(&self, sector: u64) -> usize {
+    fn offset_of(&self, sector: u64) -> usize {
         self.bytes.len().min((sector - self.sectors.start) as usize * SECTOR_BYTES)
     }
 }
@@ -87,7 +87,7 @@ impl Unsynced {
         while next < sectors.end {
             let gap = next..self.0.range(next..sectors.end).next().map_or(sectors.end, |(start, _)| *start);
             let extent = self.0.entry(next).or_insert_with(|| Extent {
-                durable: Span::of(file, gap),
+                durable: Span::copy_from(file, gap),
                 durable_version: version - 1,
                 version,
                 dropped: false,
@@ -100,10 +100,10 @@ impl Unsynced {
 
     /// Calls `keep` on each extent within `sectors`, and removes those for which it returns `false`. `keep` may modify
     /// the extent.
-    pub(super) fn retain(&mut self, sectors: Range<u64>, mut stays: impl FnMut(&mut Extent) -> bool) {
+    pub(super) fn retain(&mut self, sectors: Range<u64>, mut keep: impl FnMut(&mut Extent) -> bool) {
         self.split(sectors.start);
         self.split(sectors.end);
-        self.0.extract_if(sectors, |_, extent| !stays(extent)).for_each(drop);
+        self.0.extract_if(sectors, |_, extent| !keep(extent)).for_each(drop);
     }
 
     /// Splits the extent that contains `sector`, if any, so that a new extent begins there.
@@ -111,8 +111,8 @@ impl Unsynced {
         let Some((_, front)) = self.0.range_mut(..sector).next_back() else { return };
         let Range { start, end } = front.sectors();
         if sector < end {
-            let back = Extent { durable: front.durable.part(sector..end), ..*front };
-            front.durable = front.durable.part(start..sector);
+            let back = Extent { durable: front.durable.slice(sector..end), ..*front };
+            front.durable = front.durable.slice(start..sector);
             self.0.insert(sector, back);
         }
     }

@@ -14,7 +14,7 @@ use std::{
 use tokio::{sync::Notify, task::AbortHandle};
 
 use super::{
-    super::{LocalBoxFuture, SimError, isolate::panic_message, log, processor::Turn, watchdog::TaskLabel},
+    super::{LocalBoxFuture, SimError, isolate::panic_message, log, processor::TaskSlot, watchdog::TaskLabel},
     Machine,
 };
 
@@ -27,7 +27,7 @@ pub(crate) struct Process {
     /// Notified when a graceful shutdown is requested.
     stop: Notify,
     /// The bytes of messages held in memory, as reported by the process.
-    pub(crate) holds: Cell<u64>,
+    pub(crate) held_bytes: Cell<u64>,
 }
 
 /// The future of a task, owned here and not by the runtime, so that a kill drops it at once.
@@ -36,7 +36,7 @@ struct Task {
     abort: OnceCell<AbortHandle>,
     /// The waker from the latest poll of this task's [`TaskWrapper`].
     waker: RefCell<Option<Waker>>,
-    turn: Rc<Turn>,
+    turn: Rc<TaskSlot>,
 }
 
 impl Process {
@@ -47,7 +47,7 @@ impl Process {
             tasks: RefCell::default(),
             tasks_spawned: Cell::new(0),
             stop: Notify::new(),
-            holds: Cell::new(0),
+            held_bytes: Cell::new(0),
         }
     }
 
@@ -55,17 +55,17 @@ impl Process {
         self.alive.get()
     }
 
-    pub(crate) fn tell_to_stop(&self) {
+    pub(crate) fn request_stop(&self) {
         self.stop.notify_one();
     }
 
-    pub(crate) async fn told_to_stop(&self) {
+    pub(crate) async fn stop_requested(&self) {
         self.stop.notified().await;
     }
 
     pub(crate) fn spawn(self: &Rc<Self>, name: &'static str, future: LocalBoxFuture<'static, ()>) -> AbortHandle {
         if !self.alive.get() {
-            return self.machine.spare.get().expect("the kernel runs before the process").clone();
+            return self.machine.noop_abort_handle.get().expect("the kernel runs before the process").clone();
         }
         let number = self.tasks_spawned.get();
         self.tasks_spawned.set(number + 1);
@@ -77,9 +77,9 @@ impl Process {
         });
         self.tasks.borrow_mut().insert(number, Rc::clone(&task));
         let label = TaskLabel::new(self.machine.id, &self.machine.name, name);
-        let shell = Shell { process: Rc::clone(self), number, name, label, task: Rc::clone(&task) };
+        let wrapper = TaskWrapper { process: Rc::clone(self), number, name, label, task: Rc::clone(&task) };
         #[expect(clippy::disallowed_methods, reason = "this is the platform's spawn")]
-        let handle = tokio::task::spawn_local(shell).abort_handle();
+        let handle = tokio::task::spawn_local(wrapper).abort_handle();
         task.abort.get_or_init(|| handle).clone()
     }
 
@@ -107,7 +107,7 @@ impl Process {
 
 /// The future that the runtime polls for a task. It does not poll the task while the process is paused or after it has
 /// ended.
-struct Shell {
+struct TaskWrapper {
     process: Rc<Process>,
     number: u64,
     name: &'static str,
@@ -115,7 +115,7 @@ struct Shell {
     task: Rc<Task>,
 }
 
-impl Future for Shell {
+impl Future for TaskWrapper {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -123,12 +123,12 @@ impl Future for Shell {
         if !self.process.alive.get() {
             return Poll::Ready(());
         }
-        machine.world.read_clock();
+        machine.world.sync_clock();
         let mut counters = machine.counters.get();
         if machine.paused.get() {
             counters.polls_held += 1;
             machine.counters.set(counters);
-            machine.held.borrow_mut().push(context.waker().clone());
+            machine.paused_wakers.borrow_mut().push(context.waker().clone());
             return Poll::Pending;
         }
         if machine.processor.is_slow() && !machine.processor.admit(machine.now(), &self.task.turn, context.waker()) {
@@ -144,8 +144,8 @@ impl Future for Shell {
         machine.counters.set(counters);
         let mut slot = self.task.future.borrow_mut();
         let Some(future) = slot.as_mut() else { return Poll::Ready(()) };
-        self.label.runs();
-        log::speaks(machine.id, machine.now());
+        self.label.mark_running();
+        log::set_current_machine(machine.id, machine.now());
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context)));
         match polled {
             Ok(Poll::Pending) if self.process.alive.get() => Poll::Pending,
@@ -162,7 +162,7 @@ impl Future for Shell {
     }
 }
 
-impl Drop for Shell {
+impl Drop for TaskWrapper {
     fn drop(&mut self) {
         let entry = self.process.tasks.borrow_mut().remove(&self.number);
         let future = self.task.future.take();

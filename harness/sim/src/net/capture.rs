@@ -20,7 +20,7 @@ pub struct Packet {
     pub source: u64,
     /// The receiver's connection id. 0 if the sender does not know it yet.
     pub destination: u64,
-    pub word: Word,
+    pub word: PacketKind,
     /// The stream position of the first payload byte or, without a payload, of the next byte to be sent.
     pub position: u64,
     /// The cumulative acknowledgement: the sender has received all bytes before this position.
@@ -32,14 +32,14 @@ pub struct Packet {
     pub fin: bool,
     /// A keep-alive or a window probe.
     pub probe: bool,
-    pub fate: Fate,
+    pub fate: PacketOutcome,
     /// Whether the link duplicated this packet.
     pub doubled: bool,
 }
 
 /// The TCP type of a captured packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Word {
+pub enum PacketKind {
     /// Opens a connection to this port.
     Syn {
         port: u16,
@@ -51,9 +51,9 @@ pub enum Word {
 
 impl Packet {
     /// Makes the packet's timestamps relative to `zero`.
-    pub fn count_from(&mut self, zero: Nanos) {
+    pub fn rebase_time(&mut self, zero: Nanos) {
         self.sent = self.sent.since(zero);
-        if let Fate::Arrived(at) = &mut self.fate {
+        if let PacketOutcome::Arrived(at) = &mut self.fate {
             *at = at.since(zero);
         }
     }
@@ -61,7 +61,7 @@ impl Packet {
 
 /// Whether a captured packet arrived, or why it did not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum PacketOutcome {
     /// The packet was still in flight when the run ended.
     UnderWay,
     Arrived(Nanos),
@@ -83,12 +83,12 @@ pub(super) struct CaptureIndex(usize);
 pub(super) struct Capture(Vec<Packet>);
 
 impl Capture {
-    pub(super) fn departs(&mut self, now: u64, segment: &Segment) -> CaptureIndex {
+    pub(super) fn record_sent(&mut self, now: u64, segment: &Segment) -> CaptureIndex {
         let word = match segment.kind {
-            SegmentKind::Syn => Word::Syn { port: segment.sequence as u16 },
-            SegmentKind::SynAck => Word::SynAck,
-            SegmentKind::Data => Word::Data,
-            SegmentKind::Reset => Word::Reset,
+            SegmentKind::Syn => PacketKind::Syn { port: segment.sequence as u16 },
+            SegmentKind::SynAck => PacketKind::SynAck,
+            SegmentKind::Data => PacketKind::Data,
+            SegmentKind::Reset => PacketKind::Reset,
         };
         self.0.push(Packet {
             sent: Nanos(now),
@@ -97,27 +97,27 @@ impl Capture {
             source: segment.source.0,
             destination: segment.destination.0,
             word,
-            position: if matches!(word, Word::Syn { .. }) { 0 } else { segment.sequence },
+            position: if matches!(word, PacketKind::Syn { .. }) { 0 } else { segment.sequence },
             acknowledged: segment.acknowledged,
             window_end: segment.window_end,
             payload: segment.payload.clone(),
             fin: segment.fin,
             probe: segment.probe,
-            fate: Fate::UnderWay,
+            fate: PacketOutcome::UnderWay,
             doubled: false,
         });
         CaptureIndex(self.0.len() - 1)
     }
 
     /// Records a packet's outcome. For a duplicated packet, the first arrival of either copy takes precedence.
-    pub(super) fn fate(&mut self, index: CaptureIndex, fate: Fate) {
+    pub(super) fn set_outcome(&mut self, index: CaptureIndex, fate: PacketOutcome) {
         let known = &mut self.0[index.0].fate;
-        if !matches!(known, Fate::Arrived(_)) {
+        if !matches!(known, PacketOutcome::Arrived(_)) {
             *known = fate;
         }
     }
 
-    pub(super) fn doubled(&mut self, index: CaptureIndex) {
+    pub(super) fn mark_duplicated(&mut self, index: CaptureIndex) {
         self.0[index.0].doubled = true;
     }
 

@@ -113,7 +113,7 @@ pub(super) struct Connection {
     progress_at: u64,
 
     received: Reassembly,
-    heard_at: u64,
+    received_at: u64,
     probed_at: u64,
 
     pub(super) read_waker: Option<Waker>,
@@ -134,14 +134,14 @@ impl Connection {
         now: u64,
         config: &StreamConfig,
     ) -> Self {
-        let dialling = peer.1 == ConnectionId(0);
+        let is_initiator = peer.1 == ConnectionId(0);
         Self {
             id,
             machine,
             peer: peer.0,
             peer_id: peer.1,
-            phase: if dialling { Phase::SynSent } else { Phase::SynReceived },
-            owner: if dialling { Owner::Stream } else { Owner::Backlog },
+            phase: if is_initiator { Phase::SynSent } else { Phase::SynReceived },
+            owner: if is_initiator { Owner::Stream } else { Owner::Backlog },
             port,
             error: None,
             reset_due: false,
@@ -164,7 +164,7 @@ impl Connection {
             timeout_at: None,
             progress_at: now,
             received: Reassembly::new(),
-            heard_at: now,
+            received_at: now,
             probed_at: now,
             read_waker: None,
             write_waker: None,
@@ -175,7 +175,7 @@ impl Connection {
 
     /// Handles an incoming segment. The next [`Self::flush`] sends any reply.
     pub(super) fn receive(&mut self, now: u64, segment: Segment, config: &StreamConfig, wakes: &mut Vec<Waker>) {
-        self.heard_at = now;
+        self.received_at = now;
         match segment.kind {
             SegmentKind::Reset => self.receive_reset(wakes),
             // A retransmitted SYN means that our SYN-ACK was lost.
@@ -183,10 +183,10 @@ impl Connection {
             SegmentKind::SynAck if self.phase == Phase::SynSent => {
                 self.peer_id = segment.source;
                 self.establish(now, &segment, config, wakes);
-                self.received.demand_ack();
+                self.received.ack_immediately();
             }
             // A repeated SYN-ACK: our acknowledgement was lost.
-            SegmentKind::SynAck => self.received.demand_ack(),
+            SegmentKind::SynAck => self.received.ack_immediately(),
             SegmentKind::Data => {
                 if self.phase == Phase::SynReceived {
                     self.establish(now, &segment, config, wakes);
@@ -245,7 +245,7 @@ impl Connection {
                 self.in_flight_bytes -= known;
             }
             if let Some(round_trip) = round_trip {
-                self.measure(round_trip, config);
+                self.update_rtt(round_trip, config);
             }
             self.progress_at = now;
             self.backoff = 0;
@@ -270,7 +270,7 @@ impl Connection {
     }
 
     /// Updates the round-trip estimate and the retransmission timeout as in RFC 6298, within the configured limits.
-    fn measure(&mut self, round_trip: u64, config: &StreamConfig) {
+    fn update_rtt(&mut self, round_trip: u64, config: &StreamConfig) {
         let (smoothed, variance) = match self.smoothed_rtt {
             None => (round_trip, round_trip / 2),
             Some((smoothed, variance)) => {
@@ -287,7 +287,7 @@ impl Connection {
 
     fn receive_payload(&mut self, now: u64, segment: Segment, config: &StreamConfig, wakes: &mut Vec<Waker>) {
         if segment.probe {
-            self.received.demand_ack();
+            self.received.ack_immediately();
         }
         if segment.len() == 0 {
             return;
@@ -295,23 +295,23 @@ impl Connection {
         if self.owner == Owner::Orphan && !segment.payload.is_empty() && segment.sequence >= self.received.next() {
             // The socket is closed and the data will never be read, so reset the connection.
             self.reset_due = true;
-        } else if self.received.take(now, segment, config) {
+        } else if self.received.receive(now, segment, config) {
             wakes.extend(self.read_waker.take());
         }
     }
 
     /// Handles all timers that have expired by `now`.
-    pub(super) fn expire(&mut self, now: u64, config: &StreamConfig, wakes: &mut Vec<Waker>) {
+    pub(super) fn handle_timers(&mut self, now: u64, config: &StreamConfig, wakes: &mut Vec<Waker>) {
         if self.error.is_some() {
             return;
         }
         let timed_out = self.timeout_at.is_some_and(|at| at <= now);
-        let unheard = now - self.heard_at;
+        let idle_for = now - self.received_at;
         if self.phase != Phase::Established || self.owner == Owner::Orphan {
             if now >= self.give_up_at {
                 return self.fail(io::ErrorKind::TimedOut, wakes);
             }
-        } else if unheard >= nanos(config.user_timeout) {
+        } else if idle_for >= nanos(config.user_timeout) {
             return self.fail(io::ErrorKind::TimedOut, wakes);
         } else if self.keep_alive_at(config) <= now {
             self.probed_at = now;
@@ -337,7 +337,7 @@ impl Connection {
     }
 
     fn keep_alive_at(&self, config: &StreamConfig) -> u64 {
-        (self.heard_at + nanos(config.keep_alive_idle)).max(self.probed_at + nanos(config.keep_alive_interval))
+        (self.received_at + nanos(config.keep_alive_idle)).max(self.probed_at + nanos(config.keep_alive_interval))
     }
 
     /// Returns when [`Self::handle_timers`] must next be called, or `None` if no timer is pending.
@@ -345,13 +345,13 @@ impl Connection {
         if self.error.is_some() {
             return None;
         }
-        let standing = if self.phase != Phase::Established || self.owner == Owner::Orphan {
+        let base_deadline = if self.phase != Phase::Established || self.owner == Owner::Orphan {
             self.give_up_at
         } else {
-            self.keep_alive_at(config).min(self.heard_at + nanos(config.user_timeout))
+            self.keep_alive_at(config).min(self.received_at + nanos(config.user_timeout))
         };
         let others = [self.received.deadline(), self.timeout_at];
-        Some(others.into_iter().flatten().fold(standing, u64::min))
+        Some(others.into_iter().flatten().fold(base_deadline, u64::min))
     }
 
     /// Fails this endpoint with `error`. Data that was already received can still be read.
@@ -364,7 +364,7 @@ impl Connection {
         self.in_flight.clear();
         self.in_flight_bytes = 0;
         self.pending = BytesMut::new();
-        self.received.give_up();
+        self.received.discard_out_of_order();
         self.timeout_at = None;
         self.wake_all(wakes);
     }
@@ -436,17 +436,17 @@ impl Connection {
     }
 
     /// Closes the socket with a reset, even if there is no unread data.
-    pub(super) fn abandon(&mut self, now: u64) {
+    pub(super) fn abort(&mut self, now: u64) {
         self.owner = Owner::Orphan;
         self.give_up_at = now;
         self.reset_due = true;
     }
 
     /// Returns whether the endpoint has no owner and nothing left to send, so that it can be removed.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_closed(&self) -> bool {
         let closed = self.received.is_finished() && self.closing == Closing::FinSent && self.in_flight.is_empty();
         self.owner == Owner::Orphan
             && !self.reset_due
-            && (self.error.is_some() || (closed && !self.received.is_ack_owed()))
+            && (self.error.is_some() || (closed && !self.received.is_ack_pending()))
     }
 }

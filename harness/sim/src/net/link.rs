@@ -9,13 +9,13 @@
 
 use std::{ops::Range, time::Duration};
 
-use crate::dice::Dice;
+use crate::rng::SimRng;
 
 /// The overhead per segment, roughly the size of the IP and TCP headers.
 const HEADER_BYTES: u64 = 40;
 
 /// Shorter delays are not counted as fault effects, because latencies have a resolution of one millisecond.
-const FELT: Duration = Duration::from_millis(1);
+const COUNTED_DELAY_MIN: Duration = Duration::from_millis(1);
 
 /// Reorders segments by delaying a fraction of them.
 #[derive(Clone, Debug, PartialEq)]
@@ -98,12 +98,12 @@ impl Link {
 
     pub(super) fn set_latency(&mut self, extra: Range<Duration>) {
         self.delays.get_or_insert_default().latency = extra;
-        self.tidy();
+        self.drop_unused_delays();
     }
 
     pub(super) fn set_reorder(&mut self, reorder: Option<Reorder>) {
         self.delays.get_or_insert_default().reorder = reorder;
-        self.tidy();
+        self.drop_unused_delays();
     }
 
     pub(super) fn set_bandwidth(&mut self, bandwidth: Option<Bandwidth>) {
@@ -111,18 +111,18 @@ impl Link {
         delays.bandwidth = bandwidth;
         // Queued segments keep their scheduled times. New segments do not wait behind them.
         delays.busy_until = 0;
-        self.tidy();
+        self.drop_unused_delays();
     }
 
-    fn tidy(&mut self) {
+    fn drop_unused_delays(&mut self) {
         self.delays.take_if(|it| it.latency == Range::default() && it.reorder.is_none() && it.bandwidth.is_none());
     }
 
     /// Returns the added delay in nanoseconds for a segment with `payload` bytes, or `None` if the full queue drops it.
-    pub(super) fn hold_up(&mut self, now: u64, payload: usize, dice: &mut Dice) -> Option<u64> {
+    pub(super) fn extra_delay(&mut self, now: u64, payload: usize, rng: &mut SimRng) -> Option<u64> {
         let Some(delays) = &mut self.delays else { return Some(0) };
         let counters = &mut self.counters;
-        let mut held = Duration::ZERO;
+        let mut delay = Duration::ZERO;
         if let Some(Bandwidth { bytes_per_second, queue_bytes }) = delays.bandwidth {
             let bytes = payload as u64 + HEADER_BYTES;
             let begins = delays.busy_until.max(now);
@@ -133,23 +133,23 @@ impl Link {
                 return None;
             }
             delays.busy_until = begins + (bytes * 1_000_000_000).div_ceil(bytes_per_second.max(1));
-            held = Duration::from_nanos(delays.busy_until - now);
-            counters.queued += u64::from(held >= FELT);
-            counters.queued_for += held;
+            delay = Duration::from_nanos(delays.busy_until - now);
+            counters.queued += u64::from(delay >= COUNTED_DELAY_MIN);
+            counters.queued_for += delay;
         }
         if !delays.latency.end.is_zero() {
-            let extra = dice.duration(&delays.latency);
-            counters.delayed += u64::from(extra >= FELT);
+            let extra = rng.duration(&delays.latency);
+            counters.delayed += u64::from(extra >= COUNTED_DELAY_MIN);
             counters.delayed_for += extra;
-            held += extra;
+            delay += extra;
         }
         if let Some(reorder) = &delays.reorder
-            && dice.chance(reorder.share)
+            && rng.chance(reorder.share)
         {
-            let back = dice.duration(&reorder.delay);
-            counters.held_back += u64::from(back >= FELT);
-            held += back;
+            let back = rng.duration(&reorder.delay);
+            counters.held_back += u64::from(back >= COUNTED_DELAY_MIN);
+            delay += back;
         }
-        Some(held.as_nanos() as u64)
+        Some(delay.as_nanos() as u64)
     }
 }

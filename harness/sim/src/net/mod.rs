@@ -10,24 +10,27 @@
 
 mod capture;
 mod connection;
-mod flight;
 mod link;
 mod reassembly;
 mod segment;
 mod stack;
 mod stream;
+mod transit;
 mod wire;
 
 use std::time::Duration;
 
-pub use capture::{Fate, Packet, Word};
-pub(super) use flight::Flight;
+pub use capture::{Packet, PacketKind, PacketOutcome};
 pub use link::{Bandwidth, LinkCounters, Reorder};
 pub(super) use segment::Segment;
 pub(super) use stack::{Kernel, Stack};
 pub use stream::{SimListener, SimStream};
 pub(super) use stream::{connect, listen};
+pub(super) use transit::TransitQueue;
 pub(super) use wire::{Arrival, Departure, Wire};
+
+#[doc(hidden)]
+pub use crate::compat::net::*;
 
 /// Identifies a connection endpoint. Ids are never reused within a simulation. Zero means no endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -12,7 +12,7 @@ use tokio::io::ReadBuf;
 use super::{StreamConfig, segment::Segment};
 
 /// Once this many bytes are unacknowledged, the acknowledgement is sent without delay.
-const ACK_AT_ONCE_BYTES: u64 = 64 << 10;
+const IMMEDIATE_ACK_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AckDue {
@@ -68,7 +68,7 @@ impl Reassembly {
     }
 
     /// Handles a segment with a payload or a FIN. Returns whether new data or the end of the stream became readable.
-    pub(super) fn take(&mut self, now: u64, segment: Segment, config: &StreamConfig) -> bool {
+    pub(super) fn receive(&mut self, now: u64, segment: Segment, config: &StreamConfig) -> bool {
         if segment.sequence + segment.len() <= self.next {
             // The peer must have missed our acknowledgement.
             self.due = AckDue::Now;
@@ -82,13 +82,13 @@ impl Reassembly {
             self.duplicate_acks_due += 1;
             return false;
         }
-        self.take_in_order(segment.sequence, segment.payload, segment.fin);
+        self.append_in_order(segment.sequence, segment.payload, segment.fin);
         let repaired = !self.out_of_order.is_empty();
         while let Some(next) = self.out_of_order.first_entry().filter(|next| *next.key() <= self.next) {
             let (sequence, (payload, fin)) = next.remove_entry();
-            self.take_in_order(sequence, payload, fin);
+            self.append_in_order(sequence, payload, fin);
         }
-        if repaired || self.finished || self.next - self.acknowledged >= ACK_AT_ONCE_BYTES {
+        if repaired || self.finished || self.next - self.acknowledged >= IMMEDIATE_ACK_BYTES {
             self.due = AckDue::Now;
         } else if self.due == AckDue::No {
             self.due = AckDue::By(now + nanos(config.ack_delay));
@@ -97,7 +97,7 @@ impl Reassembly {
     }
 
     /// Appends the new bytes of a segment that starts at or before the next expected position.
-    fn take_in_order(&mut self, sequence: u64, mut payload: Bytes, fin: bool) {
+    fn append_in_order(&mut self, sequence: u64, mut payload: Bytes, fin: bool) {
         let end = sequence + payload.len() as u64 + u64::from(fin);
         if end <= self.next {
             return;
@@ -148,7 +148,7 @@ impl Reassembly {
     }
 
     /// Makes the next flush send an acknowledgement.
-    pub(super) fn demand_ack(&mut self) {
+    pub(super) fn ack_immediately(&mut self) {
         self.due = AckDue::Now;
     }
 
@@ -156,7 +156,7 @@ impl Reassembly {
         self.due == AckDue::Now
     }
 
-    pub(super) fn is_ack_owed(&self) -> bool {
+    pub(super) fn is_ack_pending(&self) -> bool {
         self.due != AckDue::No
     }
 
@@ -177,7 +177,7 @@ impl Reassembly {
     }
 
     /// Discards out-of-order segments, because the gaps will never be filled. In-order data can still be read.
-    pub(super) fn give_up(&mut self) {
+    pub(super) fn discard_out_of_order(&mut self) {
         self.out_of_order.clear();
     }
 

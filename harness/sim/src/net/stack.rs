@@ -56,7 +56,7 @@ impl Kernel {
 }
 
 /// A bound port.
-struct Listening {
+struct ListenerState {
     /// Distinguishes this listener from earlier listeners on the same port, such as before a restart.
     number: u64,
     backlog: VecDeque<ConnectionId>,
@@ -69,8 +69,8 @@ pub(crate) struct Stack {
     connections: BTreeMap<ConnectionId, Connection>,
     /// Maps a remote endpoint to the local endpoint created for its SYN, so that a retransmitted SYN does not create
     /// another.
-    dialled: BTreeMap<(MachineId, ConnectionId), ConnectionId>,
-    listening: BTreeMap<u16, Listening>,
+    inbound_by_peer: BTreeMap<(MachineId, ConnectionId), ConnectionId>,
+    listening: BTreeMap<u16, ListenerState>,
     listeners: u64,
     timers: BTreeSet<(u64, ConnectionId)>,
     dirty: Vec<ConnectionId>,
@@ -88,7 +88,7 @@ impl Stack {
             machine,
             config,
             connections: BTreeMap::new(),
-            dialled: BTreeMap::new(),
+            inbound_by_peer: BTreeMap::new(),
             listening: BTreeMap::new(),
             listeners: 0,
             timers: BTreeSet::new(),
@@ -101,7 +101,7 @@ impl Stack {
     }
 
     /// Registers the task that calls [`Self::flush`].
-    pub(crate) fn set_kernel(&mut self, waker: &Waker) {
+    pub(crate) fn set_kernel_waker(&mut self, waker: &Waker) {
         if !self.kernel.as_ref().is_some_and(|kernel| kernel.will_wake(waker)) {
             self.kernel = Some(waker.clone());
         }
@@ -112,7 +112,7 @@ impl Stack {
     }
 
     /// Schedules a connection to be flushed by the kernel task.
-    fn touch(&mut self, id: ConnectionId) {
+    fn mark_dirty(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if !mem::replace(&mut connection.dirty, true) {
             if self.dirty.is_empty() {
@@ -123,13 +123,13 @@ impl Stack {
     }
 
     /// Handles a segment received from the network.
-    pub(crate) fn receive(&mut self, now: u64, segment: Segment, fresh: impl FnOnce() -> ConnectionId) {
+    pub(crate) fn receive(&mut self, now: u64, segment: Segment, new_id: impl FnOnce() -> ConnectionId) {
         if segment.kind == SegmentKind::Syn {
-            return self.receive_syn(now, segment, fresh);
+            return self.receive_syn(now, segment, new_id);
         }
         let Some(connection) = self.connections.get_mut(&segment.destination).filter(|it| it.error.is_none()) else {
             if segment.kind != SegmentKind::Reset && !self.unplugged.contains(&segment.destination) {
-                self.refuse(&segment);
+                self.reply_with_reset(&segment);
             }
             return;
         };
@@ -148,33 +148,33 @@ impl Stack {
                 None => self.close(now, id),
             }
         }
-        self.touch(id);
+        self.mark_dirty(id);
     }
 
-    fn receive_syn(&mut self, now: u64, segment: Segment, fresh: impl FnOnce() -> ConnectionId) {
+    fn receive_syn(&mut self, now: u64, segment: Segment, new_id: impl FnOnce() -> ConnectionId) {
         let from = (segment.from, segment.source);
-        if let Some(&id) = self.dialled.get(&from) {
+        if let Some(&id) = self.inbound_by_peer.get(&from) {
             if let Some(connection) = self.connections.get_mut(&id) {
                 connection.receive(now, segment, &self.config, &mut self.wakes);
             }
-            return self.touch(id);
+            return self.mark_dirty(id);
         }
         let port = segment.sequence as u16;
         match self.listening.get(&port) {
-            None => self.refuse(&segment),
+            None => self.reply_with_reset(&segment),
             // As on Linux, drop the SYN if the backlog is full. The peer will retransmit it.
             Some(listening) if listening.backlog.len() >= BACKLOG_MAX => {}
             Some(_) => {
-                let id = fresh();
-                self.dialled.insert(from, id);
+                let id = new_id();
+                self.inbound_by_peer.insert(from, id);
                 self.connections.insert(id, Connection::new(id, self.machine, from, port, now, &self.config));
-                self.touch(id);
+                self.mark_dirty(id);
             }
         }
     }
 
     /// Sends a reset in reply to a segment that belongs to no connection.
-    fn refuse(&mut self, segment: &Segment) {
+    fn reply_with_reset(&mut self, segment: &Segment) {
         if self.out.is_empty() {
             self.wakes.extend(self.kernel.clone());
         }
@@ -199,7 +199,7 @@ impl Stack {
             self.timers.remove(&(at, id));
             if let Some(connection) = self.connections.get_mut(&id) {
                 connection.scheduled = None;
-                connection.expire(now, &self.config, &mut self.wakes);
+                connection.handle_timers(now, &self.config, &mut self.wakes);
                 if !mem::replace(&mut connection.dirty, true) {
                     self.dirty.push(id);
                 }
@@ -212,7 +212,7 @@ impl Stack {
             connection.dirty = false;
             connection.flush(now, &self.config, out);
             let forgotten = connection.owner == Owner::Backlog && connection.error.is_some();
-            if connection.is_over() || forgotten {
+            if connection.is_closed() || forgotten {
                 self.remove(id);
                 continue;
             }
@@ -235,7 +235,7 @@ impl Stack {
         if let Some(scheduled) = connection.scheduled {
             self.timers.remove(&(scheduled, id));
         }
-        self.dialled.remove(&(connection.peer, connection.peer_id));
+        self.inbound_by_peer.remove(&(connection.peer, connection.peer_id));
         if let Some(listening) = self.listening.get_mut(&connection.port) {
             listening.backlog.retain(|waiting| *waiting != id);
         }
@@ -245,7 +245,7 @@ impl Stack {
     pub(super) fn dial(&mut self, now: u64, id: ConnectionId, to: MachineId, port: u16) {
         let peer = (to, ConnectionId(0));
         self.connections.insert(id, Connection::new(id, self.machine, peer, port, now, &self.config));
-        self.touch(id);
+        self.mark_dirty(id);
     }
 
     /// Returns the connection and the stream settings, or `None` if the connection has been removed.
@@ -254,8 +254,8 @@ impl Stack {
     }
 
     /// Schedules a flush of a connection after an operation on its stream.
-    pub(super) fn changed(&mut self, id: ConnectionId) {
-        self.touch(id);
+    pub(super) fn request_flush(&mut self, id: ConnectionId) {
+        self.mark_dirty(id);
     }
 
     /// Closes a connection whose stream was dropped.
@@ -266,7 +266,7 @@ impl Stack {
             if let Some(scheduled) = connection.scheduled.take() {
                 self.timers.remove(&(scheduled, id));
             }
-            self.touch(id);
+            self.mark_dirty(id);
         }
     }
 
@@ -278,7 +278,7 @@ impl Stack {
         };
         let port = port.ok_or(io::ErrorKind::AddrInUse)?;
         self.listeners += 1;
-        let listening = Listening { number: self.listeners, backlog: VecDeque::new(), waker: None };
+        let listening = ListenerState { number: self.listeners, backlog: VecDeque::new(), waker: None };
         self.listening.insert(port, listening);
         Ok((port, self.listeners))
     }
@@ -315,8 +315,8 @@ impl Stack {
     /// Closes a connection with a reset, even if there is no unread data.
     fn reset(&mut self, now: u64, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(&id) {
-            connection.abandon(now);
-            self.touch(id);
+            connection.abort(now);
+            self.mark_dirty(id);
         }
     }
 
@@ -336,7 +336,7 @@ impl Stack {
     /// Discards all network state after a power loss, without notifying peers.
     pub(crate) fn power_lost(&mut self) {
         self.connections.clear();
-        self.dialled.clear();
+        self.inbound_by_peer.clear();
         self.listening.clear();
         self.timers.clear();
         self.dirty.clear();
@@ -351,7 +351,7 @@ impl Stack {
             self.wakes.extend(connection.write_waker.take());
             self.unplugged.insert(id);
         }
-        self.dialled.clear();
+        self.inbound_by_peer.clear();
         self.timers.clear();
         self.dirty.clear();
         self.out.clear();
@@ -371,7 +371,7 @@ impl Stack {
             let Some(connection) = self.connections.get_mut(&id) else { continue };
             held += usize::from(connection.owner != Owner::Orphan);
             connection.fail(io::ErrorKind::ConnectionReset, &mut self.wakes);
-            self.touch(id);
+            self.mark_dirty(id);
         }
         held
     }

@@ -38,7 +38,7 @@ impl SimStream {
             };
             let result = act(connection, config);
             if connection.wants_flush() {
-                stack.changed(self.id);
+                stack.request_flush(self.id);
             }
             result
         })
@@ -92,7 +92,7 @@ impl Drop for SimStream {
 
 /// Connects to `port` on machine `to`.
 pub(crate) async fn connect(machine: Rc<Machine>, to: crate::MachineId, port: u16) -> io::Result<SimStream> {
-    let (id, now) = (machine.world.fresh_connection(), machine.now());
+    let (id, now) = (machine.world.next_connection_id(), machine.now());
     machine.kernel.with(|stack| stack.dial(now, id, to, port));
     // Create the stream now, so that its destructor cleans up if the connect is cancelled.
     let stream = SimStream { machine, id };

@@ -8,11 +8,11 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use ferret_history::Nanos;
 
 use super::{
-    Fate, Packet as Captured, Segment,
+    Packet as Captured, PacketOutcome, Segment,
     capture::{Capture, CaptureIndex},
     link::Link,
 };
-use crate::{Bandwidth, LinkCounters, MachineId, Reorder, dice::Dice};
+use crate::{Bandwidth, LinkCounters, MachineId, Reorder, rng::SimRng};
 
 /// A segment in flight, numbered in send order.
 struct Packet {
@@ -36,7 +36,7 @@ pub(crate) enum Departure {
     /// Dropped because the bandwidth limit's queue was full.
     Overflowed,
     /// Delayed by an impairment. [`Wire::pop_due`] later returns the segment and any duplicate.
-    HeldUp,
+    Delayed,
     /// One copy of the segment is sent now, identified by this token.
     Once(u64),
     Twice(u64, u64),
@@ -44,15 +44,15 @@ pub(crate) enum Departure {
 
 /// All links, and the packets in flight on them.
 pub(crate) struct Wire {
-    dice: Dice,
+    rng: SimRng,
     loss: f64,
     duplicate: f64,
     /// Indexed by sender, then by receiver.
     links: Vec<Vec<Link>>,
     /// Each sender's delayed packets, as a map from (due time, packet number) to (token, receiver).
-    held_up: Vec<BTreeMap<(u64, u64), (u64, MachineId)>>,
+    delayed: Vec<BTreeMap<(u64, u64), (u64, MachineId)>>,
     /// Packets in flight, indexed by token. Tokens are reused.
-    under_way: Vec<Option<Packet>>,
+    in_flight: Vec<Option<Packet>>,
     free: Vec<u64>,
     number_next: u64,
     /// The record of all sent packets, if capture is enabled.
@@ -60,14 +60,14 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    pub(crate) fn new(dice: Dice, loss: f64, duplicate: f64, capture: bool) -> Self {
+    pub(crate) fn new(rng: SimRng, loss: f64, duplicate: f64, capture: bool) -> Self {
         Self {
-            dice,
+            rng,
             loss,
             duplicate,
             links: Vec::new(),
-            held_up: Vec::new(),
-            under_way: Vec::new(),
+            delayed: Vec::new(),
+            in_flight: Vec::new(),
             free: Vec::new(),
             number_next: 0,
             capture: capture.then(Capture::default),
@@ -78,7 +78,7 @@ impl Wire {
     pub(crate) fn add_machine(&mut self) {
         let count = self.links.len() + 1;
         self.links.push(Vec::new());
-        self.held_up.push(BTreeMap::new());
+        self.delayed.push(BTreeMap::new());
         for row in &mut self.links {
             row.resize_with(count, || Link::new(self.loss, self.duplicate));
         }
@@ -125,15 +125,15 @@ impl Wire {
 
     /// Sends a segment through its link, which may drop, delay or duplicate it.
     pub(crate) fn depart(&mut self, now: u64, segment: Segment) -> Departure {
-        let captured = self.capture.as_mut().map(|capture| capture.departs(now, &segment));
+        let captured = self.capture.as_mut().map(|capture| capture.record_sent(now, &segment));
         let departure = self.send(now, segment, captured);
         let fate = match departure {
-            Departure::Cut => Fate::Cut,
-            Departure::Lost => Fate::Lost,
-            Departure::Overflowed => Fate::Overflowed,
-            Departure::HeldUp | Departure::Once(_) | Departure::Twice(..) => return departure,
+            Departure::Cut => PacketOutcome::Cut,
+            Departure::Lost => PacketOutcome::Lost,
+            Departure::Overflowed => PacketOutcome::Overflowed,
+            Departure::Delayed | Departure::Once(_) | Departure::Twice(..) => return departure,
         };
-        self.note(captured, fate);
+        self.capture_outcome(captured, fate);
         departure
     }
 
@@ -145,40 +145,40 @@ impl Wire {
             link.counters.cut += 1;
             return Departure::Cut;
         }
-        if self.dice.chance(link.loss) {
+        if self.rng.chance(link.loss) {
             link.counters.lost += 1;
             return Departure::Lost;
         }
-        let Some(held_up) = link.hold_up(now, segment.payload.len(), &mut self.dice) else {
+        let Some(delay) = link.extra_delay(now, segment.payload.len(), &mut self.rng) else {
             return Departure::Overflowed;
         };
-        let double = self.dice.chance(link.duplicate).then(|| segment.clone());
+        let double = self.rng.chance(link.duplicate).then(|| segment.clone());
         link.counters.duplicated += u64::from(double.is_some());
         if let (Some(capture), Some(captured), true) = (&mut self.capture, captured, double.is_some()) {
-            capture.doubled(captured);
+            capture.mark_duplicated(captured);
         }
         // Key each delayed copy by its own packet number. Otherwise packets due at the same time would overwrite each
         // other.
         let number = self.number_next;
         let first = self.store(segment, captured);
         let second = double.map(|segment| self.store(segment, captured));
-        if held_up > 0 {
+        if delay > 0 {
             for (position, token) in (0..).zip([Some(first), second].into_iter().flatten()) {
-                self.held_up[from.0 as usize].insert((now + held_up, number + position), (token, to));
+                self.delayed[from.0 as usize].insert((now + delay, number + position), (token, to));
             }
-            return Departure::HeldUp;
+            return Departure::Delayed;
         }
         second.map_or(Departure::Once(first), |second| Departure::Twice(first, second))
     }
 
     /// Returns when the sender's earliest delayed packet is due.
-    pub(crate) fn due_next(&self, from: MachineId) -> Option<u64> {
-        self.held_up[from.0 as usize].first_key_value().map(|((due, _), _)| *due)
+    pub(crate) fn next_due_time(&self, from: MachineId) -> Option<u64> {
+        self.delayed[from.0 as usize].first_key_value().map(|((due, _), _)| *due)
     }
 
     /// Removes the sender's next delayed packet that is due by `now`, and returns its token and receiver.
-    pub(crate) fn due(&mut self, from: MachineId, now: u64) -> Option<(u64, MachineId)> {
-        let first = self.held_up[from.0 as usize].first_entry()?;
+    pub(crate) fn pop_due(&mut self, from: MachineId, now: u64) -> Option<(u64, MachineId)> {
+        let first = self.delayed[from.0 as usize].first_entry()?;
         (first.key().0 <= now).then(|| first.remove())
     }
 
@@ -186,16 +186,16 @@ impl Wire {
         let packet = Some(Packet { number: self.number_next, segment, captured });
         self.number_next += 1;
         if let Some(token) = self.free.pop() {
-            self.under_way[token as usize] = packet;
+            self.in_flight[token as usize] = packet;
             return token;
         }
-        self.under_way.push(packet);
-        self.under_way.len() as u64 - 1
+        self.in_flight.push(packet);
+        self.in_flight.len() as u64 - 1
     }
 
-    fn note(&mut self, captured: Option<CaptureIndex>, fate: Fate) {
+    fn capture_outcome(&mut self, captured: Option<CaptureIndex>, fate: PacketOutcome) {
         if let (Some(capture), Some(captured)) = (&mut self.capture, captured) {
-            capture.fate(captured, fate);
+            capture.set_outcome(captured, fate);
         }
     }
 
@@ -206,18 +206,21 @@ impl Wire {
 
     /// Handles the arrival of the packet with `token`. `powered` is whether the destination has power.
     pub(crate) fn arrive(&mut self, now: u64, token: u64, powered: bool) -> Arrival {
-        let packet = self.under_way[token as usize].take().expect("a datagram arrives once");
+        let packet = self.in_flight[token as usize].take().expect("a datagram arrives once");
         self.free.push(token);
         let link = self.link(packet.segment.from, packet.segment.to);
         if packet.number < link.barrier {
             link.counters.cut += 1;
-            self.note(packet.captured, Fate::Cut);
+            self.capture_outcome(packet.captured, PacketOutcome::Cut);
             return Arrival::Cut(packet.segment);
         }
         link.counters.overtaken += u64::from(packet.number < link.arrived_next);
         link.arrived_next = link.arrived_next.max(packet.number + 1);
         link.counters.delivered += u64::from(powered);
-        self.note(packet.captured, if powered { Fate::Arrived(Nanos(now)) } else { Fate::Unheard });
+        self.capture_outcome(
+            packet.captured,
+            if powered { PacketOutcome::Arrived(Nanos(now)) } else { PacketOutcome::Unheard },
+        );
         Arrival::Delivered(packet.segment)
     }
 }
@@ -251,23 +254,23 @@ mod tests {
     }
 
     #[test]
-    fn doubles_and_what_follows_them_at_one_instant_all_arrive() {
-        let mut wire = Wire::new(Dice::new(1, 0), 0.0, 0.0, false);
+    fn delayed_duplicates_due_at_the_same_time_all_arrive() {
+        let mut wire = Wire::new(SimRng::new(1, 0), 0.0, 0.0, false);
         wire.add_machine();
         wire.add_machine();
         let late = Duration::from_millis(100);
         wire.set_latency(FROM, TO, late..late);
         for (sequence, doubled) in [(1, 1.0), (2, 0.0), (3, 1.0), (4, 1.0), (5, 0.0)] {
             wire.set_duplicate(FROM, TO, doubled);
-            assert_eq!(wire.depart(0, segment(sequence)), Departure::HeldUp);
+            assert_eq!(wire.depart(0, segment(sequence)), Departure::Delayed);
         }
-        let due = wire.due_next(FROM).expect("a packet is delayed");
+        let due = wire.next_due_time(FROM).expect("a packet is delayed");
         let mut arrived = Vec::new();
-        while let Some((token, _)) = wire.due(FROM, due) {
+        while let Some((token, _)) = wire.pop_due(FROM, due) {
             let Arrival::Delivered(segment) = wire.arrive(due, token, true) else { panic!("nothing is cut") };
             arrived.push(segment.sequence);
         }
         assert_eq!(arrived, [1, 1, 2, 3, 3, 4, 4, 5], "in the order of sending, each as often as it was sent");
-        assert!(wire.under_way.iter().all(Option::is_none), "nothing is left behind");
+        assert!(wire.in_flight.iter().all(Option::is_none), "nothing is left behind");
     }
 }

@@ -9,17 +9,17 @@ use crate::{
     cli::{
         commands::{
             gate::{
-                as_scenarios_say,
-                inputs::{Audience, read_baseline},
+                check_no_overrides,
+                inputs::{ErrorOutput, read_baseline},
                 table,
             },
             merge,
         },
         exit,
-        files::{artifacts::not_ours, writing::write_file},
+        files::{artifacts::overwrite_error, writing::write_file},
         terminal::{
+            escape::Shown,
             outcome::verdict_name,
-            shown::Shown,
             streams::{MessageFormat, Streams},
         },
     },
@@ -74,7 +74,7 @@ enum Action {
         #[arg(value_name = "FILE")]
         file: PathBuf,
         /// How much worse than the baseline a metric may be
-        #[arg(long, value_name = "PERCENT", default_value = "10%", value_parser = baseline::share)]
+        #[arg(long, value_name = "PERCENT", default_value = "10%", value_parser = baseline::parse_percent)]
         tolerance: f64,
     },
 }
@@ -82,7 +82,7 @@ enum Action {
 pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
     let (Action::Save { run, .. } | Action::Compare { run, .. }) = &args.action;
     let read = merge::read(run).and_then(|(sweep, records)| {
-        as_scenarios_say(run, &sweep)?;
+        check_no_overrides(run, &sweep)?;
         Ok((sweep, records))
     });
     let (sweep, records) = match read {
@@ -106,23 +106,24 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> io::Re
                 writeln!(streams.err, "ferret: {why}")?;
                 return Ok(sweep.verdict.exit_code());
             }
-            if let Some(why) = not_ours(file, "baseline", Baseline::is_one) {
+            if let Some(why) = overwrite_error(file, "baseline", Baseline::is_baseline) {
                 writeln!(streams.err, "ferret: {why}")?;
                 return Ok(exit::USAGE);
             }
-            let kept = Baseline::of(&sweep.build, &records);
-            write_file(file, kept.render())?;
-            writeln!(streams.out, "{}: {}", held(&kept), file.shown())?;
+            let saved = Baseline::of(&sweep.build, &records);
+            write_file(file, saved.render())?;
+            writeln!(streams.out, "{}: {}", describe_size(&saved), file.shown())?;
             Ok(exit::PASS)
         }
         Action::Compare { file, tolerance, .. } => {
-            let kept = match read_baseline(file, Audience { format: MessageFormat::Human, annotate: false }, streams)? {
-                Ok(kept) => kept,
-                Err(code) => return Ok(code),
-            };
+            let saved =
+                match read_baseline(file, ErrorOutput { format: MessageFormat::Human, annotate: false }, streams)? {
+                    Ok(saved) => saved,
+                    Err(code) => return Ok(code),
+                };
             let tolerance = Tolerance { usual: *tolerance, ..Tolerance::default() };
-            let comparison = comparison::compare(&kept, &records, &tolerance);
-            write!(streams.out, "{}", table::moves(&comparison.moves, streams.out_style))?;
+            let comparison = comparison::compare(&saved, &records, &tolerance);
+            write!(streams.out, "{}", table::format_changes(&comparison.moves, streams.out_style))?;
             writeln!(streams.out, "{}: {}", verdict_name(comparison.verdict()), comparison.finding())?;
             Ok(comparison.verdict().exit_code())
         }
@@ -131,11 +132,11 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> io::Re
 
 /// Formats the number of runs in a baseline and the number of metrics per run. The latter can vary, because a metric
 /// without samples is omitted.
-fn held(kept: &Baseline) -> String {
-    let counts = || kept.runs.iter().map(|run| run.metrics.len());
+fn describe_size(saved: &Baseline) -> String {
+    let counts = || saved.runs.iter().map(|run| run.metrics.len());
     let (least, most) = (counts().min().unwrap_or(0), counts().max().unwrap_or(0));
     let each = if least == most { most.to_string() } else { format!("{least} to {most}") };
-    format!("{} runs, {each} metrics each", kept.runs.len())
+    format!("{} runs, {each} metrics each", saved.runs.len())
 }
 
 #[cfg(test)]
@@ -144,16 +145,17 @@ mod tests {
     use crate::gate::baseline::{BASELINE_VERSION, BaselineRun, METRICS};
 
     #[test]
-    fn what_was_not_measured_is_not_counted_as_kept() {
+    fn unmeasured_metrics_are_not_counted() {
         let run = |metrics: usize| BaselineRun {
             scenario: "first".into(),
             text_hash: String::new(),
             seed: 1,
             metrics: METRICS.iter().take(metrics).map(|metric| (metric.name.to_owned(), 1)).collect(),
         };
-        for (metrics, told) in [(&[6, 6][..], "2 runs, 6 metrics each"), (&[10, 6], "2 runs, 6 to 10 metrics each")] {
+        for (metrics, expected) in [(&[6, 6][..], "2 runs, 6 metrics each"), (&[10, 6], "2 runs, 6 to 10 metrics each")]
+        {
             let runs = metrics.iter().map(|count| run(*count)).collect();
-            assert_eq!(held(&Baseline { version: BASELINE_VERSION, build: String::new(), runs }), told);
+            assert_eq!(describe_size(&Baseline { version: BASELINE_VERSION, build: String::new(), runs }), expected);
         }
     }
 }

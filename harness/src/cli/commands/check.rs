@@ -8,13 +8,13 @@ use warren_types::text::quoted;
 
 use crate::{
     cli::{
-        commands::gate::inputs::{Audience, read_policy},
+        commands::gate::inputs::{ErrorOutput, read_policy},
         exit,
         files::paths::Selection,
         terminal::{
-            invalid::{NOTHING_FOUND, counted, report_invalid},
+            escape::Shown,
+            invalid::{NOTHING_FOUND, pluralize, report_invalid},
             refusal::refuse,
-            shown::Shown,
             streams::{MessageFormat, Streams},
             style::wrapped,
         },
@@ -48,7 +48,7 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u
         args.paths.iter().cloned().partition(|path| path.is_file() && gate::is_policy(path));
     let mut valid = true;
     for path in &policies {
-        let audience = Audience { format: MessageFormat::Human, annotate: false };
+        let audience = ErrorOutput { format: MessageFormat::Human, annotate: false };
         match read_policy(path, audience, streams)? {
             Ok(_) => {
                 writeln!(streams.out, "{}  {}  a policy for `ferret gate`", streams.out_style.good("ok"), path.shown())?
@@ -65,12 +65,12 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u
     }
     let mut code = exit::PASS;
     for scenario in &selection.scenarios {
-        let (risks, fails) = risks(scenario, streams.out_style.width);
+        let (risks, fails) = describe_risks(scenario, streams.out_style.width);
         if fails {
             code = Verdict::Violated.exit_code();
         }
-        let steps = counted(scenario.steps.len() as u64, "step");
-        let nodes = counted(scenario.cluster.nodes, "node");
+        let steps = pluralize(scenario.steps.len() as u64, "step");
+        let nodes = pluralize(scenario.cluster.nodes, "node");
         writeln!(
             streams.out,
             "{}  {}  {nodes}, {steps}, {:?}",
@@ -87,7 +87,7 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u
         }
         write!(streams.out, "{risks}")?;
         for lost in scenario.lost_letters() {
-            writeln!(streams.out, "    note: {}", visible::line(&lost))?;
+            writeln!(streams.out, "    note: {}", visible::escape_line(&lost))?;
         }
     }
     report_invalid(&selection, streams)?;
@@ -95,7 +95,7 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u
 }
 
 /// Returns a paragraph for each setting that can lose messages, and whether any such setting would fail every run.
-fn risks(scenario: &Scenario, width: usize) -> (String, bool) {
+fn describe_risks(scenario: &Scenario, width: usize) -> (String, bool) {
     let severities = scenario.severities();
     let (mut text, mut any_fails) = (String::new(), false);
     for risk in scenario.risks() {
@@ -103,7 +103,7 @@ fn risks(scenario: &Scenario, width: usize) -> (String, bool) {
         let fails = is_strict && risk.is_certain;
         any_fails |= fails;
         let outlook = if is_strict && !fails { " A run in which this happens fails." } else { "" };
-        let line = format!("{}: {}{outlook}", risk.finding, visible::line(&risk.explanation));
+        let line = format!("{}: {}{outlook}", risk.finding, visible::escape_line(&risk.explanation));
         text += &wrapped(if fails { "    failure: " } else { "    warning: " }, &line, width);
         text.push('\n');
     }

@@ -21,11 +21,11 @@ use warren_types::text::quoted;
 use crate::cli::{
     commands::options::budget_parser,
     exit,
-    files::{artifacts::Artifacts, layout::PAGE_FILE, run_folder::RunFolder, writing::write_file},
+    files::{artifacts::Artifacts, layout::REPORT_FILE, run_folder::RunFolder, writing::write_file},
     runner::interrupt::Interrupt,
     terminal::{
+        escape::Shown,
         outcome::{failure, run_line},
-        shown::Shown,
         streams::Streams,
         style::wrapped,
     },
@@ -67,11 +67,11 @@ const BUG: Sabotage = Sabotage::ConfirmBeforeMajority;
 const SEEDS: &str = "1..50";
 
 /// A callback that runs a `ferret` command line in this process and returns its exit code.
-pub(crate) type Call<'a> = &'a dyn Fn(Vec<OsString>, &mut Streams<'_>) -> u8;
+pub(crate) type RunCommand<'a> = &'a dyn Fn(Vec<OsString>, &mut Streams<'_>) -> u8;
 
 pub(crate) fn demo(
     args: &DemoArgs,
-    call: Call<'_>,
+    call: RunCommand<'_>,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> io::Result<u8> {
@@ -86,29 +86,29 @@ pub(crate) fn demo(
     let artifacts = Artifacts::create(args.out.as_deref())?;
     let folder = artifacts.folder().to_owned();
     let mut demo = Demo { folder, args, call, interrupt, streams, stage: 0 };
-    match demo.play() {
+    match demo.run_stages() {
         Ok(()) => Ok(exit::PASS),
-        Err(End::Interrupted) => {
+        Err(DemoError::Interrupted) => {
             writeln!(demo.streams.out, "\nstopped; partial results are in {}", demo.folder.shown())?;
             Ok(exit::INCOMPLETE)
         }
-        Err(End::Unexpected(what)) => {
+        Err(DemoError::Unexpected(what)) => {
             writeln!(demo.streams.err, "ferret: the demo went wrong: {what}")?;
             Ok(exit::INTERNAL)
         }
-        Err(End::Output(error)) => Err(error),
+        Err(DemoError::Output(error)) => Err(error),
     }
 }
 
 /// Why a demo ends early.
-enum End {
+enum DemoError {
     Interrupted,
     /// A stage did not produce the expected result.
     Unexpected(String),
     Output(io::Error),
 }
 
-impl From<io::Error> for End {
+impl From<io::Error> for DemoError {
     fn from(error: io::Error) -> Self {
         Self::Output(error)
     }
@@ -125,17 +125,17 @@ enum Show {
 struct Demo<'a, 'b> {
     folder: PathBuf,
     args: &'a DemoArgs,
-    call: Call<'a>,
+    call: RunCommand<'a>,
     interrupt: &'a Interrupt,
     streams: &'a mut Streams<'b>,
     stage: u32,
 }
 
 impl Demo<'_, '_> {
-    fn play(&mut self) -> Result<(), End> {
-        let scenario = self.place("power-cut.toml");
+    fn run_stages(&mut self) -> Result<(), DemoError> {
+        let scenario = self.output_path("power-cut.toml");
         write_file(&scenario, SCENARIO)?;
-        let scenario = text(&scenario);
+        let scenario = path_to_string(&scenario);
         let program = env::current_exe().map_or("ferret".to_owned(), |path| path.shown());
         let faint = self.streams.out_style.faint(&format!("(in the commands below, `ferret` is {program})"));
         writeln!(self.streams.out, "{faint}")?;
@@ -143,44 +143,45 @@ impl Demo<'_, '_> {
         let seed = self.find(&scenario)?;
         let minimal = self.shrink(&scenario, &seed)?;
         self.explain(&minimal)?;
-        self.pass(&scenario, &seed)?;
-        self.end(&scenario)?;
+        self.run_without_bug(&scenario, &seed)?;
+        self.print_result_paths(&scenario)?;
         Ok(())
     }
 
     /// Runs seeds with the planted bug, and returns the first failing seed.
-    fn find(&mut self, scenario: &str) -> Result<String, End> {
-        self.tell(&format!(
-            "Find. Three brokers, a shop that publishes orders with confirms, and four faults: a node is cut off, one is \
-             killed, a disk is slow, then the power fails. A bug is planted: {}. Each seed varies the timing; we try \
-             seeds until one fails.",
+    fn find(&mut self, scenario: &str) -> Result<String, DemoError> {
+        self.announce_stage(&format!(
+            "Find. Three brokers, a shop that publishes orders with confirms, and four faults: a node is cut off, \
+             one is killed, a disk is slow, then the power fails. A bug is planted: {}. Each seed varies the timing; \
+             we try seeds until one fails.",
             BUG.describe()
         ))?;
-        let found = self.place("found");
+        let found = self.output_path("found");
         let args = ["run", scenario, "--sabotage", BUG.name(), "--seeds", SEEDS, "--max-fail", "1"];
-        self.step(&[&args[..], &["--out", &text(&found)]].concat(), Show::Nothing, Verdict::Violated)?;
+        self.run_command(&[&args[..], &["--out", &path_to_string(&found)]].concat(), Show::Nothing, Verdict::Violated)?;
         let style = self.streams.out_style;
         writeln!(self.streams.out)?;
-        for record in runs(&found)? {
+        for record in read_records(&found)? {
             writeln!(self.streams.out, "{}", run_line(&record, 0, style))?;
             if record.verdict != Verdict::Pass {
                 write!(self.streams.out, "{}", failure(&record, style))?;
                 return Ok(record.seed.to_string());
             }
         }
-        Err(End::Unexpected(format!("there is no failing run in {}", found.shown())))
+        Err(DemoError::Unexpected(format!("there is no failing run in {}", found.shown())))
     }
 
     /// Shrinks the failing run, and returns the path of the minimal scenario.
-    fn shrink(&mut self, scenario: &str, seed: &str) -> Result<String, End> {
-        self.tell(
-            "Shrink. Four faults and hundreds of messages: which of them matter? The shrinker removes parts of the scenario and reruns it, keeping only the parts that the failure needs.",
+    fn shrink(&mut self, scenario: &str, seed: &str) -> Result<String, DemoError> {
+        self.announce_stage(
+            "Shrink. Four faults and hundreds of messages: which of them matter? The shrinker removes parts of the \
+             scenario and reruns it, keeping only the parts that the failure needs.",
         )?;
-        let minimal = self.place("minimal.repro.toml");
-        let path = text(&minimal);
+        let minimal = self.output_path("minimal.repro.toml");
+        let path = path_to_string(&minimal);
         let budget = format!("{}s", self.args.budget.as_secs_f64());
         let args = ["shrink", scenario, "--seed", seed, "--sabotage", BUG.name(), "--budget", &budget];
-        self.step(&[&args[..], &["--out", &path]].concat(), Show::All, Verdict::Violated)?;
+        self.run_command(&[&args[..], &["--out", &path]].concat(), Show::All, Verdict::Violated)?;
         writeln!(self.streams.out)?;
         for line in fs::read_to_string(&minimal)?.lines().skip_while(|line| line.starts_with('#') || line.is_empty()) {
             let line = if line.is_empty() { line.to_owned() } else { format!("    {line}") };
@@ -189,26 +190,32 @@ impl Demo<'_, '_> {
         Ok(path)
     }
 
-    fn explain(&mut self, minimal: &str) -> Result<(), End> {
-        self.tell("Explain. We run the minimal scenario, which writes its report, and then explain the failure.")?;
-        let run = self.place("minimal");
-        self.step(&["run", minimal, "--out", &text(&run)], Show::Nothing, Verdict::Violated)?;
-        self.step(&["explain", &text(&run)], Show::All, Verdict::Pass)
+    fn explain(&mut self, minimal: &str) -> Result<(), DemoError> {
+        self.announce_stage(
+            "Explain. We run the minimal scenario, which writes its report, and then explain the failure.",
+        )?;
+        let run = self.output_path("minimal");
+        self.run_command(&["run", minimal, "--out", &path_to_string(&run)], Show::Nothing, Verdict::Violated)?;
+        self.run_command(&["explain", &path_to_string(&run)], Show::All, Verdict::Pass)
     }
 
-    fn pass(&mut self, scenario: &str, seed: &str) -> Result<(), End> {
-        self.tell("And without the bug? The same scenario, the same seed, the same faults:")?;
-        let healthy = self.place("without-bug");
-        self.step(&["run", scenario, "--seed", seed, "--out", &text(&healthy)], Show::Nothing, Verdict::Pass)?;
+    fn run_without_bug(&mut self, scenario: &str, seed: &str) -> Result<(), DemoError> {
+        self.announce_stage("And without the bug? The same scenario, the same seed, the same faults:")?;
+        let healthy = self.output_path("without-bug");
+        self.run_command(
+            &["run", scenario, "--seed", seed, "--out", &path_to_string(&healthy)],
+            Show::Nothing,
+            Verdict::Pass,
+        )?;
         writeln!(self.streams.out)?;
-        for record in runs(&healthy)? {
+        for record in read_records(&healthy)? {
             writeln!(self.streams.out, "{}", run_line(&record, 0, self.streams.out_style))?;
         }
         Ok(())
     }
 
-    fn end(&mut self, scenario: &str) -> io::Result<()> {
-        let report = |folder: &str| self.place(folder).join(PAGE_FILE);
+    fn print_result_paths(&mut self, scenario: &str) -> io::Result<()> {
+        let report = |folder: &str| self.output_path(folder).join(REPORT_FILE);
         let rows = [
             ("the report of the failure", report("minimal")),
             ("the report of the original run", report("found")),
@@ -221,22 +228,26 @@ impl Demo<'_, '_> {
         Ok(())
     }
 
-    fn place(&self, name: &str) -> PathBuf {
+    fn output_path(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
 
     /// Prints the numbered introduction of the next stage.
-    fn tell(&mut self, words: &str) -> Result<(), End> {
+    fn announce_stage(&mut self, words: &str) -> Result<(), DemoError> {
         self.stage += 1;
         let style = self.streams.out_style;
         let (title, rest) = words.split_at(words.find(['.', '?']).map_or(0, |end| end + 1));
-        let told = wrapped(&format!("{}. ", self.stage), words, style.width);
-        writeln!(self.streams.out, "\n{}", told.replacen(title, &style.strong(title), usize::from(!rest.is_empty())))?;
+        let paragraph = wrapped(&format!("{}. ", self.stage), words, style.width);
+        writeln!(
+            self.streams.out,
+            "\n{}",
+            paragraph.replacen(title, &style.strong(title), usize::from(!rest.is_empty()))
+        )?;
         Ok(())
     }
 
     /// Shows a command line and runs it.
-    fn step(&mut self, args: &[&str], show: Show, expected: Verdict) -> Result<(), End> {
+    fn run_command(&mut self, args: &[&str], show: Show, expected: Verdict) -> Result<(), DemoError> {
         let jobs = self.args.jobs.map(|jobs| jobs.to_string());
         let mut line = vec!["ferret"];
         line.extend(args);
@@ -256,22 +267,22 @@ impl Demo<'_, '_> {
         let mut streams = Streams { out, err: *err, out_style: *out_style, err_style: *err_style, progress: *progress };
         let code = (self.call)(line.iter().map(OsString::from).collect(), &mut streams);
         if self.interrupt.asked() {
-            return Err(End::Interrupted);
+            return Err(DemoError::Interrupted);
         }
         if code != expected.exit_code() {
             let wanted = expected.exit_code();
-            return Err(End::Unexpected(format!("`{}` gave exit code {code}, not {wanted}", shown.join(" "))));
+            return Err(DemoError::Unexpected(format!("`{}` gave exit code {code}, not {wanted}", shown.join(" "))));
         }
         Ok(())
     }
 }
 
 /// Reads the run records in `folder`, ordered by seed.
-fn runs(folder: &Path) -> Result<Vec<RunRecord>, End> {
-    let runs = RunFolder::all(folder).map_err(|error| End::Unexpected(error.to_string()))?;
+fn read_records(folder: &Path) -> Result<Vec<RunRecord>, DemoError> {
+    let runs = RunFolder::all(folder).map_err(|error| DemoError::Unexpected(error.to_string()))?;
     Ok(runs.into_iter().map(|run| run.record).collect())
 }
 
-fn text(path: &Path) -> String {
+fn path_to_string(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }

@@ -3,12 +3,12 @@
 use std::{io, path::PathBuf};
 
 use clap::Args;
-use ferret_reports::{Difference, Parting, Quantiles, RunRecord, ThresholdResult, WitnessEvent, grouped};
+use ferret_reports::{Difference, Divergence, Quantiles, RunRecord, ThresholdResult, WitnessEvent, grouped};
 
 use crate::{
     cli::{
         exit,
-        files::run_folder::{NoRun, RunFolder},
+        files::run_folder::{LoadRunError, RunFolder},
         terminal::{outcome::verdict_name, streams::Streams},
     },
     explain::Narrator,
@@ -44,12 +44,12 @@ pub(crate) struct DiffArgs {
 }
 
 /// The number of common events shown before the first difference.
-const CONTEXT: usize = 5;
+const EVENTS_BEFORE: usize = 5;
 /// The number of events shown for each run, starting at the first difference.
-const AFTER: usize = 3;
+const EVENTS_AFTER: usize = 3;
 
 pub(crate) fn diff(args: &DiffArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
-    let read = |path: &PathBuf| -> Result<(RunRecord, History), NoRun> {
+    let read = |path: &PathBuf| -> Result<(RunRecord, History), LoadRunError> {
         let run = RunFolder::only(path)?;
         let history = run.history()?;
         Ok((run.record, history))
@@ -60,9 +60,9 @@ pub(crate) fn diff(args: &DiffArgs, streams: &mut Streams<'_>) -> io::Result<u8>
             write!(streams.out, "{}", heading(&first, &second, &difference))?;
             // Live runs are not deterministic, so only their metrics are compared, not their events.
             if first.broker.is_none() && second.broker.is_none() {
-                write!(streams.out, "{}", parting_told(&difference.parting))?;
+                write!(streams.out, "{}", format_divergence(&difference.parting))?;
             }
-            write!(streams.out, "{}", figures_told(&difference.moved))?;
+            write!(streams.out, "{}", format_changes(&difference.moved))?;
             Ok(exit::PASS)
         }
         Err(error) => {
@@ -79,8 +79,8 @@ pub(crate) fn difference(
 ) -> Difference {
     Difference {
         texts_differ: first.scenario.text != second.scenario.text,
-        parting: parting(first_history, second_history),
-        moved: figures(first, second),
+        parting: find_divergence(first_history, second_history),
+        moved: changed_metrics(first, second),
     }
 }
 
@@ -103,21 +103,21 @@ fn heading(first: &RunRecord, second: &RunRecord, difference: &Difference) -> St
 }
 
 /// Finds the first event at which two histories differ, with the surrounding events.
-fn parting(first: &History, second: &History) -> Parting {
+fn find_divergence(first: &History, second: &History) -> Divergence {
     let same = first.events.iter().zip(&second.events).take_while(|(one, other)| one == other).count();
     if same == first.events.len() && same == second.events.len() {
-        return Parting::Nowhere { events: same as u64 };
+        return Divergence::Nowhere { events: same as u64 };
     }
     let narrators = [Narrator::new(first), Narrator::new(second)];
-    let both = (same.saturating_sub(CONTEXT)..same).filter_map(|at| narrators[0].event(at)).collect();
-    let then = narrators.map(|narrator| (same..same + AFTER).filter_map(|at| narrator.event(at)).collect());
-    Parting::At { event: same as u64 + 1, both, then }
+    let both = (same.saturating_sub(EVENTS_BEFORE)..same).filter_map(|at| narrators[0].event(at)).collect();
+    let then = narrators.map(|narrator| (same..same + EVENTS_AFTER).filter_map(|at| narrator.event(at)).collect());
+    Divergence::At { event: same as u64 + 1, both, then }
 }
 
-fn parting_told(parting: &Parting) -> String {
+fn format_divergence(parting: &Divergence) -> String {
     let (event, both, then) = match parting {
-        Parting::Nowhere { events } => return format!("\nthe histories are equal: {} events\n", grouped(*events)),
-        Parting::At { event, both, then } => (event, both, then),
+        Divergence::Nowhere { events } => return format!("\nthe histories are equal: {} events\n", grouped(*events)),
+        Divergence::At { event, both, then } => (event, both, then),
     };
     let mut text = format!("\nthe runs diverge at event {}\n", grouped(*event));
     let line = |which: &str, event: &WitnessEvent| {
@@ -138,7 +138,7 @@ fn parting_told(parting: &Parting) -> String {
 }
 
 /// Returns a `[name, first value, second value]` row for each result or metric that differs between two runs.
-fn figures(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
+fn changed_metrics(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
     let mut rows: Vec<[String; 3]> = Vec::new();
     let mut row = |name: &str, one: String, other: String| {
         if one != other {
@@ -150,7 +150,7 @@ fn figures(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
         let result = record.invariants.iter().find(|result| result.name == name);
         result.map_or("-", |result| result.word()).to_owned()
     };
-    for name in names(first, second, |record| &record.invariants, |result| &result.name) {
+    for name in union_of_names(first, second, |record| &record.invariants, |result| &result.name) {
         row(name, verdict_of(first, name), verdict_of(second, name));
     }
     let measured = |record: &RunRecord, name: &str| {
@@ -160,7 +160,7 @@ fn figures(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
             format!("{measured} ({limit}{})", if *held { "" } else { ": crossed" })
         })
     };
-    for name in names(first, second, |record| &record.thresholds, |result| &result.name) {
+    for name in union_of_names(first, second, |record| &record.thresholds, |result| &result.name) {
         row(&format!("threshold {name}"), measured(first, name), measured(second, name));
     }
     let counts = |record: &RunRecord| {
@@ -179,7 +179,7 @@ fn figures(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
         ]
     };
     for ((name, one), (_, other)) in counts(first).into_iter().zip(counts(second)) {
-        row(name, grouped(one), moved(one, other, grouped));
+        row(name, grouped(one), format_with_change(one, other, grouped));
     }
     let millis = |nanos: u64| format!("{:.3} ms", nanos as f64 / 1e6);
     for (name, one, other) in [
@@ -198,7 +198,7 @@ fn figures(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
         for ((quantile, one), (_, other)) in quantiles(one).into_iter().zip(quantiles(other)) {
             let nothing = || "-".to_owned();
             let new = match (one, other) {
-                (Some(one), Some(other)) => moved(one, other, millis),
+                (Some(one), Some(other)) => format_with_change(one, other, millis),
                 _ => other.map_or_else(nothing, millis),
             };
             row(&format!("{name}.{quantile}"), one.map_or_else(nothing, millis), new);
@@ -208,21 +208,21 @@ fn figures(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
     for (name, (one, other)) in
         ["unavailable.max", "recovery.max"].iter().zip(worst(first).into_iter().zip(worst(second)))
     {
-        row(name, millis(one), moved(one, other, millis));
+        row(name, millis(one), format_with_change(one, other, millis));
     }
     let reached = |record: &RunRecord, name: &str| {
         record.sometimes.iter().find(|result| result.name == name).map_or(0, |result| result.count)
     };
-    for name in names(first, second, |record| &record.sometimes, |result| &result.name) {
+    for name in union_of_names(first, second, |record| &record.sometimes, |result| &result.name) {
         let (one, other) = (reached(first, name), reached(second, name));
-        row(name, grouped(one), moved(one, other, grouped));
+        row(name, grouped(one), format_with_change(one, other, grouped));
     }
     let fired = |record: &RunRecord, point: &str| {
         record.chaos.iter().find(|result| result.point == point).map_or(0, |result| result.fired)
     };
-    for point in names(first, second, |record| &record.chaos, |result| &result.point) {
+    for point in union_of_names(first, second, |record| &record.chaos, |result| &result.point) {
         let (one, other) = (fired(first, point), fired(second, point));
-        row(&format!("chaos {point}"), grouped(one), moved(one, other, grouped));
+        row(&format!("chaos {point}"), grouped(one), format_with_change(one, other, grouped));
     }
     for (number, (one, other)) in first.faults.iter().zip(&second.faults).enumerate() {
         row(&format!("fault {}", number + 1), one.description.clone(), other.description.clone());
@@ -235,7 +235,7 @@ fn figures(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
 }
 
 /// Returns the result names of both records without duplicates, starting with the names in `first`.
-fn names<'a, T: 'a>(
+fn union_of_names<'a, T: 'a>(
     first: &'a RunRecord,
     second: &'a RunRecord,
     of: fn(&RunRecord) -> &Vec<T>,
@@ -250,7 +250,7 @@ fn names<'a, T: 'a>(
     names
 }
 
-fn figures_told(rows: &[[String; 3]]) -> String {
+fn format_changes(rows: &[[String; 3]]) -> String {
     if rows.is_empty() {
         return "no metric changed\n".to_owned();
     }
@@ -264,7 +264,7 @@ fn figures_told(rows: &[[String; 3]]) -> String {
 }
 
 /// Formats `new` with its percentage change from `old`.
-fn moved(old: u64, new: u64, text: impl Fn(u64) -> String) -> String {
+fn format_with_change(old: u64, new: u64, text: impl Fn(u64) -> String) -> String {
     if old == 0 || old == new {
         return text(new);
     }

@@ -14,7 +14,7 @@ use crate::{
             style::{Style, wrapped},
         },
     },
-    explain::{Life, Narrator, Replica, Story},
+    explain::{Lifecycle, Narrator, Replica, Story},
     history::Nanos,
 };
 
@@ -50,7 +50,7 @@ pub(crate) struct ExplainArgs {
 
 pub(crate) fn explain(args: &ExplainArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
     let excerpt = |run: &RunFolder| run.excerpt(args.hold.events(), args.message.as_deref());
-    let read = RunFolder::failed(&args.run).and_then(|run| Ok((excerpt(&run)?, run)));
+    let read = RunFolder::only_or_worst(&args.run).and_then(|run| Ok((excerpt(&run)?, run)));
     let (history, run) = match read {
         Ok(read) => read,
         Err(error) => {
@@ -71,18 +71,18 @@ pub(crate) fn explain(args: &ExplainArgs, streams: &mut Streams<'_>) -> io::Resu
     let of_story =
         story.lives.iter().filter_map(|life| fates.iter().find(|fate| fate.message == life.name.to_string()));
     story.prose.extend(of_story.map(|fate| format!("In the end, {} {}.", fate.message, fate.detail)));
-    write!(streams.out, "{}", told(&story, streams.out_style))?;
+    write!(streams.out, "{}", format_story(&story, streams.out_style))?;
     writeln!(streams.out, "replay: {}", run.record.replay)?;
     Ok(exit::PASS)
 }
 
-fn told(story: &Story, style: Style) -> String {
+fn format_story(story: &Story, style: Style) -> String {
     let mut text = style.bad(&wrapped("", &story.headline, style.width)) + "\n";
     for paragraph in &story.prose {
         text += &format!("\n{}\n", wrapped("", paragraph, style.width));
     }
     for life in &story.lives {
-        text += &life_table(life);
+        text += &lifecycle_table(life);
         text += &replica_table(life);
     }
     if let Some(broken) = &story.broken
@@ -104,7 +104,7 @@ fn line(at_ns: u64, who: &str, what: &str) -> String {
 }
 
 /// Formats the client and queue events of one message as a table.
-fn life_table(life: &Life) -> String {
+fn lifecycle_table(life: &Lifecycle) -> String {
     let mut text = format!("\n{}: clients and queue\n", life.name);
     for event in &life.events {
         text += &line(event.at_ns, &event.who, &event.what);
@@ -113,7 +113,7 @@ fn life_table(life: &Life) -> String {
 }
 
 /// Formats the replication of a message's log entry, with a row per step and a column per node.
-fn replica_table(life: &Life) -> String {
+fn replica_table(life: &Lifecycle) -> String {
     let Some(entry) = life.carrier.entry() else { return String::new() };
     let mut text = format!("\n{}: entry {} on each node\n", life.name, entry.index.0);
     let cell = |at: Option<Nanos>| at.map_or("-".to_owned(), |at| format!("{:.6}", at.seconds()));

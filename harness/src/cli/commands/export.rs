@@ -15,17 +15,17 @@ use crate::{
     cli::{
         exit,
         files::{
-            layout::{OF_ALL_RUNS, OF_RUN, RUN_FILE, SWEEP_FILE},
+            layout::{PER_RUN_FILES, RUN_FILE, SUMMARY_FILES, SWEEP_FILE},
             paths::Selection,
             run_folder::RunFolder,
-            writing::{at, create_file, prepare},
+            writing::{create_file, ensure_writable, io_context},
         },
         runner::{
-            apart::simulate_apart,
             interrupt::Interrupt,
+            run_thread::simulate_on_new_thread,
             simulate::{Simulate, Simulated},
         },
-        terminal::{invalid::report_invalid, shown::Shown, streams::Streams},
+        terminal::{escape::Shown, invalid::report_invalid, streams::Streams},
     },
     export::{history, openmetrics, pcap, perfetto},
     history::History,
@@ -110,9 +110,9 @@ impl<E> From<Simulated<E>> for Source {
 }
 
 /// The exit code and message of a failed export. The message is `None` if it has already been printed.
-struct Refusal(u8, Option<String>);
+struct ExportError(u8, Option<String>);
 
-impl Refusal {
+impl ExportError {
     fn usage(error: impl ToString) -> Self {
         Self(exit::USAGE, Some(error.to_string()))
     }
@@ -124,20 +124,22 @@ pub(crate) fn export<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> io::Result<u8> {
-    if let Some(why) = args.out.as_deref().and_then(|out| kept(out, &args.run).or_else(|| has_more_names(out))) {
+    if let Some(why) =
+        args.out.as_deref().and_then(|out| protected_file_error(out, &args.run).or_else(|| hard_link_error(out)))
+    {
         writeln!(streams.err, "ferret: {why}")?;
         return Ok(exit::USAGE);
     }
-    args.out.as_deref().map_or(Ok(()), prepare)?;
+    args.out.as_deref().map_or(Ok(()), ensure_writable)?;
     let simulation = Runner {
         simulate,
         interrupt,
         request: RunOptions { packets: args.format == Format::Pcap, ..RunOptions::default() },
     };
-    let found = if is_scenario(&args.run) { simulation.run_file(args, streams)? } else { simulation.stored(args) };
+    let found = if is_scenario(&args.run) { simulation.run_file(args, streams)? } else { simulation.load_stored(args) };
     let source = match found {
         Ok(source) => source,
-        Err(Refusal(code, why)) => {
+        Err(ExportError(code, why)) => {
             if let Some(why) = why {
                 writeln!(streams.err, "ferret: {why}")?;
             }
@@ -148,7 +150,7 @@ pub(crate) fn export<S: Simulate>(
         Some(path) => {
             let mut out = BufWriter::new(create_file(path)?);
             let what = write(args, &source, &mut out).and_then(|what| out.flush().map(|()| what));
-            let what = what.map_err(at("write", path))?;
+            let what = what.map_err(io_context("write", path))?;
             format!("{what} to {}", path.shown())
         }
         None => write(args, &source, streams.out)?,
@@ -158,14 +160,14 @@ pub(crate) fn export<S: Simulate>(
 }
 
 /// Returns an error message if `out` is the export's input, or a result file that other commands read.
-fn kept(out: &Path, run: &Path) -> Option<String> {
+fn protected_file_error(out: &Path, run: &Path) -> Option<String> {
     // `out` may be a symlink to a protected file.
     let real = fs::canonicalize(out).unwrap_or_else(|_| out.to_owned());
     let stored = |path: &Path| {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let folder = path.parent().unwrap_or(Path::new(""));
-        (OF_RUN.contains(&name) && folder.join(RUN_FILE).exists())
-            || (OF_ALL_RUNS.contains(&name) && folder.join(SWEEP_FILE).exists())
+        (PER_RUN_FILES.contains(&name) && folder.join(RUN_FILE).exists())
+            || (SUMMARY_FILES.contains(&name) && folder.join(SWEEP_FILE).exists())
     };
     let itself = fs::canonicalize(run).is_ok_and(|run| run == real);
     (itself || stored(out) || stored(&real))
@@ -174,7 +176,7 @@ fn kept(out: &Path, run: &Path) -> Option<String> {
 
 /// Returns an error message if `out` has several hard links. The other links cannot be listed, and one may be a result
 /// file.
-fn has_more_names(out: &Path) -> Option<String> {
+fn hard_link_error(out: &Path) -> Option<String> {
     let names = fs::metadata(out).ok().filter(fs::Metadata::is_file)?.nlink();
     (names > 1).then(|| {
         format!("{} is one of {names} hard links to a file, all of which would change: name another file", out.shown())
@@ -215,55 +217,55 @@ struct Runner<'a, S> {
 
 impl<S: Simulate> Runner<'_, S> {
     /// Runs the scenario that the command line names.
-    fn run_file(&self, args: &ExportArgs, streams: &mut Streams<'_>) -> io::Result<Result<Source, Refusal>> {
+    fn run_file(&self, args: &ExportArgs, streams: &mut Streams<'_>) -> io::Result<Result<Source, ExportError>> {
         let selection = Selection::read(std::slice::from_ref(&args.run));
         if !selection.is_valid() {
             report_invalid(&selection, streams)?;
-            return Ok(Err(Refusal(exit::INVALID_SCENARIO, None)));
+            return Ok(Err(ExportError(exit::INVALID_SCENARIO, None)));
         }
         let [scenario] = &selection.scenarios[..] else {
-            return Ok(Err(Refusal::usage(format!("{} is not one scenario; name one file", args.run.shown()))));
+            return Ok(Err(ExportError::usage(format!("{} is not one scenario; name one file", args.run.shown()))));
         };
         Ok(self.run(scenario, args.seed.unwrap_or(scenario.run.seeds.from), &self.request))
     }
 
-    fn run(&self, scenario: &Scenario, seed: u64, request: &RunOptions) -> Result<Source, Refusal> {
+    fn run(&self, scenario: &Scenario, seed: u64, request: &RunOptions) -> Result<Source, ExportError> {
         let progress = Progress::default();
-        let (simulated, _) = simulate_apart(self.simulate, scenario, seed, request, self.interrupt, &progress);
+        let (simulated, _) = simulate_on_new_thread(self.simulate, scenario, seed, request, self.interrupt, &progress);
         if self.interrupt.asked() {
-            return Err(Refusal(exit::INCOMPLETE, Some("interrupted; nothing was written".to_owned())));
+            return Err(ExportError(exit::INCOMPLETE, Some("interrupted; nothing was written".to_owned())));
         }
         Ok(simulated.into())
     }
 
     /// Loads a stored run. If packets are needed, simulates the run again, because packets are not stored.
-    fn stored(&self, args: &ExportArgs) -> Result<Source, Refusal> {
+    fn load_stored(&self, args: &ExportArgs) -> Result<Source, ExportError> {
         if args.seed.is_some() {
-            return Err(Refusal::usage("--seed is for a scenario; a recorded run already has a seed"));
+            return Err(ExportError::usage("--seed is for a scenario; a recorded run already has a seed"));
         }
-        let folder = RunFolder::failed(&args.run).map_err(Refusal::usage)?;
+        let folder = RunFolder::only_or_worst(&args.run).map_err(ExportError::usage)?;
         if self.request.packets {
-            return self.again(&folder.record);
+            return self.rerun(&folder.record);
         }
-        let history = folder.history().map_err(Refusal::usage)?;
+        let history = folder.history().map_err(ExportError::usage)?;
         Ok(Source { record: folder.record, history, packets: Vec::new(), machines: Vec::new() })
     }
 
-    fn again(&self, record: &RunRecord) -> Result<Source, Refusal> {
-        let another = |what: &str| {
+    fn rerun(&self, record: &RunRecord) -> Result<Source, ExportError> {
+        let mismatch = |what: &str| {
             let text = format!("{what}; run it again, then export the new run: {}", record.replay);
-            Refusal(Verdict::NotDeterministic.exit_code(), Some(text))
+            ExportError(Verdict::NotDeterministic.exit_code(), Some(text))
         };
         let scenario = Scenario::parse(&record.scenario.path, &record.scenario.text)
-            .map_err(|_| another("the recorded scenario is not valid for this version of Ferret"))?;
+            .map_err(|_| mismatch("the recorded scenario is not valid for this version of Ferret"))?;
         let planted = record.sabotage.as_deref();
         let sabotage = planted.and_then(Sabotage::from_name);
         if sabotage.is_none() && planted.is_some() {
-            return Err(another("this version of Ferret does not have the planted bug of the recorded run"));
+            return Err(mismatch("this version of Ferret does not have the planted bug of the recorded run"));
         }
         let client = record.client.as_deref().and_then(ClientKind::from_name);
         if client.is_none() && record.client.is_some() {
-            return Err(another("this version of Ferret does not have the client of the recorded run"));
+            return Err(mismatch("this version of Ferret does not have the client of the recorded run"));
         }
         let request = RunOptions { sabotage, client, ..self.request };
         let source = self.run(&scenario, record.seed, &request)?;
@@ -272,7 +274,7 @@ impl<S: Simulate> Runner<'_, S> {
                 "this build does not reproduce the recorded run (trace {}, not {})",
                 source.record.trace_hash, record.trace_hash
             );
-            return Err(another(&text));
+            return Err(mismatch(&text));
         }
         Ok(source)
     }

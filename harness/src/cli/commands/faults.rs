@@ -11,8 +11,8 @@ use crate::{
         exit,
         terminal::{streams::Streams, style::wrapped},
     },
-    faults::{BEGINNINGS, CATALOGUE, Listed},
-    scenario::{HAPPENINGS, schema},
+    faults::{CATALOGUE, CatalogueEntry, TRIGGERS},
+    scenario::{TRIGGER_EVENTS, schema},
 };
 
 const EXAMPLES: &str = "\
@@ -24,7 +24,7 @@ trigger never comes, unless it says `may-miss = true`. A swarm (`ferret run --sw
 draws any of them from the seed, but `heal` and `restart`.";
 
 /// Keys that any step may have.
-const OF_ANY_STEP: [&str; 5] = ["for", "may-miss", "delay", "count", "until"];
+const COMMON_STEP_KEYS: [&str; 5] = ["for", "may-miss", "delay", "count", "until"];
 
 /// List every fault and step trigger, with examples
 #[derive(Debug, Args)]
@@ -32,9 +32,9 @@ const OF_ANY_STEP: [&str; 5] = ["for", "may-miss", "delay", "count", "until"];
 pub(crate) struct FaultsArgs {}
 
 pub(crate) fn faults(streams: &mut Streams<'_>) -> io::Result<u8> {
-    let fields = Fields::of_schema();
+    let fields = Fields::from_schema();
     let width = streams.out_style.width;
-    let all: Vec<&Listed> = CATALOGUE.iter().chain(BEGINNINGS).collect();
+    let all: Vec<&CatalogueEntry> = CATALOGUE.iter().chain(TRIGGERS).collect();
     for (position, listed) in all.iter().enumerate() {
         let before = position.checked_sub(1).map(|before| all[before]);
         if before.is_none_or(|before| before.part != listed.part) {
@@ -44,18 +44,18 @@ pub(crate) fn faults(streams: &mut Streams<'_>) -> io::Result<u8> {
         writeln!(streams.out, "  {:<16} {}\n      {}", listed.kind, listed.what, listed.example)?;
         // Print a fault's fields once, after its last example.
         if all.get(position + 1).is_none_or(|next| next.kind != listed.kind)
-            && let Some(told) = fields.told(listed.kind)
+            && let Some(description) = fields.describe_table(listed.kind)
         {
-            writeln!(streams.out, "{}", wrapped("      with ", &told, width))?;
+            writeln!(streams.out, "{}", wrapped("      with ", &description, width))?;
         }
     }
     writeln!(streams.out, "\nin any step")?;
-    for key in OF_ANY_STEP {
-        let told = fields.key(key);
-        writeln!(streams.out, "{}", wrapped(&format!("  {key:<16} "), &told, width))?;
+    for key in COMMON_STEP_KEYS {
+        let description = fields.describe_key(key);
+        writeln!(streams.out, "{}", wrapped(&format!("  {key:<16} "), &description, width))?;
     }
     writeln!(streams.out, "\nevents for `when` (the step starts at the first occurrence after the load begins)")?;
-    for (event, what) in HAPPENINGS {
+    for (event, what) in TRIGGER_EVENTS {
         writeln!(streams.out, "  {event:<26} {what}")?;
     }
     writeln!(streams.out, "  NODE is a node such as n1, or any; QUEUE and CLIENTS are names defined in the scenario")?;
@@ -68,7 +68,7 @@ struct Fields {
 }
 
 impl Fields {
-    fn of_schema() -> Self {
+    fn from_schema() -> Self {
         Self { schema: schema().to_value() }
     }
 
@@ -82,31 +82,31 @@ impl Fields {
     }
 
     /// Describes the fields of the step table `kind`, required fields first. Returns `None` if `kind` is not a table.
-    fn told(&self, kind: &str) -> Option<String> {
+    fn describe_table(&self, kind: &str) -> Option<String> {
         let table = self.resolve(self.property(kind));
         let properties = table.get("properties")?.as_object()?;
         let required: Vec<&str> =
             table.get("required").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).collect();
         let optional = properties.keys().map(String::as_str).filter(|name| !required.contains(name));
-        let one = |name: &str| format!("`{name}`: {}", self.value(&properties[name]));
+        let one = |name: &str| format!("`{name}`: {}", self.describe_value(&properties[name]));
         let all: Vec<String> = required.iter().copied().chain(optional).map(one).collect();
         let exactly = table.get("description").and_then(Value::as_str).map(|text| format!(". {}", one_line(text)));
         Some(format!("{}{}", all.join("; "), exactly.unwrap_or_default().trim_end_matches('.')))
     }
 
-    fn key(&self, key: &str) -> String {
-        self.value(self.property(key))
+    fn describe_key(&self, key: &str) -> String {
+        self.describe_value(self.property(key))
     }
 
     /// Describes the allowed values and the meaning of a field.
-    fn value(&self, schema: &Value) -> String {
+    fn describe_value(&self, schema: &Value) -> String {
         let resolved = self.resolve(schema);
         let number = |key: &str| resolved.get(key).map(ToString::to_string);
         let what = match (resolved.get("enum").and_then(Value::as_array), resolved.get("title"), &resolved["type"]) {
             (Some(names), ..) => names.iter().map(ToString::to_string).collect::<Vec<_>>().join(" | "),
             (_, Some(Value::String(title)), _) => title.clone(),
             (_, _, Value::String(kind)) => match (kind.as_str(), number("minimum"), number("maximum")) {
-                ("array", ..) => format!("list of: {}", self.value(&resolved["items"])),
+                ("array", ..) => format!("list of: {}", self.describe_value(&resolved["items"])),
                 ("string", ..) => "name".to_owned(),
                 ("boolean", ..) => "true | false".to_owned(),
                 (kind, Some(least), Some(most)) => format!("{kind} from {least} to {most}"),
@@ -132,20 +132,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_told_with_their_values_and_defaults() {
-        let fields = Fields::of_schema();
-        let told = |kind| fields.told(kind).expect("a table");
+    fn field_descriptions_include_values_and_defaults() {
+        let fields = Fields::from_schema();
+        let description = |kind| fields.describe_table(kind).expect("a table");
         let error = "`node`: target or list of targets; `what`: \"sync\" | \"read\" | \"no-space\" (";
-        assert!(told("disk-error").starts_with(error), "{}", told("disk-error"));
-        assert!(told("bit-rot").ends_with("`bits`: integer from 1 to 1000 (How many. Default 1)"));
-        assert!(told("clock-jump").ends_with("Exactly one of `forward` and `back`"), "{}", told("clock-jump"));
-        assert!(told("after").contains("`confirmed`: integer from 1 (Publishes that were confirmed)"));
-        assert_eq!(fields.told("when"), None);
+        assert!(description("disk-error").starts_with(error), "{}", description("disk-error"));
+        assert!(description("bit-rot").ends_with("`bits`: integer from 1 to 1000 (How many. Default 1)"));
+        assert!(
+            description("clock-jump").ends_with("Exactly one of `forward` and `back`"),
+            "{}",
+            description("clock-jump")
+        );
+        assert!(description("after").contains("`confirmed`: integer from 1 (Publishes that were confirmed)"));
+        assert_eq!(fields.describe_table("when"), None);
         for listed in CATALOGUE.iter().filter(|listed| listed.kind != "heal") {
-            assert!(!told(listed.kind).is_empty(), "{}", listed.kind);
+            assert!(!description(listed.kind).is_empty(), "{}", listed.kind);
         }
-        for key in OF_ANY_STEP {
-            assert_ne!(fields.key(key), "value", "{key}");
+        for key in COMMON_STEP_KEYS {
+            assert_ne!(fields.describe_key(key), "value", "{key}");
         }
     }
 }

@@ -21,9 +21,9 @@ use crate::{
     cli::{
         commands::{
             gate::{
-                inputs::{Audience, read_baseline, read_policy, select, select_all},
-                more_seeds::{MoreSeeds, Settled},
-                planted::Chase,
+                inputs::{ErrorOutput, read_baseline, read_policy, select, select_all},
+                more_seeds::{FinalComparison, MoreSeeds},
+                planted::HuntTarget,
                 table::table,
             },
             merge,
@@ -36,26 +36,26 @@ use crate::{
             layout::folder_names,
         },
         runner::{
+            detection::{self, ExpectedDetection},
             hold::HoldArg,
             interrupt::Interrupt,
             limits::Limits,
-            noticed::{self, MustTell},
             pool,
             simulate::Simulate,
             sometimes,
-            sweep::{self, Sweep, Swept},
+            sweep::{self, Sweep, SweepResult},
         },
         terminal::{
+            escape::Shown,
             outcome,
             refusal::refuse,
-            shown::Shown,
             streams::{MessageFormat, Streams},
         },
     },
     gate::{
         Baseline, Policy,
         comparison::{self, Comparison},
-        judge::{self, Chased, Evidence},
+        judge::{self, Evidence, PlantedBugResult},
     },
     run::{RunOptions, release_of},
     scenario::Scenario,
@@ -192,7 +192,7 @@ pub(crate) fn gate<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> io::Result<u8> {
-    let simulate = &args.hold.on(simulate);
+    let simulate = &args.hold.apply_to(simulate);
     let found = ["gate.toml", "scenarios/gate.toml"].map(PathBuf::from).into_iter().find(|path| path.exists());
     let format = args.message_format;
     let Some(path) = args.policy.clone().or(found) else {
@@ -204,7 +204,7 @@ pub(crate) fn gate<S: Simulate>(
         writeln!(streams.err, "ferret: {why}")?;
         return Ok(exit::USAGE);
     }
-    let audience = Audience { format, annotate: args.annotate == Some(Annotate::Github) };
+    let audience = ErrorOutput { format, annotate: args.annotate == Some(Annotate::Github) };
     let policy = match read_policy(&path, audience, streams)? {
         Ok(policy) => policy,
         Err(code) => return Ok(code),
@@ -215,11 +215,11 @@ pub(crate) fn gate<S: Simulate>(
         Err(code) => return Ok(code),
     };
     // Validate all inputs before starting any run.
-    let mut chases = Vec::new();
+    let mut bug_selections = Vec::new();
     for planted in &policy.planted {
         let own = planted.what.scenarios.as_deref().map(|paths| select_all(paths, audience, streams)).transpose()?;
         match own.transpose() {
-            Ok(own) => chases.push(own),
+            Ok(own) => bug_selections.push(own),
             Err(code) => return Ok(code),
         }
     }
@@ -230,16 +230,17 @@ pub(crate) fn gate<S: Simulate>(
         },
         None => None,
     };
-    let all = chases.iter().flatten().chain([&selection]).flat_map(|selection| &selection.scenarios);
+    let all = bug_selections.iter().flatten().chain([&selection]).flat_map(|selection| &selection.scenarios);
     if let Some(why) = all.clone().find_map(|scenario| release_of(scenario).err()) {
         return refuse(&why, exit::USAGE, format, streams);
     }
-    let earlier = match args.from.as_deref().map(|from| earlier(from, &policy)).transpose() {
+    let earlier = match args.from.as_deref().map(|from| load_existing_runs(from, &policy)).transpose() {
         Ok(earlier) => earlier,
         Err(why) => return refuse(&why, exit::INCOMPLETE, format, streams),
     };
-    let seeds: Vec<Seeds> = selection.picked().map(|(scenario, stored)| seeds_of(&policy, scenario, stored)).collect();
-    let plan = match sweep::plan_of(&seeds, policy.budget.is_some() || policy.max_fail.is_some()) {
+    let seeds: Vec<Seeds> =
+        selection.with_regression_seeds().map(|(scenario, stored)| seeds_of(&policy, scenario, stored)).collect();
+    let plan = match sweep::build_plan(&seeds, policy.budget.is_some() || policy.max_fail.is_some()) {
         Ok(plan) => plan,
         Err(why) => {
             let why = format!("{}: {why}", path.shown());
@@ -248,7 +249,7 @@ pub(crate) fn gate<S: Simulate>(
     };
     let mut inputs: Vec<&Path> = all.map(|scenario| Path::new(scenario.path.as_str())).collect();
     inputs.extend(args.from.as_deref());
-    let artifacts = match Artifacts::anew(args.out.as_deref(), &inputs, streams)? {
+    let artifacts = match Artifacts::create_clean(args.out.as_deref(), &inputs, streams)? {
         Ok(artifacts) => artifacts,
         Err(why) => return refuse(&why, exit::USAGE, format, streams),
     };
@@ -260,45 +261,54 @@ pub(crate) fn gate<S: Simulate>(
         sometimes: true,
         sabotage: vec![args.sabotage; selection.scenarios.len()],
         // The gate has a separate check that the planted bug was detected.
-        must_tell: MustTell::Nobody,
+        expected_detection: ExpectedDetection::NotRequired,
         swarm: false,
         request: RunOptions::default(),
-        twice: false,
+        verify_determinism: false,
         limits: Limits::new(policy.budget, policy.max_fail),
         workers: pool::workers(args.jobs),
         keep: args.keep,
         verbose: false,
     };
-    let swept = match earlier {
-        Some(earlier) => taken(&sweep, earlier, args.from.as_deref().unwrap_or(Path::new("")), &artifacts),
+    let sweep_result = match earlier {
+        Some(earlier) => import_runs(&sweep, earlier, args.from.as_deref().unwrap_or(Path::new("")), &artifacts),
         None => sweep.run(simulate, interrupt, &artifacts, args.message_format, streams)?,
     };
     if args.partition.is_some() {
-        artifacts.write_summary(&swept.records, (&swept.record, &swept.unmade), Summary::Runs);
+        artifacts.write_summary(
+            &sweep_result.records,
+            (&sweep_result.record, &sweep_result.skipped_runs),
+            Summary::Runs,
+        );
         if args.annotate == Some(Annotate::Github) {
-            write!(streams.out, "{}", render_annotations(&swept.records, None))?;
+            write!(streams.out, "{}", render_annotations(&sweep_result.records, None))?;
         }
         if args.message_format == MessageFormat::Human {
             writeln!(
                 streams.out,
                 "\n{}",
-                outcome::summary(&swept.records, swept.planned, swept.twice, streams.out_style)
+                outcome::summary(
+                    &sweep_result.records,
+                    sweep_result.planned,
+                    sweep_result.verified_runs,
+                    streams.out_style
+                )
             )?;
-            sweep.notes(&swept).iter().try_for_each(|note| writeln!(streams.out, "{note}"))?;
+            sweep.notes(&sweep_result).iter().try_for_each(|note| writeln!(streams.out, "{note}"))?;
         }
-        return artifacts.conclude(swept.verdict().exit_code(), format, streams);
+        return artifacts.finish(sweep_result.verdict().exit_code(), format, streams);
     }
     let mut planted = Vec::new();
-    if args.sabotage.is_none() && artifacts.unwritten().is_none() {
+    if args.sabotage.is_none() && artifacts.write_error().is_none() {
         let mut bugs = Vec::new();
-        for (planted, own) in policy.planted.iter().zip(&chases) {
+        for (planted, own) in policy.planted.iter().zip(&bug_selections) {
             let scenarios: &[Scenario] = own.as_ref().map_or(&selection.scenarios, |own| &own.scenarios);
-            bugs.push(Chase { planted: &planted.what, scenarios });
+            bugs.push(HuntTarget { planted: &planted.what, scenarios });
         }
-        planted = planted::chase_all(&bugs, simulate, (interrupt, &sweep.limits), sweep.workers, streams);
+        planted = planted::hunt_all(&bugs, simulate, (interrupt, &sweep.limits), sweep.workers, streams);
     }
     let sabotage = args.sabotage.map(|bug| {
-        let runs = swept.records.iter().filter(|record| noticed::tells(record)).count();
+        let runs = sweep_result.records.iter().filter(|record| detection::detected_bug(record)).count();
         (bug, runs)
     });
     let more = MoreSeeds {
@@ -310,27 +320,38 @@ pub(crate) fn gate<S: Simulate>(
     };
     // Extra seeds are comparable only if the existing runs used this build and no planted bug. They are also pointless
     // once the verdict is worse than a regression.
-    let same = args.sabotage.is_none() && swept.record.build == build_id::program();
-    let more = (same && swept.verdict() <= Verdict::Regression && artifacts.unwritten().is_none()).then_some(&more);
-    let settled = baseline.map(|baseline| compare(&policy, &baseline, &swept.records, more));
-    let (comparison, more) = settled.map(|settled| (settled.comparison, settled.records)).unzip();
+    let same = args.sabotage.is_none() && sweep_result.record.build == build_id::build_label();
+    let more =
+        (same && sweep_result.verdict() <= Verdict::Regression && artifacts.write_error().is_none()).then_some(&more);
+    let extended = baseline.map(|baseline| compare(&policy, &baseline, &sweep_result.records, more));
+    let (comparison, more) = extended.map(|extended| (extended.comparison, extended.records)).unzip();
     let more = more.unwrap_or_default();
-    let record = judge::judge(&policy, Evidence { sabotage, more: &more, ..evidence(&swept, &planted, comparison) });
-    artifacts.write_summary(&swept.records, (&swept.record, &swept.unmade), Summary::Gate(&record));
-    tell(args, &record, &swept, streams)?;
-    artifacts.conclude(record.verdict.exit_code(), format, streams)
+    let record =
+        judge::judge(&policy, Evidence { sabotage, more: &more, ..evidence(&sweep_result, &planted, comparison) });
+    artifacts.write_summary(
+        &sweep_result.records,
+        (&sweep_result.record, &sweep_result.skipped_runs),
+        Summary::Gate(&record),
+    );
+    print_verdict(args, &record, &sweep_result, streams)?;
+    artifacts.finish(record.verdict.exit_code(), format, streams)
 }
 
-fn tell(args: &GateArgs, record: &GateRecord, swept: &Swept, streams: &mut Streams<'_>) -> io::Result<()> {
+fn print_verdict(
+    args: &GateArgs,
+    record: &GateRecord,
+    sweep_result: &SweepResult,
+    streams: &mut Streams<'_>,
+) -> io::Result<()> {
     if args.annotate == Some(Annotate::Github) {
-        write!(streams.out, "{}", render_annotations(&swept.records, Some(record)))?;
+        write!(streams.out, "{}", render_annotations(&sweep_result.records, Some(record)))?;
     }
     match args.message_format {
         MessageFormat::Json => writeln!(streams.out, "{}", json!({ "gate": record })),
         MessageFormat::Human => {
             // Runs that this command made have printed their warnings already.
             if args.from.is_some() {
-                write!(streams.out, "{}", outcome::warnings(&swept.records, true, streams.out_style))?;
+                write!(streams.out, "{}", outcome::warnings(&sweep_result.records, true, streams.out_style))?;
             }
             write!(streams.out, "\n{}", table(record, streams.out_style))?;
             writeln!(streams.out, "results: {}", record.results_hash)
@@ -343,55 +364,60 @@ fn compare<S: Simulate>(
     baseline: &Baseline,
     records: &[RunRecord],
     more: Option<&MoreSeeds<'_, S>>,
-) -> Settled {
+) -> FinalComparison {
     let tolerance = policy.baseline.as_ref().map(|baseline| baseline.what.tolerance.clone()).unwrap_or_default();
     match more {
-        Some(more) => more.settle(baseline, records, &tolerance),
-        None => Settled { comparison: comparison::compare(baseline, records, &tolerance), records: Vec::new() },
+        Some(more) => more.compare_until_decided(baseline, records, &tolerance),
+        None => FinalComparison { comparison: comparison::compare(baseline, records, &tolerance), records: Vec::new() },
     }
 }
 
-fn evidence<'a>(swept: &'a Swept, planted: &'a [Chased], comparison: Option<Comparison>) -> Evidence<'a> {
+fn evidence<'a>(
+    sweep_result: &'a SweepResult,
+    planted: &'a [PlantedBugResult],
+    comparison: Option<Comparison>,
+) -> Evidence<'a> {
     Evidence {
-        records: &swept.records,
-        runs: swept.verdict(),
-        planned: swept.planned,
-        edited: swept.edited.clone(),
+        records: &sweep_result.records,
+        runs: sweep_result.verdict(),
+        planned: sweep_result.planned,
+        edited: sweep_result.edited.clone(),
         planted,
         more: &[],
         sabotage: None,
         comparison,
-        build: swept.record.build.clone(),
-        results_hash: swept.record.results_hash.clone(),
+        build: sweep_result.record.build.clone(),
+        results_hash: sweep_result.record.results_hash.clone(),
     }
 }
 
 /// The `ferret run` options that do not change the behaviour of a run.
-const SAME_RUNS: [&str; 2] = ["", "--verify-determinism"];
+const NEUTRAL_OPTIONS: [&str; 2] = ["", "--verify-determinism"];
 
 /// Returns an error if the runs in `folder` used options that override their scenarios.
-pub(crate) fn as_scenarios_say(folder: &Path, sweep: &SweepRecord) -> Result<(), String> {
-    if SAME_RUNS.contains(&sweep.request.as_str()) {
+pub(crate) fn check_no_overrides(folder: &Path, sweep: &SweepRecord) -> Result<(), String> {
+    if NEUTRAL_OPTIONS.contains(&sweep.request.as_str()) {
         return Ok(());
     }
     let (folder, options) = (folder.shown(), &sweep.request);
     Err(format!(
-        "the runs in {folder} were made with {options}, but gates and baselines need simulated runs of the unmodified scenarios: repeat them with plain `ferret run`"
+        "the runs in {folder} were made with {options}, but gates and baselines need simulated runs of the \
+         unmodified scenarios: repeat them with plain `ferret run`"
     ))
 }
 
 /// Loads the runs for `--from`. Returns an error if they cannot be evaluated against `policy`.
-fn earlier(from: &Path, policy: &Policy) -> Result<(SweepRecord, Vec<RunRecord>), String> {
-    let (sweep, records) = merge::read_whole(from)?;
+fn load_existing_runs(from: &Path, policy: &Policy) -> Result<(SweepRecord, Vec<RunRecord>), String> {
+    let (sweep, records) = merge::read_complete(from)?;
     let folder = from.shown();
-    as_scenarios_say(from, &sweep)?;
+    check_no_overrides(from, &sweep)?;
     // The planted bugs run on this build, so catching them proves nothing about runs from another build.
-    let here = build_id::program();
-    if !policy.planted.is_empty() && (sweep.build != here || here.ends_with("unknown")) {
+    let current_build = build_id::build_label();
+    if !policy.planted.is_empty() && (sweep.build != current_build || current_build.ends_with("unknown")) {
         let made = &sweep.build;
         return Err(format!(
-            "the runs in {folder} were made by {made}, but the planted bugs would run on {here}: use the program that \
-             made the runs"
+            "the runs in {folder} were made by {made}, but the planted bugs would run on {current_build}: use the \
+             program that made the runs"
         ));
     }
     Ok((sweep, records))
@@ -399,45 +425,45 @@ fn earlier(from: &Path, policy: &Policy) -> Result<(SweepRecord, Vec<RunRecord>)
 
 /// Builds a sweep result from existing runs, in plan order, and copies their files to the output folder. Runs that are
 /// not in the plan are ignored.
-fn taken(
+fn import_runs(
     sweep: &Sweep<'_>,
     (earlier, made): (SweepRecord, Vec<RunRecord>),
     from: &Path,
     artifacts: &Artifacts,
-) -> Swept {
+) -> SweepResult {
     let mut known = BTreeMap::new();
-    let mut made_of = BTreeSet::new();
+    let mut existing_seeds = BTreeSet::new();
     for (index, run) in earlier.runs.iter().enumerate() {
         let SweptScenario { name, text_hash, .. } = &earlier.scenarios[run.scenario as usize];
         known.entry((name.as_str(), text_hash.as_str(), run.seed)).or_insert(index);
-        made_of.insert((name.as_str(), run.seed));
+        existing_seeds.insert((name.as_str(), run.seed));
     }
     let hashes: Vec<String> = sweep.scenarios.iter().map(|scenario| results::text_hash(&scenario.text)).collect();
     let names: Vec<&str> = sweep.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
     let folders = folder_names(&names);
-    let (mut records, mut there, mut left, mut edited) = (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut records, mut present, mut missing, mut edited) = (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
     for planned in &sweep.plan {
         let scenario = planned.scenario as usize;
         let Some(&index) = known.get(&(names[scenario], hashes[scenario].as_str(), planned.seed)) else {
-            left.push(*planned);
+            missing.push(*planned);
             // If name and seed match but the text hash does not, the scenario was edited after the run.
-            if made_of.contains(&(names[scenario], planned.seed)) {
+            if existing_seeds.contains(&(names[scenario], planned.seed)) {
                 edited.insert(sweep.scenarios[scenario].path.clone());
             }
             continue;
         };
         let to = artifacts.run_folder(&folders[scenario], planned.seed);
-        artifacts.note(merge::copy(&from.join(&earlier.runs[index].folder), &to));
+        artifacts.record_write(merge::copy_run(&from.join(&earlier.runs[index].folder), &to));
         records.push(made[index].clone());
-        there.push(*planned);
+        present.push(*planned);
     }
     // Evaluate the `sometimes` conditions again: the original sweep may have had a different set of seeds.
-    sometimes::judge_all(&there, &mut records, &folders, artifacts);
-    let mut record = sweep.record(&records, &there, &folders, None, earlier.build);
+    sometimes::judge_all(&present, &mut records, &folders, artifacts);
+    let mut record = sweep.record(&records, &present, &folders, None, earlier.build);
     record.request = earlier.request;
     record.verdict = sweep::verdict(&records, sweep.plan.len(), None, false);
     artifacts.write_sweep(&record);
-    let mut unmade = sweep.unmade(&left, earlier.stopped);
+    let mut unmade = sweep.skipped_runs(&missing, earlier.stopped);
     let edited: Vec<String> = edited.into_iter().collect();
     if !edited.is_empty() {
         let since = crate::gate::judge::edited_since(&edited);
@@ -446,7 +472,7 @@ fn taken(
             None => since,
         };
     }
-    Swept { records, record, planned: sweep.plan.len(), unmade, twice: 0, edited }
+    SweepResult { records, record, planned: sweep.plan.len(), skipped_runs: unmade, verified_runs: 0, edited }
 }
 
 fn seeds_of(policy: &Policy, scenario: &Scenario, stored: &[u64]) -> Seeds {

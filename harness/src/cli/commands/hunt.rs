@@ -25,18 +25,20 @@ use crate::{
         commands::options::{budget_parser, sabotage_parser},
         exit,
         files::paths::Selection,
-        runner::{hold::HoldArg, interrupt::Interrupt, laboratory::Silence, pool, simulate::Simulate, twice},
+        runner::{
+            determinism, hold::HoldArg, interrupt::Interrupt, pool, simulate::Simulate, trial_runner::PanicSilencer,
+        },
         terminal::{
-            invalid::{NOTHING_FOUND, tell_invalid},
+            escape::{CLEAR_LINE, Shown},
+            invalid::{NOTHING_FOUND, report_invalid_as},
             refusal::refuse,
-            shown::{CLEAR_LINE, Shown},
             streams::{MessageFormat, Streams},
             style::Style,
         },
     },
     run::RunOptions,
     scenario::Scenario,
-    search::hunt::{self, Hunted, Limits, Run, Toll},
+    search::hunt::{self, ControlSummary, HuntResult, Limits, Run},
 };
 
 const EXAMPLES: &str = "\
@@ -64,11 +66,11 @@ Exit codes: 0 all bugs caught and no alarm · 100 an alarm in the control · 104
 not caught · 5 interrupted · 2, 3, 4 as in `ferret run`";
 
 /// The default folder of hunt scenarios in a source checkout.
-const FOLDER: &str = "scenarios/hunt";
+const DEFAULT_FOLDER: &str = "scenarios/hunt";
 
 /// The default number of seeds per bug. A miss with fewer seeds is inconclusive, because some bugs need about a
 /// hundred.
-const PATIENCE: u64 = 200;
+const DEFAULT_SEEDS: u64 = 200;
 
 /// Check that every planted bug is caught, and that there are no false alarms
 #[derive(Debug, Args)]
@@ -88,7 +90,7 @@ pub(crate) struct HuntArgs {
     only: Vec<Sabotage>,
 
     /// The number of seeds to try per bug, and the number of control runs
-    #[arg(long, value_name = "N", default_value_t = PATIENCE, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = DEFAULT_SEEDS, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
 
     /// The CPU time limit per bug: 90s, 10m, 2h; the default unit is seconds
@@ -135,23 +137,24 @@ pub(crate) fn hunt<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> io::Result<u8> {
-    let simulate = &args.hold.on(simulate);
+    let simulate = &args.hold.apply_to(simulate);
     if args.list {
         return list(args.message_format, streams);
     }
     if let Some(path) = &args.table
-        && let Err(error) = table::find_place(path)
+        && let Err(error) = table::check_markers(path)
     {
         writeln!(streams.err, "cannot put the table into {}: {error}", path.shown())?;
         return Ok(exit::USAGE);
     }
-    let usual = [PathBuf::from(if Path::new(FOLDER).is_dir() { FOLDER } else { "builtin:hunt" })];
-    let selection = Selection::read(if args.paths.is_empty() { &usual } else { &args.paths });
+    let default_paths =
+        [PathBuf::from(if Path::new(DEFAULT_FOLDER).is_dir() { DEFAULT_FOLDER } else { "builtin:hunt" })];
+    let selection = Selection::read(if args.paths.is_empty() { &default_paths } else { &args.paths });
     if selection.is_empty() {
         return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, args.message_format, streams);
     }
     if !selection.is_valid() {
-        tell_invalid(&selection, args.message_format, streams)?;
+        report_invalid_as(&selection, args.message_format, streams)?;
         return Ok(exit::INVALID_SCENARIO);
     }
     let upgrades = selection.scenarios.iter().any(|scenario| scenario.from.is_some());
@@ -163,17 +166,17 @@ pub(crate) fn hunt<S: Simulate>(
     if !args.no_control {
         tasks.extend((1..=args.seeds).map(Task::Control));
     }
-    let chase = Chase {
+    let state = HuntState {
         simulate,
         interrupt,
         scenarios: &selection.scenarios,
         limits: Limits { seeds: args.seeds, cpu: args.budget },
     };
     let workers = pool::workers(args.jobs);
-    let mut told = Told { format: args.message_format, control: Vec::new(), caught: Vec::new() };
-    let _silence = Silence::keep();
-    chase.run(&tasks, workers, |hunted, done| told.hear(hunted, (done, tasks.len()), streams))?;
-    told.conclude(bugs.len(), args, streams)
+    let mut reporter = HuntReporter { format: args.message_format, control: Vec::new(), caught: Vec::new() };
+    let _silence = PanicSilencer::install();
+    state.run(&tasks, workers, |hunted, done| reporter.add_result(hunted, (done, tasks.len()), streams))?;
+    reporter.finish(bugs.len(), args, streams)
 }
 
 fn list(format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<u8> {
@@ -193,20 +196,20 @@ fn list(format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<u8> {
 }
 
 /// The state shared by the worker threads.
-struct Chase<'a, S> {
+struct HuntState<'a, S> {
     simulate: &'a S,
     interrupt: &'a Interrupt,
     scenarios: &'a [Scenario],
     limits: Limits,
 }
 
-impl<S: Simulate> Chase<'_, S> {
+impl<S: Simulate> HuntState<'_, S> {
     /// Runs `tasks` on `workers` threads. Calls `on_result` with each result and the number of finished tasks.
     fn run(
         &self,
         tasks: &[Task],
         workers: usize,
-        mut heard: impl FnMut(Hunted, usize) -> io::Result<()>,
+        mut on_result: impl FnMut(HuntResult, usize) -> io::Result<()>,
     ) -> io::Result<()> {
         let next = AtomicUsize::new(0);
         let (sender, receiver) = mpsc::channel();
@@ -215,7 +218,7 @@ impl<S: Simulate> Chase<'_, S> {
                 let (sender, next) = (sender.clone(), &next);
                 scope.spawn(move || {
                     while let Some(task) = tasks.get(next.fetch_add(1, Ordering::Relaxed))
-                        && let Some(hunted) = self.work(*task)
+                        && let Some(hunted) = self.run_task(*task)
                     {
                         // The results are no longer read after an output error.
                         let _ = sender.send(hunted);
@@ -224,14 +227,14 @@ impl<S: Simulate> Chase<'_, S> {
             }
             drop(sender);
             for (done, hunted) in receiver.iter().enumerate() {
-                heard(hunted, done + 1).inspect_err(|_| self.interrupt.ask())?;
+                on_result(hunted, done + 1).inspect_err(|_| self.interrupt.ask())?;
             }
             Ok(())
         })
     }
 
     /// Runs one task. Returns `None` if the user interrupted the hunt.
-    fn work(&self, task: Task) -> Option<Hunted> {
+    fn run_task(&self, task: Task) -> Option<HuntResult> {
         let hunted = match task {
             Task::Bug(bug) => hunt::hunt(bug, self.limits, |seed| self.simulate(Some(bug), seed)),
             Task::Control(seed) => hunt::control(&self.simulate(None, seed)?),
@@ -245,20 +248,25 @@ impl<S: Simulate> Chase<'_, S> {
         }
         let scenario = hunt::scenario_of(self.scenarios, seed);
         let request = RunOptions { sabotage, ..RunOptions::default() };
-        let (record, cpu) = twice::simulate_with_bug(self.simulate, scenario, seed, &request, self.interrupt);
+        let (record, cpu) = determinism::simulate_with_bug(self.simulate, scenario, seed, &request, self.interrupt);
         Some(Run { record, cpu })
     }
 }
 
 /// Collects and prints the results of finished tasks.
-struct Told {
+struct HuntReporter {
     format: MessageFormat,
-    control: Vec<Hunted>,
-    caught: Vec<Hunted>,
+    control: Vec<HuntResult>,
+    caught: Vec<HuntResult>,
 }
 
-impl Told {
-    fn hear(&mut self, hunted: Hunted, (done, all): (usize, usize), streams: &mut Streams<'_>) -> io::Result<()> {
+impl HuntReporter {
+    fn add_result(
+        &mut self,
+        hunted: HuntResult,
+        (done, all): (usize, usize),
+        streams: &mut Streams<'_>,
+    ) -> io::Result<()> {
         if streams.progress {
             write!(streams.err, "{CLEAR_LINE}")?;
         }
@@ -279,7 +287,7 @@ impl Told {
         Ok(())
     }
 
-    fn conclude(self, bugs: usize, args: &HuntArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
+    fn finish(self, bugs: usize, args: &HuntArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
         if streams.progress {
             write!(streams.err, "{CLEAR_LINE}")?;
         }
@@ -289,10 +297,10 @@ impl Told {
         let unfinished: Vec<&String> = self.control.iter().flat_map(|one| &one.unfinished).collect();
         let expected = if args.no_control { 0 } else { args.seeds };
         let complete = self.caught.len() == bugs && self.control.len() as u64 == expected;
-        let toll = Toll::of(&self.control);
-        let Toll { cpu_seconds: cpu, virtual_seconds: simulated, .. } = toll;
+        let control_summary = ControlSummary::of(&self.control);
+        let ControlSummary { cpu_seconds: cpu, virtual_seconds: simulated, .. } = control_summary;
         if let Some(path) = &args.table {
-            table::write(path, &table::table(&self.caught, &toll, args.seeds))?;
+            table::write(path, &table::table(&self.caught, &control_summary, args.seeds))?;
         }
         match self.format {
             MessageFormat::Json => {
@@ -314,9 +322,9 @@ impl Told {
                     writeln!(streams.out, "  {}", alarm.replay)?;
                 }
                 for run in &unfinished {
-                    writeln!(streams.out, "{}", style.doubtful(&format!("tested too little: {run}")))?;
+                    writeln!(streams.out, "{}", style.warning(&format!("tested too little: {run}")))?;
                 }
-                let (median, worst) = table::costs(&self.caught);
+                let (median, worst) = table::median_and_max_cpu(&self.caught);
                 writeln!(
                     streams.out,
                     "\n{} of {bugs} caught; {median:.1} s of processor time each in the median, {worst:.1} s at worst",
@@ -334,9 +342,9 @@ impl Told {
                     )?;
                 }
                 if !missed.is_empty() {
-                    let told = format!("not caught within {} seeds: {}", args.seeds, missed.join(", "));
-                    writeln!(streams.out, "{}", style.bad(&told))?;
-                    writeln!(streams.out, "  {}", meaning(args))?;
+                    let line = format!("not caught within {} seeds: {}", args.seeds, missed.join(", "));
+                    writeln!(streams.out, "{}", style.bad(&line))?;
+                    writeln!(streams.out, "  {}", missed_bug_advice(args))?;
                 }
             }
         }
@@ -350,22 +358,23 @@ impl Told {
 }
 
 /// Returns the advice to print when a bug was not caught.
-fn meaning(args: &HuntArgs) -> String {
-    if args.seeds >= PATIENCE {
+fn missed_bug_advice(args: &HuntArgs) -> String {
+    if args.seeds >= DEFAULT_SEEDS {
         let budget = args.budget;
         format!(
-            "this is a gap in the checkers, the faults or the load, unless the budget of {} s of CPU time was too small",
+            "this is a gap in the checkers, the faults or the load, unless the budget of {} s of CPU time was too \
+             small",
             budget.as_secs()
         )
     } else {
-        format!("try more seeds (--seeds {PATIENCE}): a miss with fewer seeds is inconclusive")
+        format!("try more seeds (--seeds {DEFAULT_SEEDS}): a miss with fewer seeds is inconclusive")
     }
 }
 
 /// Formats the result for one bug as a table row.
-fn row(hunted: &Hunted, style: Style) -> String {
+fn row(hunted: &HuntResult, style: Style) -> String {
     let name = hunted.bug.unwrap_or("(none)");
-    let Hunted { seeds, cpu_seconds, virtual_seconds, .. } = hunted;
+    let HuntResult { seeds, cpu_seconds, virtual_seconds, .. } = hunted;
     let costs = format!("{seeds:>4} seeds {cpu_seconds:>7.1} s CPU {virtual_seconds:>7.0} s virtual");
     match &hunted.catch {
         Some(catch) => {

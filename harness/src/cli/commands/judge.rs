@@ -19,10 +19,10 @@ use serde_json::{Value, json};
 use crate::{
     cli::{
         exit,
-        files::{artifacts::Artifacts, layout::PAGE_FILE, writing::write_file},
+        files::{artifacts::Artifacts, layout::REPORT_FILE, writing::write_file},
         runner::interrupt::Interrupt,
         terminal::{
-            invalid::problem_messages, problem::render_problem, shown::Shown, streams::Streams, style::wrapped,
+            escape::Shown, invalid::problem_messages, problem::render_problem, streams::Streams, style::wrapped,
         },
     },
     judge::{self, BUDGET, Format, History, Judgement, ModelKind, Options, Verdict},
@@ -33,7 +33,7 @@ use crate::{
 const STANDARD_INPUT: &str = "standard input";
 
 /// The maximum number of bytes to decompress when looking for the header line of a run's event file.
-const FIRST_BYTES_MAX: u64 = 1 << 20;
+const HEADER_BYTES_MAX: u64 = 1 << 20;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -150,7 +150,7 @@ enum MessageFormat {
 }
 
 impl JudgeArgs {
-    pub(crate) fn is_for_people(&self) -> bool {
+    pub(crate) fn is_human_readable(&self) -> bool {
         self.message_format == MessageFormat::Human
     }
 }
@@ -173,11 +173,12 @@ fn json_value(text: &str) -> Result<Value, String> {
 }
 
 pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Streams<'_>) -> io::Result<u8> {
-    if let Some(foreign) = args.out.as_deref().and_then(foreign_report) {
-        let foreign = foreign.shown();
+    if let Some(conflict) = args.out.as_deref().and_then(conflicting_report) {
+        let conflict = conflict.shown();
         writeln!(
             streams.err,
-            "ferret: {foreign} would be replaced, but was not written by `ferret judge`: name another folder with --out"
+            "ferret: {conflict} would be replaced, but was not written by `ferret judge`: name another folder with \
+             --out"
         )?;
         return Ok(exit::USAGE);
     }
@@ -188,13 +189,13 @@ pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Strea
         }
         path => (path, fs::read(&args.history)),
     };
-    let text = match bytes.map_err(|error| error.to_string()).and_then(|bytes| text_of(&path, bytes)) {
+    let text = match bytes.map_err(|error| error.to_string()).and_then(|bytes| decode_history(&path, bytes)) {
         Ok(text) => text,
         Err(why) => {
             writeln!(streams.err, "{}  {path}: {why}", streams.err_style.bad("unreadable"))?;
             if args.message_format == MessageFormat::Json {
-                let told = json!({ "history": path, "verdict": "unreadable", "explanation": why });
-                writeln!(streams.out, "{told}")?;
+                let object = json!({ "history": path, "verdict": "unreadable", "explanation": why });
+                writeln!(streams.out, "{object}")?;
             }
             return Ok(exit::INVALID_SCENARIO);
         }
@@ -221,20 +222,20 @@ pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Strea
             }
             writeln!(streams.err, "{}  {path}, read as {}", streams.err_style.bad("malformed"), format.name())?;
             if args.message_format == MessageFormat::Json {
-                writeln!(streams.out, "{}", malformed(&path, format, &problems))?;
+                writeln!(streams.out, "{}", malformed_json(&path, format, &problems))?;
             }
             return Ok(exit::INVALID_SCENARIO);
         }
     };
     let written = Artifacts::create(args.out.as_deref()).and_then(|artifacts| {
         let report = artifacts.report();
-        write_file(&report, render_history_html(&record(&path, &history, &judgement)))?;
+        write_file(&report, render_history_html(&report_record(&path, &history, &judgement)))?;
         Ok(report.shown())
     });
     let report = written.as_deref().ok();
     match args.message_format {
-        MessageFormat::Human => tell(&path, &history, &judgement, report, streams)?,
-        MessageFormat::Json => writeln!(streams.out, "{}", message(&path, &history, &judgement, report))?,
+        MessageFormat::Human => print_judgement(&path, &history, &judgement, report, streams)?,
+        MessageFormat::Json => writeln!(streams.out, "{}", judgement_json(&path, &history, &judgement, report))?,
     }
     if let Err(why) = written {
         writeln!(streams.err, "ferret: there is no report: {why}; --out names another folder for it")?;
@@ -250,28 +251,28 @@ pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Strea
 }
 
 /// Returns the report's path in `out` if it is occupied by a file that `ferret judge` did not write.
-fn foreign_report(out: &Path) -> Option<PathBuf> {
-    let place = out.join(PAGE_FILE);
+fn conflicting_report(out: &Path) -> Option<PathBuf> {
+    let place = out.join(REPORT_FILE);
     let is_file = fs::symlink_metadata(&place).ok()?.is_file();
     let ours = is_file && fs::read(&place).is_ok_and(|page| is_history_html(&page));
     (!ours).then_some(place)
 }
 
 /// Decodes the input as text. Returns an error message if it is compressed, is not text, or is a run's result file.
-fn text_of(path: &str, bytes: Vec<u8>) -> Result<String, String> {
+fn decode_history(path: &str, bytes: Vec<u8>) -> Result<String, String> {
     const GZIP: [u8; 2] = [0x1f, 0x8b];
     let run =
         Path::new(path).parent().filter(|folder| !folder.as_os_str().is_empty()).map_or("RUN".into(), Path::shown);
-    let of_a_run = Err(format!(
+    let run_output_error = Err(format!(
         "this is a run's result file, not a history of operations; use `ferret export {run} --format history | ferret \
          judge -`"
     ));
     if bytes.starts_with(&GZIP) {
         let mut first = Vec::new();
         // Ignore decompression errors: compressed input is rejected in any case.
-        let _ = BufReader::new(MultiGzDecoder::new(&bytes[..]).take(FIRST_BYTES_MAX)).read_until(b'\n', &mut first);
-        if is_of_a_run(&first) {
-            return of_a_run;
+        let _ = BufReader::new(MultiGzDecoder::new(&bytes[..]).take(HEADER_BYTES_MAX)).read_until(b'\n', &mut first);
+        if is_run_output(&first) {
+            return run_output_error;
         }
         let command = if path.ends_with(".gz") { format!("gunzip -c {path}") } else { "gunzip -c".to_owned() };
         return Err(format!("it is compressed; write `{command} | ferret judge -`"));
@@ -279,14 +280,14 @@ fn text_of(path: &str, bytes: Vec<u8>) -> Result<String, String> {
     let file = (path != STANDARD_INPUT).then(|| Path::new(path));
     let text = warren::text::decode(bytes).map_err(|why| format!("{why}; {}", why.help(file)))?;
     let first = text.lines().next().unwrap_or_default();
-    if is_of_a_run(first.as_bytes()) || (first.trim() == "{" && is_of_a_run(text.as_bytes())) {
-        return of_a_run;
+    if is_run_output(first.as_bytes()) || (first.trim() == "{" && is_run_output(text.as_bytes())) {
+        return run_output_error;
     }
     Ok(text)
 }
 
 /// Returns whether `json` is the header line of a run's event file, or a run record.
-fn is_of_a_run(json: &[u8]) -> bool {
+fn is_run_output(json: &[u8]) -> bool {
     serde_json::from_slice::<Value>(json).is_ok_and(|object| {
         ["clients", "queues", "nodes", "faults"].iter().all(|key| object[key].is_array())
             || (object["version"].is_u64() && object["trace_hash"].is_string())
@@ -294,13 +295,13 @@ fn is_of_a_run(json: &[u8]) -> bool {
 }
 
 /// Builds the JSON error object for a malformed history.
-fn malformed(path: &str, format: Format, problems: &[Problem]) -> Value {
+fn malformed_json(path: &str, format: Format, problems: &[Problem]) -> Value {
     json!({
         "history": path, "format": format.name(), "verdict": "malformed", "problems": problem_messages(problems)
     })
 }
 
-fn tell(
+fn print_judgement(
     path: &str,
     history: &History,
     judgement: &Judgement,
@@ -312,7 +313,7 @@ fn tell(
     let word = match judgement.verdict {
         Verdict::Holds => style.good(word),
         Verdict::Violated => style.bad(word),
-        Verdict::Vacuous | Verdict::Incomplete | Verdict::Undecided => style.doubtful(word),
+        Verdict::Vacuous | Verdict::Incomplete | Verdict::Undecided => style.warning(word),
     };
     writeln!(out, "{word}  {path}  {}", summary(history, judgement))?;
     if let Some(explanation) = &judgement.explanation {
@@ -327,13 +328,13 @@ fn tell(
     }
     for (keys, what) in [(&judgement.violated, "violated"), (&judgement.undecided, "undecided")] {
         if judgement.objects > 1 && !keys.is_empty() {
-            writeln!(out, "{}", wrapped(&format!("  {what}: "), &listed(keys), style.width))?;
+            writeln!(out, "{}", wrapped(&format!("  {what}: "), &format_keys(keys), style.width))?;
         }
     }
     report.map_or(Ok(()), |report| writeln!(out, "report: {report}"))
 }
 
-fn listed(keys: &[String]) -> String {
+fn format_keys(keys: &[String]) -> String {
     const SHOWN_MAX: usize = 20;
     let shown = keys[..keys.len().min(SHOWN_MAX)].join(", ");
     if keys.len() > SHOWN_MAX { format!("{shown} and {} more", keys.len() - SHOWN_MAX) } else { shown }
@@ -359,7 +360,7 @@ fn summary(history: &History, judgement: &Judgement) -> String {
     format!("{objects}: {checked} operations, {unknown} of unknown outcome{nil_reads}{skipped} ({format})")
 }
 
-fn message(path: &str, history: &History, judgement: &Judgement, report: Option<&str>) -> Value {
+fn judgement_json(path: &str, history: &History, judgement: &Judgement, report: Option<&str>) -> Value {
     let witness: Vec<Value> = judgement
         .witness
         .iter()
@@ -395,7 +396,7 @@ fn message(path: &str, history: &History, judgement: &Judgement, report: Option<
 
 /// Builds the data for the HTML report: the witness and the operations concurrent with it. Without a witness, uses the
 /// first operations of the history.
-fn record(path: &str, history: &History, judgement: &Judgement) -> HistoryRecord {
+fn report_record(path: &str, history: &History, judgement: &Judgement) -> HistoryRecord {
     const SHOWN_MAX: usize = 200;
     let mut shown: Vec<usize> = judgement.witness.clone();
     if shown.is_empty() {

@@ -1,28 +1,30 @@
 //! `ferret live`: runs scenarios against a cluster of real Warren or RabbitMQ processes.
 
+mod app_summary;
 mod arguments;
-pub(super) mod asked;
+pub(super) mod broker_arg;
 pub(super) mod brokers;
 pub(super) mod masked;
 mod node;
 mod repeated;
-mod simulated;
-mod told;
+mod reproduce;
 
 use std::{collections::BTreeSet, fs, io, path::Path, thread};
 
-use ferret_reports::{MessageLedger, PlannedRun, RunRecord, SWEEP_VERSION, SweepRecord, Unmade, UnmadeRun, Verdict};
+use ferret_reports::{
+    MessageLedger, PlannedRun, RunRecord, SWEEP_VERSION, SkippedRun, SkippedRuns, SweepRecord, Verdict,
+};
 use warren_types::text::quoted;
 
+use self::{
+    app_summary::application_summary,
+    brokers::{Trial, trials},
+    repeated::summarize_repeats,
+};
 pub(crate) use self::{
     arguments::LiveArgs,
     node::{NodeArgs, node},
-    simulated::shown_by,
-};
-use self::{
-    brokers::{Trial, trials},
-    repeated::repeated,
-    told::about_application,
+    reproduce::find_reproducing_seed,
 };
 use crate::{
     cli::{
@@ -36,15 +38,15 @@ use crate::{
         },
         runner::{interrupt::Interrupt, sweep},
         terminal::{
-            figures::figures,
-            invalid::{NOTHING_FOUND, tell_invalid},
+            invalid::{NOTHING_FOUND, report_invalid_as},
+            metrics::format_metrics,
             outcome,
             refusal::refuse,
             streams::{MessageFormat, Streams},
         },
     },
     live,
-    live::{App, Broker, Live, LiveError},
+    live::{App, Broker, LiveError, LiveOutput},
     scenario::Scenario,
     search::results,
 };
@@ -55,7 +57,7 @@ const STACK_BYTES: usize = 32 << 20;
 /// Runs `ferret live`. `find_seed` searches for a seed that reproduces a live run's violation in the simulator.
 pub(crate) fn live(
     args: &LiveArgs,
-    shown_by: &dyn Fn(&Scenario, &RunRecord) -> Option<u64>,
+    find_seed: &dyn Fn(&Scenario, &RunRecord) -> Option<u64>,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> io::Result<u8> {
@@ -73,7 +75,7 @@ pub(crate) fn live(
         return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, format, streams);
     }
     if !selection.is_valid() {
-        tell_invalid(&selection, format, streams)?;
+        report_invalid_as(&selection, format, streams)?;
         if args.command.is_empty() && args.paths.len() > 1 {
             writeln!(
                 streams.err,
@@ -92,7 +94,7 @@ pub(crate) fn live(
         return refuse("no scenario can run on this broker", exit::USAGE, format, streams);
     }
     let inputs: Vec<&Path> = selection.scenarios.iter().map(|scenario| Path::new(scenario.path.as_str())).collect();
-    let artifacts = match Artifacts::anew(args.out.as_deref(), &inputs, streams)? {
+    let artifacts = match Artifacts::create_clean(args.out.as_deref(), &inputs, streams)? {
         Ok(artifacts) => artifacts,
         Err(why) => return refuse(&why, exit::USAGE, format, streams),
     };
@@ -106,24 +108,25 @@ pub(crate) fn live(
     let mut records: Vec<RunRecord> = Vec::new();
     let mut named = BTreeSet::new();
     for run in &planned {
-        if interrupt.asked() || artifacts.unwritten().is_some() {
+        if interrupt.asked() || artifacts.write_error().is_some() {
             break;
         }
-        let Trial { scenario, broker, simulated, again, .. } = &trials[run.scenario as usize];
+        let Trial { scenario, broker, simulated, rerun_command: again, .. } = &trials[run.scenario as usize];
         let folder = artifacts.run_folder(&folders[run.scenario as usize], run.seed);
-        let (Live { mut record, history }, ledger) = match one(scenario, run.seed, (broker, &folder), app, interrupt) {
-            Ok(live) => live,
-            // I/O errors, such as a missing command or an unwritable folder, are usage errors.
-            Err(error @ LiveError::Io { .. }) => return refuse(&error.to_string(), exit::USAGE, format, streams),
-            Err(error) => return refuse(&error.to_string(), exit::INTERNAL, format, streams),
-        };
+        let (LiveOutput { mut record, history }, ledger) =
+            match run_once(scenario, run.seed, (broker, &folder), app, interrupt) {
+                Ok(live) => live,
+                // I/O errors, such as a missing command or an unwritable folder, are usage errors.
+                Err(error @ LiveError::Io { .. }) => return refuse(&error.to_string(), exit::USAGE, format, streams),
+                Err(error) => return refuse(&error.to_string(), exit::INTERNAL, format, streams),
+            };
         if let Some(broker) = &record.broker
             && named.insert(broker.clone())
         {
             writeln!(streams.out, "on {broker}")?;
         }
         record.replay.clone_from(again);
-        artifacts.note(artifacts::write_live_run(&folder, &record, &history, ledger.as_ref()));
+        artifacts.record_write(artifacts::write_live_run(&folder, &record, &history, ledger.as_ref()));
         let style = streams.out_style;
         writeln!(streams.out, "{}", outcome::run_line(&record, width, style))?;
         for fault in record.faults.iter().filter(|fault| fault.bit) {
@@ -132,15 +135,15 @@ pub(crate) fn live(
         }
         write!(streams.out, "{}", outcome::failure(&record, style))?;
         if let Some(scenario) = simulated
-            && let Some(seed) = shown_by(scenario, &record)
+            && let Some(seed) = find_seed(scenario, &record)
         {
             let path = quoted(&scenario.path);
             writeln!(streams.out, "  the simulator reproduces this violation: ferret run {path} --seed {seed}")?;
         }
         if let Some(ledger) = &ledger {
-            write!(streams.out, "{}", about_application(&record, ledger, style))?;
+            write!(streams.out, "{}", application_summary(&record, ledger, style))?;
         }
-        write!(streams.out, "{}", figures(&[&record], style))?;
+        write!(streams.out, "{}", format_metrics(&[&record], style))?;
         write!(streams.out, "{}", outcome::invariants(&[&record], args.verbose, style))?;
         streams.out.flush()?;
         records.push(record);
@@ -148,10 +151,10 @@ pub(crate) fn live(
     let verdict = sweep::verdict(&records, planned.len(), None, false);
     let sweep = SweepRecord {
         version: SWEEP_VERSION,
-        build: build_id::program(),
+        build: build_id::build_label(),
         request: "live".to_owned(),
-        scenarios: trials.iter().map(|trial| sweep::swept_scenario(&trial.scenario)).collect(),
-        runs: sweep::swept_runs(&records, &planned, &folders),
+        scenarios: trials.iter().map(|trial| sweep::scenario_entry(&trial.scenario)).collect(),
+        runs: sweep::run_entries(&records, &planned, &folders),
         results_hash: results::results_hash(&records),
         plan: planned,
         open: false,
@@ -161,43 +164,43 @@ pub(crate) fn live(
     };
     artifacts.write_sweep(&sweep);
     artifacts.write_summary(&records, (&sweep, &skipped), Summary::Runs);
-    let cut_short = records.iter().filter(|record| record.verdict == Verdict::Incomplete).count();
-    let failed = records.iter().filter(|record| record.verdict != Verdict::Pass).count() - cut_short;
+    let incomplete = records.iter().filter(|record| record.verdict == Verdict::Incomplete).count();
+    let failed = records.iter().filter(|record| record.verdict != Verdict::Pass).count() - incomplete;
     write!(
         streams.out,
         "\n{}",
-        repeated(&records, |record| {
+        summarize_repeats(&records, |record| {
             let scenario = names.iter().position(|name| *name == record.scenario.name).unwrap_or(0);
             artifacts.run_folder(&folders[scenario], record.seed)
         })
     )?;
-    let mut rest = if cut_short > 0 { format!(", {cut_short} cut short") } else { String::new() };
+    let mut rest = if incomplete > 0 { format!(", {incomplete} cut short") } else { String::new() };
     if !skipped.runs.is_empty() {
         rest += &format!(", {} skipped", skipped.runs.len());
     }
     writeln!(streams.out, "{failed} of {} runs on real processes failed{rest}", records.len())?;
-    artifacts.conclude(verdict.exit_code(), format, streams)
+    artifacts.finish(verdict.exit_code(), format, streams)
 }
 
 /// Prints the scenarios that the broker cannot run, and returns them for the reports.
-fn report_skipped(trials: Vec<Trial>, seed: u64, streams: &mut Streams<'_>) -> io::Result<Unmade> {
-    let mut skipped = Unmade { why: "this version of the broker lacks a feature".to_owned(), runs: Vec::new() };
+fn report_skipped(trials: Vec<Trial>, seed: u64, streams: &mut Streams<'_>) -> io::Result<SkippedRuns> {
+    let mut skipped = SkippedRuns { why: "this version of the broker lacks a feature".to_owned(), runs: Vec::new() };
     for Trial { scenario, unsupported, .. } in trials {
         writeln!(streams.out, "{:<17} {}: {}", "skipped", scenario.name, unsupported.unwrap_or_default())?;
-        skipped.runs.push(UnmadeRun { scenario: scenario.name, path: scenario.path, seed });
+        skipped.runs.push(SkippedRun { scenario: scenario.name, path: scenario.path, seed });
     }
     streams.out.flush()?;
     Ok(skipped)
 }
 
 /// Runs one scenario with one seed. Keeps the nodes' logs and deletes their data folders.
-fn one(
+fn run_once(
     scenario: &Scenario,
     seed: u64,
     (broker, folder): (&Broker, &Path),
     app: Option<&App<'_>>,
     interrupt: &Interrupt,
-) -> Result<(Live, Option<MessageLedger>), LiveError> {
+) -> Result<(LiveOutput, Option<MessageLedger>), LiveError> {
     let nodes = folder.join("nodes");
     let prepared = fs::remove_dir_all(&nodes).or_else(|error| match error.kind() {
         io::ErrorKind::NotFound => Ok(()),
@@ -206,8 +209,8 @@ fn one(
     prepared
         .and_then(|()| fs::create_dir_all(&nodes))
         .map_err(|source| LiveError::Io { what: format!("write to {}", nodes.display()), source })?;
-    let played = thread::scope(|scope| {
-        let play = || live::play_with_ledger(scenario, seed, (broker, &nodes), app, interrupt.flag());
+    let result = thread::scope(|scope| {
+        let play = || live::run_with_ledger(scenario, seed, (broker, &nodes), app, interrupt.flag());
         let thread = thread::Builder::new().name("live".to_owned()).stack_size(STACK_BYTES).spawn_scoped(scope, play);
         thread.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
@@ -216,5 +219,5 @@ fn one(
         // Ignore errors: leftover data is harmless.
         let _ = fs::remove_dir_all(folder);
     }
-    played.map_err(|source| LiveError::Io { what: "start the clients".to_owned(), source })?
+    result.map_err(|source| LiveError::Io { what: "start the clients".to_owned(), source })?
 }

@@ -3,10 +3,10 @@
 use std::{fmt::Write as _, io, path::PathBuf, thread, time::Duration};
 
 use clap::{Args, ValueEnum};
-use ferret_reports::{LOAD_VERSION, LoadRecord, LoadTurn, LoadedBroker, compared, grouped, render_load_html};
+use ferret_reports::{LOAD_VERSION, LoadRecord, LoadRound, LoadedBroker, grouped, load_comparison, render_load_html};
 
 use super::{
-    live::{asked::Asked, masked::Masked},
+    live::{broker_arg::BrokerArg, masked::Masked},
     options::budget_parser,
 };
 use crate::{
@@ -15,14 +15,14 @@ use crate::{
         files::writing::{make_folder, write_file},
         runner::interrupt::Interrupt,
         terminal::{
+            escape::Shown,
             refusal::refuse,
-            shown::Shown,
             streams::{MessageFormat, Streams},
         },
     },
     live::Commands,
     load::{self, BODY_BYTES_MIN, Load, Subject},
-    scenario::{QueueKind, bytes_of},
+    scenario::{QueueKind, parse_size},
 };
 
 const EXAMPLES: &str = "\
@@ -47,16 +47,16 @@ thread, which limits them to a few tens of thousands of messages per second.";
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret load --help` for examples.")]
 pub(crate) struct LoadArgs {
     /// The broker to measure: warren, rabbitmq (installed locally), or the URL of a running broker
-    #[arg(value_name = "BROKER", default_value = "warren", value_parser = Masked(str::parse::<Asked>))]
-    broker: Asked,
+    #[arg(value_name = "BROKER", default_value = "warren", value_parser = Masked(str::parse::<BrokerArg>))]
+    broker: BrokerArg,
 
     /// Catches a second URL, which clap would quote with its password.
-    #[arg(hide = true, value_name = "BROKER", value_parser = Masked(second_broker))]
+    #[arg(hide = true, value_name = "BROKER", value_parser = Masked(reject_second_broker))]
     _second_broker: Option<String>,
 
     /// Another broker to measure, alternating with the first
-    #[arg(long, value_name = "BROKER", value_parser = Masked(str::parse::<Asked>))]
-    compare: Vec<Asked>,
+    #[arg(long, value_name = "BROKER", value_parser = Masked(str::parse::<BrokerArg>))]
+    compare: Vec<BrokerArg>,
 
     /// The number of nodes, if Ferret starts the cluster
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=9))]
@@ -115,12 +115,12 @@ enum Kind {
     Classic,
 }
 
-fn second_broker(_: &str) -> Result<String, &'static str> {
+fn reject_second_broker(_: &str) -> Result<String, &'static str> {
     Err("write --compare before a second broker, and commas between the nodes of one cluster")
 }
 
 fn body_parser(text: &str) -> Result<usize, String> {
-    match usize::try_from(bytes_of(text)?) {
+    match usize::try_from(parse_size(text)?) {
         Ok(bytes @ BODY_BYTES_MIN..=BODY_BYTES_MAX) => Ok(bytes),
         _ => Err(format!("the body size must be from {BODY_BYTES_MIN} bytes to 128 MiB")),
     }
@@ -131,9 +131,9 @@ const BODY_BYTES_MAX: usize = 128 << 20;
 pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams<'_>) -> io::Result<u8> {
     let format = MessageFormat::Human;
     let mut subjects = Vec::new();
-    for asked in std::iter::once(&args.broker).chain(&args.compare) {
-        match asked.broker(Commands::default(), None)? {
-            Ok(broker) => subjects.push(Subject { name: asked.to_string(), broker }),
+    for broker_arg in std::iter::once(&args.broker).chain(&args.compare) {
+        match broker_arg.broker(Commands::default(), None)? {
+            Ok(broker) => subjects.push(Subject { name: broker_arg.to_string(), broker }),
             Err(why) => return refuse(&why, exit::USAGE, format, streams),
         }
     }
@@ -163,7 +163,7 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
         let measuring = scope.spawn(move || {
             load::measure(subjects, load, size, (nodes, interrupt.flag()), |subject, round, turn| {
                 // The receiver normally outlives this thread.
-                let _ = sender.send(format!("{:width$}  turn {round}  {}", subject.name, in_short(turn)));
+                let _ = sender.send(format!("{:width$}  turn {round}  {}", subject.name, format_rates(turn)));
             })
         });
         for turn in turns {
@@ -182,7 +182,7 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
     // The nodes' data is no longer needed.
     let _ = std::fs::remove_dir_all(&nodes);
     write!(streams.out, "\n{}", table(&brokers))?;
-    let record = LoadRecord { version: LOAD_VERSION, load: described(args), brokers };
+    let record = LoadRecord { version: LOAD_VERSION, load: format_options(args), brokers };
     write_file(&args.out.join("load.json"), serde_json::to_vec_pretty(&record)?)?;
     let report = args.out.join("report.html");
     write_file(&report, render_load_html(&record))?;
@@ -190,7 +190,7 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
     Ok(exit::PASS)
 }
 
-fn in_short(turn: &LoadTurn) -> String {
+fn format_rates(turn: &LoadRound) -> String {
     let mut text = format!("{} confirmed/s", grouped(turn.confirmed_per_second().round() as u64));
     if turn.delivered_per_second() > 0.0 {
         let _ = write!(text, ", {} delivered/s", grouped(turn.delivered_per_second().round() as u64));
@@ -199,7 +199,7 @@ fn in_short(turn: &LoadTurn) -> String {
 }
 
 /// Formats the load settings as command-line options.
-fn described(args: &LoadArgs) -> String {
+fn format_options(args: &LoadArgs) -> String {
     let LoadArgs { nodes, publishers, consumers, queues, in_flight, prefetch, backlog, .. } = args;
     let rate = args.rate.map_or(String::new(), |rate| format!(" --rate {rate}"));
     let kind = args.queue_type.to_possible_value().map_or(String::new(), |kind| kind.get_name().to_owned());
@@ -216,7 +216,7 @@ fn table(brokers: &[LoadedBroker]) -> String {
     let mut rows = vec![vec![String::new()]];
     rows[0].extend(brokers.iter().map(|broker| broker.product.clone()));
     rows[0].extend(brokers.iter().skip(1).map(|other| format!("to {}", other.name)));
-    rows.extend(compared(brokers).into_iter().map(|(name, cells)| [vec![name.to_owned()], cells].concat()));
+    rows.extend(load_comparison(brokers).into_iter().map(|(name, cells)| [vec![name.to_owned()], cells].concat()));
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
     let mut text = String::new();

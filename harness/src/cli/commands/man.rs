@@ -11,7 +11,7 @@ use clap_mangen::Man;
 use crate::cli::{
     exit,
     files::writing::{make_folder, write_file},
-    terminal::{shown::Shown, streams::Streams},
+    terminal::{escape::Shown, streams::Streams},
 };
 
 const EXAMPLES: &str = "\
@@ -43,15 +43,15 @@ pub(crate) fn man(args: &ManArgs, command: Command, streams: &mut Streams<'_>) -
 /// as `ferret run`.
 fn write_pages(command: &Command, name: &str, folder: &Path) -> io::Result<usize> {
     let file = name.replace(' ', "-");
-    write_file(&folder.join(format!("{file}.1")), page(command, name)?)?;
+    write_file(&folder.join(format!("{file}.1")), render_page(command, name)?)?;
     let mut written = 1;
-    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
-        written += write_pages(verb, &format!("{name} {}", verb.get_name()), folder)?;
+    for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+        written += write_pages(subcommand, &format!("{name} {}", subcommand.get_name()), folder)?;
     }
     Ok(written)
 }
 
-fn page(command: &Command, name: &str) -> io::Result<Vec<u8>> {
+fn render_page(command: &Command, name: &str) -> io::Result<Vec<u8>> {
     let file = name.replace(' ', "-");
     // Remove the examples, which roff would reflow as prose. They are appended verbatim below.
     let mut plain = command.clone().after_help("").after_long_help("").bin_name(name).display_name(file.clone());
@@ -72,7 +72,7 @@ fn page(command: &Command, name: &str) -> io::Result<Vec<u8>> {
         man.render_subcommands_section(&mut page)?;
     }
     if let Some(text) = command.get_after_long_help().or(command.get_after_help()) {
-        page.extend(as_it_stands(&text.to_string()).into_bytes());
+        page.extend(examples_section(&text.to_string()).into_bytes());
     }
     Ok(page)
 }
@@ -87,7 +87,7 @@ fn synopsis(usage: &str, name: &str) -> String {
 }
 
 /// Renders `text` as the EXAMPLES section, preserving its line breaks.
-fn as_it_stands(text: &str) -> String {
+fn examples_section(text: &str) -> String {
     let text = text.strip_prefix("Examples:\n").unwrap_or(text);
     let mut roff = String::from(".SH EXAMPLES\n.nf\n");
     for line in text.lines() {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::Args;
-use ferret_reports::{RunRecord, SweepRecord, Unmade};
+use ferret_reports::{RunRecord, SkippedRuns, SweepRecord};
 
 use crate::{
     cli::{
@@ -15,13 +15,13 @@ use crate::{
             artifacts::{Artifacts, Summary},
             layout::{self, folder_names},
             reading,
-            run_folder::wrong_history,
-            writing::{at, make_folder},
+            run_folder::history_error,
+            writing::{io_context, make_folder},
         },
-        runner::{noticed::MustTell, sometimes, sweep},
+        runner::{detection::ExpectedDetection, sometimes, sweep},
         terminal::{
+            escape::Shown,
             outcome,
-            shown::Shown,
             streams::{MessageFormat, Streams},
         },
     },
@@ -72,7 +72,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
     let mut parts = Vec::new();
     let mut all = Vec::new();
     for folder in &args.runs {
-        match read_whole(folder) {
+        match read_complete(folder) {
             Ok((sweep, records)) => {
                 parts.push(Part { folder: folder.shown(), sweep });
                 all.push(records);
@@ -85,7 +85,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
         Err(refusal) => return refuse(streams, refusal.to_string()),
     };
     let inputs: Vec<&Path> = args.runs.iter().map(PathBuf::as_path).collect();
-    let artifacts = match Artifacts::anew(args.out.as_deref(), &inputs, streams)? {
+    let artifacts = match Artifacts::create_clean(args.out.as_deref(), &inputs, streams)? {
         Ok(artifacts) => artifacts,
         Err(why) => {
             writeln!(streams.err, "ferret: {why}")?;
@@ -100,24 +100,24 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
         let position = parts[*part].sweep.runs.iter().position(|run| run == *made).expect("it is one of the part's");
         records.push(all[*part][position].clone());
         let to = artifacts.run_folder(&folders[made.scenario as usize], made.seed);
-        artifacts.note(copy(&args.runs[*part].join(&made.folder), &to));
+        artifacts.record_write(copy_run(&args.runs[*part].join(&made.folder), &to));
     }
     sometimes::judge_all(&first.plan, &mut records, &folders, &artifacts);
-    let must_tell = MustTell::of_request(&first.request);
+    let expected_detection = ExpectedDetection::from_options(&first.request);
     if let Some(last) = first.plan.last() {
-        must_tell.judge_whole(&mut records, &folders[last.scenario as usize], &artifacts);
+        expected_detection.judge_all_and_save(&mut records, &folders[last.scenario as usize], &artifacts);
     }
-    let verdict = must_tell.verdict(sweep::verdict(&records, first.plan.len(), None, false), &records);
+    let verdict = expected_detection.verdict(sweep::verdict(&records, first.plan.len(), None, false), &records);
     let record = SweepRecord {
         slice: None,
         stopped: None,
-        runs: sweep::swept_runs(&records, &first.plan, &folders),
+        runs: sweep::run_entries(&records, &first.plan, &folders),
         results_hash: results::results_hash(&records),
         verdict,
         ..first.clone()
     };
     artifacts.write_sweep(&record);
-    artifacts.write_summary(&records, (&record, &Unmade::default()), Summary::Runs);
+    artifacts.write_summary(&records, (&record, &SkippedRuns::default()), Summary::Runs);
     let style = streams.out_style;
     for record in records.iter().filter(|record| record.verdict != ferret_reports::Verdict::Pass) {
         writeln!(streams.out, "{}", outcome::run_line(record, 0, style))?;
@@ -126,7 +126,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
     write!(streams.out, "{}", outcome::warnings(&records, true, style))?;
     writeln!(streams.out, "{} parts: {}", parts.len(), outcome::summary(&records, records.len(), 0, style))?;
     writeln!(streams.out, "results: {}", record.results_hash)?;
-    artifacts.conclude(verdict.exit_code(), MessageFormat::Human, streams)
+    artifacts.finish(verdict.exit_code(), MessageFormat::Human, streams)
 }
 
 /// Reads and validates the sweep in `folder`, and returns it with its run records in order.
@@ -135,7 +135,7 @@ pub(crate) fn read(folder: &Path) -> Result<(SweepRecord, Vec<RunRecord>), Strin
     if sweep.version != ferret_reports::SWEEP_VERSION {
         return Err(format!("{} has version {}, which is not known", folder.shown(), sweep.version));
     }
-    sound(&sweep).map_err(|why| format!("{}: {why}", folder.join(layout::SWEEP_FILE).shown()))?;
+    validate_references(&sweep).map_err(|why| format!("{}: {why}", folder.join(layout::SWEEP_FILE).shown()))?;
     let record = |run: &ferret_reports::SweptRun| read_json(&folder.join(&run.folder).join(layout::RUN_FILE));
     let records: Vec<RunRecord> = sweep.runs.iter().map(record).collect::<Result<_, _>>()?;
     if results::results_hash(&records) != sweep.results_hash {
@@ -146,21 +146,21 @@ pub(crate) fn read(folder: &Path) -> Result<(SweepRecord, Vec<RunRecord>), Strin
 
 /// Reads a sweep like [`read`], and also checks each run's report and history. Callers that copy the runs link to every
 /// report and rewrite some.
-pub(crate) fn read_whole(folder: &Path) -> Result<(SweepRecord, Vec<RunRecord>), String> {
+pub(crate) fn read_complete(folder: &Path) -> Result<(SweepRecord, Vec<RunRecord>), String> {
     let (sweep, records) = read(folder)?;
-    let mut pages = sweep.runs.iter().map(|run| folder.join(&run.folder).join(layout::PAGE_FILE));
+    let mut pages = sweep.runs.iter().map(|run| folder.join(&run.folder).join(layout::REPORT_FILE));
     if let Some(page) = pages.find(|page| !page.is_file()) {
         return Err(format!("{} is missing: copy the entire folder", page.shown()));
     }
     let mut made = sweep.runs.iter().zip(&records);
-    match made.find_map(|(run, record)| wrong_history(&folder.join(&run.folder), record)) {
+    match made.find_map(|(run, record)| history_error(&folder.join(&run.folder), record)) {
         Some(why) => Err(why),
         None => Ok((sweep, records)),
     }
 }
 
 /// Checks that every run has a valid scenario index and a folder inside the sweep's folder.
-fn sound(sweep: &SweepRecord) -> Result<(), String> {
+fn validate_references(sweep: &SweepRecord) -> Result<(), String> {
     let numbers = sweep.runs.iter().map(|run| run.scenario).chain(sweep.plan.iter().map(|run| run.scenario));
     if let Some(number) = numbers.into_iter().find(|number| *number as usize >= sweep.scenarios.len()) {
         return Err(format!("it has no scenario {number}: there are {}, numbered from 0", sweep.scenarios.len()));
@@ -178,9 +178,9 @@ fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, String> {
 }
 
 /// Copies a run's files. The history is large, so it is hard-linked if the file system allows it.
-pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
+pub(crate) fn copy_run(from: &Path, to: &Path) -> io::Result<()> {
     make_folder(to)?;
-    for entry in fs::read_dir(from).map_err(at("look into", from))? {
+    for entry in fs::read_dir(from).map_err(io_context("look into", from))? {
         let entry = entry?;
         // Copy only regular files. Reading a named pipe could block forever.
         if !fs::metadata(entry.path()).is_ok_and(|what| what.is_file()) {
@@ -188,13 +188,13 @@ pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
         }
         let target = to.join(entry.file_name());
         match fs::remove_file(&target) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(at("write", &target)(error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io_context("write", &target)(error)),
             _ => {}
         }
         // Hard-link only the history. Other files may be rewritten later, which must not change the source folder.
         let linked = entry.file_name() == "history.jsonl.gz" && fs::hard_link(entry.path(), &target).is_ok();
         if !linked {
-            fs::copy(entry.path(), &target).map_err(at("write", &target))?;
+            fs::copy(entry.path(), &target).map_err(io_context("write", &target))?;
         }
     }
     Ok(())

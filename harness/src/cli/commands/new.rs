@@ -14,11 +14,11 @@ use crate::{
         exit,
         files::{
             reading::read_text,
-            writing::{at, make_folder},
+            writing::{io_context, make_folder},
         },
         terminal::{
+            escape::Shown,
             refusal::refuse,
-            shown::Shown,
             streams::{MessageFormat, Streams},
         },
     },
@@ -98,7 +98,7 @@ impl Template {
 
     /// Returns the template with the scenario renamed to `name`. Removes the `#:schema` line, which is valid only in
     /// Ferret's source tree.
-    fn written(self, name: &str) -> String {
+    fn render(self, name: &str) -> String {
         let (own, text) = self.text();
         let text =
             text.split_once('\n').filter(|(first, _)| first.starts_with("#:schema")).map_or(text, |(_, rest)| rest);
@@ -111,11 +111,11 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
     let path = with_toml(&args.name);
     let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let (text, notes) = match &args.definitions {
-        None => (args.template.written(&name), Vec::new()),
+        None => (args.template.render(&name), Vec::new()),
         Some(file) => {
-            let beside = beside(path.parent().unwrap_or(Path::new("")), file);
-            let json = read_text(file).map_err(at("read", file))?;
-            match scenario::scenario_for(&name, &beside.to_string_lossy(), &json, args.vhost.as_deref()) {
+            let definitions_path = path_from_folder(path.parent().unwrap_or(Path::new("")), file);
+            let json = read_text(file).map_err(io_context("read", file))?;
+            match scenario::scenario_for(&name, &definitions_path.to_string_lossy(), &json, args.vhost.as_deref()) {
                 Ok(sketch) => (sketch.text, sketch.notes),
                 Err((why, help)) => {
                     let help = help.map(|help| format!("; {help}")).unwrap_or_default();
@@ -124,7 +124,8 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
             }
         }
     };
-    let whole = scenario::written_out("", text.clone(), |_| read_text(args.definitions.as_deref().unwrap_or(&path)));
+    let whole =
+        scenario::expand_definitions("", text.clone(), |_| read_text(args.definitions.as_deref().unwrap_or(&path)));
     if let Err(problems) = whole.and_then(|text| Scenario::parse(&path.to_string_lossy(), &text)) {
         let why: Vec<String> = problems.iter().map(|problem| problem.message.clone()).collect();
         let why = format!("{}; write letters, digits, `-`, `_` and `.`, but no node's name such as n1", why.join("; "));
@@ -135,11 +136,11 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
     }
     make_folder(path.parent().unwrap_or(Path::new("")))?;
     match File::create_new(&path) {
-        Ok(mut file) => file.write_all(text.as_bytes()).map_err(at("write", &path))?,
+        Ok(mut file) => file.write_all(text.as_bytes()).map_err(io_context("write", &path))?,
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
             return refused(&format!("{} already exists; choose another name", path.shown()), streams);
         }
-        Err(error) => return Err(at("write", &path)(error)),
+        Err(error) => return Err(io_context("write", &path)(error)),
     }
     writeln!(streams.out, "wrote {}", path.shown())?;
     for note in notes {
@@ -150,7 +151,7 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
 }
 
 /// Returns a path to `file` that is valid from `folder`. Relative arguments are resolved against the working directory.
-fn beside(folder: &Path, file: &Path) -> PathBuf {
+fn path_from_folder(folder: &Path, file: &Path) -> PathBuf {
     let plain = |path: &Path| path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
     match (file.is_absolute(), plain(folder)) {
         (true, _) => file.to_owned(),

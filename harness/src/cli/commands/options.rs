@@ -11,7 +11,7 @@ use crate::scenario::{ClientKind, Scenario, budget};
 pub(crate) fn budget_parser(text: &str) -> Result<Duration, String> {
     let bare = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     let text = if bare { format!("{text}s") } else { text.to_owned() };
-    budget(&text).map_err(|wrong| format!("{}: {}", wrong.what, wrong.help))
+    budget(&text).map_err(|wrong| format!("{}: {}", wrong.label, wrong.help))
 }
 
 pub(crate) fn sabotage_parser() -> impl TypedValueParser<Value = Sabotage> {
@@ -25,7 +25,7 @@ pub(crate) fn client_parser() -> impl TypedValueParser<Value = ClientKind> {
 }
 
 /// Returns an error message if the run would execute a scenario step that `client` does not support.
-pub(crate) fn impossible(client: ClientKind, scenario: &Scenario, swarm: bool) -> Option<String> {
+pub(crate) fn unsupported_step_error(client: ClientKind, scenario: &Scenario, swarm: bool) -> Option<String> {
     let own_steps = scenario.swarm.as_ref().map_or(!swarm, |swarm| swarm.keeps());
     let step = scenario.steps.iter().find(|step| step.action.is_native_only())?;
     (client != ClientKind::Native && own_steps).then(|| {
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_budget_has_a_unit_or_is_of_seconds() {
+    fn budget_unit_defaults_to_seconds() {
         for (text, seconds) in [("90", 90.0), ("1.5", 1.5), ("60s", 60.0), ("2m", 120.0), ("1h", 3600.0)] {
             assert_eq!(budget_parser(text), Ok(Duration::from_secs_f64(seconds)), "{text}");
         }

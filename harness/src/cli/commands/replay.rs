@@ -10,14 +10,14 @@ use crate::{
         exit,
         files::{build_id::build_id, paths::Selection},
         runner::{
-            apart::simulate_apart,
             interrupt::Interrupt,
+            run_thread::simulate_on_new_thread,
             simulate::{Simulate, Simulated},
         },
         terminal::{
+            escape::Shown,
             invalid::report_invalid,
             outcome::{self, verdict_name},
-            shown::Shown,
             streams::Streams,
         },
     },
@@ -109,8 +109,8 @@ pub(crate) fn replay<S: Simulate>(
     let request = RunOptions { until: args.until, log: args.log, ..RunOptions::default() };
     let seed = scenario.run.seeds.from;
     let progress = Progress::default();
-    let (simulated, _) = simulate_apart(simulate, scenario, seed, &request, interrupt, &progress);
-    tell(args, &simulated, streams)?;
+    let (simulated, _) = simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &progress);
+    print_events(args, &simulated, streams)?;
     let reached = progress.virtual_time();
     if interrupt.asked() {
         writeln!(streams.out, "interrupted at {:.3} s; nothing is judged", reached.as_secs_f64())?;
@@ -122,19 +122,22 @@ pub(crate) fn replay<S: Simulate>(
         writeln!(streams.out, "stopped at {:.3} s, as asked; nothing is judged", reached.as_secs_f64())?;
         return Ok(exit::PASS);
     }
-    conclude(repro, &simulated, streams)
+    report_outcome(repro, &simulated, streams)
 }
 
 /// Prints the requested events and log lines in time order.
-fn tell<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut Streams<'_>) -> io::Result<()> {
+fn print_events<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut Streams<'_>) -> io::Result<()> {
     let narrator = Narrator::new(&simulated.history);
     let mut lines: Vec<(Nanos, String)> = Vec::new();
     if args.node.is_some() || (args.until.is_some() && !args.log) {
         let all = narrator.events().filter(|event| args.node.as_ref().is_none_or(|node| event.who == *node));
-        let told: Vec<_> = all.collect();
-        let skip = if args.node.is_some() { 0 } else { told.len().saturating_sub(LAST_EVENTS) };
+        let events: Vec<_> = all.collect();
+        let skip = if args.node.is_some() { 0 } else { events.len().saturating_sub(LAST_EVENTS) };
         lines.extend(
-            told.into_iter().skip(skip).map(|event| (Nanos(event.at_ns), format!("{:<8}  {}", event.who, event.what))),
+            events
+                .into_iter()
+                .skip(skip)
+                .map(|event| (Nanos(event.at_ns), format!("{:<8}  {}", event.who, event.what))),
         );
     }
     for line in &simulated.log {
@@ -150,7 +153,7 @@ fn tell<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut Streams<'_
     Ok(())
 }
 
-fn conclude<S>(repro: &Repro, simulated: &Simulated<S>, streams: &mut Streams<'_>) -> io::Result<u8> {
+fn report_outcome<S>(repro: &Repro, simulated: &Simulated<S>, streams: &mut Streams<'_>) -> io::Result<u8> {
     let record = &simulated.record;
     let style = streams.out_style;
     let same_trace = record.trace_hash == repro.trace;
@@ -159,22 +162,22 @@ fn conclude<S>(repro: &Repro, simulated: &Simulated<S>, streams: &mut Streams<'_
     let same_build = repro.build == build_id();
     let edited = repro.was_edited(&record.scenario.text);
     let goal = Goal::from_name(&repro.violates).expect("the name was validated when the file was parsed");
-    let again = goal.is_shown_by(record);
+    let still_violated = goal.is_shown_by(record);
     writeln!(streams.out, "{}", outcome::run_line(record, record.scenario.name.len(), style))?;
     write!(streams.out, "{}", outcome::failure(record, style))?;
     write!(streams.out, "{}", outcome::warnings([record], false, style))?;
     let name = &repro.violates;
-    let mut since = Vec::new();
+    let mut changes = Vec::new();
     if edited {
-        since.push("the file was edited since it was written".to_owned());
+        changes.push("the file was edited since it was written".to_owned());
     }
     if unknown {
-        since.push("the code may have changed since (the file's [repro] names no build)".to_owned());
+        changes.push("the code may have changed since (the file's [repro] names no build)".to_owned());
     } else if !same_build {
-        since.push(format!("the code has changed since (build {} then, {} now)", repro.build, build_id()));
+        changes.push(format!("the code has changed since (build {} then, {} now)", repro.build, build_id()));
     }
-    let changed = since.join(", and ");
-    let (text, code) = match (same_trace, again) {
+    let changed = changes.join(", and ");
+    let (text, code) = match (same_trace, still_violated) {
         (true, true) => {
             let although = if edited { ", although the file was edited since it was written" } else { "" };
             let text = format!(
@@ -191,15 +194,15 @@ fn conclude<S>(repro: &Repro, simulated: &Simulated<S>, streams: &mut Streams<'_
             let text = format!(
                 "{changed}: {name} is not violated, but this does not prove a fix; shrink the failing seed again"
             );
-            (style.doubtful(&text), Verdict::Vacuous.exit_code())
+            (style.warning(&text), Verdict::Vacuous.exit_code())
         }
         // The edit may have removed the trigger of the violation.
         (_, false) if edited && record.verdict == Verdict::Pass => {
             let text = format!(
-                "{changed}: {name} is not violated, but this does not prove a fix; if the edit is intended, remove `text-hash` from \
-                 the file's [repro]"
+                "{changed}: {name} is not violated, but this does not prove a fix; if the edit is intended, remove \
+                 `text-hash` from the file's [repro]"
             );
-            (style.doubtful(&text), Verdict::Vacuous.exit_code())
+            (style.warning(&text), Verdict::Vacuous.exit_code())
         }
         (_, false) if !same_build && record.verdict == Verdict::Pass => {
             (style.good(&format!("{changed}: {name} is not violated any more")), exit::PASS)
@@ -217,7 +220,7 @@ fn conclude<S>(repro: &Repro, simulated: &Simulated<S>, streams: &mut Streams<'_
                 "not deterministic{or}: the same build gave the trace hash {}, not {}, and {name} is {}violated",
                 record.trace_hash,
                 repro.trace,
-                if again { "" } else { "not " }
+                if still_violated { "" } else { "not " }
             );
             (style.bad(&text), record.verdict.max(Verdict::NotDeterministic).exit_code())
         }

@@ -18,30 +18,29 @@ use warren::platform::Sabotage;
 use crate::{
     cli::{
         commands::{
-            options::{budget_parser, client_parser, impossible},
+            options::{budget_parser, client_parser, unsupported_step_error},
             shrink,
         },
         exit,
         files::{
             artifacts::{Artifacts, Keep, Summary},
-            builtin,
-            paths::{Selection, nothing_picked},
-            stored,
+            builtin, failing_seeds,
+            paths::{Selection, no_match_message},
         },
         runner::{
+            detection::{ExpectedDetection, MATCHING},
             hold::HoldArg,
             interrupt::Interrupt,
             limits::Limits,
-            noticed::{MATCHING, MustTell},
             pool,
             simulate::Simulate,
-            sweep::{self, Sweep, Swept},
+            sweep::{self, Sweep, SweepResult},
         },
         terminal::{
-            invalid::{NOTHING_FOUND, tell_invalid},
+            invalid::{NOTHING_FOUND, report_invalid_as},
             outcome,
             problem::render_problem,
-            refusal::{refuse, tell_programs},
+            refusal::{print_json_error, refuse},
             streams::{MessageFormat, Streams},
         },
     },
@@ -49,7 +48,7 @@ use crate::{
     scenario::{ClientKind, Scenario},
     search::{
         filter::Filter,
-        plan::{SeedRange, Seeds, one_seed, seed_range},
+        plan::{SeedRange, Seeds, parse_seed, seed_range},
         shrink::Goal,
     },
 };
@@ -130,7 +129,7 @@ pub(crate) struct RunArgs {
     paths: Vec<PathBuf>,
 
     /// Run with this seed only
-    #[arg(long, value_name = "N", conflicts_with = "seeds", value_parser = one_seed)]
+    #[arg(long, value_name = "N", conflicts_with = "seeds", value_parser = parse_seed)]
     seed: Option<u64>,
 
     /// Run seeds A to B (inclusive); `A..` continues until the budget is spent. The limit is 100,000 runs over all
@@ -236,11 +235,11 @@ impl RunArgs {
     }
 
     /// Returns which runs must detect the planted bug.
-    fn must_tell(&self) -> MustTell {
+    fn expected_detection(&self) -> ExpectedDetection {
         match self.sabotage {
-            Some(Planted::Bug(bug)) => MustTell::One(bug),
-            Some(Planted::Matching) => MustTell::Each,
-            None => MustTell::Nobody,
+            Some(Planted::Bug(bug)) => ExpectedDetection::AnyRun(bug),
+            Some(Planted::Matching) => ExpectedDetection::EveryRun,
+            None => ExpectedDetection::NotRequired,
         }
     }
 
@@ -280,28 +279,28 @@ pub(crate) fn run<S: Simulate>(
         return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, format, streams);
     }
     if !selection.is_valid() {
-        tell_invalid(&selection, format, streams)?;
+        report_invalid_as(&selection, format, streams)?;
         return Ok(exit::INVALID_SCENARIO);
     }
     if let Some(text) = &args.filter {
         match Filter::parse(text) {
-            Ok(filter) => selection.keep(&filter),
+            Ok(filter) => selection.apply_filter(&filter),
             Err(mistake) => {
                 let problem = mistake.problem("--filter", text);
                 writeln!(streams.err, "{}", render_problem(&problem, streams.err_style))?;
-                tell_programs(&format!("--filter: {}", problem.message), format, streams)?;
+                print_json_error(&format!("--filter: {}", problem.message), format, streams)?;
                 return Ok(exit::USAGE);
             }
         }
         if selection.is_empty() {
-            return refuse(&nothing_picked(text, &args.paths), exit::NOTHING_SELECTED, format, streams);
+            return refuse(&no_match_message(text, &args.paths), exit::NOTHING_SELECTED, format, streams);
         }
     }
-    let own = selection.scenarios.iter().find(|scenario| builtin::is_builtin(Path::new(&scenario.path)));
-    if let Some(own) = own.filter(|_| args.save_failures) {
+    let embedded = selection.scenarios.iter().find(|scenario| builtin::is_builtin(Path::new(&scenario.path)));
+    if let Some(embedded) = embedded.filter(|_| args.save_failures) {
         let why = format!(
             "--save-failures keeps seeds beside a scenario's file, and {} has none: leave it out, or run a file",
-            own.path
+            embedded.path
         );
         return refuse(&why, exit::USAGE, format, streams);
     }
@@ -316,25 +315,27 @@ pub(crate) fn run<S: Simulate>(
         let why = format!("nothing to plant: no `matching-sabotage` in {}", unmatched.join(", "));
         return refuse(&why, exit::USAGE, format, streams);
     }
-    let refused = selection.scenarios.iter().find_map(|scenario| impossible(args.client?, scenario, args.swarm));
+    let refused =
+        selection.scenarios.iter().find_map(|scenario| unsupported_step_error(args.client?, scenario, args.swarm));
     if let Some(why) = refused {
         return refuse(&why, exit::USAGE, format, streams);
     }
-    if let Some(why) = lacks_release(&selection.scenarios) {
+    if let Some(why) = missing_release_error(&selection.scenarios) {
         return refuse(&why, exit::USAGE, format, streams);
     }
-    let seeds: Vec<Seeds> = selection.picked().map(|(scenario, stored)| args.seeds_of(scenario, stored)).collect();
-    let plan = match sweep::plan_of(&seeds, args.budget.is_some() || args.max_fail.is_some()) {
+    let seeds: Vec<Seeds> =
+        selection.with_regression_seeds().map(|(scenario, stored)| args.seeds_of(scenario, stored)).collect();
+    let plan = match sweep::build_plan(&seeds, args.budget.is_some() || args.max_fail.is_some()) {
         Ok(plan) => plan,
         Err(why) => return refuse(&why, exit::USAGE, format, streams),
     };
     let inputs: Vec<&Path> = selection.scenarios.iter().map(|scenario| Path::new(scenario.path.as_str())).collect();
-    let artifacts = match Artifacts::anew(args.out.as_deref(), &inputs, streams)? {
+    let artifacts = match Artifacts::create_clean(args.out.as_deref(), &inputs, streams)? {
         Ok(artifacts) => artifacts,
         Err(why) => return refuse(&why, exit::USAGE, format, streams),
     };
     if args.swarm {
-        selection.scenarios.iter_mut().for_each(Scenario::let_swarm);
+        selection.scenarios.iter_mut().for_each(Scenario::enable_swarm);
     }
     let sweep = Sweep {
         scenarios: &selection.scenarios,
@@ -344,42 +345,51 @@ pub(crate) fn run<S: Simulate>(
         // `sometimes` conditions apply to a set of seeds, so they are not required with `--seed`.
         sometimes: args.seed.is_none(),
         sabotage: selection.scenarios.iter().map(|scenario| args.sabotage_of(scenario)).collect(),
-        must_tell: args.must_tell(),
+        expected_detection: args.expected_detection(),
         swarm: args.swarm,
         request: RunOptions { client: args.client, ..RunOptions::default() },
-        twice: args.verify_determinism,
+        verify_determinism: args.verify_determinism,
         limits: Limits::new(args.budget, args.max_fail.map(NonZeroUsize::get)),
         workers: pool::workers(args.jobs),
         keep: args.keep,
         verbose: args.verbose,
     };
-    let swept = sweep.run(&args.hold.on(simulate), interrupt, &artifacts, args.message_format, streams)?;
-    artifacts.write_summary(&swept.records, (&swept.record, &swept.unmade), Summary::Runs);
+    let sweep_result = sweep.run(&args.hold.apply_to(simulate), interrupt, &artifacts, args.message_format, streams)?;
+    artifacts.write_summary(&sweep_result.records, (&sweep_result.record, &sweep_result.skipped_runs), Summary::Runs);
     // Save failing seeds before shrinking, which may fail. An error while saving does not change the results or the
     // exit code.
     if args.save_failures
-        && let Err(error) = stored::save(&swept.records, streams.err)
+        && let Err(error) = failing_seeds::save(&sweep_result.records, streams.err)
     {
         writeln!(streams.err, "ferret: failing seeds were not saved: {error}")?;
     }
-    if args.shrink && artifacts.unwritten().is_none() {
-        shrink_failures(args, (&sweep, &swept, &artifacts), (simulate, interrupt), streams)?;
+    if args.shrink && artifacts.write_error().is_none() {
+        shrink_failures(args, (&sweep, &sweep_result, &artifacts), (simulate, interrupt), streams)?;
     }
     if args.message_format == MessageFormat::Human {
-        writeln!(streams.out, "\n{}", outcome::summary(&swept.records, swept.planned, swept.twice, streams.out_style))?;
-        for line in sweep.notes(&swept) {
+        writeln!(
+            streams.out,
+            "\n{}",
+            outcome::summary(
+                &sweep_result.records,
+                sweep_result.planned,
+                sweep_result.verified_runs,
+                streams.out_style
+            )
+        )?;
+        for line in sweep.notes(&sweep_result) {
             writeln!(streams.out, "{line}")?;
         }
-        if swept.records.len() > 1 {
-            writeln!(streams.out, "results: {}", swept.record.results_hash)?;
+        if sweep_result.records.len() > 1 {
+            writeln!(streams.out, "results: {}", sweep_result.record.results_hash)?;
         }
     }
-    artifacts.conclude(swept.verdict().exit_code(), format, streams)
+    artifacts.finish(sweep_result.verdict().exit_code(), format, streams)
 }
 
 /// Returns an error message if a scenario starts from a Warren release that this build lacks. The message suggests a
 /// filter for the other scenarios.
-fn lacks_release(scenarios: &[Scenario]) -> Option<String> {
+fn missing_release_error(scenarios: &[Scenario]) -> Option<String> {
     let (lacking, why): (Vec<&Scenario>, Vec<String>) =
         scenarios.iter().filter_map(|scenario| Some((scenario, release_of(scenario).err()?))).unzip();
     let mut why = why.into_iter().next()?;
@@ -394,22 +404,22 @@ fn lacks_release(scenarios: &[Scenario]) -> Option<String> {
 /// cannot be shrunk.
 fn shrink_failures<S: Simulate>(
     args: &RunArgs,
-    (sweep, swept, artifacts): (&Sweep<'_>, &Swept, &Artifacts),
+    (sweep, sweep_result, artifacts): (&Sweep<'_>, &SweepResult, &Artifacts),
     (simulate, interrupt): (&S, &Interrupt),
     streams: &mut Streams<'_>,
 ) -> io::Result<()> {
-    for index in shrink::first_failures(&swept.records) {
+    for index in shrink::first_failures(&sweep_result.records) {
         if interrupt.asked() {
             break;
         }
-        let (run, record) = (&swept.record.runs[index], &swept.records[index]);
+        let (run, record) = (&sweep_result.record.runs[index], &sweep_result.records[index]);
         if Goal::all_of(record).is_empty() {
-            let (name, why) = (&record.scenario.name, shrink::beyond_shrinking(record.verdict));
-            let told = format!("not shrunk        {name}  seed {}: {why}", run.seed);
+            let (name, why) = (&record.scenario.name, shrink::unshrinkable_reason(record.verdict));
+            let line = format!("not shrunk        {name}  seed {}: {why}", run.seed);
             let Streams { out, err, .. } = streams;
             match args.message_format {
-                MessageFormat::Human => writeln!(out, "{told}")?,
-                MessageFormat::Json => writeln!(err, "{told}")?,
+                MessageFormat::Human => writeln!(out, "{line}")?,
+                MessageFormat::Json => writeln!(err, "{line}")?,
             }
             continue;
         }
@@ -420,7 +430,7 @@ fn shrink_failures<S: Simulate>(
         let search = shrink::Search {
             scenario: &scenario,
             seed: run.seed,
-            goal: None,
+            parse_goal: None,
             budget: args.shrink_budget,
             workers: pool::workers(args.jobs),
             found_by: &record.replay,

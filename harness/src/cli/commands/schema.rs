@@ -20,12 +20,12 @@ Editors with a TOML language server complete and check scenarios whose first lin
 #[command(after_help = EXAMPLES)]
 pub(crate) struct SchemaArgs {
     /// The file format
-    #[arg(value_name = "WHAT", value_enum, default_value_t = What::Scenario)]
-    what: What,
+    #[arg(value_name = "WHAT", value_enum, default_value_t = SchemaKind::Scenario)]
+    what: SchemaKind,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum What {
+enum SchemaKind {
     /// Scenario files
     Scenario,
     /// Policy files, which `ferret gate` reads
@@ -40,11 +40,11 @@ enum What {
 
 pub(crate) fn schema(args: &SchemaArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
     let text = match args.what {
-        What::Scenario => serde_json::to_string_pretty(&crate::scenario::schema()),
-        What::Gate => serde_json::to_string_pretty(&crate::gate::schema()),
-        What::Run => serde_json::to_string_pretty(&ferret_reports::run_file_schema()),
-        What::Sweep => serde_json::to_string_pretty(&ferret_reports::sweep_schema()),
-        What::Verdict => serde_json::to_string_pretty(&ferret_reports::gate_schema()),
+        SchemaKind::Scenario => serde_json::to_string_pretty(&crate::scenario::schema()),
+        SchemaKind::Gate => serde_json::to_string_pretty(&crate::gate::schema()),
+        SchemaKind::Run => serde_json::to_string_pretty(&ferret_reports::run_file_schema()),
+        SchemaKind::Sweep => serde_json::to_string_pretty(&ferret_reports::sweep_schema()),
+        SchemaKind::Verdict => serde_json::to_string_pretty(&ferret_reports::gate_schema()),
     };
     let text = text.map_err(io::Error::other)?;
     writeln!(streams.out, "{text}")?;

@@ -14,22 +14,22 @@ use warren::platform::Sabotage;
 
 use crate::{
     cli::{
-        commands::options::{budget_parser, client_parser, impossible, sabotage_parser},
+        commands::options::{budget_parser, client_parser, sabotage_parser, unsupported_step_error},
         exit,
         files::{
-            artifacts::not_ours,
+            artifacts::overwrite_error,
             build_id::build_id,
             paths::Selection,
-            writing::{prepare, write_file},
+            writing::{ensure_writable, write_file},
         },
         runner::{
-            apart::simulate_apart,
             interrupt::Interrupt,
-            laboratory::{Laboratory, Silence},
             pool,
+            run_thread::simulate_on_new_thread,
             simulate::Simulate,
+            trial_runner::{PanicSilencer, TrialRunner},
         },
-        terminal::{invalid::report_invalid, outcome::verdict_name, shown::Shown, streams::Streams, style::wrapped},
+        terminal::{escape::Shown, invalid::report_invalid, outcome::verdict_name, streams::Streams, style::wrapped},
     },
     progress::Progress,
     run,
@@ -37,7 +37,7 @@ use crate::{
     scenario::{ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds},
     search::{
         shrink,
-        shrink::{Found, Goal, Sights},
+        shrink::{Goal, Reproduction, ShrinkHints},
     },
 };
 
@@ -74,7 +74,7 @@ pub(crate) struct ShrinkArgs {
     seed: Option<u64>,
 
     /// The invariant that must stay violated (or `panic`); the default is the first violated invariant
-    #[arg(long, value_name = "NAME", value_parser = goal)]
+    #[arg(long, value_name = "NAME", value_parser = parse_goal)]
     invariant: Option<Goal>,
 
     /// Plant a bug in every node, overriding the scenario
@@ -98,7 +98,7 @@ pub(crate) struct ShrinkArgs {
     jobs: Option<NonZeroUsize>,
 }
 
-fn goal(text: &str) -> Result<Goal, String> {
+fn parse_goal(text: &str) -> Result<Goal, String> {
     let known: Vec<&str> = Invariant::ALL.map(Invariant::name).into_iter().chain([PANIC]).collect();
     Goal::from_name(text).ok_or_else(|| format!("there is no invariant `{text}`; {}", suggestion(text, &known)))
 }
@@ -109,7 +109,7 @@ pub(crate) struct Search<'a> {
     pub(crate) scenario: &'a Scenario,
     pub(crate) seed: u64,
     /// The failure to preserve. `None` selects the run's first failure.
-    pub(crate) goal: Option<Goal>,
+    pub(crate) parse_goal: Option<Goal>,
     pub(crate) budget: Duration,
     pub(crate) workers: usize,
     /// The command line that produced the failure.
@@ -133,12 +133,12 @@ pub(crate) fn shrink<S: Simulate>(
     };
     let seed = args.seed.unwrap_or(scenario.run.seeds.from);
     let reproduces = |text: &str| Scenario::parse("", text).is_ok_and(|scenario| scenario.repro.is_some());
-    if let Some(why) = args.out.as_deref().and_then(|out| not_ours(out, "reproducer", reproduces)) {
+    if let Some(why) = args.out.as_deref().and_then(|out| overwrite_error(out, "reproducer", reproduces)) {
         writeln!(streams.err, "ferret: {why}")?;
         return Ok(exit::USAGE);
     }
-    let unlike = args.client.and_then(|client| impossible(client, scenario, false));
-    if let Some(why) = unlike.or_else(|| release_of(scenario).err()) {
+    let unsupported = args.client.and_then(|client| unsupported_step_error(client, scenario, false));
+    if let Some(why) = unsupported.or_else(|| release_of(scenario).err()) {
         writeln!(streams.err, "ferret: {why}")?;
         return Ok(exit::USAGE);
     }
@@ -147,11 +147,11 @@ pub(crate) fn shrink<S: Simulate>(
     changed.run.client = args.client.unwrap_or(scenario.run.client);
     // Turn the swarm's faults for this seed into fixed steps, so that shrinking does not generate new ones.
     let changed = Scenario { swarm: None, ..changed.drawn_by_swarm(seed) };
-    let found_by = run::replay_line(scenario, seed, args.sabotage, args.client);
+    let found_by = run::replay_command(scenario, seed, args.sabotage, args.client);
     let search = Search {
         scenario: &changed,
         seed,
-        goal: args.invariant,
+        parse_goal: args.invariant,
         budget: args.budget,
         workers: pool::workers(args.jobs),
         found_by: &found_by,
@@ -175,38 +175,39 @@ impl Search<'_> {
         streams: &mut Streams<'_>,
         out: &Path,
     ) -> io::Result<Result<PathBuf, Verdict>> {
-        prepare(out)?;
-        let _silence = Silence::keep();
+        ensure_writable(out)?;
+        let _silence = PanicSilencer::install();
         let request = RunOptions::default();
-        let (first, _) = simulate_apart(simulate, self.scenario, self.seed, &request, interrupt, &Progress::default());
+        let (first, _) =
+            simulate_on_new_thread(simulate, self.scenario, self.seed, &request, interrupt, &Progress::default());
         if interrupt.asked() {
             let (name, seed) = (&self.scenario.name, self.seed);
             writeln!(streams.out, "{name} with seed {seed}: interrupted before it was known to fail")?;
             return Ok(Err(Verdict::Incomplete));
         }
         let shown = Goal::all_of(&first.record);
-        let Some(goal) = self.goal.or(shown.first().copied()).filter(|goal| shown.contains(goal)) else {
-            let why = self.nothing_to_keep(&first.record, &shown);
+        let Some(goal) = self.parse_goal.or(shown.first().copied()).filter(|goal| shown.contains(goal)) else {
+            let why = self.explain_not_shrunk(&first.record, &shown);
             writeln!(streams.out, "{} with seed {}: {why}", self.scenario.name, self.seed)?;
             return Ok(Err(first.record.verdict));
         };
-        let concrete = prepared(self.scenario.concrete(self.seed, &first.history), goal);
+        let concrete = prepare_reproducer(self.scenario.concrete(self.seed, &first.history), goal);
         let concrete = Scenario::parse(&concrete.path, &concrete.to_toml())
             .map_err(|problems| io::Error::other(format!("a concrete scenario is not valid: {problems:?}")))?;
-        let mut laboratory = Laboratory::new(simulate, interrupt, streams, goal, (self.workers, self.budget));
+        let mut runner = TrialRunner::new(simulate, interrupt, streams, goal, (self.workers, self.budget));
         // In the concrete timeline, a step that waited for a leader may start one tick off and miss the failure. In
         // that case, start from the original scenario.
-        let start = laboratory.try_one(&concrete).unwrap_or_else(|| {
-            let mut drawn = prepared(self.scenario.clone(), goal);
+        let start = runner.try_one(&concrete).unwrap_or_else(|| {
+            let mut drawn = prepare_reproducer(self.scenario.clone(), goal);
             drawn.run.seeds = Seeds { from: self.seed, count: 1 };
-            let sights = Sights::of(goal, &first.record, &first.history);
-            Found { scenario: drawn, record: first.record.clone(), sights }
+            let sights = ShrinkHints::of(goal, &first.record, &first.history);
+            Reproduction { scenario: drawn, record: first.record.clone(), sights }
         });
         let exact = start.record.trace_hash == first.record.trace_hash;
         let before = start.size();
-        let best = shrink::shrink(goal, start, &mut laboratory);
-        laboratory.clear();
-        let (runs, spent) = (laboratory.runs, laboratory.elapsed());
+        let best = shrink::shrink(goal, start, &mut runner);
+        runner.clear_progress();
+        let (runs, spent) = (runner.runs, runner.elapsed());
         let removed = best.size().less_than(&before);
         let repro = self.write(goal, &best, &removed, out)?;
         let style = streams.out_style;
@@ -231,8 +232,8 @@ impl Search<'_> {
     }
 
     /// Explains why a run is not shrunk. `shown` lists the shrinkable failures that the run does have.
-    fn nothing_to_keep(&self, record: &RunRecord, shown: &[Goal]) -> String {
-        let wanted = match self.goal {
+    fn explain_not_shrunk(&self, record: &RunRecord, shown: &[Goal]) -> String {
+        let wanted = match self.parse_goal {
             None => "nothing is violated".to_owned(),
             Some(Goal::Panics) => "nothing panics".to_owned(),
             Some(goal) => format!("{} is not violated", goal.name()),
@@ -240,12 +241,12 @@ impl Search<'_> {
         match (shown.first(), record.verdict) {
             (Some(other), _) => format!("{wanted}, but {0} is: shrink it with --invariant {0}", other.name()),
             (None, Verdict::Pass) => format!("{wanted}, there is nothing to shrink"),
-            (None, Verdict::Violated) if self.goal.is_none() => beyond_shrinking(Verdict::Violated),
-            (None, verdict) => format!("{wanted}; {}", beyond_shrinking(verdict)),
+            (None, Verdict::Violated) if self.parse_goal.is_none() => unshrinkable_reason(Verdict::Violated),
+            (None, verdict) => format!("{wanted}; {}", unshrinkable_reason(verdict)),
         }
     }
 
-    fn write(&self, goal: Goal, best: &Found, removed: &str, out: &Path) -> io::Result<PathBuf> {
+    fn write(&self, goal: Goal, best: &Reproduction, removed: &str, out: &Path) -> io::Result<PathBuf> {
         let mut scenario = best.scenario.clone();
         scenario.repro = Some(Repro {
             violates: goal.name().to_owned(),
@@ -272,7 +273,7 @@ impl Search<'_> {
 }
 
 /// Returns the message for a failure that is neither an invariant violation nor a panic, and so cannot be shrunk.
-pub(crate) fn beyond_shrinking(verdict: Verdict) -> String {
+pub(crate) fn unshrinkable_reason(verdict: Verdict) -> String {
     if verdict == Verdict::Violated {
         return "it fails by a finding about its clients, and only violated invariants and panics are shrunk"
             .to_owned();
@@ -281,14 +282,14 @@ pub(crate) fn beyond_shrinking(verdict: Verdict) -> String {
 }
 
 /// The suffix of a reproducer's scenario name.
-const REPRO: &str = "-repro";
+const REPRO_SUFFIX: &str = "-repro";
 
 /// Renames `scenario` as a reproducer, and removes its tags and all expectations except `goal`.
-fn prepared(mut scenario: Scenario, goal: Goal) -> Scenario {
-    if !scenario.name.ends_with(REPRO) {
+fn prepare_reproducer(mut scenario: Scenario, goal: Goal) -> Scenario {
+    if !scenario.name.ends_with(REPRO_SUFFIX) {
         // Scenario names are ASCII, so truncation cannot split a character.
-        scenario.name.truncate(NAME_BYTES_MAX - REPRO.len());
-        scenario.name += REPRO;
+        scenario.name.truncate(NAME_BYTES_MAX - REPRO_SUFFIX.len());
+        scenario.name += REPRO_SUFFIX;
     }
     scenario.tags.clear();
     scenario.repro = None;
@@ -305,13 +306,13 @@ pub(crate) fn first_failures(records: &[RunRecord]) -> Vec<usize> {
     let mut firsts: Vec<(&str, bool, usize)> = Vec::new();
     for (index, record) in records.iter().enumerate() {
         let path = record.scenario.path.as_str();
-        let can_be = !Goal::all_of(record).is_empty();
-        if !can_be && matches!(record.verdict, Verdict::Pass | Verdict::Incomplete) {
+        let shrinkable = !Goal::all_of(record).is_empty();
+        if !shrinkable && matches!(record.verdict, Verdict::Pass | Verdict::Incomplete) {
             continue;
         }
         match firsts.iter_mut().find(|(known, ..)| *known == path) {
-            None => firsts.push((path, can_be, index)),
-            Some(first) if can_be && !first.1 => *first = (path, can_be, index),
+            None => firsts.push((path, shrinkable, index)),
+            Some(first) if shrinkable && !first.1 => *first = (path, shrinkable, index),
             Some(_) => {}
         }
     }

@@ -20,8 +20,8 @@ use std::{
 
 use clap::ValueEnum;
 use ferret_reports::{
-    GateRecord, LinkedRun, MessageLedger, RunFile, RunRecord, SweepRecord, SweptRun, Unmade, Verdict, rejudge_run_html,
-    render_application_html, render_gate_junit, render_gate_markdown, render_junit, render_markdown,
+    GateRecord, LinkedRun, MessageLedger, RunFile, RunRecord, SkippedRuns, SweepRecord, SweptRun, Verdict,
+    rejudge_run_html, render_application_html, render_gate_junit, render_gate_markdown, render_junit, render_markdown,
     render_overview_html, render_run_html,
 };
 
@@ -29,20 +29,20 @@ use crate::{
     cli::{
         exit,
         files::{
-            former::Former,
-            layout::{HISTORY_FILE, OF_RUN, PAGE_FILE, RUN_FILE, SWEEP_FILE, seed_folder},
+            layout::{HISTORY_FILE, PER_RUN_FILES, REPORT_FILE, RUN_FILE, SWEEP_FILE, seed_folder},
             out_lock::OutLock,
-            reading::{read_own, read_text},
+            previous_output::PreviousOutput,
+            reading::{read_text, read_verbatim},
             run_id,
-            writing::{self, at, make_folder, write_file},
+            writing::{self, io_context, make_folder, write_file},
         },
         terminal::{
+            escape::Shown,
             refusal::refuse,
-            shown::Shown,
             streams::{MessageFormat, Streams},
         },
     },
-    history::{History, Spool, spool::Lines},
+    history::{History, Spool, spool::GzipJsonLines},
     run::event_log,
 };
 
@@ -58,7 +58,7 @@ pub(crate) struct Artifacts {
     folder: &'static Path,
     lock: Option<OutLock>,
     /// The first error from writing a result file.
-    unwritten: OnceLock<io::Error>,
+    write_error: OnceLock<io::Error>,
 }
 
 impl Artifacts {
@@ -66,24 +66,24 @@ impl Artifacts {
     /// `target/ferret/latest` to it.
     pub(crate) fn create(out: Option<&Path>) -> io::Result<Self> {
         if let Some(out) = out {
-            return Self::hold(out.to_owned());
+            return Self::create_and_lock(out.to_owned());
         }
         let parent = Path::new("target").join("ferret");
-        let id = run_id::fresh();
+        let id = run_id::generate();
         let folder = parent.join(&id);
-        let artifacts = Self::hold(folder)?;
+        let artifacts = Self::create_and_lock(folder)?;
         // A rename replaces the old link in one step, so that `latest` never dangles.
         let link = parent.join(format!("latest-{id}"));
-        std::os::unix::fs::symlink(&id, &link).map_err(at("make the link", &link))?;
+        std::os::unix::fs::symlink(&id, &link).map_err(io_context("make the link", &link))?;
         let latest = parent.join("latest");
-        fs::rename(&link, &latest).map_err(at("make the link", &latest))?;
+        fs::rename(&link, &latest).map_err(io_context("make the link", &latest))?;
         Ok(artifacts)
     }
 
-    fn hold(folder: PathBuf) -> io::Result<Self> {
+    fn create_and_lock(folder: PathBuf) -> io::Result<Self> {
         make_folder(&folder)?;
-        let lock = OutLock::take(&folder)?;
-        Ok(Self { folder: folder.leak(), lock, unwritten: OnceLock::new() })
+        let lock = OutLock::acquire(&folder)?;
+        Ok(Self { folder: folder.leak(), lock, write_error: OnceLock::new() })
     }
 
     /// Creates the output folder like [`Self::create`], and removes earlier results from it. `inputs` are paths that
@@ -91,7 +91,7 @@ impl Artifacts {
     ///
     /// # Errors
     /// The outer error is an I/O error. The inner error means that an input or an unrelated file would be overwritten.
-    pub(crate) fn anew(
+    pub(crate) fn create_clean(
         out: Option<&Path>,
         inputs: &[&Path],
         streams: &mut Streams<'_>,
@@ -99,21 +99,21 @@ impl Artifacts {
         // Take the lock first: existing files may belong to a process that is still running.
         let artifacts = Self::create(out)?;
         if let Some(out) = out {
-            let former = Former::find(out).map_err(at("list", out))?;
-            if let Some(needed) = former.needed(inputs) {
+            let previous = PreviousOutput::find(out).map_err(io_context("list", out))?;
+            if let Some(needed) = previous.find_input(inputs) {
                 let (needed, out) = (needed.shown(), out.shown());
                 return Ok(Err(format!(
                     "{needed} is still needed, and --out {out} would replace it: name another folder"
                 )));
             }
-            if let Some(foreign) = former.foreign() {
+            if let Some(conflict) = previous.conflict() {
                 return Ok(Err(format!(
                     "{} would be replaced, but is not an earlier Ferret result: name another folder with --out, or \
                      remove it",
-                    foreign.shown()
+                    conflict.shown()
                 )));
             }
-            let runs = former.remove().map_err(at("clear", out))?;
+            let runs = previous.remove().map_err(io_context("clear", out))?;
             if runs > 0 {
                 let runs = if runs == 1 { "1 run".to_owned() } else { format!("{runs} runs") };
                 writeln!(streams.err, "removed {runs} of an earlier invocation from {}", out.shown())?;
@@ -123,26 +123,26 @@ impl Artifacts {
     }
 
     /// Records the error of a failed write, to be reported at the end.
-    pub(crate) fn note(&self, written: io::Result<()>) {
+    pub(crate) fn record_write(&self, written: io::Result<()>) {
         if let Err(error) = written {
             // Keep only the first error. Later errors usually have the same cause.
-            let _ = self.unwritten.set(error);
+            let _ = self.write_error.set(error);
         }
     }
 
     /// Returns the first error from writing a result file, if any.
-    pub(crate) fn unwritten(&self) -> Option<&io::Error> {
-        self.unwritten.get()
+    pub(crate) fn write_error(&self) -> Option<&io::Error> {
+        self.write_error.get()
     }
 
     /// Prints the report's path (in human-readable mode) and returns `code`. If a write failed, reports that error and
     /// returns the usage exit code instead.
-    pub(crate) fn conclude(&self, code: u8, format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<u8> {
-        if self.lock.as_ref().is_some_and(|lock| !lock.stands()) {
+    pub(crate) fn finish(&self, code: u8, format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<u8> {
+        if self.lock.as_ref().is_some_and(|lock| !lock.file_exists()) {
             let why = io::Error::new(io::ErrorKind::NotFound, "the folder's contents were removed during the run");
-            self.note(Err(at("write results to", self.folder)(why)));
+            self.record_write(Err(io_context("write results to", self.folder)(why)));
         }
-        let Some(error) = self.unwritten() else {
+        let Some(error) = self.write_error() else {
             if format == MessageFormat::Human {
                 writeln!(streams.out, "report: {}", self.report().shown())?;
             }
@@ -158,7 +158,7 @@ impl Artifacts {
     }
 
     pub(crate) fn report(&self) -> PathBuf {
-        self.folder.join(PAGE_FILE)
+        self.folder.join(REPORT_FILE)
     }
 
     pub(crate) fn run_folder(&self, scenario: &str, seed: u64) -> PathBuf {
@@ -171,19 +171,24 @@ impl Artifacts {
 
     pub(crate) fn write_sweep(&self, record: &SweepRecord) {
         let json = serde_json::to_vec_pretty(record).map_err(io::Error::other);
-        self.note(json.and_then(|json| write_file(&self.folder.join(SWEEP_FILE), json)));
+        self.record_write(json.and_then(|json| write_file(&self.folder.join(SWEEP_FILE), json)));
     }
 
     /// Writes the summary files of a sweep. `sweep` gives the folder of each run, and the planned runs that did not
     /// start.
-    pub(crate) fn write_summary(&self, records: &[RunRecord], sweep: (&SweepRecord, &Unmade), summary: Summary<'_>) {
-        self.note(self.try_write_summary(records, sweep, summary));
+    pub(crate) fn write_summary(
+        &self,
+        records: &[RunRecord],
+        sweep: (&SweepRecord, &SkippedRuns),
+        summary: Summary<'_>,
+    ) {
+        self.record_write(self.try_write_summary(records, sweep, summary));
     }
 
     fn try_write_summary(
         &self,
         records: &[RunRecord],
-        (sweep, unmade): (&SweepRecord, &Unmade),
+        (sweep, unmade): (&SweepRecord, &SkippedRuns),
         summary: Summary<'_>,
     ) -> io::Result<()> {
         let SweepRecord { runs, verdict, .. } = sweep;
@@ -198,13 +203,13 @@ impl Artifacts {
         // Write the small files first: they may fit on a disk that has no space for the report.
         write_file(&self.folder.join("junit.xml"), junit)?;
         write_file(&self.folder.join("summary.md"), markdown)?;
-        let pages: Vec<String> = runs.iter().map(|run| format!("{}/{PAGE_FILE}", run.folder)).collect();
+        let pages: Vec<String> = runs.iter().map(|run| format!("{}/{REPORT_FILE}", run.folder)).collect();
         // Use the only run's report as the top-level report if its verdict equals the sweep's verdict.
         if let ([page], [record]) = (&pages[..], records)
             && record.verdict == *verdict
         {
             let page = self.folder.join(page);
-            write_file(&self.report(), fs::read(&page).map_err(at("read", &page))?)?;
+            write_file(&self.report(), fs::read(&page).map_err(io_context("read", &page))?)?;
         } else {
             let linked = records.iter().zip(&pages).map(|(record, page)| LinkedRun { record, page });
             write_file(&self.report(), render_overview_html(&linked.collect::<Vec<_>>(), unmade, *verdict))?;
@@ -251,11 +256,11 @@ pub(crate) fn read_ledger(folder: &Path) -> Option<MessageLedger> {
     struct WithLedger {
         ledger: MessageLedger,
     }
-    serde_json::from_str(&read_own(&folder.join(RUN_FILE)).ok()?).ok().map(|file: WithLedger| file.ledger)
+    serde_json::from_str(&read_verbatim(&folder.join(RUN_FILE)).ok()?).ok().map(|file: WithLedger| file.ledger)
 }
 
 fn remove_run(folder: &Path) {
-    for file in OF_RUN {
+    for file in PER_RUN_FILES {
         // Ignore errors: most of the files do not exist, and a later invocation removes leftovers.
         let _ = fs::remove_file(folder.join(file));
     }
@@ -273,7 +278,7 @@ fn try_write_run(
     let log = event_log(events.0);
     let page =
         ledger.map_or_else(|| render_run_html(record, &log), |ledger| render_application_html(record, &log, ledger));
-    write_file(&page_in(folder), page)?;
+    write_file(&report_path(folder), page)?;
     if keep == Keep::Failed && record.verdict == Verdict::Pass {
         return Ok(());
     }
@@ -281,20 +286,20 @@ fn try_write_run(
 }
 
 /// Updates a run's `run.json` and report after its verdict has changed.
-pub(crate) fn write_record(folder: &Path, record: &RunRecord) -> io::Result<()> {
+pub(crate) fn update_record(folder: &Path, record: &RunRecord) -> io::Result<()> {
     write_json(folder, record, read_ledger(folder).as_ref())?;
-    let page = read_own(&page_in(folder)).map_err(at("read", &page_in(folder)))?;
+    let page = read_verbatim(&report_path(folder)).map_err(io_context("read", &report_path(folder)))?;
     let page = rejudge_run_html(&page, record)
         .ok_or_else(|| io::Error::other("the run's report was not written by Ferret"))?;
-    write_file(&page_in(folder), page)
+    write_file(&report_path(folder), page)
 }
 
-fn page_in(folder: &Path) -> PathBuf {
-    folder.join(PAGE_FILE)
+fn report_path(folder: &Path) -> PathBuf {
+    folder.join(REPORT_FILE)
 }
 
 /// Writes the scenario that the swarm generated for a run. The file reproduces the run without `--swarm`.
-pub(crate) fn write_drawn(path: &Path, record: &RunRecord) -> io::Result<()> {
+pub(crate) fn write_generated_scenario(path: &Path, record: &RunRecord) -> io::Result<()> {
     write_file(path, &record.scenario.text)
 }
 
@@ -309,7 +314,7 @@ fn write_json(folder: &Path, record: &RunRecord, ledger: Option<&MessageLedger>)
 /// Writes a run's events. The header holds the trace hash and event count, so readers can detect a mismatched or
 /// truncated file.
 fn write_history(path: &Path, record: &RunRecord, events: Events<'_>) -> io::Result<()> {
-    try_write_history(path, record, events).map_err(at("write", path))
+    try_write_history(path, record, events).map_err(io_context("write", path))
 }
 
 fn try_write_history(path: &Path, record: &RunRecord, (history, spool): Events<'_>) -> io::Result<()> {
@@ -330,7 +335,7 @@ fn try_write_history(path: &Path, record: &RunRecord, (history, spool): Events<'
         "trace_hash": record.trace_hash,
         "events": history.events.len() as u64 + history.forgotten.events,
     });
-    let mut lines = Lines::new(File::create(path)?);
+    let mut lines = GzipJsonLines::new(File::create(path)?);
     lines.write(&[header])?;
     match spool {
         Some(spool) => spool.copy_to(&mut lines.finish()?),
@@ -340,7 +345,7 @@ fn try_write_history(path: &Path, record: &RunRecord, (history, spool): Events<'
 
 /// Returns an error message if `file` exists and `is_expected` rejects its content. `kind` names the expected type of
 /// file.
-pub(crate) fn not_ours(file: &Path, kind: &str, is_one: impl FnOnce(&str) -> bool) -> Option<String> {
-    let ours = !file.exists() || read_text(file).is_ok_and(|text| is_one(&text));
+pub(crate) fn overwrite_error(file: &Path, kind: &str, is_expected: impl FnOnce(&str) -> bool) -> Option<String> {
+    let ours = !file.exists() || read_text(file).is_ok_and(|text| is_expected(&text));
     (!ours).then(|| format!("{} exists and is not a {kind}: name another file, or remove it", file.shown()))
 }

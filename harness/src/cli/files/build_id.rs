@@ -22,6 +22,6 @@ pub(crate) fn version() -> String {
 }
 
 /// Returns the version and [`build_id`], as recorded in sweeps and baselines.
-pub(crate) fn program() -> String {
+pub(crate) fn build_label() -> String {
     format!("ferret {} {}", env!("CARGO_PKG_VERSION"), build_id())
 }

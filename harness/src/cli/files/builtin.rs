@@ -19,7 +19,7 @@ static SCENARIOS: OnceLock<Vec<(&str, &str)>> = OnceLock::new();
 
 /// Registers the built-in scenarios, each as a path relative to `scenarios/` and its text. Call this once before
 /// running the command line; otherwise there are no built-in scenarios.
-pub fn bring_scenarios(files: impl IntoIterator<Item = (&'static str, &'static str)>) {
+pub fn register_builtin_scenarios(files: impl IntoIterator<Item = (&'static str, &'static str)>) {
     let is_scenario = |path: &str| path.ends_with(".toml") && !gate::is_policy(Path::new(path));
     let mut scenarios: Vec<_> = files.into_iter().filter(|(path, _)| is_scenario(path)).collect();
     scenarios.sort_unstable();
@@ -32,35 +32,35 @@ fn scenarios() -> &'static [(&'static str, &'static str)] {
 }
 
 /// Returns `path` without its `builtin:` prefix, or `None` if it has no such prefix.
-fn inner(path: &Path) -> Option<&str> {
+fn strip_builtin_prefix(path: &Path) -> Option<&str> {
     path.to_str()?.strip_prefix(PREFIX).map(|inner| inner.trim_end_matches('/'))
 }
 
 pub(crate) fn is_builtin(path: &Path) -> bool {
-    inner(path).is_some()
+    strip_builtin_prefix(path).is_some()
 }
 
 /// Returns the text of the built-in scenario at `path`, if there is one.
 pub(crate) fn text(path: &Path) -> Option<&'static str> {
-    let inner = inner(path)?;
+    let inner = strip_builtin_prefix(path)?;
     scenarios().iter().find(|(path, _)| *path == inner).map(|(_, text)| *text)
 }
 
 /// Lists the built-in scenarios at or below `path`. Returns `None` if `path` has no `builtin:` prefix.
 pub(crate) fn files(path: &Path) -> Option<io::Result<Vec<PathBuf>>> {
-    let inner = inner(path)?;
-    let is_meant = |file: &str| {
+    let inner = strip_builtin_prefix(path)?;
+    let is_selected = |file: &str| {
         let rest = file.strip_prefix(inner);
         inner.is_empty() || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    let files = scenarios().iter().filter(|(file, _)| is_meant(file));
+    let files = scenarios().iter().filter(|(file, _)| is_selected(file));
     let files: Vec<PathBuf> = files.map(|(file, _)| PathBuf::from(format!("{PREFIX}{file}"))).collect();
-    Some(if files.is_empty() { Err(unknown(inner)) } else { Ok(files) })
+    Some(if files.is_empty() { Err(not_found_error(inner)) } else { Ok(files) })
 }
 
 /// Builds the error for an unknown built-in path. It lists the files of the named folder, or all folders if that folder
 /// is unknown.
-fn unknown(wanted: &str) -> io::Error {
+fn not_found_error(wanted: &str) -> io::Error {
     let folder = wanted.split_once('/').map(|(folder, _)| format!("{folder}/"));
     let within = |path: &&str| folder.as_ref().is_some_and(|folder| path.starts_with(folder));
     let mut known: Vec<&str> = scenarios().iter().map(|(path, _)| *path).filter(within).collect();
@@ -74,7 +74,7 @@ fn unknown(wanted: &str) -> io::Error {
 }
 
 /// Returns the `builtin:` equivalent of a path in `scenarios/`, if any, to suggest when the path does not exist.
-pub(crate) fn like(path: &Path) -> Option<String> {
+pub(crate) fn equivalent_path(path: &Path) -> Option<String> {
     let inner = path.to_str()?.trim_start_matches("./").strip_prefix("scenarios")?.trim_matches('/');
     let own = PathBuf::from(format!("{PREFIX}{inner}"));
     files(&own)?.is_ok().then(|| own.display().to_string())

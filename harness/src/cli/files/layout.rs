@@ -8,13 +8,13 @@ pub(crate) const RUN_FILE: &str = "run.json";
 
 pub(crate) const HISTORY_FILE: &str = "history.jsonl.gz";
 
-pub(crate) const PAGE_FILE: &str = "report.html";
+pub(crate) const REPORT_FILE: &str = "report.html";
 
 /// The files in the folder of a single run.
-pub(crate) const OF_RUN: &[&str] = &[RUN_FILE, HISTORY_FILE, PAGE_FILE, "drawn.toml"];
+pub(crate) const PER_RUN_FILES: &[&str] = &[RUN_FILE, HISTORY_FILE, REPORT_FILE, "drawn.toml"];
 
 /// The summary files in the top-level folder of a sweep.
-pub(crate) const OF_ALL_RUNS: &[&str] = &[SWEEP_FILE, "gate.json", PAGE_FILE, "junit.xml", "summary.md"];
+pub(crate) const SUMMARY_FILES: &[&str] = &[SWEEP_FILE, "gate.json", REPORT_FILE, "junit.xml", "summary.md"];
 
 pub(crate) fn seed_folder(seed: u64) -> String {
     format!("seed-{seed}")

@@ -3,12 +3,12 @@
 pub(crate) mod artifacts;
 pub(crate) mod build_id;
 pub(crate) mod builtin;
-pub(crate) mod former;
+pub(crate) mod failing_seeds;
 pub(crate) mod layout;
 pub(crate) mod out_lock;
 pub(crate) mod paths;
+pub(crate) mod previous_output;
 pub(crate) mod reading;
 pub(crate) mod run_folder;
 pub(crate) mod run_id;
-pub(crate) mod stored;
 pub(crate) mod writing;

@@ -15,7 +15,7 @@ use std::{
 
 use warren_types::text::quoted;
 
-use crate::cli::files::writing::at;
+use crate::cli::files::writing::io_context;
 
 const LOCK_FILE: &str = ".ferret.lock";
 /// The maximum length of the lock holder's command line in error messages.
@@ -31,7 +31,7 @@ pub(crate) struct OutLock {
 
 impl OutLock {
     /// Returns whether the lock file still exists. If not, the folder was removed or emptied.
-    pub(crate) fn stands(&self) -> bool {
+    pub(crate) fn file_exists(&self) -> bool {
         self.path.exists()
     }
 
@@ -39,12 +39,12 @@ impl OutLock {
     ///
     /// # Errors
     /// Fails if the folder is not writable, or if another process holds the lock. The error names the holder's command.
-    pub(crate) fn take(folder: &Path) -> io::Result<Option<Self>> {
+    pub(crate) fn acquire(folder: &Path) -> io::Result<Option<Self>> {
         let path = folder.join(LOCK_FILE);
         loop {
             let mut options = OpenOptions::new();
             options.read(true).write(true).create(true).truncate(false).custom_flags(libc::O_NOFOLLOW);
-            let mut file = options.open(&path).map_err(at("write", &path))?;
+            let mut file = options.open(&path).map_err(io_context("write", &path))?;
             match file.try_lock() {
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => {
@@ -53,7 +53,7 @@ impl OutLock {
                     let _ = file.read_to_string(&mut holder);
                     let holder = if holder.is_empty() { "another ferret process" } else { holder.trim_end() };
                     let why = format!("{holder} is writing its results there: wait for it to finish");
-                    return Err(at("write to", folder)(io::Error::new(ErrorKind::ResourceBusy, why)));
+                    return Err(io_context("write to", folder)(io::Error::new(ErrorKind::ResourceBusy, why)));
                 }
                 Err(TryLockError::Error(_)) => return Ok(None),
             }
@@ -64,7 +64,7 @@ impl OutLock {
                 continue;
             }
             // The holder's name is only informational. The lock works even if this write fails, as on a full disk.
-            let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", this_call()));
+            let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", describe_process()));
             return Ok(Some(Self { path, _file: file }));
         }
     }
@@ -78,7 +78,7 @@ impl Drop for OutLock {
 }
 
 /// Returns this process's command line and id, for example "`ferret run a.toml --out x` (process 17)".
-fn this_call() -> String {
+fn describe_process() -> String {
     let arguments = env::args_os().skip(1).map(|argument| format!(" {}", quoted(&argument.to_string_lossy())));
     let command: String = format!("`ferret{}", arguments.collect::<String>());
     let shown: String = command.chars().take(COMMAND_CHARACTERS_MAX).collect();
@@ -91,15 +91,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_has_one_holder_and_is_free_once_that_has_ended_or_died() {
+    fn lock_is_exclusive_and_released_when_the_holder_exits() {
         let folder = tempfile::tempdir().expect("a folder for the test");
-        let first = OutLock::take(folder.path()).expect("it is free").expect("there are locks");
-        let refused = OutLock::take(folder.path()).expect_err("it is taken").to_string();
+        let first = OutLock::acquire(folder.path()).expect("it is free").expect("there are locks");
+        let refused = OutLock::acquire(folder.path()).expect_err("it is taken").to_string();
         assert!(refused.contains(&format!("(process {}) is writing its results there", process::id())), "{refused}");
         drop(first);
         assert_eq!(fs::read_dir(folder.path()).expect("it is there").count(), 0, "nothing is left");
         // Simulate the stale lock file of a killed process.
         fs::write(folder.path().join(LOCK_FILE), "`ferret run` (process 1)").expect("it can be written");
-        assert!(OutLock::take(folder.path()).expect("the lock is free").is_some());
+        assert!(OutLock::acquire(folder.path()).expect("the lock is free").is_some());
     }
 }

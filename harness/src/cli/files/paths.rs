@@ -19,13 +19,13 @@ pub(crate) struct Selection {
     /// The valid scenarios, in command-line order. The files within a folder are sorted by name.
     pub(crate) scenarios: Vec<Scenario>,
     /// The saved regression seeds of each scenario.
-    pub(crate) stored: Vec<Vec<u64>>,
+    pub(crate) regression_seeds: Vec<Vec<u64>>,
     /// The invalid files, each with its errors.
     pub(crate) invalid: Vec<(PathBuf, Vec<Problem>)>,
     /// Folders named on the command line that contain no scenario.
     pub(crate) empty: Vec<PathBuf>,
     /// Regression seed files whose scenario is missing, so that their seeds would never run.
-    pub(crate) stray: Vec<PathBuf>,
+    pub(crate) orphaned_seed_files: Vec<PathBuf>,
     /// Files that could not be read.
     pub(crate) unreadable: Vec<(PathBuf, io::Error)>,
 }
@@ -53,14 +53,16 @@ impl Selection {
             let mut found = Vec::new();
             let own = builtin::files(path).map(|files| files.map(|files| found.extend(files)));
             match own.unwrap_or_else(|| collect(path, &mut found)) {
-                Err(error) => selection.unreadable.push((path.clone(), hinted(error, path))),
+                Err(error) => selection.unreadable.push((path.clone(), with_builtin_hint(error, path))),
                 Ok(()) if found.is_empty() => selection.empty.push(path.clone()),
                 Ok(()) => {}
             }
-            let (stored, found): (Vec<_>, Vec<_>) = found.into_iter().partition(|file| is_seeds(file));
-            selection.stray.extend(stored.into_iter().filter(|file| !regressions::scenario_of(file).exists()));
+            let (stored, found): (Vec<_>, Vec<_>) = found.into_iter().partition(|file| is_seed_file(file));
+            selection
+                .orphaned_seed_files
+                .extend(stored.into_iter().filter(|file| !regressions::scenario_of(file).exists()));
             for file in found {
-                if known.insert(place_of(&file)) {
+                if known.insert(normalize_path(&file)) {
                     files.push(file);
                 }
             }
@@ -74,7 +76,7 @@ impl Selection {
                 continue;
             }
             match builtin::text(&file).map_or_else(|| read_text(&file), |text| Ok(text.to_owned())) {
-                Ok(text) => match scenario::parse_written_out(&file.to_string_lossy(), text, read_text, &parse) {
+                Ok(text) => match scenario::parse_with_definitions(&file.to_string_lossy(), text, read_text, &parse) {
                     Ok(scenario) => selection.add(scenario, &file),
                     Err(problems) => selection.invalid.push((file, problems)),
                 },
@@ -95,18 +97,18 @@ impl Selection {
             Err(error) => return self.unreadable.push((stored, error)),
         };
         self.scenarios.push(scenario);
-        self.stored.push(seeds);
+        self.regression_seeds.push(seeds);
     }
 
     /// Returns each scenario with its saved regression seeds.
-    pub(crate) fn picked(&self) -> impl Iterator<Item = (&Scenario, &[u64])> {
-        self.scenarios.iter().zip(self.stored.iter().map(Vec::as_slice))
+    pub(crate) fn with_regression_seeds(&self) -> impl Iterator<Item = (&Scenario, &[u64])> {
+        self.scenarios.iter().zip(self.regression_seeds.iter().map(Vec::as_slice))
     }
 
     /// Retains only the scenarios that match `filter`.
-    pub(crate) fn keep(&mut self, filter: &Filter) {
-        let both = std::mem::take(&mut self.scenarios).into_iter().zip(std::mem::take(&mut self.stored));
-        (self.scenarios, self.stored) = both.filter(|(scenario, _)| filter.picks(scenario)).unzip();
+    pub(crate) fn apply_filter(&mut self, filter: &Filter) {
+        let both = std::mem::take(&mut self.scenarios).into_iter().zip(std::mem::take(&mut self.regression_seeds));
+        (self.scenarios, self.regression_seeds) = both.filter(|(scenario, _)| filter.picks(scenario)).unzip();
     }
 
     /// Returns whether no scenario file was found, valid or invalid.
@@ -115,12 +117,15 @@ impl Selection {
     }
 
     pub(crate) fn is_valid(&self) -> bool {
-        self.invalid.is_empty() && self.unreadable.is_empty() && self.empty.is_empty() && self.stray.is_empty()
+        self.invalid.is_empty()
+            && self.unreadable.is_empty()
+            && self.empty.is_empty()
+            && self.orphaned_seed_files.is_empty()
     }
 }
 
 /// Returns the error message for a filter that matches no scenario. The message lists the available tags.
-pub(crate) fn nothing_picked(filter: &str, paths: &[PathBuf]) -> String {
+pub(crate) fn no_match_message(filter: &str, paths: &[PathBuf]) -> String {
     let all = Selection::read(paths);
     let tags: BTreeSet<&str> = all.scenarios.iter().flat_map(|scenario| &scenario.tags).map(String::as_str).collect();
     let tags: Vec<&str> = tags.into_iter().collect();
@@ -130,8 +135,8 @@ pub(crate) fn nothing_picked(filter: &str, paths: &[PathBuf]) -> String {
 }
 
 /// Replaces a not-found error with a hint if `path` has a built-in equivalent.
-fn hinted(error: io::Error, path: &Path) -> io::Error {
-    match builtin::like(path).filter(|_| error.kind() == io::ErrorKind::NotFound) {
+fn with_builtin_hint(error: io::Error, path: &Path) -> io::Error {
+    match builtin::equivalent_path(path).filter(|_| error.kind() == io::ErrorKind::NotFound) {
         Some(own) => io::Error::new(error.kind(), format!("not found; for the built-in scenarios, use {own}")),
         None => error,
     }
@@ -139,7 +144,7 @@ fn hinted(error: io::Error, path: &Path) -> io::Error {
 
 /// Normalises a path for deduplication, so that `a.toml` equals `./a.toml`. A symlinked file keeps its name, and
 /// therefore its separate regression seeds.
-fn place_of(file: &Path) -> PathBuf {
+fn normalize_path(file: &Path) -> PathBuf {
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match (fs::canonicalize(folder), file.file_name()) {
         (Ok(folder), Some(name)) => folder.join(name),
@@ -147,7 +152,7 @@ fn place_of(file: &Path) -> PathBuf {
     }
 }
 
-fn is_seeds(file: &Path) -> bool {
+fn is_seed_file(file: &Path) -> bool {
     file.extension().is_some_and(|extension| extension == "seeds")
 }
 
@@ -164,7 +169,7 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     // Skip Ferret's output folder, which contains generated scenarios.
     for entry in entries.into_iter().filter(|entry| !entry.ends_with("target/ferret")) {
         let is_toml = entry.extension().is_some_and(|extension| extension == "toml");
-        if entry.is_dir() || is_seeds(&entry) || (is_toml && !gate::is_policy(&entry)) {
+        if entry.is_dir() || is_seed_file(&entry) || (is_toml && !gate::is_policy(&entry)) {
             collect(&entry, files)?;
         }
     }
@@ -176,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_earlier_runs_left_is_not_run() {
+    fn output_folder_is_not_searched_for_scenarios() {
         let folder = tempfile::tempdir().expect("the temporary folder is writable");
         let left = folder.path().join("target/ferret/1");
         fs::create_dir_all(&left).expect("the temporary folder is writable");

@@ -13,33 +13,33 @@ use std::{
 use warren::text::{NotText, decode};
 
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
-    plain(path).and_then(|()| fs::read(path))
+    require_regular_file(path).and_then(|()| fs::read(path))
 }
 
 /// Reads a user-written text file, detecting its encoding.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     let refused = |error: NotText| {
-        let told = format!("{error}; {}", error.help(Some(path)));
-        io::Error::new(ErrorKind::InvalidData, told)
+        let message = format!("{error}; {}", error.help(Some(path)));
+        io::Error::new(ErrorKind::InvalidData, message)
     };
     decode(read(path)?).map_err(refused)
 }
 
 /// Reads a UTF-8 file without any conversion. Used for files that Ferret wrote or will modify.
-pub(crate) fn read_own(path: &Path) -> io::Result<String> {
-    plain(path).and_then(|()| fs::read_to_string(path))
+pub(crate) fn read_verbatim(path: &Path) -> io::Result<String> {
+    require_regular_file(path).and_then(|()| fs::read_to_string(path))
 }
 
 pub(crate) fn open(path: &Path) -> io::Result<File> {
-    plain(path).and_then(|()| File::open(path))
+    require_regular_file(path).and_then(|()| File::open(path))
 }
 
 /// Returns an error unless `path` resolves to a regular file.
-fn plain(path: &Path) -> io::Result<()> {
-    let what = fs::metadata(path)?.file_type();
-    if what.is_file() {
+fn require_regular_file(path: &Path) -> io::Result<()> {
+    let file_type = fs::metadata(path)?.file_type();
+    if file_type.is_file() {
         Ok(())
-    } else if what.is_dir() {
+    } else if file_type.is_dir() {
         Err(io::Error::new(ErrorKind::IsADirectory, "this is a folder: name a file"))
     } else {
         Err(io::Error::new(ErrorKind::InvalidInput, "this is a pipe or a device: write it to a file first"))

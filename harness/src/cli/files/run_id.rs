@@ -3,15 +3,15 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Returns a new id such as `20260419-142501-1f3c`. It uses UTC, because local time needs the system's time zone files.
-pub(crate) fn fresh() -> String {
+pub(crate) fn generate() -> String {
     #[expect(clippy::disallowed_methods, reason = "names a folder; no simulation sees it")]
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let suffix = since_epoch.subsec_micros() ^ std::process::id();
-    name(since_epoch.as_secs(), suffix)
+    format_id(since_epoch.as_secs(), suffix)
 }
 
 /// Parses the timestamp of an id from [`generate`], in seconds since the Unix epoch.
-pub(crate) fn time(name: &str) -> Option<u64> {
+pub(crate) fn parse_timestamp(name: &str) -> Option<u64> {
     let number = |from: usize, to: usize| -> Option<u64> {
         let digits = name.get(from..to)?;
         digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok())?
@@ -29,7 +29,7 @@ pub(crate) fn time(name: &str) -> Option<u64> {
     Some(days * 86_400 + number(9, 11)? * 3600 + number(11, 13)? * 60 + number(13, 15)?)
 }
 
-fn name(seconds: u64, suffix: u32) -> String {
+fn format_id(seconds: u64, suffix: u32) -> String {
     let (year, month, day) = date(seconds / 86_400);
     let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
     format!("{year:04}{month:02}{day:02}-{hour:02}{minute:02}{second:02}-{:04x}", suffix & 0xffff)
@@ -57,19 +57,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_tells_its_time() {
+    fn timestamp_round_trips_through_an_id() {
         for seconds in [0, 951_827_696, 951_868_799, 951_868_800, 1_582_934_400, 1_798_761_599] {
-            assert_eq!(time(&name(seconds, 7)), Some(seconds));
+            assert_eq!(parse_timestamp(&format_id(seconds, 7)), Some(seconds));
         }
         for other in ["", "latest", "20261331-235959-0007", "2026123x-235959-0007", "found"] {
-            assert_eq!(time(other), None, "{other}");
+            assert_eq!(parse_timestamp(other), None, "{other}");
         }
     }
 
     #[test]
     fn a_run_is_named_by_its_time() {
-        assert_eq!(name(0, 0), "19700101-000000-0000");
-        assert_eq!(name(951_827_696, 0x1_2345), "20000229-123456-2345");
-        assert_eq!(name(1_798_761_599, 7), "20261231-235959-0007");
+        assert_eq!(format_id(0, 0), "19700101-000000-0000");
+        assert_eq!(format_id(951_827_696, 0x1_2345), "20000229-123456-2345");
+        assert_eq!(format_id(1_798_761_599, 7), "20261231-235959-0007");
     }
 }

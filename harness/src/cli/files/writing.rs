@@ -8,31 +8,31 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::cli::terminal::shown::Shown;
+use crate::cli::terminal::escape::Shown;
 
 /// An I/O error with the operation and the path that caused it.
 #[derive(Debug)]
-struct Failed {
-    what: &'static str,
+struct PathError {
+    operation: &'static str,
     path: PathBuf,
     error: io::Error,
 }
 
-impl fmt::Display for Failed {
+impl fmt::Display for PathError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "cannot {} {}: {}", self.what, self.path.shown(), self.error)
+        write!(f, "cannot {} {}: {}", self.operation, self.path.shown(), self.error)
     }
 }
 
-impl Error for Failed {
+impl Error for PathError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         Some(&self.error)
     }
 }
 
 /// Returns a closure that adds the operation and the path to an I/O error.
-pub(crate) fn at(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), Failed { what, path: path.to_owned(), error })
+pub(crate) fn io_context(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), PathError { operation, path: path.to_owned(), error })
 }
 
 /// Returns advice for a write error that the user can fix, or `None` for any other error.
@@ -40,7 +40,7 @@ pub(crate) fn remedy(error: &io::Error) -> Option<&'static str> {
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Some("make room there, or name another place"),
         ErrorKind::ResourceBusy => Some("or name another place"),
-        _ if error.get_ref().is_some_and(|inner| inner.is::<Failed>()) => Some("name another place"),
+        _ if error.get_ref().is_some_and(|inner| inner.is::<PathError>()) => Some("name another place"),
         _ => None,
     }
 }
@@ -54,7 +54,7 @@ pub(crate) fn write_file(path: &Path, contents: impl AsRef<[u8]>) -> io::Result<
         Ok(_) => fs::write(path, contents),
         Err(_) => fs::write(path, contents).inspect_err(|_| drop(fs::remove_file(path))),
     };
-    written.map_err(at("write", path))
+    written.map_err(io_context("write", path))
 }
 
 fn replace(path: &Path, contents: &[u8], old: &fs::Metadata) -> io::Result<()> {
@@ -68,24 +68,24 @@ fn replace(path: &Path, contents: &[u8], old: &fs::Metadata) -> io::Result<()> {
 }
 
 pub(crate) fn create_file(path: &Path) -> io::Result<File> {
-    File::create(path).map_err(at("write", path))
+    File::create(path).map_err(io_context("write", path))
 }
 
 /// Creates `folder` and any missing parents.
 pub(crate) fn make_folder(folder: &Path) -> io::Result<()> {
-    fs::create_dir_all(folder).map_err(at("make the folder", folder))
+    fs::create_dir_all(folder).map_err(io_context("make the folder", folder))
 }
 
 /// Creates the parent folder of `path` and checks that the file is writable. Call this before slow work, to fail early.
-pub(crate) fn prepare(path: &Path) -> io::Result<()> {
+pub(crate) fn ensure_writable(path: &Path) -> io::Result<()> {
     make_folder(path.parent().unwrap_or(Path::new("")))?;
-    let there = fs::metadata(path);
+    let existing = fs::metadata(path);
     // Do not test-open a pipe: closing it would signal end of file to its reader.
-    if there.as_ref().is_ok_and(|what| !what.is_file() && !what.is_dir()) {
+    if existing.as_ref().is_ok_and(|what| !what.is_file() && !what.is_dir()) {
         return Ok(());
     }
-    OpenOptions::new().append(true).create(true).open(path).map_err(at("write", path))?;
-    if there.is_ok() { Ok(()) } else { fs::remove_file(path).map_err(at("write", path)) }
+    OpenOptions::new().append(true).create(true).open(path).map_err(io_context("write", path))?;
+    if existing.is_ok() { Ok(()) } else { fs::remove_file(path).map_err(io_context("write", path)) }
 }
 
 #[cfg(test)]
@@ -93,26 +93,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_written_is_named_with_its_reason() {
+    fn write_errors_name_the_path_and_a_remedy() {
         let folder = tempfile::tempdir().expect("a folder for the test");
         let (file, below) = (folder.path().join("file"), folder.path().join("file/below"));
         write_file(&file, "text").expect("it can be written");
         for error in [
             write_file(&below, "").expect_err("a file has nothing below it"),
             make_folder(&below).expect_err("nor folders"),
-            prepare(&below).expect_err("nor will it have"),
+            ensure_writable(&below).expect_err("nor will it have"),
             create_file(folder.path()).map(drop).expect_err("a folder is no file"),
         ] {
             assert_eq!(remedy(&error), Some("name another place"), "{error}");
             assert!(error.to_string().contains(&*folder.path().to_string_lossy()), "{error}");
         }
         assert_eq!(remedy(&io::Error::from(ErrorKind::NotFound)), None, "the error has no path");
-        let full = at("write", &file)(io::Error::from(ErrorKind::StorageFull));
+        let full = io_context("write", &file)(io::Error::from(ErrorKind::StorageFull));
         assert_eq!(remedy(&full), Some("make room there, or name another place"), "{full}");
     }
 
     #[test]
-    fn a_file_that_is_written_again_keeps_its_mode_and_leaves_nothing_beside_it() {
+    fn overwriting_keeps_the_mode_and_leaves_no_temporary_file() {
         use std::os::unix::fs::PermissionsExt;
         let folder = tempfile::tempdir().expect("a folder for the test");
         let (file, link) = (folder.path().join("file"), folder.path().join("link"));
@@ -128,11 +128,11 @@ mod tests {
     }
 
     #[test]
-    fn to_prepare_a_file_leaves_what_is_there_and_nothing_where_nothing_was() {
+    fn ensure_writable_neither_changes_nor_creates_the_file() {
         let folder = tempfile::tempdir().expect("a folder for the test");
         let (old, new) = (folder.path().join("old"), folder.path().join("deep/new"));
         write_file(&old, "text").expect("it can be written");
-        prepare(&old).and_then(|()| prepare(&new)).expect("both can be written");
+        ensure_writable(&old).and_then(|()| ensure_writable(&new)).expect("both can be written");
         assert_eq!(fs::read_to_string(&old).expect("it is there"), "text");
         assert!(!new.exists() && new.parent().is_some_and(Path::exists));
     }

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The minimum value of `--hold`. With a lower limit, the checkers would process the same events repeatedly.
-const LEAST: usize = 1_000;
+const EVENTS_MIN: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct HoldArg {
@@ -26,8 +26,8 @@ fn parser(text: &str) -> Result<usize, String> {
     if text.eq_ignore_ascii_case("all") {
         return Ok(usize::MAX);
     }
-    let events = text.parse().ok().filter(|events| *events >= LEAST);
-    events.ok_or_else(|| format!("write a number from {LEAST} on, or `all`"))
+    let events = text.parse().ok().filter(|events| *events >= EVENTS_MIN);
+    events.ok_or_else(|| format!("write a number from {EVENTS_MIN} on, or `all`"))
 }
 
 impl HoldArg {
@@ -37,17 +37,17 @@ impl HoldArg {
     }
 
     /// Wraps `simulate` so that every run uses this event limit.
-    pub(crate) fn on<S>(self, simulate: &S) -> Holding<'_, S> {
-        Holding { simulate, hold: self.events() }
+    pub(crate) fn apply_to<S>(self, simulate: &S) -> WithEventLimit<'_, S> {
+        WithEventLimit { simulate, hold: self.events() }
     }
 }
 
-pub(crate) struct Holding<'a, S> {
+pub(crate) struct WithEventLimit<'a, S> {
     simulate: &'a S,
     hold: Option<usize>,
 }
 
-impl<S: Simulate> Simulate for Holding<'_, S> {
+impl<S: Simulate> Simulate for WithEventLimit<'_, S> {
     type Event = S::Event;
 
     fn simulate(

@@ -37,9 +37,9 @@ impl Interrupt {
             runtime.block_on(async {
                 let (interrupt, terminate, hangup) = (&mut signals.0, &mut signals.1, &mut signals.2);
                 while tokio::select! {
-                    heard = interrupt.recv() => heard,
-                    heard = terminate.recv() => heard,
-                    heard = hangup.recv() => heard,
+                    received = interrupt.recv() => received,
+                    received = terminate.recv() => received,
+                    received = hangup.recv() => received,
                 }
                 .is_some()
                 {

@@ -1,16 +1,16 @@
 //! Plans the runs of a sweep, simulates them in parallel, checks them, and reports the results as they finish.
 
-pub(crate) mod apart;
-pub(crate) mod beat;
+pub(crate) mod detection;
+pub(crate) mod determinism;
 pub(crate) mod hold;
 pub(crate) mod interrupt;
-pub(crate) mod laboratory;
 pub(crate) mod limits;
-pub(crate) mod live;
-pub(crate) mod noticed;
 pub(crate) mod pool;
+pub(crate) mod reporter;
+pub(crate) mod run_thread;
 pub(crate) mod simulate;
 pub(crate) mod simulation;
 pub(crate) mod sometimes;
 pub(crate) mod sweep;
-pub(crate) mod twice;
+pub(crate) mod ticker;
+pub(crate) mod trial_runner;

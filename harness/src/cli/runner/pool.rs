@@ -20,13 +20,14 @@ use crate::{
     cli::{
         files::artifacts::{self, Artifacts, Keep},
         runner::{
-            apart::simulate_apart,
-            beat::Beat,
+            detection::ExpectedDetection,
+            determinism,
             interrupt::Interrupt,
             limits::Limits,
-            noticed::MustTell,
+            run_thread::simulate_on_new_thread,
             simulate::{Simulate, Simulated},
-            sometimes, twice,
+            sometimes,
+            ticker::Ticker,
         },
     },
     progress::Progress,
@@ -51,7 +52,7 @@ pub(crate) struct Job<'a> {
     /// The folder for the run's result files.
     pub(crate) folder: PathBuf,
     /// Whether to run the job twice to verify determinism.
-    pub(crate) twice: bool,
+    pub(crate) verify_determinism: bool,
 }
 
 /// A worker pool, with the settings shared by all its jobs.
@@ -61,9 +62,9 @@ pub(crate) struct Pool<'a, S> {
     /// Whether to check the `sometimes` conditions over the seeds of each scenario.
     pub(crate) sometimes: bool,
     /// Which runs must detect the planted bug. "At least one" is checked after the last job.
-    pub(crate) must_tell: MustTell,
+    pub(crate) expected_detection: ExpectedDetection,
     /// Whether the jobs are the complete sweep, not one partition of it.
-    pub(crate) whole: bool,
+    pub(crate) is_complete_sweep: bool,
     /// The number of jobs that run in parallel.
     pub(crate) workers: usize,
     pub(crate) interrupt: &'a Interrupt,
@@ -99,23 +100,23 @@ impl<S: Simulate> Pool<'_, S> {
     ) -> io::Result<Vec<RunRecord>> {
         let (sender, receiver) = mpsc::channel();
         let mut running: Vec<Running> = Vec::new();
-        let mut early = BTreeMap::new();
+        let mut out_of_order = BTreeMap::new();
         let mut records = Vec::new();
         let (mut next, mut failed) = (0, 0);
-        let mut beat = Beat::every(TICK);
+        let mut ticker = Ticker::every(TICK);
         thread::scope(|scope| {
             loop {
                 while next < jobs.len()
                     && running.len() < self.workers
                     && !self.interrupt.asked()
                     && !self.limits.reached(failed)
-                    && self.artifacts.unwritten().is_none()
+                    && self.artifacts.write_error().is_none()
                 {
                     let progress = Arc::new(Progress::default());
                     running.push(Running { job: next, progress: progress.clone() });
                     let (sender, job, index) = (sender.clone(), &jobs[next], next);
                     scope.spawn(move || {
-                        let result = self.job(job, &progress);
+                        let result = self.run_job(job, &progress);
                         // The results are no longer read if reporting an earlier result failed.
                         let _ = sender.send((index, result));
                     });
@@ -124,11 +125,11 @@ impl<S: Simulate> Pool<'_, S> {
                 if running.is_empty() {
                     return Ok(records);
                 }
-                if let Ok((index, record)) = receiver.recv_timeout(beat.left()) {
+                if let Ok((index, record)) = receiver.recv_timeout(ticker.remaining()) {
                     running.retain(|one| one.job != index);
                     failed += usize::from(record.verdict != Verdict::Pass);
-                    early.insert(index, record);
-                    while let Some(record) = early.remove(&records.len()) {
+                    out_of_order.insert(index, record);
+                    while let Some(record) = out_of_order.remove(&records.len()) {
                         records.push(record);
                         self.judge_seeds(jobs, &mut records);
                         finished(&records).inspect_err(|_| self.interrupt.ask())?;
@@ -139,8 +140,8 @@ impl<S: Simulate> Pool<'_, S> {
                         }
                     }
                 }
-                if beat.due() {
-                    tick(records.len() + early.len(), &running);
+                if ticker.poll_tick() {
+                    tick(records.len() + out_of_order.len(), &running);
                 }
             }
         })
@@ -156,28 +157,29 @@ impl<S: Simulate> Pool<'_, S> {
             let mut seeds: Vec<&mut RunRecord> = same.map(|(_, record)| record).collect();
             changed = sometimes::judge(&mut seeds);
         }
-        if self.whole && records.len() == jobs.len() {
-            changed |= self.must_tell.judge_all(records);
+        if self.is_complete_sweep && records.len() == jobs.len() {
+            changed |= self.expected_detection.judge_all(records);
         }
         if changed {
-            self.artifacts.note(artifacts::write_record(&jobs[last].folder, &records[last]));
+            self.artifacts.record_write(artifacts::update_record(&jobs[last].folder, &records[last]));
         }
     }
 
-    fn job(&self, job: &Job<'_>, progress: &Progress) -> RunRecord {
+    fn run_job(&self, job: &Job<'_>, progress: &Progress) -> RunRecord {
         let mut first = self.simulate(job, true, progress);
-        if job.twice && !self.interrupt.asked() {
+        if job.verify_determinism && !self.interrupt.asked() {
             let second = self.simulate(job, false, progress);
             // An interrupted run cannot be compared with a complete run.
             if !self.interrupt.asked() {
-                twice::compare::<S>(&mut first, &second);
+                determinism::compare::<S>(&mut first, &second);
             }
         }
-        self.must_tell.judge_run(&mut first.record);
+        self.expected_detection.judge_run(&mut first.record);
         let events = (&first.history, first.spool.as_ref());
-        self.artifacts.note(artifacts::write_run(&job.folder, &first.record, events, self.keep));
-        if job.has_drawn() && first.record.scenario.text != job.scenario.text {
-            self.artifacts.note(artifacts::write_drawn(&job.drawn(), &first.record));
+        self.artifacts.record_write(artifacts::write_run(&job.folder, &first.record, events, self.keep));
+        if job.uses_swarm() && first.record.scenario.text != job.scenario.text {
+            self.artifacts
+                .record_write(artifacts::write_generated_scenario(&job.generated_scenario_path(), &first.record));
         }
         first.record
     }
@@ -185,24 +187,24 @@ impl<S: Simulate> Pool<'_, S> {
     fn simulate(&self, job: &Job<'_>, spools: bool, progress: &Progress) -> Simulated<S::Event> {
         let sabotage = job.sabotage.or(self.request.sabotage);
         let spool = spools.then(|| self.artifacts.folder());
-        let request = RunOptions { sabotage, record_trace: job.twice, spool, ..self.request };
-        simulate_apart(self.simulate, job.scenario, job.seed, &request, self.interrupt, progress).0
+        let request = RunOptions { sabotage, record_trace: job.verify_determinism, spool, ..self.request };
+        simulate_on_new_thread(self.simulate, job.scenario, job.seed, &request, self.interrupt, progress).0
     }
 }
 
 impl Job<'_> {
     /// Returns whether the swarm generates this job's faults.
-    pub(crate) fn has_drawn(&self) -> bool {
+    pub(crate) fn uses_swarm(&self) -> bool {
         self.scenario.swarm.is_some()
     }
 
     /// Returns the path for the scenario that the swarm generated.
-    pub(crate) fn drawn(&self) -> PathBuf {
+    pub(crate) fn generated_scenario_path(&self) -> PathBuf {
         self.folder.join("drawn.toml")
     }
 }
 
 /// Returns the number of worker threads: the requested number, or one per CPU core.
-pub(crate) fn workers(asked: Option<NonZeroUsize>) -> usize {
-    asked.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZeroUsize::get)
+pub(crate) fn workers(requested: Option<NonZeroUsize>) -> usize {
+    requested.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZeroUsize::get)
 }

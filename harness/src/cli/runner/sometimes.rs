@@ -13,7 +13,7 @@ pub(crate) fn judge_all(plan: &[PlannedRun], records: &mut [RunRecord], folders:
         if judge(&mut seeds)
             && let Some(last) = seeds.last()
         {
-            artifacts.note(artifacts::write_record(&artifacts.run_folder(folder, last.seed), last));
+            artifacts.record_write(artifacts::update_record(&artifacts.run_folder(folder, last.seed), last));
         }
     }
 }
@@ -22,10 +22,10 @@ pub(crate) fn judge_all(plan: &[PlannedRun], records: &mut [RunRecord], folders:
 /// Skips the check if any run ended prematurely.
 pub(crate) fn judge(seeds: &mut [&mut RunRecord]) -> bool {
     let count = seeds.len();
-    let cut_short = |record: &&mut RunRecord| {
+    let ended_early = |record: &&mut RunRecord| {
         matches!(record.verdict, Verdict::Incomplete | Verdict::Internal) || record.panicked()
     };
-    if seeds.iter().any(cut_short) {
+    if seeds.iter().any(ended_early) {
         return false;
     }
     let happened = |name: &str| {

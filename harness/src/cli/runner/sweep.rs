@@ -4,8 +4,8 @@
 use std::{collections::BTreeSet, io, path::Path};
 
 use ferret_reports::{
-    PlannedRun, RunRecord, SWEEP_VERSION, Slice, Stopped, SweepRecord, SweptRun, SweptScenario, Unmade, UnmadeRun,
-    Verdict, grouped,
+    PlannedRun, RunRecord, SWEEP_VERSION, SkippedRun, SkippedRuns, Slice, Stopped, SweepRecord, SweptRun,
+    SweptScenario, Verdict, grouped,
 };
 use warren::platform::Sabotage;
 
@@ -17,11 +17,11 @@ use crate::{
             layout::{folder_names, seed_folder},
         },
         runner::{
+            detection::{ExpectedDetection, MATCHING},
             interrupt::Interrupt,
             limits::Limits,
-            live,
-            noticed::{MATCHING, MustTell},
             pool::{Job, Pool},
+            reporter,
             simulate::Simulate,
             sometimes,
         },
@@ -40,12 +40,12 @@ use crate::{
 };
 
 /// A sweep with at least this many runs repeats a sample of them to verify determinism.
-const SWEEP_RUNS: usize = 20;
+const SAMPLING_RUNS_MIN: usize = 20;
 /// One in this many runs is repeated to verify determinism, starting with the first.
 const SAMPLE_EVERY: usize = 50;
 
 /// In a sweep with more runs than this, the chart data of passing runs is kept only on disk.
-const PICTURES_MAX: usize = 200;
+const FULL_RECORDS_MAX: usize = 200;
 
 /// The plan and settings of a sweep.
 pub(crate) struct Sweep<'a> {
@@ -60,12 +60,12 @@ pub(crate) struct Sweep<'a> {
     /// For each scenario, the planted bug that overrides the scenario's setting.
     pub(crate) sabotage: Vec<Option<Sabotage>>,
     /// Which runs must detect the planted bug.
-    pub(crate) must_tell: MustTell,
+    pub(crate) expected_detection: ExpectedDetection,
     /// Whether every scenario's faults are generated from the seed (`--swarm`).
     pub(crate) swarm: bool,
     pub(crate) request: RunOptions,
     /// Whether to run every seed twice and compare the two runs.
-    pub(crate) twice: bool,
+    pub(crate) verify_determinism: bool,
     pub(crate) limits: Limits,
     /// The number of parallel runs.
     pub(crate) workers: usize,
@@ -75,22 +75,22 @@ pub(crate) struct Sweep<'a> {
 }
 
 /// The results of a sweep.
-pub(crate) struct Swept {
+pub(crate) struct SweepResult {
     /// The run records in plan order. Records of passing runs may lack their chart data.
     pub(crate) records: Vec<RunRecord>,
     pub(crate) record: SweepRecord,
     /// The number of planned runs. For an open seed range, the number of finished runs.
     pub(crate) planned: usize,
     /// The planned runs that did not start. Empty for an open seed range.
-    pub(crate) unmade: Unmade,
+    pub(crate) skipped_runs: SkippedRuns,
     /// How many of the records were compared with a second run.
-    pub(crate) twice: usize,
+    pub(crate) verified_runs: usize,
     /// The paths of scenarios that were edited after their runs were recorded. Empty unless the runs were loaded from
     /// disk.
     pub(crate) edited: Vec<String>,
 }
 
-impl Swept {
+impl SweepResult {
     /// Returns the worst verdict of all runs. Missing runs make the sweep incomplete, unless it stopped at the failure
     /// limit, or had an open seed range and finished at least one run within its budget.
     pub(crate) fn verdict(&self) -> Verdict {
@@ -110,7 +110,7 @@ impl Sweep<'_> {
         artifacts: &Artifacts,
         format: MessageFormat,
         streams: &mut Streams<'_>,
-    ) -> io::Result<Swept> {
+    ) -> io::Result<SweepResult> {
         let planned = plan::part(&self.plan, self.slice);
         let names: Vec<&str> = self.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
         let folders = folder_names(&names);
@@ -119,52 +119,68 @@ impl Sweep<'_> {
             let group = run.scenario as usize;
             let folder = artifacts.run_folder(&folders[group], run.seed);
             let (scenario, sabotage) = (&self.scenarios[group], self.sabotage[group]);
-            Job { scenario, group, last: later.insert(group), seed: run.seed, sabotage, folder, twice: false }
+            Job {
+                scenario,
+                group,
+                last: later.insert(group),
+                seed: run.seed,
+                sabotage,
+                folder,
+                verify_determinism: false,
+            }
         };
         let mut jobs: Vec<Job<'_>> = planned.iter().rev().map(job).collect();
         jobs.reverse();
         let every = match jobs.len() {
-            _ if self.twice => Some(1),
-            SWEEP_RUNS.. => Some(SAMPLE_EVERY),
+            _ if self.verify_determinism => Some(1),
+            SAMPLING_RUNS_MIN.. => Some(SAMPLE_EVERY),
             _ => None,
         };
-        jobs.iter_mut().step_by(every.unwrap_or(usize::MAX)).for_each(|job| job.twice = every.is_some());
+        jobs.iter_mut().step_by(every.unwrap_or(usize::MAX)).for_each(|job| job.verify_determinism = every.is_some());
         let pool = Pool {
             simulate,
             request: self.request,
             sometimes: self.sometimes && self.slice.is_none() && !self.open,
-            must_tell: self.must_tell,
-            whole: self.slice.is_none(),
+            expected_detection: self.expected_detection,
+            is_complete_sweep: self.slice.is_none(),
             workers: self.workers,
             interrupt,
             limits: &self.limits,
             keep: self.keep,
             verbose: self.verbose,
             artifacts,
-            slim: jobs.len() > PICTURES_MAX,
+            slim: jobs.len() > FULL_RECORDS_MAX,
         };
         let mut records = match format {
-            MessageFormat::Human => live::for_people(&pool, &jobs, self.open, streams)?,
-            MessageFormat::Json => live::for_programs(&pool, &jobs, streams)?,
+            MessageFormat::Human => reporter::run_with_text_output(&pool, &jobs, self.open, streams)?,
+            MessageFormat::Json => reporter::run_with_json_output(&pool, &jobs, streams)?,
         };
-        let stopped = self.limits.hit.get().copied().or_else(|| interrupt.asked().then_some(Stopped::Interrupt));
+        let stopped =
+            self.limits.stop_reason.get().copied().or_else(|| interrupt.asked().then_some(Stopped::Interrupt));
         let stopped = stopped.filter(|_| records.len() < jobs.len());
-        self.judge_end(&mut records, (&planned, stopped), (&folders, artifacts), format, streams)?;
-        let record = self.record(&records, &planned, &folders, stopped, build_id::program());
+        self.judge_after_early_stop(&mut records, (&planned, stopped), (&folders, artifacts), format, streams)?;
+        let record = self.record(&records, &planned, &folders, stopped, build_id::build_label());
         artifacts.write_sweep(&record);
-        let twice = jobs.iter().take(records.len()).filter(|job| job.twice).count();
+        let twice = jobs.iter().take(records.len()).filter(|job| job.verify_determinism).count();
         // For an open seed range, only the finished runs count as planned.
         let planned = if self.open { &planned[..records.len()] } else { &planned[..] };
-        let mut unmade = self.unmade(&planned[records.len()..], stopped);
-        if let (Some(error), None) = (artifacts.unwritten(), stopped) {
-            unmade.why = error.to_string();
+        let mut skipped = self.skipped_runs(&planned[records.len()..], stopped);
+        if let (Some(error), None) = (artifacts.write_error(), stopped) {
+            skipped.why = error.to_string();
         }
-        Ok(Swept { records, record, planned: planned.len(), unmade, twice, edited: Vec::new() })
+        Ok(SweepResult {
+            records,
+            record,
+            planned: planned.len(),
+            skipped_runs: skipped,
+            verified_runs: twice,
+            edited: Vec::new(),
+        })
     }
 
     /// Applies the checks that span several runs after an intended early stop: the failure limit, or the budget of an
     /// open seed range. Prints any changed verdicts, because the runs have already been reported.
-    fn judge_end(
+    fn judge_after_early_stop(
         &self,
         records: &mut [RunRecord],
         (planned, stopped): (&[PlannedRun], Option<Stopped>),
@@ -172,13 +188,15 @@ impl Sweep<'_> {
         format: MessageFormat,
         streams: &mut Streams<'_>,
     ) -> io::Result<()> {
-        let meant = stopped == Some(Stopped::Failures) || (self.open && stopped == Some(Stopped::Budget));
-        let Some(last) = records.len().checked_sub(1).filter(|_| meant && self.slice.is_none()) else { return Ok(()) };
+        let intended_stop = stopped == Some(Stopped::Failures) || (self.open && stopped == Some(Stopped::Budget));
+        let Some(last) = records.len().checked_sub(1).filter(|_| intended_stop && self.slice.is_none()) else {
+            return Ok(());
+        };
         let before: Vec<usize> = records.iter().map(|record| record.reasons.len()).collect();
         if self.open && self.sometimes {
             sometimes::judge_all(planned, records, folders, artifacts);
         }
-        self.must_tell.judge_whole(records, &folders[planned[last].scenario as usize], artifacts);
+        self.expected_detection.judge_all_and_save(records, &folders[planned[last].scenario as usize], artifacts);
         for (record, before) in records.iter().zip(before).filter(|(record, before)| record.reasons.len() > *before) {
             // In JSON mode, standard output must contain only one object per run.
             let Streams { out, err, .. } = streams;
@@ -197,7 +215,7 @@ impl Sweep<'_> {
     }
 
     /// Lists the planned runs that did not start, with the reason, for the reports.
-    pub(crate) fn unmade(&self, left: &[PlannedRun], stopped: Option<Stopped>) -> Unmade {
+    pub(crate) fn skipped_runs(&self, left: &[PlannedRun], stopped: Option<Stopped>) -> SkippedRuns {
         let why = match stopped {
             Some(Stopped::Budget) => "the budget is spent",
             Some(Stopped::Failures) => "the failure limit was reached",
@@ -206,9 +224,9 @@ impl Sweep<'_> {
         };
         let run = |run: &PlannedRun| {
             let Scenario { name, path, .. } = &self.scenarios[run.scenario as usize];
-            UnmadeRun { scenario: name.clone(), path: path.clone(), seed: run.seed }
+            SkippedRun { scenario: name.clone(), path: path.clone(), seed: run.seed }
         };
-        Unmade { why: why.to_owned(), runs: left.iter().map(run).collect() }
+        SkippedRuns { why: why.to_owned(), runs: left.iter().map(run).collect() }
     }
 
     /// Builds the content of `sweep.json`. `records` corresponds to a prefix of `planned`.
@@ -224,23 +242,23 @@ impl Sweep<'_> {
             version: SWEEP_VERSION,
             build,
             request: self.request_text(),
-            scenarios: self.scenarios.iter().map(swept_scenario).collect(),
+            scenarios: self.scenarios.iter().map(scenario_entry).collect(),
             plan: if self.open { Vec::new() } else { self.plan.clone() },
             open: self.open,
             slice: self.slice,
             stopped,
-            runs: swept_runs(records, planned, folders),
+            runs: run_entries(records, planned, folders),
             results_hash: results::results_hash(records),
-            verdict: self.must_tell.verdict(verdict(records, planned.len(), stopped, self.open), records),
+            verdict: self.expected_detection.verdict(verdict(records, planned.len(), stopped, self.open), records),
         }
     }
 
     /// Returns the notes printed after the summary: why the sweep stopped early, and which partition it ran.
-    pub(crate) fn notes(&self, swept: &Swept) -> Vec<String> {
+    pub(crate) fn notes(&self, result: &SweepResult) -> Vec<String> {
         let mut notes = Vec::new();
-        let missing = swept.planned - swept.records.len();
-        match swept.record.stopped {
-            Some(Stopped::Budget) if self.open && swept.records.is_empty() => {
+        let missing = result.planned - result.records.len();
+        match result.record.stopped {
+            Some(Stopped::Budget) if self.open && result.records.is_empty() => {
                 notes.push("the budget is spent: no run was made".to_owned())
             }
             Some(Stopped::Budget) if self.open => notes.push("the budget is spent".to_owned()),
@@ -265,7 +283,9 @@ impl Sweep<'_> {
         match bugs.first() {
             // Record `matching` instead of the bug names, because `merge` derives the expected detection from this
             // text.
-            _ if self.must_tell == MustTell::Each => options.push(format!("--sabotage {MATCHING}")),
+            _ if self.expected_detection == ExpectedDetection::EveryRun => {
+                options.push(format!("--sabotage {MATCHING}"))
+            }
             Some(bug) => options.push(format!("--sabotage {bug}")),
             None => {}
         }
@@ -275,14 +295,14 @@ impl Sweep<'_> {
         if self.swarm {
             options.push("--swarm".to_owned());
         }
-        if self.twice {
+        if self.verify_determinism {
             options.push("--verify-determinism".to_owned());
         }
         options.join(" ")
     }
 }
 
-pub(crate) fn swept_scenario(scenario: &Scenario) -> SweptScenario {
+pub(crate) fn scenario_entry(scenario: &Scenario) -> SweptScenario {
     SweptScenario {
         name: scenario.name.clone(),
         path: scenario.path.clone(),
@@ -291,7 +311,7 @@ pub(crate) fn swept_scenario(scenario: &Scenario) -> SweptScenario {
 }
 
 /// Builds the run entries of `sweep.json`. `records` corresponds to a prefix of `planned`.
-pub(crate) fn swept_runs(records: &[RunRecord], planned: &[PlannedRun], folders: &[String]) -> Vec<SweptRun> {
+pub(crate) fn run_entries(records: &[RunRecord], planned: &[PlannedRun], folders: &[String]) -> Vec<SweptRun> {
     let run = |(record, run): (&RunRecord, &PlannedRun)| SweptRun {
         scenario: run.scenario,
         seed: run.seed,
@@ -306,8 +326,8 @@ pub(crate) fn swept_runs(records: &[RunRecord], planned: &[PlannedRun], folders:
 pub(crate) fn verdict(records: &[RunRecord], planned: usize, stopped: Option<Stopped>, open: bool) -> Verdict {
     // The budget is the normal end of an open seed range, provided that at least one run finished.
     let spent = open && stopped == Some(Stopped::Budget) && !records.is_empty();
-    let meant = stopped == Some(Stopped::Failures) || spent;
-    let unfinished = (records.len() < planned && !meant).then_some(Verdict::Incomplete);
+    let intended_stop = stopped == Some(Stopped::Failures) || spent;
+    let unfinished = (records.len() < planned && !intended_stop).then_some(Verdict::Incomplete);
     records.iter().map(|record| record.verdict).chain(unfinished).max().unwrap_or(Verdict::Pass)
 }
 
@@ -327,7 +347,7 @@ pub(crate) fn slice(text: &str) -> Result<Slice, String> {
 ///
 /// # Errors
 /// Fails if the plan exceeds the maximum number of runs.
-pub(crate) fn plan_of(seeds: &[Seeds], limited: bool) -> Result<Vec<PlannedRun>, String> {
+pub(crate) fn build_plan(seeds: &[Seeds], limited: bool) -> Result<Vec<PlannedRun>, String> {
     if let Some(runs) = plan::too_many(seeds) {
         let (runs, most) = (grouped(runs), grouped(plan::RUNS_MAX as u64));
         return Err(format!("{runs} runs were requested, but the limit is {most}: use fewer seeds at a time"));
@@ -357,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_planned_and_not_run_makes_the_whole_incomplete_unless_it_was_to_end_there() {
+    fn missing_runs_make_a_sweep_incomplete_unless_the_stop_was_intended() {
         let none = &[][..];
         assert_eq!(verdict(none, 3, Some(Stopped::Budget), false), Verdict::Incomplete);
         assert_eq!(verdict(none, 3, Some(Stopped::Interrupt), true), Verdict::Incomplete);

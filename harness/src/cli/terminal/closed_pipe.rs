@@ -45,9 +45,9 @@ mod tests {
     use super::*;
 
     /// A fake pipe that closes after the given number of writes.
-    struct Reader(u32);
+    struct ClosingPipe(u32);
 
-    impl Write for Reader {
+    impl Write for ClosingPipe {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0 = self.0.checked_sub(1).ok_or(io::ErrorKind::BrokenPipe)?;
             Ok(bytes.len())
@@ -59,14 +59,14 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_reads_any_more_is_no_error() {
-        let mut out = UntilClosed::new(Reader(1));
+    fn broken_pipe_is_ignored() {
+        let mut out = UntilClosed::new(ClosingPipe(1));
         assert!(writeln!(out, "first").is_ok());
         assert!(writeln!(out, "second").is_ok() && out.flush().is_ok());
     }
 
     #[test]
-    fn any_other_error_is_one() {
+    fn other_errors_are_returned() {
         struct Full;
         impl Write for Full {
             fn write(&mut self, _: &[u8]) -> io::Result<usize> {

@@ -8,20 +8,20 @@ use crate::{
     cli::{
         files::paths::Selection,
         terminal::{
+            escape::Shown,
             problem::render_problem,
-            shown::Shown,
             streams::{MessageFormat, Streams},
         },
     },
     gate,
-    scenario::{Problem, is_no_scenario},
+    scenario::{Problem, is_unrelated_file},
     search::regressions,
 };
 
 /// The maximum number of errors shown per file. A lower limit applies to a file that does not look like a scenario.
 const SHOWN_MAX: usize = 20;
 
-const SHOWN_OF_A_STRANGER: usize = 3;
+const SHOWN_NON_SCENARIO_MAX: usize = 3;
 
 pub(crate) const NOTHING_FOUND: &str = "no scenario found: there is no .toml file below the given folders";
 
@@ -34,7 +34,7 @@ pub(crate) fn report_invalid(selection: &Selection, streams: &mut Streams<'_>) -
         let what = "there is no scenario in this folder, nor below it; name another, or leave it out";
         writeln!(streams.err, "{}  {}: {what}", streams.err_style.bad("empty"), path.shown())?;
     }
-    for path in &selection.stray {
+    for path in &selection.orphaned_seed_files {
         let scenario = regressions::scenario_of(path);
         let what = format!("its seeds are never run: there is no {}; rename it, or remove it", scenario.shown());
         writeln!(streams.err, "{}  {}: {what}", streams.err_style.bad("stray"), path.shown())?;
@@ -45,16 +45,16 @@ pub(crate) fn report_invalid(selection: &Selection, streams: &mut Streams<'_>) -
             writeln!(streams.err, "{}  {}: {what}", streams.err_style.bad("invalid"), path.shown())?;
             continue;
         }
-        let stranger = is_no_scenario(problems);
-        let shown = if stranger { SHOWN_OF_A_STRANGER } else { SHOWN_MAX };
+        let not_a_scenario = is_unrelated_file(problems);
+        let shown = if not_a_scenario { SHOWN_NON_SCENARIO_MAX } else { SHOWN_MAX };
         for problem in problems.iter().take(shown) {
             writeln!(streams.err, "{}", render_problem(problem, streams.err_style))?;
         }
-        let mut mistakes = counted(problems.len() as u64, "mistake");
+        let mut mistakes = pluralize(problems.len() as u64, "mistake");
         if problems.len() > shown {
             mistakes += &format!(", of which {} more are not shown", problems.len() - shown);
         }
-        if stranger {
+        if not_a_scenario {
             mistakes += "; this does not look like a scenario at all, which is a TOML file with `version`, `name`, \
                          `[run]`, `[cluster]` and `[[queues]]`";
         }
@@ -64,11 +64,17 @@ pub(crate) fn report_invalid(selection: &Selection, streams: &mut Streams<'_>) -
 }
 
 /// Prints the errors like [`report_invalid`]. In JSON mode, also prints one object per file to standard output.
-pub(crate) fn tell_invalid(selection: &Selection, format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<()> {
+pub(crate) fn report_invalid_as(
+    selection: &Selection,
+    format: MessageFormat,
+    streams: &mut Streams<'_>,
+) -> io::Result<()> {
     report_invalid(selection, streams)?;
     match format {
         MessageFormat::Human => Ok(()),
-        MessageFormat::Json => invalid_messages(selection).iter().try_for_each(|told| writeln!(streams.out, "{told}")),
+        MessageFormat::Json => {
+            invalid_messages(selection).iter().try_for_each(|object| writeln!(streams.out, "{object}"))
+        }
     }
 }
 
@@ -77,7 +83,10 @@ fn invalid_messages(selection: &Selection) -> Vec<Value> {
         |path: &PathBuf, why: String| json!({ "scenario": path.shown(), "verdict": "unreadable", "explanation": why });
     let unreadable = selection.unreadable.iter().map(|(path, error)| unread(path, error.to_string()));
     let empty = selection.empty.iter().map(|path| unread(path, "there is no scenario in this folder".to_owned()));
-    let stray = selection.stray.iter().map(|path| unread(path, "the scenario of these seeds is missing".to_owned()));
+    let stray = selection
+        .orphaned_seed_files
+        .iter()
+        .map(|path| unread(path, "the scenario of these seeds is missing".to_owned()));
     let invalid = selection.invalid.iter().map(|(path, problems)| {
         json!({ "scenario": path.shown(), "verdict": "invalid", "problems": problem_messages(problems) })
     });
@@ -86,10 +95,11 @@ fn invalid_messages(selection: &Selection) -> Vec<Value> {
 
 /// Converts a file's errors to JSON objects.
 pub(crate) fn problem_messages(problems: &[Problem]) -> Vec<Value> {
-    let told = |problem: &Problem| json!({ "line": problem.line(), "message": problem.message, "help": problem.help });
-    problems.iter().map(told).collect()
+    let to_json =
+        |problem: &Problem| json!({ "line": problem.line(), "message": problem.message, "help": problem.help });
+    problems.iter().map(to_json).collect()
 }
 
-pub(crate) fn counted(count: u64, noun: &str) -> String {
+pub(crate) fn pluralize(count: u64, noun: &str) -> String {
     if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
 }

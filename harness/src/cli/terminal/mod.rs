@@ -1,12 +1,12 @@
 //! Output formatting: human-readable text for terminals, and JSON for programs.
 
 pub(crate) mod closed_pipe;
-pub(crate) mod figures;
+pub(crate) mod escape;
 pub(crate) mod invalid;
+pub(crate) mod metrics;
 pub(crate) mod outcome;
 pub(crate) mod problem;
 pub(crate) mod refusal;
 pub(crate) mod run_object;
-pub(crate) mod shown;
 pub(crate) mod streams;
 pub(crate) mod style;

@@ -19,7 +19,7 @@ pub(crate) fn run_line(record: &RunRecord, name_width: usize, style: Style) -> S
     let verdict = format!("{:<17}", verdict_name(record.verdict));
     let verdict = match record.verdict {
         Verdict::Pass => style.good(&verdict),
-        Verdict::Vacuous | Verdict::Threshold | Verdict::Incomplete | Verdict::Undecided => style.doubtful(&verdict),
+        Verdict::Vacuous | Verdict::Threshold | Verdict::Incomplete | Verdict::Undecided => style.warning(&verdict),
         Verdict::Regression | Verdict::Violated | Verdict::NotDeterministic | Verdict::Internal => style.bad(&verdict),
     };
     let remarks = remarks(record).map(|remarks| format!("\n  {remarks}")).unwrap_or_default();
@@ -52,16 +52,16 @@ pub(crate) fn failure(record: &RunRecord, style: Style) -> String {
         return text;
     }
     let undecided = |one: &&InvariantResult| one.required && one.verdict == InvariantVerdict::Undecided;
-    let told: Vec<&InvariantResult> = record.violated().chain(record.invariants.iter().filter(undecided)).collect();
+    let failed: Vec<&InvariantResult> = record.violated().chain(record.invariants.iter().filter(undecided)).collect();
     for reason in &record.reasons {
         let _ = writeln!(text, "{}", wrapped("  because ", reason, style.width));
     }
-    for result in &told {
+    for result in &failed {
         let explanation = result.explanation.as_deref().unwrap_or("no explanation was given");
         if !record.reasons.iter().any(|reason| reason.contains(explanation)) {
             let lead = format!("  {}: ", result.name);
             let _ = writeln!(text, "{}", wrapped(&lead, explanation, style.width));
-        } else if told.len() > 1 && !result.witness.is_empty() {
+        } else if failed.len() > 1 && !result.witness.is_empty() {
             let _ = writeln!(text, "  the witness of {}:", result.name);
         }
         text += &witness(result, style);
@@ -80,7 +80,7 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
         if result.verdict == InvariantVerdict::Holds && warned.contains(&result.name) {
             continue;
         }
-        let weight = weight(result);
+        let weight = severity_rank(result);
         let entry = worst.entry(&result.name).or_insert_with(|| {
             order.push(result.name.as_str());
             (weight, result, 0)
@@ -97,9 +97,9 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
         names.push(format!("{name} ({} {})", grouped(checked), result.unit));
     }
     let mut text = String::new();
-    let usual = |weight: u8| if verbose { None } else { groups.get(&weight).map(|(_, names)| names.len()) };
-    if let Some(holding) = usual(HOLDS) {
-        let vacuous = match usual(UNASKED) {
+    let collapsed_count = |weight: u8| if verbose { None } else { groups.get(&weight).map(|(_, names)| names.len()) };
+    if let Some(holding) = collapsed_count(HOLDS) {
+        let vacuous = match collapsed_count(VACUOUS_OPTIONAL) {
             Some(count) => {
                 format!("; {count} {}, with nothing to check", if count == 1 { "is vacuous" } else { "are vacuous" })
             }
@@ -109,13 +109,13 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
             writeln!(text, "  {holding} {}{vacuous}", if holding == 1 { "invariant holds" } else { "invariants hold" });
     }
     for (weight, (label, names)) in groups {
-        if !verbose && [HOLDS, UNASKED].contains(&weight) {
+        if !verbose && [HOLDS, VACUOUS_OPTIONAL].contains(&weight) {
             continue;
         }
         let block = wrapped(&format!("  {label:<15} "), &names.join(", "), style.width);
         let _ = writeln!(text, "{}", if weight >= 4 { style.bad(&block) } else { block });
-        if weight == EXCUSED {
-            let excused = worst.values().filter(|(weight, ..)| *weight == EXCUSED);
+        if weight == NOT_RECOVERABLE {
+            let excused = worst.values().filter(|(weight, ..)| *weight == NOT_RECOVERABLE);
             let why: BTreeSet<&str> = excused.filter_map(|(_, result, _)| result.explanation.as_deref()).collect();
             for why in why {
                 let _ = writeln!(text, "{}", wrapped("    because       ", why, style.width));
@@ -131,7 +131,7 @@ pub(crate) fn warnings<'a>(records: impl IntoIterator<Item = &'a RunRecord>, nam
     for warning in ScenarioWarning::all(records) {
         let scenario = if named { format!("{}: ", warning.run.scenario.name) } else { String::new() };
         let line = format!("{scenario}{}: {}", warning.title(), warning.result.warning_text());
-        let _ = writeln!(text, "{}", style.doubtful(&wrapped("  warning ", &visible::line(&line), style.width)));
+        let _ = writeln!(text, "{}", style.warning(&wrapped("  warning ", &visible::escape_line(&line), style.width)));
         text += &witness(warning.result, style);
     }
     text
@@ -161,17 +161,17 @@ fn chaos(records: &[&RunRecord], style: Style) -> String {
 
 const HOLDS: u8 = 0;
 /// The severity of an optional invariant that had nothing to check.
-const UNASKED: u8 = 1;
+const VACUOUS_OPTIONAL: u8 = 1;
 /// The severity of an invariant with the verdict `NotRecoverable`.
-const EXCUSED: u8 = 3;
+const NOT_RECOVERABLE: u8 = 3;
 
 /// Ranks an invariant's result by severity. Higher is worse.
-fn weight(result: &InvariantResult) -> u8 {
+fn severity_rank(result: &InvariantResult) -> u8 {
     match result.verdict {
         InvariantVerdict::Holds => HOLDS,
-        InvariantVerdict::Vacuous if !result.required => UNASKED,
+        InvariantVerdict::Vacuous if !result.required => VACUOUS_OPTIONAL,
         InvariantVerdict::Vacuous => 2,
-        InvariantVerdict::NotRecoverable => EXCUSED,
+        InvariantVerdict::NotRecoverable => NOT_RECOVERABLE,
         InvariantVerdict::Undecided => 4,
         InvariantVerdict::Violated => 5,
     }
@@ -230,11 +230,11 @@ fn ratio(simulated: f64, wall: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::run::some_record;
+    use crate::run::sample_record;
 
     #[test]
     fn unknown_outcomes_are_in_the_line_of_a_run_and_in_the_summary() {
-        let mut simulated = some_record();
+        let mut simulated = sample_record();
         (simulated.messages.published, simulated.messages.unknown) = (100, 27);
         let live = RunRecord { broker: Some("Warren".to_owned()), ..simulated.clone() };
         let records = [simulated, live];

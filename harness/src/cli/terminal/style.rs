@@ -32,7 +32,7 @@ impl Style {
         self.paint("1;31", text)
     }
 
-    pub(crate) fn doubtful(self, text: &str) -> String {
+    pub(crate) fn warning(self, text: &str) -> String {
         self.paint("33", text)
     }
 
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_text_is_broken_between_words_below_its_beginning() {
+    fn long_text_wraps_with_a_hanging_indent() {
         assert_eq!(wrapped("  a: ", "one two three", 12), "  a: one two\n     three");
         assert_eq!(wrapped("x ", "first line\n  kept as it is", 100), "x first line\n  kept as it is");
     }

@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Exported, ROUGH};
+use super::{FAULTY_SCENARIO, RunFixture};
 
 /// Sample values by series (metric name with labels).
 type Samples = BTreeMap<String, f64>;
 
 /// Parses OpenMetrics text into samples, or returns the first format error.
-fn read(text: &str) -> Result<Samples, String> {
+fn parse_samples(text: &str) -> Result<Samples, String> {
     let body = text.strip_suffix("# EOF\n").ok_or("it does not end with # EOF")?;
     let (mut samples, mut families) = (Samples::new(), BTreeSet::new());
     let (mut family, mut kind, mut unit) = (String::new(), String::new(), String::new());
@@ -73,11 +73,11 @@ fn buckets(samples: &Samples, family: &str) -> Vec<(String, f64)> {
 }
 
 #[test]
-fn what_a_scraper_would_refuse_is_refused() {
+fn the_parser_rejects_invalid_openmetrics() {
     let good = "# TYPE a_seconds histogram\n# UNIT a_seconds seconds\n# HELP a_seconds What.\n\
                 a_seconds_bucket{le=\"1.0\"} 1\na_seconds_bucket{le=\"+Inf\"} 2\na_seconds_count{} 2\n\
                 # TYPE b counter\nb_total{} 3\n# EOF\n";
-    assert!(read(good).is_ok());
+    assert!(parse_samples(good).is_ok());
     for (from, to, why) in [
         ("# EOF\n", "", "EOF"),
         ("b_total", "b", "has no sample"),
@@ -89,29 +89,29 @@ fn what_a_scraper_would_refuse_is_refused() {
         ("b_total{} 3", "b_total{} three", "number"),
     ] {
         let bad = good.replace(from, to);
-        assert!(read(&bad).is_err_and(|found| found.contains(why)), "{why}: {:?}", read(&bad));
+        assert!(parse_samples(&bad).is_err_and(|found| found.contains(why)), "{why}: {:?}", parse_samples(&bad));
     }
 }
 
 /// If no fault ended, recovery time must be omitted, because 0 s would look like a perfect result.
 #[test]
-fn what_was_not_measured_has_no_figure() {
-    let quiet = ROUGH.split("[timeline]").next().expect("it begins without a fault");
-    let (measured, without) = (Exported::run(ROUGH, &[]), Exported::run(quiet, &[]));
+fn an_unmeasured_metric_is_omitted() {
+    let quiet = FAULTY_SCENARIO.split("[timeline]").next().expect("it begins without a fault");
+    let (measured, without) = (RunFixture::run(FAULTY_SCENARIO, &[]), RunFixture::run(quiet, &[]));
     for (run, wanted) in [(measured, true), (without, false)] {
-        assert_eq!(run.read().latency.recovery_measured, wanted);
+        assert_eq!(run.read_record().latency.recovery_measured, wanted);
         let text = String::from_utf8(run.export("openmetrics", &[])).expect("it is text");
-        let samples = read(&text).unwrap_or_else(|why| panic!("{why}\n{text}"));
+        let samples = parse_samples(&text).unwrap_or_else(|why| panic!("{why}\n{text}"));
         assert_eq!(samples.keys().any(|series| series.starts_with("ferret_recovery_max_seconds")), wanted, "{text}");
     }
 }
 
 #[test]
-fn the_figures_are_those_of_the_record() {
-    let run = Exported::run(ROUGH, &[]);
-    let record = run.read();
+fn the_metrics_match_the_run_record() {
+    let run = RunFixture::run(FAULTY_SCENARIO, &[]);
+    let record = run.read_record();
     let text = String::from_utf8(run.export("openmetrics", &[])).expect("it is text");
-    let samples = read(&text).unwrap_or_else(|why| panic!("{why}\n{text}"));
+    let samples = parse_samples(&text).unwrap_or_else(|why| panic!("{why}\n{text}"));
     let label = r#"scenario="rough",seed="1""#;
     assert!(samples.keys().all(|series| series.contains(label)), "{text}");
     let sample = |name: &str, more: &str| {

@@ -7,16 +7,16 @@ use ferret::{
     progress::Progress,
     run::{self, RunOptions},
     scenario::Scenario,
-    sim::{Fate, TraceKind},
+    sim::{PacketOutcome, TraceKind},
 };
 use ferret_reports::Verdict;
 
-use super::{Exported, ROUGH, ferret, text};
+use super::{FAULTY_SCENARIO, RunFixture, ferret, path_str};
 
 type Address = [u8; 4];
 
 /// The source and destination, each as address and port.
-type Ends = ((Address, u16), (Address, u16));
+type Endpoints = ((Address, u16), (Address, u16));
 
 /// A TCP segment of a capture.
 #[derive(Clone, Debug)]
@@ -34,26 +34,26 @@ struct Segment {
     comment: Option<String>,
 }
 
-fn short(bytes: &[u8], at: usize) -> u16 {
+fn be_u16(bytes: &[u8], at: usize) -> u16 {
     u16::from_be_bytes([bytes[at], bytes[at + 1]])
 }
 
-fn long(bytes: &[u8], at: usize) -> u32 {
-    u32::from(short(bytes, at)) << 16 | u32::from(short(bytes, at + 2))
+fn be_u32(bytes: &[u8], at: usize) -> u32 {
+    u32::from(be_u16(bytes, at)) << 16 | u32::from(be_u16(bytes, at + 2))
 }
 
-fn word(bytes: &[u8], at: usize) -> u32 {
-    long(bytes, at).swap_bytes()
+fn le_u32(bytes: &[u8], at: usize) -> u32 {
+    be_u32(bytes, at).swap_bytes()
 }
 
 /// Returns the type and body of each block in a pcapng file.
 fn blocks(file: &[u8]) -> Vec<(u32, &[u8])> {
     let (mut at, mut found) = (0, Vec::new());
     while at < file.len() {
-        let length = word(file, at + 4) as usize;
+        let length = le_u32(file, at + 4) as usize;
         assert_eq!(length % 4, 0);
-        assert_eq!(word(file, at + length - 4) as usize, length, "a block ends with its length");
-        found.push((word(file, at), &file[at + 8..at + length - 4]));
+        assert_eq!(le_u32(file, at + length - 4) as usize, length, "a block ends with its length");
+        found.push((le_u32(file, at), &file[at + 8..at + length - 4]));
         at += length;
     }
     found
@@ -64,14 +64,14 @@ fn segments(file: &[u8]) -> Vec<Segment> {
     assert_eq!(blocks[0].0, 0x0a0d_0d0a, "a section header comes first");
     let interfaces = blocks.iter().filter(|(kind, _)| *kind == 1).count();
     let packets = blocks.iter().filter(|(kind, _)| *kind == 6).map(|(_, body)| {
-        assert!((word(body, 0) as usize) < interfaces);
-        let length = word(body, 12) as usize;
+        assert!((le_u32(body, 0) as usize) < interfaces);
+        let length = le_u32(body, 12) as usize;
         let options = &body[20 + length.next_multiple_of(4)..];
         let comment = (!options.is_empty()).then(|| {
-            let size = usize::from(short(options, 2).swap_bytes());
+            let size = usize::from(be_u16(options, 2).swap_bytes());
             String::from_utf8(options[4..4 + size].to_vec()).expect("a comment is text")
         });
-        let at = u64::from(word(body, 4)) << 32 | u64::from(word(body, 8));
+        let at = u64::from(le_u32(body, 4)) << 32 | u64::from(le_u32(body, 8));
         segment(at, &body[20..20 + length], comment)
     });
     packets.collect()
@@ -79,15 +79,15 @@ fn segments(file: &[u8]) -> Vec<Segment> {
 
 fn segment(at: u64, datagram: &[u8], comment: Option<String>) -> Segment {
     assert_eq!((datagram[0], datagram[9]), (0x45, 6), "TCP over IPv4");
-    assert_eq!(usize::from(short(datagram, 2)), datagram.len());
+    assert_eq!(usize::from(be_u16(datagram, 2)), datagram.len());
     let address = |at: usize| [datagram[at], datagram[at + 1], datagram[at + 2], datagram[at + 3]];
     let flag = |bit: u8| datagram[33] & bit != 0;
     Segment {
         at,
-        from: (address(12), short(datagram, 20)),
-        to: (address(16), short(datagram, 22)),
-        sequence: long(datagram, 24),
-        acknowledged: long(datagram, 28),
+        from: (address(12), be_u16(datagram, 20)),
+        to: (address(16), be_u16(datagram, 22)),
+        sequence: be_u32(datagram, 24),
+        acknowledged: be_u32(datagram, 28),
         syn: flag(2),
         ack: flag(16),
         fin: flag(1),
@@ -110,8 +110,8 @@ struct Direction {
 ///
 /// Fails on anything impossible in a sender-side capture: a gap in the data, an ACK of unsent data, a packet outside a
 /// connection, or a retransmission with different bytes.
-fn streams(segments: &[Segment]) -> Result<BTreeMap<Ends, Vec<u8>>, String> {
-    let mut directions: BTreeMap<Ends, Direction> = BTreeMap::new();
+fn reassemble(segments: &[Segment]) -> Result<BTreeMap<Endpoints, Vec<u8>>, String> {
+    let mut directions: BTreeMap<Endpoints, Direction> = BTreeMap::new();
     for (number, segment) in segments.iter().enumerate() {
         let refuse = |why: &str| Err(format!("packet {}: {why}: {segment:?}", number + 1));
         if number > 0 && segments[number - 1].at > segment.at {
@@ -157,10 +157,10 @@ fn streams(segments: &[Segment]) -> Result<BTreeMap<Ends, Vec<u8>>, String> {
 }
 
 #[test]
-fn a_capture_of_a_rough_run_gives_whole_streams_and_says_what_was_lost() {
-    let run = Exported::run(ROUGH, &[]);
+fn a_capture_has_complete_streams_and_marks_lost_packets() {
+    let run = RunFixture::run(FAULTY_SCENARIO, &[]);
     let segments = segments(&run.export("pcap", &[]));
-    let streams = streams(&segments).unwrap_or_else(|why| panic!("{why}"));
+    let streams = reassemble(&segments).unwrap_or_else(|why| panic!("{why}"));
     let to_brokers: Vec<_> = streams.iter().filter(|((_, to), bytes)| to.1 == 5672 && !bytes.is_empty()).collect();
     assert!(to_brokers.len() >= 4, "{} clients spoke", to_brokers.len());
     for ((from, _), bytes) in to_brokers {
@@ -179,7 +179,7 @@ fn a_capture_of_a_rough_run_gives_whole_streams_and_says_what_was_lost() {
 
 #[test]
 fn a_stream_with_a_hole_is_refused_and_so_is_an_early_acknowledgement() {
-    let run = Exported::run(ROUGH, &[]);
+    let run = RunFixture::run(FAULTY_SCENARIO, &[]);
     let whole = segments(&run.export("pcap", &[]));
     let with_payload = |it: &Segment| !it.payload.is_empty() && it.to.1 == 5672;
     // Remove the first client's first data segment and its retransmissions, leaving a gap.
@@ -187,17 +187,17 @@ fn a_stream_with_a_hole_is_refused_and_so_is_an_early_acknowledgement() {
     let ends = (whole[first].from, whole[first].to);
     let mut hole = whole.clone();
     hole.retain(|it| (it.from, it.to) != ends || it.sequence != whole[first].sequence || it.payload.is_empty());
-    assert!(streams(&hole).is_err_and(|why| why.contains("missing") || why.contains("never sent")));
+    assert!(reassemble(&hole).is_err_and(|why| why.contains("missing") || why.contains("never sent")));
     let mut early = whole.clone();
     let ack = early.iter().position(|it| it.ack && !it.syn && !it.rst).expect("something is acknowledged");
     early[ack].acknowledged = early[ack].acknowledged.wrapping_add(1 << 20);
-    assert!(streams(&early).is_err_and(|why| why.contains("never sent")));
-    assert!(streams(&whole).is_ok());
+    assert!(reassemble(&early).is_err_and(|why| why.contains("never sent")));
+    assert!(reassemble(&whole).is_ok());
 }
 
 #[test]
-fn capturing_changes_nothing_and_tells_what_the_trace_tells() {
-    let scenario = Scenario::parse("rough.toml", ROUGH).expect("the scenario is valid");
+fn capturing_changes_nothing_and_matches_the_trace() {
+    let scenario = Scenario::parse("rough.toml", FAULTY_SCENARIO).expect("the scenario is valid");
     let play = |packets: bool| {
         let options = RunOptions { packets, record_trace: true, ..RunOptions::default() };
         run::run(&scenario, 3, &options, &AtomicBool::new(false), &Progress::default())
@@ -207,8 +207,8 @@ fn capturing_changes_nothing_and_tells_what_the_trace_tells() {
     assert_eq!(without.record.trace_hash, with.record.trace_hash);
     assert_eq!(without.history, with.history);
     let traced = |kinds: &[TraceKind]| with.trace.iter().filter(|event| kinds.contains(&event.kind)).count();
-    let fate = |wanted: fn(Fate) -> bool| with.packets.iter().filter(|packet| wanted(packet.fate)).count();
-    assert_eq!(fate(|it| it == Fate::Lost), traced(&[TraceKind::PacketLost]));
+    let fate = |wanted: fn(PacketOutcome) -> bool| with.packets.iter().filter(|packet| wanted(packet.fate)).count();
+    assert_eq!(fate(|it| it == PacketOutcome::Lost), traced(&[TraceKind::PacketLost]));
     assert_eq!(with.packets.iter().filter(|packet| packet.doubled).count(), traced(&[TraceKind::PacketDuplicated]));
     let departed = [
         TraceKind::PacketSent,
@@ -220,57 +220,58 @@ fn capturing_changes_nothing_and_tells_what_the_trace_tells() {
     // A cut link drops a packet on send or on arrival. Either way, the packet is captured once.
     assert!(with.packets.len() >= traced(&departed));
     assert!(with.packets.len() <= traced(&departed) + traced(&[TraceKind::PacketCut]));
-    assert!(fate(|it| it == Fate::Cut) > 0 && fate(|it| it == Fate::Unheard) == 0);
+    assert!(fate(|it| it == PacketOutcome::Cut) > 0 && fate(|it| it == PacketOutcome::Unheard) == 0);
 }
 
 #[test]
-fn a_run_that_this_program_does_not_give_is_not_exported() {
-    let run = Exported::run(ROUGH, &[]);
-    let record = fs::read_to_string(run.record()).expect("a record");
+fn a_run_that_does_not_reproduce_is_not_exported() {
+    let run = RunFixture::run(FAULTY_SCENARIO, &[]);
+    let record = fs::read_to_string(run.record_path()).expect("a record");
     let begin = record.find("\"trace_hash\": \"").expect("it has a trace hash") + 15;
-    fs::write(run.record(), [&record[..begin], "0123456789abcdef", &record[begin + 16..]].concat()).expect("written");
+    fs::write(run.record_path(), [&record[..begin], "0123456789abcdef", &record[begin + 16..]].concat())
+        .expect("written");
     let out = run.path("none.pcapng");
-    let (code, _, err) = ferret(&["export", text(&run.record()), "--format", "pcap", "--out", text(&out)]);
+    let (code, _, err) = ferret(&["export", path_str(&run.record_path()), "--format", "pcap", "--out", path_str(&out)]);
     assert_eq!(code, 103, "{err}");
     assert!(err.contains("this build does not reproduce the recorded run") && err.contains("ferret run "), "{err}");
     assert!(!out.exists());
 }
 
 #[test]
-fn a_run_that_kept_no_history_is_exported_where_none_is_needed_and_elsewhere_says_what_to_do() {
-    let run = Exported::run(ROUGH, &["--keep", "failed"]);
-    assert_eq!(run.read().verdict, Verdict::Pass);
-    assert!(!streams(&segments(&run.export("pcap", &[]))).expect("whole streams").is_empty());
-    let (code, _, err) = ferret(&["export", text(&run.path("run")), "--format", "events"]);
+fn a_run_without_history_exports_packets_but_not_events() {
+    let run = RunFixture::run(FAULTY_SCENARIO, &["--keep", "failed"]);
+    assert_eq!(run.read_record().verdict, Verdict::Pass);
+    assert!(!reassemble(&segments(&run.export("pcap", &[]))).expect("whole streams").is_empty());
+    let (code, _, err) = ferret(&["export", path_str(&run.path("run")), "--format", "events"]);
     assert_eq!(code, exit::USAGE, "{err}");
-    let again = format!("Run it again: {} --keep all", run.read().replay);
+    let again = format!("Run it again: {} --keep all", run.read_record().replay);
     assert!(err.contains("rough/seed-1 has no history.jsonl.gz") && err.contains(&again), "{err}");
 }
 
 #[test]
 fn a_run_with_another_client_and_a_planted_bug_is_exported_as_it_was() {
     let options = ["--client", "lapin", "--sabotage", "prefetch-ignored"];
-    let run = Exported::run(ROUGH, &options);
-    let streams = streams(&segments(&run.export("pcap", &[]))).unwrap_or_else(|why| panic!("{why}"));
+    let run = RunFixture::run(FAULTY_SCENARIO, &options);
+    let streams = reassemble(&segments(&run.export("pcap", &[]))).unwrap_or_else(|why| panic!("{why}"));
     let lapin = |bytes: &Vec<u8>| bytes.windows(5).any(|it| it == b"lapin");
     assert!(streams.iter().any(|((_, to), bytes)| to.1 == 5672 && lapin(bytes)));
 }
 
 #[test]
-fn the_client_of_a_run_that_was_compared_with_another_is_known() {
-    let run = Exported::run(ROUGH, &["--client", "lapin"]);
-    let mut record = run.read();
+fn the_client_is_recognized_with_verify_determinism() {
+    let run = RunFixture::run(FAULTY_SCENARIO, &["--client", "lapin"]);
+    let mut record = run.read_record();
     // The replay command of a nondeterministic run ends with this flag.
     record.replay += " --verify-determinism";
-    fs::write(run.record(), serde_json::to_vec(&record).expect("it is JSON")).expect("written");
+    fs::write(run.record_path(), serde_json::to_vec(&record).expect("it is JSON")).expect("written");
     assert!(!run.export("pcap", &[]).is_empty());
 }
 
 #[test]
 fn a_scenario_is_run_and_exported_to_standard_output() {
-    let run = Exported::run(ROUGH, &["--seed", "4"]);
+    let run = RunFixture::run(FAULTY_SCENARIO, &["--seed", "4"]);
     let scenario = run.path("scenario.toml");
-    let (code, out, err) = ferret(&["export", text(&scenario), "--format", "pcap", "--seed", "4"]);
+    let (code, out, err) = ferret(&["export", path_str(&scenario), "--format", "pcap", "--seed", "4"]);
     assert_eq!(code, 0, "{err}");
     assert_eq!(out, run.export("pcap", &[]), "the run of the same seed, to the byte");
 }

@@ -14,7 +14,7 @@ use ferret::{
 };
 use serde_json::{Value, json};
 
-use super::{Exported, ROUGH};
+use super::{FAULTY_SCENARIO, RunFixture};
 
 /// The process id and thread id of a track.
 type Track = (u64, u64);
@@ -109,7 +109,7 @@ fn check(trace: &Value) -> Result<(), String> {
 }
 
 /// Returns a trace with `events` on one named track.
-fn of(events: &[Value]) -> Value {
+fn trace_of(events: &[Value]) -> Value {
     let name = |what: &str| json!({ "name": what, "ph": "M", "pid": 1, "tid": 1, "args": { "name": "n1" } });
     let mut all = vec![name("process_name"), name("thread_name")];
     all.extend(events.iter().cloned().map(|mut event| {
@@ -130,39 +130,41 @@ fn span(phase: &str, ts: u64, id: u64) -> Value {
 
 #[test]
 fn slices_that_overlap_are_refused_and_slices_that_touch_or_nest_are_not() {
-    assert_eq!(check(&of(&[slice(1, 4), slice(5, 2), slice(5, 1), slice(6, 1), slice(7, 0)])), Ok(()));
-    assert!(check(&of(&[slice(1, 5), slice(5, 2)])).is_err_and(|why| why.contains("overlaps")));
-    assert!(check(&of(&[slice(1, 9), slice(2, 4), slice(5, 3)])).is_err_and(|why| why.contains("overlaps")));
+    assert_eq!(check(&trace_of(&[slice(1, 4), slice(5, 2), slice(5, 1), slice(6, 1), slice(7, 0)])), Ok(()));
+    assert!(check(&trace_of(&[slice(1, 5), slice(5, 2)])).is_err_and(|why| why.contains("overlaps")));
+    assert!(check(&trace_of(&[slice(1, 9), slice(2, 4), slice(5, 3)])).is_err_and(|why| why.contains("overlaps")));
 }
 
 #[test]
 fn spans_may_overlap_but_each_begins_once_and_ends_once() {
-    assert_eq!(check(&of(&[span("b", 1, 1), span("b", 2, 2), span("e", 3, 1), span("e", 4, 2)])), Ok(()));
-    assert!(check(&of(&[span("b", 1, 1), span("b", 2, 2), span("e", 3, 1)])).is_err_and(|why| why.contains("never")));
-    assert!(check(&of(&[span("b", 1, 1), span("e", 3, 2)])).is_err_and(|why| why.contains("not begun")));
-    assert!(check(&of(&[span("e", 1, 1), span("b", 1, 1)])).is_err_and(|why| why.contains("not begun")));
+    assert_eq!(check(&trace_of(&[span("b", 1, 1), span("b", 2, 2), span("e", 3, 1), span("e", 4, 2)])), Ok(()));
+    assert!(
+        check(&trace_of(&[span("b", 1, 1), span("b", 2, 2), span("e", 3, 1)])).is_err_and(|why| why.contains("never"))
+    );
+    assert!(check(&trace_of(&[span("b", 1, 1), span("e", 3, 2)])).is_err_and(|why| why.contains("not begun")));
+    assert!(check(&trace_of(&[span("e", 1, 1), span("b", 1, 1)])).is_err_and(|why| why.contains("not begun")));
 }
 
 #[test]
-fn what_viewers_drop_or_misplace_is_refused() {
+fn events_that_viewers_cannot_display_are_rejected() {
     let instant = |s: &str| json!({ "name": "i", "ph": "i", "ts": 1, "s": s });
-    assert_eq!(check(&of(&[instant("t")])), Ok(()));
-    assert!(check(&of(&[instant("x")])).is_err_and(|why| why.contains("scope")));
+    assert_eq!(check(&trace_of(&[instant("t")])), Ok(()));
+    assert!(check(&trace_of(&[instant("x")])).is_err_and(|why| why.contains("scope")));
     let counter = |value: Value| json!({ "name": "c", "ph": "C", "ts": 1, "args": { "value": value } });
-    assert_eq!(check(&of(&[counter(json!(1))])), Ok(()));
-    assert!(check(&of(&[counter(json!("1"))])).is_err_and(|why| why.contains("number")));
-    assert!(check(&of(&[slice(3, 1), slice(2, 1)])).is_err_and(|why| why.contains("order")));
-    let mut nameless = of(&[slice(1, 1)]);
+    assert_eq!(check(&trace_of(&[counter(json!(1))])), Ok(()));
+    assert!(check(&trace_of(&[counter(json!("1"))])).is_err_and(|why| why.contains("number")));
+    assert!(check(&trace_of(&[slice(3, 1), slice(2, 1)])).is_err_and(|why| why.contains("order")));
+    let mut nameless = trace_of(&[slice(1, 1)]);
     nameless["traceEvents"].as_array_mut().expect("a list").remove(1);
     assert!(check(&nameless).is_err_and(|why| why.contains("without a name")));
     let fraction = json!({ "name": "slice", "ph": "X", "ts": 0.5, "dur": 1 });
-    assert!(check(&of(&[fraction])).is_err_and(|why| why.contains("whole")));
+    assert!(check(&trace_of(&[fraction])).is_err_and(|why| why.contains("whole")));
 }
 
 #[test]
-fn the_trace_of_a_rough_run_obeys_the_rules_and_tells_what_the_record_tells() {
-    let run = Exported::run(ROUGH, &[]);
-    let record = run.read();
+fn the_exported_trace_is_valid_and_matches_the_run_record() {
+    let run = RunFixture::run(FAULTY_SCENARIO, &[]);
+    let record = run.read_record();
     let trace: Value = serde_json::from_slice(&run.export("perfetto", &[])).expect("the trace is JSON");
     check(&trace).unwrap_or_else(|why| panic!("{why}"));
     let events = trace["traceEvents"].as_array().expect("a list");
@@ -196,7 +198,7 @@ fn the_trace_of_a_rough_run_obeys_the_rules_and_tells_what_the_record_tells() {
 
 #[test]
 fn syncs_end_when_the_simulated_disks_have_synced() {
-    let scenario = Scenario::parse("rough.toml", ROUGH).expect("the scenario is valid");
+    let scenario = Scenario::parse("rough.toml", FAULTY_SCENARIO).expect("the scenario is valid");
     let options = RunOptions { record_trace: true, ..RunOptions::default() };
     let run = run::run(&scenario, 1, &options, &AtomicBool::new(false), &Progress::default());
     let mut written = Vec::new();
@@ -205,7 +207,7 @@ fn syncs_end_when_the_simulated_disks_have_synced() {
     let events = trace["traceEvents"].as_array().expect("a list");
     for node in &run.record.timeline.nodes {
         let machine = run.machines.iter().position(|name| name == node).expect("a machine of that name");
-        let really: BTreeSet<u64> = (run.trace.iter())
+        let actual: BTreeSet<u64> = (run.trace.iter())
             .filter(|event| {
                 event.kind == TraceKind::DiskSynced && event.machine.is_some_and(|it| it.0 as usize == machine)
             })
@@ -214,17 +216,17 @@ fn syncs_end_when_the_simulated_disks_have_synced() {
         let process = events.iter().find(|it| it["name"] == "process_name" && it["args"]["name"] == **node);
         let pid = &process.expect("each node is a process")["pid"];
         let syncs = events.iter().filter(|it| it["name"] == "sync" && it["pid"] == *pid);
-        let told: BTreeSet<u64> =
+        let exported: BTreeSet<u64> =
             syncs.map(|it| it["ts"].as_u64().unwrap_or(0) + it["dur"].as_u64().unwrap_or(0)).collect();
-        assert!(told.is_subset(&really), "{node}: {:?}", told.difference(&really).collect::<Vec<_>>());
+        assert!(exported.is_subset(&actual), "{node}: {:?}", exported.difference(&actual).collect::<Vec<_>>());
         // The remaining fsyncs are of directories and of files other than the log.
-        assert!(told.len() * 10 > really.len() * 8, "{node}: {} of {}", told.len(), really.len());
+        assert!(exported.len() * 10 > actual.len() * 8, "{node}: {} of {}", exported.len(), actual.len());
     }
 }
 
 #[test]
 fn a_violation_is_marked_where_its_witness_ends() {
-    let run = Exported::run(ROUGH, &["--sabotage", "drop-ack"]);
+    let run = RunFixture::run(FAULTY_SCENARIO, &["--sabotage", "drop-ack"]);
     let trace: Value = serde_json::from_slice(&run.export("perfetto", &[])).expect("the trace is JSON");
     check(&trace).unwrap_or_else(|why| panic!("{why}"));
     let events = trace["traceEvents"].as_array().expect("a list");

@@ -8,7 +8,10 @@ fn ten_seeds() -> Workspace {
     workspace.ferret(&["run", "@s", "--seeds", "1..10", "--out", "@base"], &good());
     let policy = POLICY.replace("seeds = \"1..3\"", "seeds = \"1..2\"");
     workspace.write("gate.toml", &policy.replace("\"< 1s\"", "\"< 9s\""));
-    assert_eq!(workspace.ferret(&["baseline", "save", "@base", "@base.json"], &Script::default()).code, exit::PASS);
+    assert_eq!(
+        workspace.ferret(&["baseline", "save", "@base", "@base.json"], &FakeSimulator::default()).code,
+        exit::PASS
+    );
     workspace
 }
 
@@ -19,13 +22,13 @@ fn baseline_check(workspace: &Workspace) -> (Verdict, String) {
 }
 
 #[test]
-fn what_moved_since_the_baseline_is_a_table_that_says_how_sure_it_is() {
+fn changes_from_the_baseline_are_tabulated_with_their_confidence() {
     let workspace = ten_seeds();
-    let slow = Script { slower: 1, ..Script::default() };
+    let slow = FakeSimulator { slower: 1, ..FakeSimulator::default() };
     workspace.ferret(&["run", "@s", "--seeds", "1..4", "--out", "@now"], &slow);
-    let said = workspace.ferret(&["baseline", "compare", "@now", "@base.json"], &slow);
-    assert_eq!(said.code, 10, "{}", said.out);
-    insta::assert_snapshot!(said.out);
+    let output = workspace.ferret(&["baseline", "compare", "@now", "@base.json"], &slow);
+    assert_eq!(output.code, 10, "{}", output.out);
+    insta::assert_snapshot!(output.out);
     let same = workspace.ferret(&["baseline", "compare", "@base", "@base.json", "--tolerance", "0%"], &slow);
     assert_eq!((same.code, same.out.as_str()), (exit::PASS, "pass: 10 runs compared, nothing changed\n"));
 }
@@ -33,11 +36,15 @@ fn what_moved_since_the_baseline_is_a_table_that_says_how_sure_it_is() {
 #[test]
 fn too_few_seeds_to_compare_are_no_pass_and_no_regression() {
     let workspace = workspace();
-    let slow = Script { slower: 1, ..Script::default() };
+    let slow = FakeSimulator { slower: 1, ..FakeSimulator::default() };
     workspace.ferret(&["run", "@s", "--seeds", "1..3", "--out", "@now"], &slow);
-    let said = workspace.ferret(&["baseline", "compare", "@now", "@base.json"], &slow);
-    assert_eq!(said.code, 104, "{}", said.out);
-    assert!(said.out.contains("first may be worse, and there are too few seeds to be sure: run 17"), "{}", said.out);
+    let output = workspace.ferret(&["baseline", "compare", "@now", "@base.json"], &slow);
+    assert_eq!(output.code, 104, "{}", output.out);
+    assert!(
+        output.out.contains("first may be worse, and there are too few seeds to be sure: run 17"),
+        "{}",
+        output.out
+    );
 }
 
 #[test]
@@ -45,17 +52,17 @@ fn other_seeds_of_the_same_program_pass() {
     let workspace = ten_seeds();
     for first in [1, 7, 10, 11] {
         let seeds = format!("{first}..{}", first + 1);
-        let said = gate(&workspace, &["--seeds", &seeds], &good());
-        assert_eq!(said.code, exit::PASS, "{seeds}: {}", said.out);
+        let output = gate(&workspace, &["--seeds", &seeds], &good());
+        assert_eq!(output.code, exit::PASS, "{seeds}: {}", output.out);
     }
-    let said = gate(&workspace, &["--seeds", "1.."], &good());
-    assert_eq!(said.code, exit::USAGE, "{}", said.err);
+    let output = gate(&workspace, &["--seeds", "1.."], &good());
+    assert_eq!(output.code, exit::USAGE, "{}", output.err);
 }
 
 #[test]
-fn where_something_looks_worse_more_seeds_are_run_until_it_is_sure() {
+fn a_suspected_regression_runs_more_seeds_until_it_is_decided() {
     let workspace = ten_seeds();
-    let slow = Script { slower: 1, ..good() };
+    let slow = FakeSimulator { slower: 1, ..good() };
     assert_eq!(gate(&workspace, &[], &slow).code, 10);
     let (verdict, finding) = baseline_check(&workspace);
     assert_eq!(verdict, Verdict::Regression, "{finding}");
@@ -66,27 +73,27 @@ fn where_something_looks_worse_more_seeds_are_run_until_it_is_sure() {
     // A small baseline needs more extra seeds. If the first seeds were slow only by chance, the extra runs stop early.
     let workspace = super::workspace();
     workspace.write("gate.toml", &POLICY.replace("\"< 1s\"", "\"< 9s\""));
-    assert_eq!(gate(&workspace, &[], &Script { slower: 1, ..good() }).code, 10);
-    let unlucky = Script { slow_seeds: 1..=3, ..good() };
+    assert_eq!(gate(&workspace, &[], &FakeSimulator { slower: 1, ..good() }).code, 10);
+    let unlucky = FakeSimulator { slow_seeds: 1..=3, ..good() };
     assert_eq!(gate(&workspace, &[], &unlucky).code, exit::PASS, "{:?}", baseline_check(&workspace));
     assert!(unlucky.ran.into_inner().expect("no run panicked").iter().all(|seed| *seed <= 7));
 }
 
 #[test]
-fn what_further_seeds_violate_is_not_passed_over() {
+fn a_violation_in_an_extra_seed_fails_the_gate() {
     let workspace = ten_seeds();
-    let script = Script { slow_seeds: 1..=2, bad: Some((5, Verdict::Violated)), ..Script::default() };
+    let script = FakeSimulator { slow_seeds: 1..=2, bad: Some((5, Verdict::Violated)), ..FakeSimulator::default() };
     let policy = workspace.read("gate.toml");
     let (before, after) = policy.split_once("[[planted]]").expect("it plants a bug");
     let baseline = after.find("[baseline]").expect("it has a baseline");
     workspace.write("gate.toml", &format!("{before}{}", &after[baseline..]));
-    let said = gate(&workspace, &[], &script);
-    assert_eq!(said.code, 100, "{}", said.out);
-    assert!(workspace.read("out/gate.json").contains("3 of 4 more runs pass"), "{}", said.out);
+    let output = gate(&workspace, &[], &script);
+    assert_eq!(output.code, 100, "{}", output.out);
+    assert!(workspace.read("out/gate.json").contains("3 of 4 more runs pass"), "{}", output.out);
 }
 
 #[test]
-fn a_scenario_that_only_one_has_is_missed() {
+fn a_scenario_missing_from_either_side_is_reported() {
     let workspace = ten_seeds();
     workspace.write("s/b.toml", &named("second"));
     assert_eq!(gate(&workspace, &[], &good()).code, 104);
@@ -97,65 +104,65 @@ fn a_scenario_that_only_one_has_is_missed() {
 }
 
 #[test]
-fn a_baseline_that_was_saved_with_the_line_ends_of_windows_is_of_the_same_scenario() {
+fn a_baseline_matches_despite_crlf_line_endings() {
     let workspace = workspace();
     let hash = |text: &str| ferret::search::results::text_hash(text);
     let text = named("first");
     let old = workspace.read("base.json").replace(&hash(&text), &hash(&text.replace('\n', "\r\n")));
     workspace.write("base.json", &old);
-    let said = gate(&workspace, &[], &good());
-    assert_eq!(said.code, exit::PASS, "{}", said.out);
+    let output = gate(&workspace, &[], &good());
+    assert_eq!(output.code, exit::PASS, "{}", output.out);
 }
 
 #[test]
 fn a_run_that_did_not_pass_is_no_baseline() {
     let workspace = workspace();
-    let script = Script { bad: Some((2, Verdict::Threshold)), ..Script::default() };
+    let script = FakeSimulator { bad: Some((2, Verdict::Threshold)), ..FakeSimulator::default() };
     workspace.ferret(&["run", "@s", "--out", "@now"], &script);
-    let said = workspace.ferret(&["baseline", "save", "@now", "@new.json"], &script);
-    assert_eq!((said.code, workspace.path("new.json").exists()), (99, false));
-    assert!(said.err.contains("only a passing run can be saved as a baseline"), "{}", said.err);
+    let output = workspace.ferret(&["baseline", "save", "@now", "@new.json"], &script);
+    assert_eq!((output.code, workspace.path("new.json").exists()), (99, false));
+    assert!(output.err.contains("only a passing run can be saved as a baseline"), "{}", output.err);
 }
 
 #[test]
-fn runs_of_other_options_and_parts_are_no_baseline_and_are_not_compared() {
+fn partitions_and_runs_with_other_options_cannot_be_saved_or_compared() {
     let workspace = workspace();
     workspace.ferret(&["run", "@s", "--seeds", "1..3", "--swarm", "--out", "@now"], &good());
     for verb in ["save", "compare"] {
-        let said = workspace.ferret(&["baseline", verb, "@now", "@base.json"], &good());
-        assert_eq!(said.code, exit::INCOMPLETE, "{}", said.err);
-        assert!(said.err.contains("were made with --swarm"), "{}", said.err);
+        let output = workspace.ferret(&["baseline", verb, "@now", "@base.json"], &good());
+        assert_eq!(output.code, exit::INCOMPLETE, "{}", output.err);
+        assert!(output.err.contains("were made with --swarm"), "{}", output.err);
     }
     workspace.ferret(&["run", "@s", "--seeds", "1..3", "--partition", "slice:1/2", "--out", "@now"], &good());
     for (verb, file) in [("save", "@new.json"), ("compare", "@base.json")] {
-        let said = workspace.ferret(&["baseline", verb, "@now", file], &good());
-        assert_eq!((said.code, said.out.as_str()), (exit::INCOMPLETE, ""), "{verb}");
-        assert!(said.err.contains("is part 1 of 2: merge all parts first"), "{verb}: {}", said.err);
+        let output = workspace.ferret(&["baseline", verb, "@now", file], &good());
+        assert_eq!((output.code, output.out.as_str()), (exit::INCOMPLETE, ""), "{verb}");
+        assert!(output.err.contains("is part 1 of 2: merge all parts first"), "{verb}: {}", output.err);
     }
     assert!(!workspace.path("new.json").exists());
 }
 
 #[test]
-fn what_is_no_baseline_is_not_written_over() {
+fn a_non_baseline_file_is_not_overwritten() {
     let workspace = workspace();
     let before = workspace.read("gate.toml");
-    let said = workspace.ferret(&["baseline", "save", "@base", "@gate.toml"], &good());
-    assert_eq!((said.code, workspace.read("gate.toml")), (exit::USAGE, before));
-    assert!(said.err.contains("gate.toml exists and is not a baseline"), "{}", said.err);
+    let output = workspace.ferret(&["baseline", "save", "@base", "@gate.toml"], &good());
+    assert_eq!((output.code, workspace.read("gate.toml")), (exit::USAGE, before));
+    assert!(output.err.contains("gate.toml exists and is not a baseline"), "{}", output.err);
     assert_eq!(workspace.ferret(&["baseline", "save", "@base", "@base.json"], &good()).code, exit::PASS);
     std::fs::write(workspace.path("binary"), [0xff, 0xfe]).expect("it can be written");
     assert_eq!(workspace.ferret(&["baseline", "save", "@base", "@binary"], &good()).code, exit::USAGE);
 }
 
 #[test]
-fn a_baseline_that_must_be_saved_anew_can_be() {
+fn an_invalid_baseline_can_be_overwritten() {
     let workspace = workspace();
     let saved = workspace.read("base.json");
     let line = saved.lines().find(|line| line.contains("\"seed\":1,")).expect("a run").trim_end_matches(',');
     workspace.write("base.json", &saved.replacen(line, &format!("{line},\n{line}"), 1));
-    let said = workspace.ferret(&["baseline", "compare", "@base", "@base.json"], &good());
-    assert_eq!(said.code, exit::INVALID_SCENARIO, "{}", said.err);
-    assert!(said.err.contains("appears twice"), "{}", said.err);
+    let output = workspace.ferret(&["baseline", "compare", "@base", "@base.json"], &good());
+    assert_eq!(output.code, exit::INVALID_SCENARIO, "{}", output.err);
+    assert!(output.err.contains("appears twice"), "{}", output.err);
     assert_eq!(workspace.ferret(&["baseline", "save", "@base", "@base.json"], &good()).code, exit::PASS);
     assert_eq!(workspace.read("base.json"), saved);
 }

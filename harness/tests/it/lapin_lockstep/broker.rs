@@ -9,7 +9,7 @@ use ferret::sim::{SimPlatform, SimStream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use warren::platform::{Listener, Platform};
 
-use super::Diary;
+use super::EventLog;
 
 /// How the broker behaves.
 #[derive(Clone, Default)]
@@ -22,13 +22,13 @@ pub(super) struct Script {
     /// Closes the connection instead of confirming the publish with this number.
     pub(super) publishes_before_end: Option<usize>,
     /// The number of publishes per `multiple` confirm. 0 confirms each publish separately.
-    pub(super) confirms_together: usize,
+    pub(super) confirm_batch: usize,
     /// The heartbeat interval that the broker proposes, in seconds.
     pub(super) heartbeat: u16,
 }
 
 /// Serves every connection as `script` says.
-pub(super) async fn serve(platform: SimPlatform, script: Script, diary: Diary) {
+pub(super) async fn serve(platform: SimPlatform, script: Script, event_log: EventLog) {
     let mut listener = platform.listen("broker:5672").await.unwrap();
     loop {
         let (stream, _) = listener.accept().await.unwrap();
@@ -36,7 +36,7 @@ pub(super) async fn serve(platform: SimPlatform, script: Script, diary: Diary) {
             continue;
         }
         let session = Session {
-            diary: diary.clone(),
+            event_log: event_log.clone(),
             platform: platform.clone(),
             script: script.clone(),
             stream,
@@ -53,7 +53,7 @@ pub(super) async fn serve(platform: SimPlatform, script: Script, diary: Diary) {
 
 /// The broker's state for one client connection.
 struct Session {
-    diary: Diary,
+    event_log: EventLog,
     platform: SimPlatform,
     script: Script,
     stream: SimStream,
@@ -75,7 +75,7 @@ impl Session {
             if self.script.silent {
                 continue;
             }
-            let goes_on = match frame {
+            let keep_open = match frame {
                 AMQPFrame::ProtocolHeader(version) => {
                     assert_eq!(version, ProtocolVersion::amqp_0_9_1());
                     self.method(0, start()).await;
@@ -96,7 +96,7 @@ impl Session {
                 }
                 other => panic!("the script has no answer to {other:?}"),
             };
-            if !goes_on {
+            if !keep_open {
                 return;
             }
         }
@@ -104,7 +104,7 @@ impl Session {
     }
 
     fn note(&self, event: String) {
-        self.diary.note(&self.platform, format!("broker: {event}"));
+        self.event_log.note(&self.platform, format!("broker: {event}"));
     }
 
     /// Replies to a method. Returns `false` if the connection should close.
@@ -187,8 +187,8 @@ impl Session {
         if self.script.publishes_before_end == Some(self.publishes) {
             return false;
         }
-        let multiple = self.script.confirms_together > 0;
-        if !multiple || self.publishes.is_multiple_of(self.script.confirms_together) {
+        let multiple = self.script.confirm_batch > 0;
+        if !multiple || self.publishes.is_multiple_of(self.script.confirm_batch) {
             let confirm = basic::Ack { delivery_tag: self.publishes as u64, multiple };
             self.method(channel, AMQPClass::Basic(basic::AMQPMethod::Ack(confirm))).await;
         }

@@ -20,8 +20,8 @@ fn record(folder: &Path) -> RunRecord {
 /// Runs the command, checks its exit code, and returns its output.
 fn exits_with(command: &mut Command, code: u8) -> String {
     let output = command.output().expect("it runs");
-    assert_eq!(output.status.code(), Some(code.into()), "{}", told(&output));
-    told(&output)
+    assert_eq!(output.status.code(), Some(code.into()), "{}", output_text(&output));
+    output_text(&output)
 }
 
 #[test]
@@ -61,13 +61,13 @@ fn definitions_are_loaded_before_the_application_starts() {
                     cluster = { nodes = 1, definitions = 'broker.json', vhost = 'shop' }\n\
                     publishers = [{ name = 'pub', queue = 'orders', rate = 1 }]";
     let mut command = live(folder.path(), scenario, &["--serve"]);
-    let mut running = command.stdout(Stdio::piped()).spawn().map(Running).expect("it runs");
+    let mut running = command.stdout(Stdio::piped()).spawn().map(ChildGuard).expect("it runs");
     let mut lines = BufReader::new(running.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
     let mut next = |name: &str| lines.find_map(|line| line.strip_prefix(name).map(str::to_owned)).expect("a variable");
     let (url, ferret) = (next("AMQP_URL=") + "/shop", next("FERRET_URL=http://"));
     publish(&url, folder.path());
     publish(&url.replace("guest:guest", "app:s3cret"), folder.path());
-    let (status, body) = ask(&ferret, "POST /faults", r#"{"kill": {"node": "leader:orders"}}"#, "");
+    let (status, body) = http_request(&ferret, "POST /faults", r#"{"kill": {"node": "leader:orders"}}"#, "");
     assert_eq!(status, 200, "{body}");
 }
 
@@ -104,7 +104,11 @@ fn a_rejected_api_login_is_reported_before_the_start() {
     let output = child.wait_with_output().expect("it ends");
     assert!(head.iter().any(|line| line.ends_with("Basic dTpzM2NyZXQ=")), "{head:?}");
     assert_eq!(output.status.code(), Some(exit::USAGE.into()));
-    assert!(told(&output).contains("u:PASSWORD@") && told(&output).contains("administrator"), "{}", told(&output));
+    assert!(
+        output_text(&output).contains("u:PASSWORD@") && output_text(&output).contains("administrator"),
+        "{}",
+        output_text(&output)
+    );
 }
 
 #[test]

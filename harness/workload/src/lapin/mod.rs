@@ -42,9 +42,9 @@
 //! - A frame larger than lapin's receive buffer (32 times the frame size) hangs lapin's loop, as in production. The run
 //!   then fails after [`Options::patience`].
 
-mod kit;
-mod link;
+mod pipe;
 mod pump;
+mod runtime;
 mod thread;
 mod turn;
 mod watch;
@@ -59,7 +59,7 @@ use futures_core::Stream;
 pub use thread::OnThread;
 use warren_platform::Platform;
 
-use self::{kit::Kit, link::Link, pump::Pump, thread::Entrance, watch::watched};
+use self::{pipe::Pipe, pump::Pump, runtime::SimRuntime, thread::Connector, watch::watched};
 
 /// Options for a simulated lapin connection.
 #[derive(Clone)]
@@ -114,11 +114,11 @@ pub async fn connect<P: Platform>(platform: &P, stream: P::Stream, options: Opti
     if let Some(name) = name {
         properties = properties.with_connection_name(LongString::from(name));
     }
-    let link = Arc::new(Link::default());
-    let (grants, turns) = turn::exchange(patience);
-    let (kit, requests) = Kit::new();
-    platform.spawn("lapin-kit", kit::serve(platform.clone(), link.clone(), requests));
-    let entrance = Entrance::new(turns, link.clone(), on_thread);
+    let link = Arc::new(Pipe::default());
+    let (grants, turns) = turn::handoff(patience);
+    let (kit, requests) = SimRuntime::new();
+    platform.spawn("lapin-kit", runtime::serve(platform.clone(), link.clone(), requests));
+    let entrance = Connector::new(turns, link.clone(), on_thread);
     let enter = async move |_uri, _runtime| Ok(AsyncTcpStream::Plain(entrance.enter()?));
     let mut handshake = pin!(::lapin::Connection::connector(uri, Runtime::new(kit), enter, properties));
 
@@ -137,7 +137,7 @@ pub async fn connect<P: Platform>(platform: &P, stream: P::Stream, options: Opti
 }
 
 /// Aborts the connection on drop, unless the field has been set to `None`.
-struct AbortOnDrop(Option<Arc<Link>>);
+struct AbortOnDrop(Option<Arc<Pipe>>);
 
 impl Drop for AbortOnDrop {
     fn drop(&mut self) {
@@ -152,7 +152,7 @@ impl Drop for AbortOnDrop {
 /// As with plain lapin, dropping it and all its channels closes the connection.
 pub struct Connection {
     inner: ::lapin::Connection,
-    link: Arc<Link>,
+    link: Arc<Pipe>,
 }
 
 impl Connection {

@@ -14,8 +14,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use warren_platform::Platform;
 
 use super::{
-    link::{End, Link},
-    turn::{Grants, Outcome},
+    pipe::{End, Pipe},
+    turn::{Outcome, TurnGranter},
 };
 
 /// How often the pump yields to other tasks before it grants a turn. An ack passes through two lapin tasks before it
@@ -28,7 +28,7 @@ const READ_SIZE: usize = 16 * 1024;
 /// Moves bytes for lapin's I/O thread and grants it turns. Dropping the pump stops the thread and waits for it to exit.
 pub(super) struct Pump<P: Platform> {
     platform: P,
-    link: Arc<Link>,
+    link: Arc<Pipe>,
     thread: LapinThread,
     poll_every: Option<Duration>,
     stream: P::Stream,
@@ -43,8 +43,8 @@ pub(super) struct Pump<P: Platform> {
 impl<P: Platform> Pump<P> {
     pub(super) fn new(
         platform: P,
-        link: Arc<Link>,
-        grants: Grants,
+        link: Arc<Pipe>,
+        grants: TurnGranter,
         stream: P::Stream,
         poll_every: Option<Duration>,
     ) -> Self {
@@ -58,12 +58,12 @@ impl<P: Platform> Pump<P> {
         while !self.link.aborted() {
             self.thread.grant();
             if self.thread.ended {
-                self.send_rest().await;
+                self.flush_and_shutdown().await;
                 return;
             }
             // Let the tasks that lapin woke run first, because they may queue more work for lapin.
             tokio::task::yield_now().await;
-            self.reason_to_grant().await;
+            self.wait_for_work().await;
             for _ in 0..YIELDS_BEFORE_GRANT {
                 tokio::task::yield_now().await;
             }
@@ -71,19 +71,19 @@ impl<P: Platform> Pump<P> {
     }
 
     /// Waits until lapin may have something to do.
-    async fn reason_to_grant(&mut self) {
-        let asked_later = self.poll_every.map(|duration| self.platform.sleep(duration));
-        let mut asked_later = pin!(asked_later);
+    async fn wait_for_work(&mut self) {
+        let poll_timer = self.poll_every.map(|duration| self.platform.sleep(duration));
+        let mut poll_timer = pin!(poll_timer);
         // If lapin transferred data, the application may have reacted with an unwatched call.
-        let mut reason = self.poll_every.is_some() && self.link.take_moved();
+        let mut has_work = self.poll_every.is_some() && self.link.take_transferred();
         std::future::poll_fn(|cx| {
-            reason |= self.link.take_nudge(cx);
-            reason |= self.send(cx);
-            reason |= self.receive(cx);
-            if reason {
+            has_work |= self.link.take_notified(cx);
+            has_work |= self.send(cx);
+            has_work |= self.receive(cx);
+            if has_work {
                 return Poll::Ready(());
             }
-            asked_later.as_mut().as_pin_mut().map_or(Poll::Pending, |timer| timer.poll(cx))
+            poll_timer.as_mut().as_pin_mut().map_or(Poll::Pending, |timer| timer.poll(cx))
         })
         .await;
     }
@@ -92,7 +92,7 @@ impl<P: Platform> Pump<P> {
     fn receive(&mut self, cx: &mut Context<'_>) -> bool {
         let mut moved = false;
         while self.readable {
-            let room = self.link.inbound_room().min(READ_SIZE);
+            let room = self.link.inbound_capacity().min(READ_SIZE);
             if room == 0 {
                 break;
             }
@@ -158,11 +158,11 @@ impl<P: Platform> Pump<P> {
     }
 
     /// Sends the remaining data and shuts the stream down, as the OS does for a closed socket.
-    async fn send_rest(mut self) {
+    async fn flush_and_shutdown(mut self) {
         std::future::poll_fn(|cx| {
             self.send(cx);
             if self.unsent.is_empty() && !self.unflushed {
-                return Pin::new(&mut self.stream).poll_shutdown(cx).map(|_nobody_is_left_to_know| ());
+                return Pin::new(&mut self.stream).poll_shutdown(cx).map(|_ignored| ());
             }
             Poll::Pending
         })
@@ -172,8 +172,8 @@ impl<P: Platform> Pump<P> {
 
 /// A handle to lapin's I/O thread, which runs only during a granted turn. Dropping the handle stops the thread.
 struct LapinThread {
-    link: Arc<Link>,
-    grants: Grants,
+    link: Arc<Pipe>,
+    grants: TurnGranter,
     ended: bool,
 }
 
@@ -191,7 +191,7 @@ impl LapinThread {
             }
             Outcome::Hung => {
                 self.ended = true;
-                let patience = self.grants.patience();
+                let patience = self.grants.timeout();
                 panic!("lapin's I/O thread kept its turn for {patience:?} of real time: it is blocked or looping");
             }
         }

@@ -11,11 +11,11 @@ use std::{
 
 use ferret_sim::{
     entropy,
-    entropy::{Entered, Ticket},
+    entropy::{EnterGuard, SimHandle},
 };
 use futures_io::{AsyncRead, AsyncWrite};
 
-use super::{link::Link, turn::Turns};
+use super::{pipe::Pipe, turn::TurnTaker};
 
 /// A callback that runs when lapin's I/O thread starts.
 pub type OnThread = dyn Fn() + Send + Sync;
@@ -23,23 +23,23 @@ pub type OnThread = dyn Fn() + Send + Sync;
 thread_local! {
     /// This thread's handle for taking turns. As a thread-local, it is dropped after all lapin code on the thread has
     /// run, which signals the thread's exit to the simulation.
-    static TURNS: RefCell<Option<Turns>> = const { RefCell::new(None) };
+    static TURNS: RefCell<Option<TurnTaker>> = const { RefCell::new(None) };
 
     /// Keeps the thread in the simulation.
-    static ENTERED: RefCell<Option<Entered>> = const { RefCell::new(None) };
+    static ENTERED: RefCell<Option<EnterGuard>> = const { RefCell::new(None) };
 }
 
 /// Attaches lapin's I/O thread to the simulation and provides its socket. It can be used only once.
-pub(super) struct Entrance {
-    turns: Mutex<Option<Turns>>,
-    link: Arc<Link>,
-    simulation: Option<Ticket>,
+pub(super) struct Connector {
+    turns: Mutex<Option<TurnTaker>>,
+    link: Arc<Pipe>,
+    simulation: Option<SimHandle>,
     on_thread: Option<Arc<OnThread>>,
 }
 
-impl Entrance {
+impl Connector {
     /// Creates a connector that makes lapin's thread join the calling thread's simulation.
-    pub(super) fn new(turns: Turns, link: Arc<Link>, on_thread: Option<Arc<OnThread>>) -> Self {
+    pub(super) fn new(turns: TurnTaker, link: Arc<Pipe>, on_thread: Option<Arc<OnThread>>) -> Self {
         Self { turns: Mutex::new(Some(turns)), link, simulation: entropy::ticket(), on_thread }
     }
 
@@ -56,7 +56,7 @@ impl Entrance {
         TURNS.set(Some(turns));
         let socket = Socket { link: self.link.clone(), idle: false };
         // lapin has not used randomness or the clock on this thread yet.
-        ENTERED.set(self.simulation.clone().map(Ticket::enter));
+        ENTERED.set(self.simulation.clone().map(SimHandle::enter));
         if let Some(on_thread) = &self.on_thread {
             on_thread();
         }
@@ -70,19 +70,19 @@ impl Entrance {
 /// this socket. Every `Pending` result therefore wakes the loop immediately. The socket blocks on the second
 /// consecutive empty read, by which time lapin has handled and answered all input.
 pub(super) struct Socket {
-    link: Arc<Link>,
+    link: Arc<Pipe>,
     /// The latest read found nothing.
     idle: bool,
 }
 
 impl Socket {
-    fn give_turn_back(&self) {
+    fn yield_turn(&self) {
         // Once the pipe is severed, the thread must exit within the current turn.
         if self.link.severed() {
             return;
         }
         TURNS.with_borrow_mut(|turns| {
-            turns.as_mut().expect("the socket stays on the thread that entered").give_back();
+            turns.as_mut().expect("the socket stays on the thread that entered").yield_turn();
         });
     }
 }
@@ -90,7 +90,7 @@ impl Socket {
 impl AsyncRead for Socket {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut [u8]) -> Poll<io::Result<usize>> {
         if self.idle && !self.link.has_inbound() {
-            self.give_turn_back();
+            self.yield_turn();
         }
         // End of stream also counts as idle, because lapin keeps reading until the simulation thread reacts to it.
         self.idle = !self.link.has_inbound();

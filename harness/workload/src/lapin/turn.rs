@@ -11,14 +11,14 @@ use std::{
 };
 
 /// How often the watchdog checks for hung turns. This is the resolution of the timeout.
-const WATCH_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Creates the two handles with which the threads take turns. A turn that lasts longer than `timeout` counts as hung.
 /// The timeout is in real time, rounded up to the watchdog's interval.
-pub(super) fn exchange(patience: Duration) -> (Grants, Turns) {
-    let exchange = Arc::new(Exchange::default());
-    watch(&exchange, patience);
-    (Grants { exchange: exchange.clone(), patience }, Turns { exchange })
+pub(super) fn handoff(timeout: Duration) -> (TurnGranter, TurnTaker) {
+    let handoff = Arc::new(Handoff::default());
+    watch(&handoff, timeout);
+    (TurnGranter { handoff: handoff.clone(), timeout }, TurnTaker { handoff })
 }
 
 /// How a turn of lapin's thread ended.
@@ -33,7 +33,7 @@ pub(super) enum Outcome {
 }
 
 #[derive(Default)]
-struct Exchange {
+struct Handoff {
     state: Mutex<State>,
     returned: Condvar,
     granted: Condvar,
@@ -57,23 +57,23 @@ enum Turn {
     Hung,
 }
 
-impl Exchange {
+impl Handoff {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The simulation thread's handle, which grants turns to lapin's thread.
-pub(super) struct Grants {
-    exchange: Arc<Exchange>,
-    patience: Duration,
+pub(super) struct TurnGranter {
+    handoff: Arc<Handoff>,
+    timeout: Duration,
 }
 
-impl Grants {
+impl TurnGranter {
     /// Lets lapin's thread run, and blocks until its turn ends.
     pub(super) fn grant(&mut self) -> Outcome {
-        let Exchange { returned, granted, .. } = &*self.exchange;
-        let mut state = self.exchange.state();
+        let Handoff { returned, granted, .. } = &*self.handoff;
+        let mut state = self.handoff.state();
         if state.turn == Turn::Simulation {
             state.turn = Turn::Lapin;
             state.grants += 1;
@@ -88,69 +88,69 @@ impl Grants {
         }
     }
 
-    pub(super) fn patience(&self) -> Duration {
-        self.patience
+    pub(super) fn timeout(&self) -> Duration {
+        self.timeout
     }
 }
 
 /// The handle with which lapin's thread waits for turns. Dropping it signals that the thread has exited.
-pub(super) struct Turns {
-    exchange: Arc<Exchange>,
+pub(super) struct TurnTaker {
+    handoff: Arc<Handoff>,
 }
 
-impl Turns {
+impl TurnTaker {
     /// Blocks until a turn is granted.
     pub(super) fn take(&mut self) {
-        let state = self.exchange.granted.wait_while(self.exchange.state(), |state| state.turn != Turn::Lapin);
+        let state = self.handoff.granted.wait_while(self.handoff.state(), |state| state.turn != Turn::Lapin);
         drop(state.unwrap_or_else(PoisonError::into_inner));
     }
 
     /// Returns control to the simulation, and blocks until the next turn.
-    pub(super) fn give_back(&mut self) {
+    pub(super) fn yield_turn(&mut self) {
         self.pass(Turn::Simulation);
         self.take();
     }
 
     fn pass(&self, turn: Turn) {
-        let mut state = self.exchange.state();
+        let mut state = self.handoff.state();
         // `Hung` is final: a thread that has timed out must not change the state.
         if state.turn != Turn::Hung {
             state.turn = turn;
-            self.exchange.returned.notify_one();
+            self.handoff.returned.notify_one();
         }
     }
 }
 
-impl Drop for Turns {
+impl Drop for TurnTaker {
     fn drop(&mut self) {
         self.pass(Turn::Ended);
     }
 }
 
 /// The watchdog's state for one lapin thread.
-struct Watched {
-    exchange: Weak<Exchange>,
-    patience: Duration,
+struct WatchdogEntry {
+    handoff: Weak<Handoff>,
+    timeout: Duration,
     /// The turn count at the last check. `kept_for` is how long lapin has held that turn.
     grants: u64,
     kept_for: Duration,
 }
 
-impl Watched {
+impl WatchdogEntry {
     /// Checks whether the current turn has timed out. Returns whether to keep monitoring this entry.
-    fn look(&mut self) -> bool {
-        let Some(exchange) = self.exchange.upgrade() else {
+    fn check(&mut self) -> bool {
+        let Some(handoff) = self.handoff.upgrade() else {
             return false;
         };
-        let mut state = exchange.state();
+        let mut state = handoff.state();
         if state.turn != Turn::Lapin || state.grants != self.grants {
             self.grants = state.grants;
             self.kept_for = Duration::ZERO;
-        } else if self.kept_for < self.patience {
-            self.kept_for += WATCH_EVERY;
+        } else if self.kept_for < self.timeout {
+            self.kept_for += CHECK_INTERVAL;
         } else {
             state.turn = Turn::Hung;
-            exchange.returned.notify_one();
+            handoff.returned.notify_one();
             return false;
         }
         true
@@ -158,17 +158,17 @@ impl Watched {
 }
 
 /// Registers `handoff` with the watchdog. The first call starts the watchdog thread.
-fn watch(exchange: &Arc<Exchange>, patience: Duration) {
-    static WATCHED: Mutex<Vec<Watched>> = Mutex::new(Vec::new());
+fn watch(handoff: &Arc<Handoff>, timeout: Duration) {
+    static WATCHED: Mutex<Vec<WatchdogEntry>> = Mutex::new(Vec::new());
     static WATCHDOG: OnceLock<()> = OnceLock::new();
-    let watched = Watched { exchange: Arc::downgrade(exchange), patience, grants: 0, kept_for: Duration::ZERO };
+    let watched = WatchdogEntry { handoff: Arc::downgrade(handoff), timeout, grants: 0, kept_for: Duration::ZERO };
     WATCHED.lock().unwrap_or_else(PoisonError::into_inner).push(watched);
     #[expect(clippy::disallowed_methods, reason = "the watchdog lives in real time, outside every simulation")]
     WATCHDOG.get_or_init(|| {
         thread::spawn(|| {
             loop {
-                thread::sleep(WATCH_EVERY);
-                WATCHED.lock().unwrap_or_else(PoisonError::into_inner).retain_mut(Watched::look);
+                thread::sleep(CHECK_INTERVAL);
+                WATCHED.lock().unwrap_or_else(PoisonError::into_inner).retain_mut(WatchdogEntry::check);
             }
         });
     });
@@ -181,26 +181,26 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the test needs a second thread")]
     fn one_of_the_two_threads_runs_at_a_time_until_the_other_ends() {
-        let (mut grants, mut turns) = exchange(Duration::from_secs(10));
-        let (says, hears) = std::sync::mpsc::channel();
+        let (mut grants, mut turns) = handoff(Duration::from_secs(10));
+        let (sender, receiver) = std::sync::mpsc::channel();
         let worker = thread::spawn(move || {
             turns.take();
-            says.send("first").unwrap();
-            turns.give_back();
-            says.send("second").unwrap();
+            sender.send("first").unwrap();
+            turns.yield_turn();
+            sender.send("second").unwrap();
         });
-        assert!(hears.try_recv().is_err());
+        assert!(receiver.try_recv().is_err());
         assert_eq!(grants.grant(), Outcome::Returned);
-        assert_eq!(hears.try_recv(), Ok("first"));
+        assert_eq!(receiver.try_recv(), Ok("first"));
         assert_eq!(grants.grant(), Outcome::Ended);
-        assert_eq!(hears.try_recv(), Ok("second"));
+        assert_eq!(receiver.try_recv(), Ok("second"));
         assert_eq!(grants.grant(), Outcome::Ended);
         worker.join().unwrap();
     }
 
     #[test]
     fn a_turn_that_is_kept_too_long_is_reported() {
-        let (mut grants, _kept) = exchange(Duration::from_millis(1));
+        let (mut grants, _kept) = handoff(Duration::from_millis(1));
         assert_eq!(grants.grant(), Outcome::Hung);
         assert_eq!(grants.grant(), Outcome::Hung);
     }

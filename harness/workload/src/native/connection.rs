@@ -17,31 +17,31 @@ use tokio::{
 };
 use warren_platform::Platform;
 
-use super::{CHANNEL, CLOSED, Reading, frames, frames::FrameReader};
+use super::{CHANNEL, CLOSED, ChannelReader, frames, frames::FrameReader};
 use crate::link::LinkEvent;
 
 /// The maximum capacity in bytes that the write buffer keeps between writes.
-const KEPT_BYTES_MAX: usize = 16 << 10;
+const RETAINED_CAPACITY_MAX: usize = 16 << 10;
 
 /// Encoded frames that are waiting to be written to the socket.
 #[derive(Default)]
-pub(super) struct Wire {
+pub(super) struct SendBuffer {
     pub(super) bytes: RefCell<Vec<u8>>,
     pub(super) ready: Notify,
 }
 
-impl Wire {
+impl SendBuffer {
     pub(super) fn send(&self, frame: &AMQPFrame) {
         frames::encode(frame, &mut self.bytes.borrow_mut());
         self.ready.notify_one();
     }
 }
 
-type Channels = Rc<RefCell<BTreeMap<u16, Reading>>>;
+type Channels = Rc<RefCell<BTreeMap<u16, ChannelReader>>>;
 
 /// An AMQP connection shared by its channels. It is dropped with the last channel.
 pub(super) struct Connection {
-    wire: Rc<Wire>,
+    wire: Rc<SendBuffer>,
     channels: Channels,
     numbers: Cell<u16>,
     /// The reader task and the writer task, which also sends heartbeats.
@@ -56,7 +56,7 @@ impl Connection {
         frames: FrameReader,
         heartbeat: Duration,
     ) -> Rc<Self> {
-        let (wire, channels) = (Rc::<Wire>::default(), Channels::default());
+        let (wire, channels) = (Rc::<SendBuffer>::default(), Channels::default());
         let (reader, writer) = tokio::io::split(stream);
         let reading = read(platform.clone(), reader, frames, (wire.clone(), channels.clone()), heartbeat);
         let writing = write(platform.clone(), writer, (wire.clone(), channels.clone()), heartbeat);
@@ -64,7 +64,7 @@ impl Connection {
         Rc::new(Self { wire, channels, numbers: Cell::new(CHANNEL), tasks })
     }
 
-    pub(super) fn wire(&self) -> Rc<Wire> {
+    pub(super) fn wire(&self) -> Rc<SendBuffer> {
         Rc::clone(&self.wire)
     }
 
@@ -75,7 +75,7 @@ impl Connection {
         number
     }
 
-    pub(super) fn add(&self, number: u16, reading: Reading) {
+    pub(super) fn add(&self, number: u16, reading: ChannelReader) {
         self.channels.borrow_mut().insert(number, reading);
     }
 
@@ -84,9 +84,9 @@ impl Connection {
     }
 
     /// Drops the connection and all its channels without a close handshake.
-    pub(super) fn hang_up(&self, reason: &str) {
+    pub(super) fn abort(&self, reason: &str) {
         self.tasks.iter().for_each(tokio::task::AbortHandle::abort);
-        tell_all(&self.channels, reason);
+        notify_closed(&self.channels, reason);
     }
 }
 
@@ -96,9 +96,9 @@ impl Drop for Connection {
     }
 }
 
-fn tell_all(channels: &Channels, reason: &str) {
+fn notify_closed(channels: &Channels, reason: &str) {
     for channel in channels.borrow().values() {
-        channel.tell(LinkEvent::Closed(reason.to_owned()));
+        channel.emit(LinkEvent::Closed(reason.to_owned()));
     }
 }
 
@@ -106,13 +106,13 @@ fn tell_all(channels: &Channels, reason: &str) {
 async fn write<P: Platform>(
     platform: P,
     mut stream: WriteHalf<P::Stream>,
-    (wire, channels): (Rc<Wire>, Channels),
+    (wire, channels): (Rc<SendBuffer>, Channels),
     heartbeat: Duration,
 ) {
     let mut bytes = Vec::new();
     loop {
         bytes.clear();
-        bytes.shrink_to(KEPT_BYTES_MAX);
+        bytes.shrink_to(RETAINED_CAPACITY_MAX);
         std::mem::swap(&mut bytes, &mut *wire.bytes.borrow_mut());
         if bytes.is_empty() {
             tokio::select! {
@@ -127,7 +127,7 @@ async fn write<P: Platform>(
             stream.flush().await
         };
         if let Err(error) = written.await {
-            return tell_all(&channels, &format!("write: {error}"));
+            return notify_closed(&channels, &format!("write: {error}"));
         }
     }
 }
@@ -136,7 +136,7 @@ async fn read<P: Platform>(
     platform: P,
     mut stream: ReadHalf<P::Stream>,
     mut frames: FrameReader,
-    (wire, channels): (Rc<Wire>, Channels),
+    (wire, channels): (Rc<SendBuffer>, Channels),
     heartbeat: Duration,
 ) {
     let reason = loop {
@@ -150,22 +150,22 @@ async fn read<P: Platform>(
             }
             Ok(None) => {}
         }
-        let heard = tokio::select! {
+        let received = tokio::select! {
             biased;
-            heard = stream.read_buf(frames.buffer()) => heard,
+            received = stream.read_buf(frames.buffer()) => received,
             () = platform.sleep(heartbeat * 2) => break "no heartbeat from the broker".to_owned(),
         };
-        match heard {
+        match received {
             Ok(0) => break "end of stream".to_owned(),
             Ok(_) => {}
             Err(error) => break format!("read: {error}"),
         }
     };
-    tell_all(&channels, &reason);
+    notify_closed(&channels, &reason);
 }
 
 /// Handles one incoming frame. Returns `Err` with the reason if the connection must close.
-fn handle(frame: AMQPFrame, wire: &Wire, channels: &Channels) -> Result<(), String> {
+fn handle(frame: AMQPFrame, wire: &SendBuffer, channels: &Channels) -> Result<(), String> {
     let number = match &frame {
         AMQPFrame::Method(number, _) | AMQPFrame::Header(number, _) | AMQPFrame::Body(number, _) => *number,
         _ => return Ok(()),
@@ -185,11 +185,11 @@ fn handle(frame: AMQPFrame, wire: &Wire, channels: &Channels) -> Result<(), Stri
         }
         connection::AMQPMethod::CloseOk(_) => Err(CLOSED.into()),
         connection::AMQPMethod::Blocked(_) => {
-            channels.values().for_each(|channel| channel.tell(LinkEvent::Blocked));
+            channels.values().for_each(|channel| channel.emit(LinkEvent::Blocked));
             Ok(())
         }
         connection::AMQPMethod::Unblocked(_) => {
-            channels.values().for_each(|channel| channel.tell(LinkEvent::Unblocked));
+            channels.values().for_each(|channel| channel.emit(LinkEvent::Unblocked));
             Ok(())
         }
         _ => Ok(()),

@@ -9,9 +9,9 @@ use amq_protocol::{
 use warren::amqp::codec;
 
 /// The size of a frame header: type, channel and length.
-const HEAD_BYTES: usize = 7;
+const HEADER_BYTES: usize = 7;
 /// The size of the frame header plus the frame-end octet.
-const OVERHEAD_BYTES: usize = HEAD_BYTES + 1;
+const OVERHEAD_BYTES: usize = HEADER_BYTES + 1;
 /// The maximum frame size that the client negotiates. Larger bodies are split across frames.
 pub const FRAME_BYTES_MAX: u32 = 131_072;
 const FRAME_METHOD: u8 = 1;
@@ -46,18 +46,18 @@ pub fn encode_content(channel: u16, method: AMQPClass, properties: BasicProperti
 pub struct FrameReader {
     bytes: Vec<u8>,
     /// The number of leading bytes that have already been parsed.
-    taken: usize,
+    consumed: usize,
 }
 
 impl FrameReader {
     pub fn new() -> Self {
-        Self { bytes: Vec::new(), taken: 0 }
+        Self { bytes: Vec::new(), consumed: 0 }
     }
 
     /// Returns the buffer to read socket data into.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
-        self.bytes.drain(..self.taken);
-        self.taken = 0;
+        self.bytes.drain(..self.consumed);
+        self.consumed = 0;
         self.bytes.reserve(64 * 1024);
         &mut self.bytes
     }
@@ -67,15 +67,15 @@ impl FrameReader {
     /// # Errors
     /// Fails if the broker sent a malformed frame.
     pub fn take(&mut self) -> Result<Option<AMQPFrame>, String> {
-        let bytes = &self.bytes[self.taken..];
+        let bytes = &self.bytes[self.consumed..];
         if bytes.first() == Some(&b'A') {
             return Err("the broker refused the protocol header".into());
         }
-        let Some(head) = bytes.first_chunk::<HEAD_BYTES>() else { return Ok(None) };
+        let Some(head) = bytes.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let length = u32::from_be_bytes([head[3], head[4], head[5], head[6]]) as usize;
         let Some(whole) = bytes.get(..length + OVERHEAD_BYTES) else { return Ok(None) };
-        self.taken += whole.len();
-        if let [payload @ .., FRAME_END] = &whole[HEAD_BYTES..] {
+        self.consumed += whole.len();
+        if let [payload @ .., FRAME_END] = &whole[HEADER_BYTES..] {
             let channel = u16::from_be_bytes([head[1], head[2]]);
             if head[0] == FRAME_BODY {
                 return Ok(Some(AMQPFrame::Body(channel, payload.to_vec())));

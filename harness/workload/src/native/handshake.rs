@@ -39,31 +39,31 @@ impl Login {
     ///
     /// # Errors
     /// Fails if the URL is invalid.
-    pub fn at(address: &str) -> Result<Self, String> {
+    pub fn parse(address: &str) -> Result<Self, String> {
         if !address.contains("://") {
             let [user, password] = ["guest", "guest"].map(str::to_owned);
             return Ok(Self { address: address.to_owned(), user, password, vhost: "/".to_owned() });
         }
         let uri: AMQPUri = address.parse()?;
-        let address = format!("{}:{}", host_in(address, &uri), uri.authority.port);
+        let address = format!("{}:{}", url_host(address, &uri), uri.authority.port);
         let AMQPUri { authority, vhost, .. } = uri;
         Ok(Self { address, user: authority.userinfo.username, password: authority.userinfo.password, vhost })
     }
 }
 
 /// Returns the host of a URL. Handles IPv6 addresses, which the `AMQPUri` parser ignores.
-pub fn host_in(url: &str, uri: &AMQPUri) -> String {
+pub fn url_host(url: &str, uri: &AMQPUri) -> String {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?']).next().unwrap_or(rest);
-    let place = authority.rsplit_once('@').map_or(authority, |(_, place)| place);
-    match place.split_once(']') {
+    let host_port = authority.rsplit_once('@').map_or(authority, |(_, host_port)| host_port);
+    match host_port.split_once(']') {
         Some((ip, _)) => format!("{ip}]"),
         None => uri.authority.host.clone(),
     }
 }
 
 /// The result of the connection handshake.
-pub struct Tuned {
+pub struct Negotiated {
     /// The product name and version that the broker reports.
     pub product: String,
     pub heartbeat: Duration,
@@ -78,8 +78,8 @@ pub async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     frames: &mut FrameReader,
     (login, setup): (&Login, &LinkSetup),
     heartbeat: Duration,
-) -> Result<Tuned, String> {
-    let mut wire = Wire { stream, frames };
+) -> Result<Negotiated, String> {
+    let mut wire = FramedStream { stream, frames };
     wire.send(&AMQPFrame::ProtocolHeader(ProtocolVersion::amqp_0_9_1())).await?;
     let start = wire
         .expect(0, "connection.start", |method| match method {
@@ -133,7 +133,7 @@ pub async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     .await?;
     prepare_channel(&mut wire, setup).await?;
     let product = product(&start.server_properties);
-    Ok(Tuned { product, heartbeat: Duration::from_secs(seconds.max(1)) })
+    Ok(Negotiated { product, heartbeat: Duration::from_secs(seconds.max(1)) })
 }
 
 fn product(properties: &FieldTable) -> String {
@@ -148,10 +148,10 @@ fn product(properties: &FieldTable) -> String {
 }
 
 async fn prepare_channel<S: AsyncRead + AsyncWrite + Unpin>(
-    wire: &mut Wire<'_, S>,
+    wire: &mut FramedStream<'_, S>,
     setup: &LinkSetup,
 ) -> Result<(), String> {
-    for method in preparations(setup) {
+    for method in setup_methods(setup) {
         wire.send_method(CHANNEL, method).await?;
         wire.expect(CHANNEL, "the answer to what prepares the channel", |method| {
             let answers = matches!(
@@ -169,7 +169,7 @@ async fn prepare_channel<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Returns the methods that set up a new channel, in order. Each has one reply, and `basic.qos-ok` is the last.
-pub(super) fn preparations(setup: &LinkSetup) -> impl Iterator<Item = AMQPClass> {
+pub(super) fn setup_methods(setup: &LinkSetup) -> impl Iterator<Item = AMQPClass> {
     let declare = declaration(setup);
     let select = match setup.transactions {
         true => AMQPClass::Tx(tx::AMQPMethod::Select(tx::Select {})),
@@ -212,12 +212,12 @@ pub fn queue_arguments(setup: &LinkSetup) -> FieldTable {
     arguments
 }
 
-struct Wire<'a, S> {
+struct FramedStream<'a, S> {
     stream: &'a mut S,
     frames: &'a mut FrameReader,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Wire<'_, S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> FramedStream<'_, S> {
     async fn send(&mut self, frame: &AMQPFrame) -> Result<(), String> {
         let mut bytes = Vec::new();
         frames::encode(frame, &mut bytes);

@@ -4,8 +4,8 @@
 //! correct client that pipelines requests on one or more channels of a connection. It does not model the quirks of any
 //! library; use `lapin` for those.
 
+mod channel_close;
 mod connection;
-mod ending;
 mod frames;
 mod handshake;
 mod request;
@@ -19,15 +19,15 @@ use amq_protocol::{
 };
 use ferret_history::{PublishOutcome, Settle};
 use handshake::Login;
-pub use handshake::host_in;
 pub(super) use handshake::queue_arguments;
+pub use handshake::url_host;
 pub use request::{Binding, Request};
 use tokio::sync::mpsc;
 use warren_platform::Platform;
 
 use self::{
-    connection::{Connection, Wire},
-    ending::{Channel, ChannelState},
+    channel_close::{ChannelState, ChannelStatus},
+    connection::{Connection, SendBuffer},
     frames::FrameReader,
 };
 use super::link::{Incoming, LinkEvent, LinkSetup, Route};
@@ -59,7 +59,7 @@ pub struct NativeLink {
 /// Queues one channel's frames for sending.
 struct Outgoing {
     number: u16,
-    wire: Rc<Wire>,
+    wire: Rc<SendBuffer>,
 }
 
 impl Outgoing {
@@ -79,39 +79,39 @@ impl NativeLink {
     /// Returns a description of the connection or handshake failure.
     pub async fn open<P: Platform>(platform: &P, address: &str, setup: &LinkSetup) -> Result<Self, String> {
         let opening = async {
-            let login = Login::at(address)?;
+            let login = Login::parse(address)?;
             let mut stream = platform.connect(&login.address).await.map_err(|error| format!("connect: {error}"))?;
             let mut frames = FrameReader::new();
-            let tuned = handshake::open(&mut stream, &mut frames, (&login, setup), HEARTBEAT).await?;
-            Ok::<_, String>((stream, frames, tuned))
+            let negotiated = handshake::open(&mut stream, &mut frames, (&login, setup), HEARTBEAT).await?;
+            Ok::<_, String>((stream, frames, negotiated))
         };
-        let (stream, frames, tuned) = tokio::select! {
+        let (stream, frames, negotiated) = tokio::select! {
             opened = opening => opened?,
             () = platform.sleep(OPEN_TIMEOUT) => return Err("no answer within 10 s while opening".into()),
         };
-        let connection = Connection::open(platform, stream, frames, tuned.heartbeat);
-        let mut link = Self::on(&connection, setup);
-        link.product = tuned.product;
+        let connection = Connection::open(platform, stream, frames, negotiated.heartbeat);
+        let mut link = Self::with_connection(&connection, setup);
+        link.product = negotiated.product;
         // The handshake has already opened and set up the channel.
-        link.channel.set(Channel::Open);
+        link.channel.set(ChannelStatus::Open);
         Ok(link)
     }
 
     /// Opens another channel on the same connection. It emits [`LinkEvent::Reopened`] when it is ready.
     pub fn sibling(&self, setup: &LinkSetup) -> Self {
-        let mut link = Self::on(&self.connection, setup);
+        let mut link = Self::with_connection(&self.connection, setup);
         link.reopen(setup);
         link
     }
 
-    fn on(connection: &Rc<Connection>, setup: &LinkSetup) -> Self {
+    fn with_connection(connection: &Rc<Connection>, setup: &LinkSetup) -> Self {
         let number = connection.next_number();
         let (sink, events) = mpsc::unbounded_channel();
         let (tag_last, channel) = (Rc::new(Cell::new(0)), ChannelState::default());
         let outgoing = || Outgoing { number, wire: connection.wire() };
-        let mut reading = Reading::new(outgoing(), (Rc::clone(&tag_last), Rc::clone(&channel)), sink);
-        reading.tells_attached = setup.tells_attached;
-        connection.add(number, reading);
+        let mut reader = ChannelReader::new(outgoing(), (Rc::clone(&tag_last), Rc::clone(&channel)), sink);
+        reader.reports_consume_ok = setup.tells_attached;
+        connection.add(number, reader);
         Self {
             number,
             outgoing: outgoing(),
@@ -132,7 +132,7 @@ impl NativeLink {
 
     /// Drops the connection and all its channels without a close handshake.
     pub fn hang_up(&self) {
-        self.connection.hang_up("hung up by its client");
+        self.connection.abort("hung up by its client");
     }
 
     pub fn publish(&mut self, route: &Route, properties: BasicProperties, body: &[u8]) -> u64 {
@@ -236,7 +236,7 @@ impl NativeLink {
     pub async fn close(&mut self) -> bool {
         if Rc::strong_count(&self.connection) > 1 {
             self.close_channel();
-            self.channel.set(Channel::Closing);
+            self.channel.set(ChannelStatus::Closing);
             loop {
                 match self.next().await {
                     LinkEvent::ChannelClosed(_) => return true,
@@ -245,8 +245,8 @@ impl NativeLink {
                 }
             }
         }
-        let goodbye = amqp_connection::Close { reply_code: 200, reply_text: "done".into(), class_id: 0, method_id: 0 };
-        self.outgoing.send(&AMQPFrame::Method(0, AMQPClass::Connection(amqp_connection::AMQPMethod::Close(goodbye))));
+        let close = amqp_connection::Close { reply_code: 200, reply_text: "done".into(), class_id: 0, method_id: 0 };
+        self.outgoing.send(&AMQPFrame::Method(0, AMQPClass::Connection(amqp_connection::AMQPMethod::Close(close))));
         loop {
             if let LinkEvent::Closed(reason) = self.next().await {
                 return reason == CLOSED;
@@ -262,29 +262,29 @@ impl Drop for NativeLink {
 }
 
 /// The reader task's state for one channel.
-struct Reading {
+struct ChannelReader {
     outgoing: Outgoing,
-    content: Option<Content>,
+    content: Option<PartialMessage>,
     /// The tag of the last publish.
     tag_last: Rc<Cell<u64>>,
     channel: ChannelState,
     /// The highest tag of a publish that any ack or nack covered.
-    heard_of: u64,
+    tag_answered_max: u64,
     /// Tags up to `tag_answered_max` that have no outcome yet.
     outstanding: BTreeSet<u64>,
-    tells_attached: bool,
+    reports_consume_ok: bool,
     sink: mpsc::UnboundedSender<LinkEvent>,
 }
 
 /// An incoming message whose method frame has arrived but whose content is incomplete.
-struct Content {
+struct PartialMessage {
     method: basic::AMQPMethod,
     properties: BasicProperties,
     body: Vec<u8>,
     body_bytes: Option<u64>,
 }
 
-impl Reading {
+impl ChannelReader {
     fn new(
         outgoing: Outgoing,
         (tag_last, channel): (Rc<Cell<u64>>, ChannelState),
@@ -295,9 +295,9 @@ impl Reading {
             content: None,
             tag_last,
             channel,
-            heard_of: 0,
+            tag_answered_max: 0,
             outstanding: BTreeSet::new(),
-            tells_attached: false,
+            reports_consume_ok: false,
             sink,
         }
     }
@@ -308,16 +308,16 @@ impl Reading {
             AMQPFrame::Method(_, AMQPClass::Channel(method)) => self.handle_channel(method),
             AMQPFrame::Method(_, AMQPClass::Basic(method)) => self.handle_basic(method),
             AMQPFrame::Method(_, answer @ (AMQPClass::Queue(_) | AMQPClass::Exchange(_))) => {
-                self.request_answered(answer);
+                self.handle_reply(answer);
                 Ok(())
             }
             // A client that settles in transactions never publishes, so this commit belongs to a settle.
             AMQPFrame::Method(_, AMQPClass::Tx(tx::AMQPMethod::CommitOk(_))) if self.tag_last.get() == 0 => {
-                self.tell(LinkEvent::Committed);
+                self.emit(LinkEvent::Committed);
                 Ok(())
             }
             AMQPFrame::Method(_, AMQPClass::Tx(tx::AMQPMethod::CommitOk(_))) => {
-                self.settle_publishes(self.heard_of + 1, false, PublishOutcome::Confirmed);
+                self.settle_publishes(self.tag_answered_max + 1, false, PublishOutcome::Confirmed);
                 Ok(())
             }
             AMQPFrame::Header(_, header) => {
@@ -347,20 +347,20 @@ impl Reading {
             basic::AMQPMethod::Nack(nack) => {
                 self.settle_publishes(nack.delivery_tag, nack.multiple, PublishOutcome::Nacked);
             }
-            basic::AMQPMethod::QosOk(_) => self.prepared(),
-            basic::AMQPMethod::GetEmpty(_) => self.tell(LinkEvent::Got(None)),
-            basic::AMQPMethod::ConsumeOk(ok) if self.tells_attached => {
-                self.tell(LinkEvent::Consuming(consumer_number(ok.consumer_tag.as_str())));
+            basic::AMQPMethod::QosOk(_) => self.on_channel_ready(),
+            basic::AMQPMethod::GetEmpty(_) => self.emit(LinkEvent::Got(None)),
+            basic::AMQPMethod::ConsumeOk(ok) if self.reports_consume_ok => {
+                self.emit(LinkEvent::Consuming(consumer_number(ok.consumer_tag.as_str())));
             }
             basic::AMQPMethod::CancelOk(ok) => {
-                self.tell(LinkEvent::Cancelled(consumer_number(ok.consumer_tag.as_str())));
+                self.emit(LinkEvent::Cancelled(consumer_number(ok.consumer_tag.as_str())));
             }
             basic::AMQPMethod::Cancel(cancel) => {
-                self.tell(LinkEvent::Cancelled(consumer_number(cancel.consumer_tag.as_str())));
+                self.emit(LinkEvent::Cancelled(consumer_number(cancel.consumer_tag.as_str())));
                 return Err("consumer cancelled by the broker".into());
             }
             method @ (basic::AMQPMethod::Deliver(_) | basic::AMQPMethod::GetOk(_) | basic::AMQPMethod::Return(_)) => {
-                self.content = Some(Content {
+                self.content = Some(PartialMessage {
                     method,
                     properties: BasicProperties::default(),
                     body: Vec::new(),
@@ -378,34 +378,35 @@ impl Reading {
     fn settle_publishes(&mut self, tag: u64, multiple: bool, outcome: PublishOutcome) {
         let published = self.tag_last.get();
         let covered = if multiple && tag == 0 { published } else { tag.min(published) };
-        self.outstanding.extend(self.heard_of + 1..=covered);
-        self.heard_of = self.heard_of.max(covered);
+        self.outstanding.extend(self.tag_answered_max + 1..=covered);
+        self.tag_answered_max = self.tag_answered_max.max(covered);
         // Tag 0 with `multiple` is valid only if at least one publish is outstanding.
-        let names_one = self.outstanding.contains(&tag) || (multiple && tag == 0 && !self.outstanding.is_empty());
+        let is_outstanding = self.outstanding.contains(&tag) || (multiple && tag == 0 && !self.outstanding.is_empty());
         if multiple {
             let beyond = self.outstanding.split_off(&(covered + 1));
             for tag in mem::replace(&mut self.outstanding, beyond) {
-                self.tell(LinkEvent::Outcome { tag, outcome });
+                self.emit(LinkEvent::Outcome { tag, outcome });
             }
         } else if self.outstanding.remove(&tag) {
-            self.tell(LinkEvent::Outcome { tag, outcome });
+            self.emit(LinkEvent::Outcome { tag, outcome });
         }
-        if !names_one {
-            self.tell(LinkEvent::Outcome { tag, outcome });
+        if !is_outstanding {
+            self.emit(LinkEvent::Outcome { tag, outcome });
         }
     }
 
     fn finish_content(&mut self) {
-        let complete = |content: &Content| content.body_bytes.is_some_and(|bytes| content.body.len() as u64 >= bytes);
+        let complete =
+            |content: &PartialMessage| content.body_bytes.is_some_and(|bytes| content.body.len() as u64 >= bytes);
         if !self.content.as_ref().is_some_and(complete) {
             return;
         }
         let Some(content) = self.content.take() else { return };
-        let Content { method, properties, body, .. } = content;
+        let PartialMessage { method, properties, body, .. } = content;
         let delivery_count = properties.headers().as_ref().and_then(delivery_count);
         match method {
             basic::AMQPMethod::Deliver(deliver) => {
-                self.tell(LinkEvent::Delivered(Incoming {
+                self.emit(LinkEvent::Delivered(Incoming {
                     consumer: consumer_number(deliver.consumer_tag.as_str()),
                     tag: deliver.delivery_tag,
                     redelivered: deliver.redelivered,
@@ -417,14 +418,14 @@ impl Reading {
             basic::AMQPMethod::GetOk(got) => {
                 let (tag, redelivered) = (got.delivery_tag, got.redelivered);
                 let got = Incoming { consumer: 0, tag, redelivered, delivery_count, properties, body };
-                self.tell(LinkEvent::Got(Some(got)));
+                self.emit(LinkEvent::Got(Some(got)));
             }
-            basic::AMQPMethod::Return(_) => self.tell(LinkEvent::Returned(body)),
+            basic::AMQPMethod::Return(_) => self.emit(LinkEvent::Returned(body)),
             _ => unreachable!("only deliver, get-ok and return carry content"),
         }
     }
 
-    fn tell(&self, event: LinkEvent) {
+    fn emit(&self, event: LinkEvent) {
         let _ = self.sink.send(event);
     }
 }
@@ -458,9 +459,9 @@ mod tests {
 
     /// Returns the outcomes that a client with six publishes emits for these replies, given as (tag, `multiple`,
     /// outcome).
-    fn heard(answers: &[(u64, bool, PublishOutcome)]) -> Vec<(u64, PublishOutcome)> {
+    fn outcomes_for(answers: &[(u64, bool, PublishOutcome)]) -> Vec<(u64, PublishOutcome)> {
         let (sink, mut events) = mpsc::unbounded_channel();
-        let mut reading = Reading::new(
+        let mut reader = ChannelReader::new(
             Outgoing { number: CHANNEL, wire: Rc::default() },
             (Rc::new(Cell::new(6)), ChannelState::default()),
             sink,
@@ -472,7 +473,7 @@ mod tests {
                 }
                 _ => basic::AMQPMethod::Ack(basic::Ack { delivery_tag, multiple }),
             };
-            reading.handle_basic(method).expect("an ack or nack does not close the link");
+            reader.handle_basic(method).expect("an ack or nack does not close the link");
         }
         let outcomes = std::iter::from_fn(|| events.try_recv().ok()).map(|event| match event {
             LinkEvent::Outcome { tag, outcome } => (tag, outcome),
@@ -482,31 +483,31 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_to_several_is_one_for_each_that_had_none() {
-        assert_eq!(heard(&[(2, false, ACK), (4, true, ACK)]), [(2, ACK), (1, ACK), (3, ACK), (4, ACK)]);
-        assert_eq!(heard(&[(2, true, ACK), (3, true, NACK)]), [(1, ACK), (2, ACK), (3, NACK)]);
+    fn multiple_covers_each_outstanding_publish_once() {
+        assert_eq!(outcomes_for(&[(2, false, ACK), (4, true, ACK)]), [(2, ACK), (1, ACK), (3, ACK), (4, ACK)]);
+        assert_eq!(outcomes_for(&[(2, true, ACK), (3, true, NACK)]), [(1, ACK), (2, ACK), (3, NACK)]);
     }
 
     #[test]
-    fn tag_0_with_multiple_is_everything_that_was_published() {
+    fn tag_0_with_multiple_covers_all_publishes() {
         let all = |outcome| (3..=6).map(move |tag| (tag, outcome));
         let expected: Vec<_> = [(1, ACK), (2, ACK)].into_iter().chain(all(NACK)).collect();
-        assert_eq!(heard(&[(2, true, ACK), (0, true, NACK)]), expected);
+        assert_eq!(outcomes_for(&[(2, true, ACK), (0, true, NACK)]), expected);
         // With no outstanding publish, tag 0 is reported as a stray outcome.
-        assert_eq!(heard(&[(6, true, ACK), (0, true, ACK)]).last(), Some(&(0, ACK)));
+        assert_eq!(outcomes_for(&[(6, true, ACK), (0, true, ACK)]).last(), Some(&(0, ACK)));
     }
 
     #[test]
-    fn a_second_outcome_is_told_also_if_it_is_one_of_several() {
-        assert_eq!(heard(&[(3, false, ACK), (3, false, NACK)]), [(3, ACK), (3, NACK)]);
-        assert_eq!(heard(&[(2, true, ACK), (2, true, NACK)]), [(1, ACK), (2, ACK), (2, NACK)]);
+    fn a_duplicate_outcome_is_reported_even_with_multiple() {
+        assert_eq!(outcomes_for(&[(3, false, ACK), (3, false, NACK)]), [(3, ACK), (3, NACK)]);
+        assert_eq!(outcomes_for(&[(2, true, ACK), (2, true, NACK)]), [(1, ACK), (2, ACK), (2, NACK)]);
     }
 
     #[test]
-    fn an_outcome_of_what_was_never_published_is_told_and_costs_nothing() {
-        assert_eq!(heard(&[(u64::MAX, false, ACK)]), [(u64::MAX, ACK)]);
+    fn an_outcome_for_a_huge_unknown_tag_is_reported_cheaply() {
+        assert_eq!(outcomes_for(&[(u64::MAX, false, ACK)]), [(u64::MAX, ACK)]);
         let expected: Vec<_> = (1..=6).map(|tag| (tag, ACK)).chain([(u64::MAX, ACK)]).collect();
-        assert_eq!(heard(&[(u64::MAX, true, ACK)]), expected);
-        assert_eq!(heard(&[(0, false, ACK)]), [(0, ACK)]);
+        assert_eq!(outcomes_for(&[(u64::MAX, true, ACK)]), expected);
+        assert_eq!(outcomes_for(&[(0, false, ACK)]), [(0, ACK)]);
     }
 }

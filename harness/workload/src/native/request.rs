@@ -5,7 +5,7 @@ use amq_protocol::{
     types::FieldTable,
 };
 
-use super::{NativeLink, ending::Channel, handshake};
+use super::{NativeLink, channel_close::ChannelStatus, handshake};
 use crate::link::LinkSetup;
 
 /// A topology change, with queues and exchanges identified by name.
@@ -33,13 +33,13 @@ pub struct Binding {
 impl NativeLink {
     /// Requests a topology change. The result arrives as a link event.
     pub fn ask(&mut self, request: &Request) {
-        self.channel.set(Channel::Asking);
+        self.channel.set(ChannelStatus::AwaitingReply);
         self.outgoing.send_method(method(request));
     }
 
     /// Declares a queue of any kind. Its name, or the refusal, arrives as an event.
     pub fn declare(&mut self, declare: queue::Declare) {
-        self.channel.set(Channel::Declaring);
+        self.channel.set(ChannelStatus::Declaring);
         self.outgoing.send_method(AMQPClass::Queue(queue::AMQPMethod::Declare(declare)));
     }
 }

@@ -26,25 +26,25 @@ impl StalledChannel {
     /// Records outcomes in a separate task, until all have arrived, the channel closes or the final drain begins.
     pub(super) fn watch<P: Platform>(self, platform: &P, mut link: Link) {
         let Self { mut outstanding, channel, reason } = self;
-        let (clock, floor) = (platform.clone(), Rc::clone(&outstanding.floor));
+        let (clock, workload) = (platform.clone(), Rc::clone(&outstanding.workload));
         platform.spawn("stalled channel", async move {
-            while outstanding.oldest().is_some() && floor.phase.get() < Phase::Drain {
+            while outstanding.oldest().is_some() && workload.phase.get() < Phase::Drain {
                 let event = tokio::select! {
                     biased;
                     event = link.next() => event,
                     () = clock.sleep(PHASE_POLL) => continue,
                 };
                 match event {
-                    LinkEvent::Outcome { tag, outcome } => _ = outstanding.answered(tag, outcome, channel.id),
-                    LinkEvent::Returned(body) => outstanding.returned(body::decode(&body)),
-                    LinkEvent::Blocked => floor.recorder.record(EventKind::Blocked { channel: channel.id }),
-                    LinkEvent::Unblocked => floor.recorder.record(EventKind::Unblocked { channel: channel.id }),
+                    LinkEvent::Outcome { tag, outcome } => _ = outstanding.record_outcome(tag, outcome, channel.id),
+                    LinkEvent::Returned(body) => outstanding.mark_returned(body::decode(&body)),
+                    LinkEvent::Blocked => workload.recorder.record(EventKind::Blocked { channel: channel.id }),
+                    LinkEvent::Unblocked => workload.recorder.record(EventKind::Unblocked { channel: channel.id }),
                     LinkEvent::Closed(_) | LinkEvent::ChannelClosed(_) => break,
                     _ => {}
                 }
             }
             drop(outstanding);
-            channel.lost(reason);
+            channel.record_lost(reason);
         });
     }
 }

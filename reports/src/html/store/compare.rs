@@ -13,7 +13,7 @@ use super::{
     bar, report_link, scenario_link, verdict_link,
 };
 use crate::{
-    Difference, Parting, StoredCall, StoredRun, Verdict, WitnessEvent,
+    Difference, Divergence, StoredInvocation, StoredRun, Verdict, WitnessEvent,
     escape::url_component,
     quantity::{count, duration, plural},
 };
@@ -21,7 +21,7 @@ use crate::{
 /// Runs by scenario name, seed and relative folder. The folder distinguishes scenario files that share a name.
 type RunIndex<'a> = BTreeMap<(&'a str, u64, &'a str), &'a StoredRun>;
 
-fn index_runs(call: &StoredCall) -> RunIndex<'_> {
+fn index_runs(call: &StoredInvocation) -> RunIndex<'_> {
     let mut index = RunIndex::new();
     for run in &call.runs {
         let relative = run.folder.strip_prefix(&call.id).unwrap_or(&run.folder);
@@ -31,7 +31,7 @@ fn index_runs(call: &StoredCall) -> RunIndex<'_> {
 }
 
 /// Renders two invocations side by side: a row for each run that both have, and counts of the other runs.
-pub fn render_calls_html(first: &StoredCall, second: &StoredCall) -> String {
+pub fn render_calls_html(first: &StoredInvocation, second: &StoredInvocation) -> String {
     let (one, other) = (index_runs(first), index_runs(second));
     let both: Vec<_> = one.iter().filter_map(|(key, run)| Some((*run, *other.get(key)?))).collect();
     let same = both.iter().filter(|(one, other)| one.trace_hash == other.trace_hash).count();
@@ -134,13 +134,13 @@ pub fn render_difference_html(first: &StoredRun, second: &StoredRun, difference:
     layout::page(&heading, Kind::Store, body)
 }
 
-fn divergence(divergence: &Parting) -> Markup {
+fn divergence(divergence: &Divergence) -> Markup {
     match divergence {
-        Parting::Nowhere { events } => html! {
+        Divergence::Nowhere { events } => html! {
             h2 { "The histories are equal" }
             p.caption { (count(*events)) " events." }
         },
-        Parting::At { event, both, then: [first, second] } => html! {
+        Divergence::At { event, both, then: [first, second] } => html! {
             h2 { "The runs part at event " (count(*event)) }
             div.scroll { table.parting {
                 @for (side, events) in [("both", both), ("first", first), ("second", second)] {

@@ -13,7 +13,7 @@ use super::{
     ROWS_MAX, bar, compare_bar, compare_checkbox, report_link, run_chip, scenario_link, timestamp,
 };
 use crate::{
-    StoreFilter, StoredCall, StoredRun, Verdict,
+    StoreFilter, StoredInvocation, StoredRun, Verdict,
     escape::{clip, url_component},
     quantity::{count, plural, seconds},
 };
@@ -22,8 +22,8 @@ use crate::{
 const NAMED_MAX: usize = 6;
 
 /// Renders the invocations that match `filter`. `calls` must be the whole store, newest first.
-pub fn render_store_html(store: &str, calls: &[StoredCall], filter: &StoreFilter) -> String {
-    let shown: Vec<&StoredCall> = calls.iter().filter(|call| filter.picks(call)).collect();
+pub fn render_store_html(store: &str, calls: &[StoredInvocation], filter: &StoreFilter) -> String {
+    let shown: Vec<&StoredInvocation> = calls.iter().filter(|call| filter.picks(call)).collect();
     let body = html! {
         (bar("", Some(&filter.text)))
         main.overview #top {
@@ -54,7 +54,7 @@ pub fn render_store_html(store: &str, calls: &[StoredCall], filter: &StoreFilter
 }
 
 /// Links that toggle the filter for a verdict or a tag.
-fn filter_chips(calls: &[StoredCall], filter: &StoreFilter) -> Markup {
+fn filter_chips(calls: &[StoredInvocation], filter: &StoreFilter) -> Markup {
     let mut verdicts = Vec::new();
     for verdict in Verdict::ALL {
         let times = calls.iter().filter(|call| call.verdict == verdict).count();
@@ -99,7 +99,7 @@ fn list_url(filter: &StoreFilter) -> String {
     if parts.is_empty() { "/".to_owned() } else { format!("/?{}", parts.join("&")) }
 }
 
-fn item(call: &StoredCall) -> Markup {
+fn item(call: &StoredInvocation) -> Markup {
     let failed: Vec<&StoredRun> = call.runs.iter().filter(|run| run.verdict != Verdict::Pass).collect();
     let wall: f64 =
         call.runs.iter().map(|run| run.wall_seconds).filter(|wall| wall.is_finite()).fold(0.0, |sum, one| sum + one);

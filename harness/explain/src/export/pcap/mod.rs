@@ -11,7 +11,7 @@ mod tcp;
 
 use std::{io, io::Write};
 
-use ferret_sim::{Fate, MachineId, Packet};
+use ferret_sim::{MachineId, Packet, PacketOutcome};
 
 use self::{
     blocks::Blocks,
@@ -46,7 +46,7 @@ pub fn write(out: &mut dyn Write, title: &str, packets: &[Packet], machines: &[S
     for packet in order {
         let datagram = conversations.datagram(packet);
         blocks.packet(packet.from.0, packet.sent.0, &datagram, comment(packet))?;
-        captured.gone += u64::from(!matches!(packet.fate, Fate::Arrived(_) | Fate::UnderWay));
+        captured.gone += u64::from(!matches!(packet.fate, PacketOutcome::Arrived(_) | PacketOutcome::UnderWay));
     }
     captured.connections = conversations.count();
     Ok(captured)
@@ -54,12 +54,12 @@ pub fn write(out: &mut dyn Write, title: &str, packets: &[Packet], machines: &[S
 
 fn comment(packet: &Packet) -> Option<&'static str> {
     match packet.fate {
-        Fate::Arrived(_) if packet.doubled => Some("duplicated in transit"),
-        Fate::Arrived(_) => None,
-        Fate::UnderWay => Some("in flight when the run ended"),
-        Fate::Lost => Some("lost at random"),
-        Fate::Cut => Some("lost to a partition"),
-        Fate::Overflowed => Some("dropped at a bottleneck"),
-        Fate::Unheard => Some("unheard: the receiver had no power"),
+        PacketOutcome::Arrived(_) if packet.doubled => Some("duplicated in transit"),
+        PacketOutcome::Arrived(_) => None,
+        PacketOutcome::UnderWay => Some("in flight when the run ended"),
+        PacketOutcome::Lost => Some("lost at random"),
+        PacketOutcome::Cut => Some("lost to a partition"),
+        PacketOutcome::Overflowed => Some("dropped at a bottleneck"),
+        PacketOutcome::Unheard => Some("unheard: the receiver had no power"),
     }
 }

@@ -8,11 +8,11 @@
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
-use ferret_sim::{MachineId, Packet, Word};
+use ferret_sim::{MachineId, Packet, PacketKind};
 
 /// The first port of the Linux ephemeral port range.
-const DIALLING_PORT_FIRST: u16 = 32_768;
-const DIALLING_PORTS: u64 = 28_232;
+const EPHEMERAL_PORT_FIRST: u16 = 32_768;
+const EPHEMERAL_PORTS: u64 = 28_232;
 /// TCP window scale. Windows are advertised in units of 8 bytes, which allows up to 512 KiB.
 const WINDOW_SHIFT: u8 = 3;
 const SEGMENT_BYTES_MAX: u16 = 32 << 10;
@@ -40,8 +40,8 @@ pub(super) struct Conversations {
 
 #[derive(Clone, Copy)]
 struct Ports {
-    dialling: u16,
-    dialled: u16,
+    client: u16,
+    server: u16,
 }
 
 impl Conversations {
@@ -51,7 +51,7 @@ impl Conversations {
 
     /// Encodes `packet` as an IPv4 datagram.
     pub(super) fn datagram(&mut self, packet: &Packet) -> Vec<u8> {
-        if let Word::Syn { port } = packet.word {
+        if let PacketKind::Syn { port } = packet.word {
             self.dial(packet, port);
         }
         let mut segment = self.segment(packet);
@@ -69,21 +69,21 @@ impl Conversations {
         let dials = &mut self.dials;
         self.ports.entry(packet.source).or_insert_with(|| {
             let dial = dials.entry(packet.from).or_default();
-            let dialling = DIALLING_PORT_FIRST + (*dial % DIALLING_PORTS) as u16;
+            let dialling = EPHEMERAL_PORT_FIRST + (*dial % EPHEMERAL_PORTS) as u16;
             *dial += 1;
-            Ports { dialling, dialled }
+            Ports { client: dialling, server: dialled }
         });
     }
 
     fn segment(&self, packet: &Packet) -> Vec<u8> {
         let (from, to) = match (self.ports.get(&packet.source), self.ports.get(&packet.destination)) {
-            (Some(ports), _) => (ports.dialling, ports.dialled),
-            (None, Some(ports)) => (ports.dialled, ports.dialling),
+            (Some(ports), _) => (ports.client, ports.server),
+            (None, Some(ports)) => (ports.server, ports.client),
             (None, None) => unreachable!("the first packet of a connection is its SYN"),
         };
         let (sequence, acknowledged) = (sequence(packet), acknowledged(packet));
         let window = packet.window_end.saturating_sub(packet.acknowledged);
-        let opening = matches!(packet.word, Word::Syn { .. } | Word::SynAck);
+        let opening = matches!(packet.word, PacketKind::Syn { .. } | PacketKind::SynAck);
         let shift = if opening { 0 } else { WINDOW_SHIFT };
         let window = window.div_ceil(1 << shift).min(u16::MAX.into()) as u16;
         let options: &[u8] = if opening {
@@ -112,40 +112,42 @@ fn flags(packet: &Packet) -> u8 {
     let push = if packet.payload.is_empty() { 0 } else { PSH };
     let fin = if packet.fin { FIN } else { 0 };
     match packet.word {
-        Word::Syn { .. } => SYN,
-        Word::SynAck => SYN | ACK,
-        Word::Data => ACK | push | fin,
-        Word::Reset => RST | ACK,
+        PacketKind::Syn { .. } => SYN,
+        PacketKind::SynAck => SYN | ACK,
+        PacketKind::Data => ACK | push | fin,
+        PacketKind::Reset => RST | ACK,
     }
 }
 
 /// Returns the initial sequence number of an endpoint. Each endpoint gets a different number.
-fn initial(end: u64) -> u32 {
+fn initial_sequence(end: u64) -> u32 {
     (end as u32).wrapping_mul(0x9e37_79b1)
 }
 
 /// Converts a stream offset to a sequence number. The SYN uses the number before the first byte.
-fn numbered(end: u64, position: u64) -> u32 {
-    initial(end).wrapping_add(1).wrapping_add(position as u32)
+fn sequence_at(end: u64, position: u64) -> u32 {
+    initial_sequence(end).wrapping_add(1).wrapping_add(position as u32)
 }
 
 fn sequence(packet: &Packet) -> u32 {
     match packet.word {
-        Word::Syn { .. } | Word::SynAck => initial(packet.source),
+        PacketKind::Syn { .. } | PacketKind::SynAck => initial_sequence(packet.source),
         // The sender is refusing a connection, so it has no stream and no sequence number.
-        Word::Reset if packet.source == 0 => 0,
-        Word::Reset => numbered(packet.source, packet.position),
-        Word::Data => numbered(packet.source, packet.position).wrapping_sub(packet.probe.into()),
+        PacketKind::Reset if packet.source == 0 => 0,
+        PacketKind::Reset => sequence_at(packet.source, packet.position),
+        PacketKind::Data => sequence_at(packet.source, packet.position).wrapping_sub(packet.probe.into()),
     }
 }
 
 fn acknowledged(packet: &Packet) -> u32 {
     match packet.word {
-        Word::Syn { .. } => 0,
+        PacketKind::Syn { .. } => 0,
         // A refused connection acknowledges the SYN. `packet.acknowledged` holds the port number here, so it is
         // ignored.
-        Word::Reset if packet.source == 0 => numbered(packet.destination, 0),
-        Word::SynAck | Word::Data | Word::Reset => numbered(packet.destination, packet.acknowledged),
+        PacketKind::Reset if packet.source == 0 => sequence_at(packet.destination, 0),
+        PacketKind::SynAck | PacketKind::Data | PacketKind::Reset => {
+            sequence_at(packet.destination, packet.acknowledged)
+        }
     }
 }
 
@@ -176,14 +178,14 @@ fn checksum(parts: &[&[u8]]) -> u16 {
 mod tests {
     use bytes::Bytes;
     use ferret_history::Nanos;
-    use ferret_sim::Fate;
+    use ferret_sim::PacketOutcome;
 
     use super::*;
 
     const CLIENT: (MachineId, u64) = (MachineId(3), 7);
     const NODE: (MachineId, u64) = (MachineId(0), 8);
 
-    fn packet(from: (MachineId, u64), to: (MachineId, u64), word: Word) -> Packet {
+    fn packet(from: (MachineId, u64), to: (MachineId, u64), word: PacketKind) -> Packet {
         Packet {
             sent: Nanos(0),
             from: from.0,
@@ -197,14 +199,14 @@ mod tests {
             payload: Bytes::new(),
             fin: false,
             probe: false,
-            fate: Fate::UnderWay,
+            fate: PacketOutcome::UnderWay,
             doubled: false,
         }
     }
 
     /// The TCP fields parsed from a datagram.
     #[derive(Debug, PartialEq, Eq)]
-    struct Read {
+    struct ParsedSegment {
         ports: (u16, u16),
         sequence: u32,
         acknowledged: u32,
@@ -213,7 +215,7 @@ mod tests {
         payload: Vec<u8>,
     }
 
-    fn read(datagram: &[u8]) -> Read {
+    fn read(datagram: &[u8]) -> ParsedSegment {
         let short = |at: usize| u16::from_be_bytes([datagram[at], datagram[at + 1]]);
         let long = |at: usize| u32::from(short(at)) << 16 | u32::from(short(at + 2));
         assert_eq!(usize::from(short(2)), datagram.len());
@@ -221,7 +223,7 @@ mod tests {
         let length = (datagram.len() as u16 - 20).to_be_bytes();
         let pseudo = [&datagram[12..20], &[0, 6], &length].concat();
         assert_eq!(checksum(&[&pseudo, &datagram[20..]]), 0, "the TCP checksum is right");
-        Read {
+        ParsedSegment {
             ports: (short(20), short(22)),
             sequence: long(24),
             acknowledged: long(28),
@@ -232,11 +234,11 @@ mod tests {
     }
 
     /// Opens a connection and returns its state, the client's SYN and the node's SYN-ACK.
-    fn opened() -> (Conversations, Read, Read) {
+    fn opened() -> (Conversations, ParsedSegment, ParsedSegment) {
         let mut conversations = Conversations::default();
-        let syn = packet(CLIENT, (NODE.0, 0), Word::Syn { port: 5672 });
+        let syn = packet(CLIENT, (NODE.0, 0), PacketKind::Syn { port: 5672 });
         let syn = read(&conversations.datagram(&syn));
-        let answer = read(&conversations.datagram(&packet(NODE, CLIENT, Word::SynAck)));
+        let answer = read(&conversations.datagram(&packet(NODE, CLIENT, PacketKind::SynAck)));
         (conversations, syn, answer)
     }
 
@@ -246,7 +248,7 @@ mod tests {
         assert_eq!((syn.flags, syn.acknowledged, syn.ports.1), (SYN, 0, 5672));
         assert_eq!((answer.flags, answer.acknowledged), (SYN | ACK, syn.sequence + 1));
         assert_eq!(answer.ports, (syn.ports.1, syn.ports.0));
-        let mut data = packet(CLIENT, NODE, Word::Data);
+        let mut data = packet(CLIENT, NODE, PacketKind::Data);
         (data.position, data.acknowledged, data.window_end) = (3, 5, 5 + 801);
         (data.payload, data.fin) = (Bytes::from_static(b"odd"), true);
         let data = read(&conversations.datagram(&data));
@@ -258,9 +260,9 @@ mod tests {
     #[test]
     fn a_repeated_syn_keeps_its_port_and_another_dial_gets_another() {
         let (mut conversations, syn, _) = opened();
-        let repeated = packet(CLIENT, (NODE.0, 0), Word::Syn { port: 5672 });
+        let repeated = packet(CLIENT, (NODE.0, 0), PacketKind::Syn { port: 5672 });
         assert_eq!(read(&conversations.datagram(&repeated)), syn);
-        let other = packet((CLIENT.0, 9), (NODE.0, 0), Word::Syn { port: 5672 });
+        let other = packet((CLIENT.0, 9), (NODE.0, 0), PacketKind::Syn { port: 5672 });
         let other = read(&conversations.datagram(&other));
         assert_ne!((other.ports, other.sequence), (syn.ports, syn.sequence));
         assert_eq!(conversations.count(), 2);
@@ -269,9 +271,9 @@ mod tests {
     #[test]
     fn a_refused_dial_is_answered_with_a_reset_that_acknowledges_the_syn() {
         let mut conversations = Conversations::default();
-        let syn = read(&conversations.datagram(&packet(CLIENT, (NODE.0, 0), Word::Syn { port: 5672 })));
+        let syn = read(&conversations.datagram(&packet(CLIENT, (NODE.0, 0), PacketKind::Syn { port: 5672 })));
         // The simulated stack refuses a connection by acknowledging the SYN's position field, which holds the port.
-        let mut reset = packet((NODE.0, 0), CLIENT, Word::Reset);
+        let mut reset = packet((NODE.0, 0), CLIENT, PacketKind::Reset);
         (reset.acknowledged, reset.window_end) = (5672, 0);
         let reset = read(&conversations.datagram(&reset));
         assert_eq!((reset.flags, reset.sequence, reset.acknowledged), (RST | ACK, 0, syn.sequence + 1));
@@ -280,7 +282,7 @@ mod tests {
     #[test]
     fn a_probe_repeats_the_position_before_the_next() {
         let (mut conversations, syn, _) = opened();
-        let mut probe = packet(CLIENT, NODE, Word::Data);
+        let mut probe = packet(CLIENT, NODE, PacketKind::Data);
         (probe.position, probe.probe) = (10, true);
         assert_eq!(read(&conversations.datagram(&probe)).sequence, syn.sequence + 10);
     }

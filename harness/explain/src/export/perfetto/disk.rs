@@ -14,10 +14,10 @@ use super::trace::{Trace, Track};
 pub(super) struct Disk {
     track: Track,
     /// When the previous fsync ended.
-    free: u64,
+    previous_end: u64,
     /// When the node entered a term that is not durable yet.
-    given: Option<u64>,
-    present: Option<Sync>,
+    term_entered: Option<u64>,
+    current: Option<Sync>,
 }
 
 /// An fsync that is not drawn yet, because more completions with the same end time may follow.
@@ -30,45 +30,45 @@ struct Sync {
 
 impl Disk {
     pub(super) fn new(track: Track) -> Self {
-        Self { track, free: 0, given: None, present: None }
+        Self { track, previous_end: 0, term_entered: None, current: None }
     }
 
     /// Records that the node entered a new term at `at`.
-    pub(super) fn given(&mut self, at: u64) {
-        self.given.get_or_insert(at);
+    pub(super) fn term_entered(&mut self, at: u64) {
+        self.term_entered.get_or_insert(at);
     }
 
     /// Records an fsync that ended at `at` and made a group's term durable.
     pub(super) fn term_synced(&mut self, trace: &mut Trace, at: u64, group: &str) {
-        let since = self.given.take_if(|given| *given < at);
+        let since = self.term_entered.take_if(|entered| *entered < at);
         self.synced(trace, at, (group, 0), since);
     }
 
     /// Records an fsync that ended at `at` and made `entries` entries of `group` durable. The oldest of them was
     /// appended at `since`.
     pub(super) fn synced(&mut self, trace: &mut Trace, at: u64, (group, entries): (&str, usize), since: Option<u64>) {
-        if self.present.as_ref().is_some_and(|present| present.to < at) {
+        if self.current.as_ref().is_some_and(|current| current.to < at) {
             self.draw(trace);
         }
-        let present = self.present.get_or_insert_with(|| Sync { from: None, to: at, entries: BTreeMap::new() });
-        present.from = [present.from, since].into_iter().flatten().min();
-        *present.entries.entry(group.to_owned()).or_default() += entries;
+        let current = self.current.get_or_insert_with(|| Sync { from: None, to: at, entries: BTreeMap::new() });
+        current.from = [current.from, since].into_iter().flatten().min();
+        *current.entries.entry(group.to_owned()).or_default() += entries;
     }
 
     /// Records that the process or the run ended at `at`. Draws an unfinished fsync for any data pending since `since`.
-    pub(super) fn cut(&mut self, trace: &mut Trace, at: u64, name: &str, since: Option<u64>) {
+    pub(super) fn interrupt(&mut self, trace: &mut Trace, at: u64, name: &str, since: Option<u64>) {
         self.draw(trace);
-        if let Some(since) = [self.given.take(), since].into_iter().flatten().min() {
-            trace.slice(self.track, name, (since.max(self.free).min(at), at), json!(null));
+        if let Some(since) = [self.term_entered.take(), since].into_iter().flatten().min() {
+            trace.slice(self.track, name, (since.max(self.previous_end).min(at), at), json!(null));
         }
-        self.free = at;
+        self.previous_end = at;
     }
 
     fn draw(&mut self, trace: &mut Trace) {
-        let Some(Sync { from, to, entries }) = self.present.take() else { return };
-        let from = from.unwrap_or(to).max(self.free);
+        let Some(Sync { from, to, entries }) = self.current.take() else { return };
+        let from = from.unwrap_or(to).max(self.previous_end);
         trace.slice(self.track, "sync", (from, to), json!({ "entries": entries }));
-        self.free = to;
+        self.previous_end = to;
     }
 }
 
@@ -80,11 +80,11 @@ mod tests {
 
     /// Runs `record` on a new disk and returns its slices: name, start and end in milliseconds, and entry count of the
     /// group `orders`.
-    fn drawn(tell: impl FnOnce(&mut Disk, &mut Trace)) -> Vec<(String, u64, u64, u64)> {
+    fn drawn(record: impl FnOnce(&mut Disk, &mut Trace)) -> Vec<(String, u64, u64, u64)> {
         let mut trace = Trace::default();
         let process = trace.process("n1");
         let mut disk = Disk::new(trace.track(process, "disk"));
-        tell(&mut disk, &mut trace);
+        record(&mut disk, &mut trace);
         let mut out = Vec::new();
         trace.write(&mut out, &json!({})).expect("writing to a Vec cannot fail");
         let written: serde_json::Value = serde_json::from_slice(&out).expect("it is JSON");
@@ -106,7 +106,7 @@ mod tests {
             disk.synced(trace, 3 * MS, ("meta", 1), Some(2 * MS));
             disk.synced(trace, 5 * MS, ("orders", 1), Some(2 * MS));
             disk.synced(trace, 9 * MS, ("orders", 1), Some(8 * MS));
-            disk.cut(trace, 20 * MS, "none", None);
+            disk.interrupt(trace, 20 * MS, "none", None);
         });
         let sync = |from, to, entries| ("sync".to_owned(), from, to, entries);
         assert_eq!(slices, [sync(1, 3, 2), sync(3, 5, 1), sync(8, 9, 1)]);
@@ -115,10 +115,10 @@ mod tests {
     #[test]
     fn a_new_term_waits_for_a_sync_as_entries_do() {
         let slices = drawn(|disk, trace| {
-            disk.given(4 * MS);
+            disk.term_entered(4 * MS);
             disk.term_synced(trace, 6 * MS, "orders");
             disk.term_synced(trace, 7 * MS, "orders");
-            disk.cut(trace, 8 * MS, "none", None);
+            disk.interrupt(trace, 8 * MS, "none", None);
         });
         assert_eq!(slices, [("sync".to_owned(), 4, 6, 0), ("sync".to_owned(), 7, 7, 0)]);
     }
@@ -127,8 +127,8 @@ mod tests {
     fn a_sync_that_never_ended_reaches_to_the_end_of_its_process() {
         let slices = drawn(|disk, trace| {
             disk.synced(trace, 3 * MS, ("orders", 1), Some(2 * MS));
-            disk.cut(trace, 10 * MS, "cut", Some(4 * MS));
-            disk.cut(trace, 20 * MS, "cut", None);
+            disk.interrupt(trace, 10 * MS, "cut", Some(4 * MS));
+            disk.interrupt(trace, 20 * MS, "cut", None);
         });
         assert_eq!(slices, [("sync".to_owned(), 2, 3, 1), ("cut".to_owned(), 4, 10, 0)]);
     }

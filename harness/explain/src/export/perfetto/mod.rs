@@ -97,7 +97,7 @@ fn clients(trace: &mut Trace, record: &RunRecord, history: &History, log: &ferre
     };
     for publish in &log.publishes {
         let message = name(publish.client, publish.sequence, publish.attempt);
-        let (process, heard) = tracks[publish.client as usize];
+        let (process, outcomes) = tracks[publish.client as usize];
         let outcome = match publish.outcome {
             Some((Outcome::Confirmed, _)) => "confirmed",
             Some((Outcome::Nacked, _)) => "nacked",
@@ -110,7 +110,7 @@ fn clients(trace: &mut Trace, record: &RunRecord, history: &History, log: &ferre
         let to = publish.outcome.map_or(end, |(_, at)| at);
         trace.span(process, ("publish", "publish"), (publish.at_ns, to), args);
         if let Some((_, at)) = publish.outcome {
-            trace.instant(heard, outcome, at, json!({ "message": message }));
+            trace.instant(outcomes, outcome, at, json!({ "message": message }));
         }
     }
     let lost: BTreeMap<ChannelId, u64> = history

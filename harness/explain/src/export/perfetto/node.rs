@@ -23,7 +23,7 @@ struct Replica {
 struct Node {
     process: Process,
     /// The track that shows whether the node is up or down.
-    life: Track,
+    uptime: Track,
     disk: Disk,
     /// The node's replicas, indexed by group.
     replicas: Vec<Replica>,
@@ -41,7 +41,7 @@ pub(super) fn add(trace: &mut Trace, record: &RunRecord, history: &History, log:
     let add = |name: &String| node(trace, record, log, (name, first_up.get(name).copied()));
     let mut nodes: Vec<Node> = record.timeline.nodes.iter().map(add).collect();
     for event in &log.replicas {
-        nodes[event.node as usize].see(trace, event);
+        nodes[event.node as usize].add_event(trace, event);
     }
     nodes.iter_mut().for_each(|node| node.end(trace, record.timeline.end_ns));
 }
@@ -49,7 +49,7 @@ pub(super) fn add(trace: &mut Trace, record: &RunRecord, history: &History, log:
 fn node(trace: &mut Trace, record: &RunRecord, log: &EventLog, (name, first_up): (&str, Option<u64>)) -> Node {
     let timeline = &record.timeline;
     let process = trace.process(name);
-    let life = trace.track(process, "process");
+    let uptime = trace.track(process, "process");
     // A spare node starts later, or never.
     let mut spans: Vec<(u64, Option<u64>, String)> =
         first_up.map(|at| (at, None, "up".to_owned())).into_iter().collect();
@@ -59,7 +59,7 @@ fn node(trace: &mut Trace, record: &RunRecord, log: &EventLog, (name, first_up):
         spans.extend(down.to_ns.map(|to| (to, None, "up".to_owned())));
         ends.push_back(down.from_ns);
     }
-    slices(trace, life, spans.into_iter(), timeline.end_ns);
+    slices(trace, uptime, spans.into_iter(), timeline.end_ns);
     let disk = Disk::new(trace.track(process, "disk"));
     let mut replicas = Vec::new();
     for group in &log.groups {
@@ -69,13 +69,13 @@ fn node(trace: &mut Trace, record: &RunRecord, log: &EventLog, (name, first_up):
         slices(trace, track, led, timeline.end_ns);
         replicas.push(Replica { track, name: group.clone(), undurable: VecDeque::new() });
     }
-    Node { process, life, disk, replicas, ends }
+    Node { process, uptime, disk, replicas, ends }
 }
 
 impl Node {
-    fn see(&mut self, trace: &mut Trace, event: &ReplicaEvent) {
+    fn add_event(&mut self, trace: &mut Trace, event: &ReplicaEvent) {
         while let Some(end) = self.ends.pop_front_if(|end| *end <= event.at_ns) {
-            self.cut(trace, end);
+            self.on_exit(trace, end);
         }
         let (process, at) = (self.process, event.at_ns);
         let replica = &mut self.replicas[event.group as usize];
@@ -108,7 +108,7 @@ impl Node {
             }
             ReplicaKind::HardStatePersisted => self.disk.term_synced(trace, at, &replica.name),
             ReplicaKind::EnteredTerm => {
-                self.disk.given(at);
+                self.disk.term_entered(at);
                 trace.instant(track, &format!("enters term {}", event.more), at, json!(null));
             }
             ReplicaKind::VoteGranted => {
@@ -120,7 +120,7 @@ impl Node {
             ReplicaKind::Compacted => {
                 trace.instant(track, "compacts its log", at, json!({ "up to": event.what }));
             }
-            ReplicaKind::SyncedDataLost => trace.instant(self.life, "its disk loses synced data", at, json!(null)),
+            ReplicaKind::SyncedDataLost => trace.instant(self.uptime, "its disk loses synced data", at, json!(null)),
             ReplicaKind::Acknowledged
             | ReplicaKind::Applied
             | ReplicaKind::Enqueued
@@ -133,18 +133,18 @@ impl Node {
     }
 
     /// Handles a process exit: discards the pending entries and marks any fsync in progress as interrupted.
-    fn cut(&mut self, trace: &mut Trace, at: u64) {
+    fn on_exit(&mut self, trace: &mut Trace, at: u64) {
         let waiting = self.replicas.iter().filter_map(|replica| replica.undurable.front());
-        self.disk.cut(trace, at, "sync, cut off", waiting.map(|(_, since)| *since).min());
+        self.disk.interrupt(trace, at, "sync, cut off", waiting.map(|(_, since)| *since).min());
         self.replicas.iter_mut().for_each(|replica| replica.undurable.clear());
     }
 
     fn end(&mut self, trace: &mut Trace, at: u64) {
         while let Some(end) = self.ends.pop_front() {
-            self.cut(trace, end);
+            self.on_exit(trace, end);
         }
         let waiting = self.replicas.iter().filter_map(|replica| replica.undurable.front());
-        self.disk.cut(trace, at, "sync, under way at the end", waiting.map(|(_, since)| *since).min());
+        self.disk.interrupt(trace, at, "sync, under way at the end", waiting.map(|(_, since)| *since).min());
     }
 }
 
@@ -160,11 +160,11 @@ mod tests {
     fn waits(events: &[ReplicaEvent], end: u64) -> Vec<(u64, u64, u64)> {
         let mut trace = Trace::default();
         let process = trace.process("n1");
-        let life = trace.track(process, "process");
-        let replica = Replica { track: life, name: "orders".to_owned(), undurable: VecDeque::new() };
+        let uptime = trace.track(process, "process");
+        let replica = Replica { track: uptime, name: "orders".to_owned(), undurable: VecDeque::new() };
         let disk = Disk::new(trace.track(process, "disk"));
-        let mut node = Node { process, life, disk, replicas: vec![replica], ends: VecDeque::from([end]) };
-        events.iter().for_each(|event| node.see(&mut trace, event));
+        let mut node = Node { process, uptime, disk, replicas: vec![replica], ends: VecDeque::from([end]) };
+        events.iter().for_each(|event| node.add_event(&mut trace, event));
         let mut out = Vec::new();
         trace.write(&mut out, &json!({})).expect("writing to a Vec cannot fail");
         let written: serde_json::Value = serde_json::from_slice(&out).expect("it is JSON");
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_replaced_or_forgotten_waits_for_nothing() {
+    fn replaced_or_lost_entries_have_no_wait_span() {
         use ReplicaKind::{Appended, Persisted};
         let replaced = [event(1_000, Appended, 1), event(4_000, Appended, 1), event(6_000, Persisted, 1)];
         assert_eq!(waits(&replaced, u64::MAX), [(4, 6, 1)]);

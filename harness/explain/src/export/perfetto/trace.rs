@@ -85,7 +85,7 @@ impl Trace {
     }
 
     fn describe(&mut self, process: Process, thread: u32, what: &str, args: Value) {
-        let none = Event {
+        let metadata = Event {
             name: what.to_owned(),
             ph: 'M',
             cat: None,
@@ -97,7 +97,7 @@ impl Trace {
             s: None,
             args,
         };
-        self.events.push(none);
+        self.events.push(metadata);
     }
 
     fn add(&mut self, ph: char, track: Track, name: &str, at_ns: u64, args: Value) -> &mut Event {

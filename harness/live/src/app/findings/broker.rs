@@ -30,7 +30,7 @@ fn loss(ledger: &Ledger<'_>) -> InvariantResult {
     let mut hints = Vec::new();
     if let Some((account, entry)) = lost.first() {
         hints.extend(
-            publishing::fragility(ledger, account, entry)
+            publishing::durability_risk(ledger, account, entry)
                 .map(|why| format!("A likely cause: {why}. {}", publishing::MAKE_DURABLE)),
         );
         if entry.is_dead_letter {

@@ -13,7 +13,7 @@ use crate::app::{
 };
 
 /// A consumer may still be working on a message for this long after its delivery.
-const WORK: Time = SECOND;
+const PROCESSING_TIME: Time = SECOND;
 /// A message is poison after this many deliveries without leaving its queue, or after twice as many rounds of a
 /// dead-letter retry loop.
 const POISON_DELIVERIES: usize = 10;
@@ -32,7 +32,7 @@ fn acks(ledger: &Ledger<'_>) -> InvariantResult {
     };
     let in_work = automatic().filter_map(|delivery| {
         let (ended, End::ConnectionLost) = recording.channel(delivery.channel).end.as_ref()? else { return None };
-        (*ended <= delivery.at + WORK).then(|| {
+        (*ended <= delivery.at + PROCESSING_TIME).then(|| {
             let message = delivery.publish.map_or_else(|| "a message".to_owned(), |index| quoted(recording, index));
             let queue = recording.queue(delivery.queue);
             let text = format!(

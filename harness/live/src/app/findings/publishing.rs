@@ -156,7 +156,7 @@ fn routing<'a>(ledger: &'a Ledger<'_>, copies: &Copies<'a>, ending: Ending) -> [
 }
 
 /// Why RabbitMQ can lose this copy after it has confirmed it.
-pub(super) fn fragility(ledger: &Ledger<'_>, account: &Account<'_>, entry: &Entry) -> Option<String> {
+pub(super) fn durability_risk(ledger: &Ledger<'_>, account: &Account<'_>, entry: &Entry) -> Option<String> {
     let rules = ledger.evidence.topology.rules(entry.queue?, entry.entered.1);
     // Quorum queues and streams store every message.
     if rules.is_temporary() || rules.known && rules.kind != "classic" {
@@ -172,7 +172,7 @@ pub(super) fn fragility(ledger: &Ledger<'_>, account: &Account<'_>, entry: &Entr
 fn durability(ledger: &Ledger<'_>) -> InvariantResult {
     let recording = ledger.evidence.recording;
     let confirmed = || ledger.accounts.iter().filter(|account| account.publish.confirmed().is_some());
-    let why = |account: &Account<'_>| account.entries.iter().find_map(|entry| fragility(ledger, account, entry));
+    let why = |account: &Account<'_>| account.entries.iter().find_map(|entry| durability_risk(ledger, account, entry));
     let fragile: Vec<_> = confirmed().filter(|account| why(account).is_some()).collect();
     let case = |account: &Account<'_>| {
         let text = format!(

@@ -43,7 +43,7 @@ struct Activity<'a> {
     last: Time,
     operations: u64,
     /// The activity is a `basic.consume` subscription, not a series of publishes or gets.
-    is_standing: bool,
+    is_subscription: bool,
     end: Option<&'a (Time, End)>,
 }
 
@@ -81,8 +81,9 @@ pub(super) fn check(ledger: &Ledger<'_>, ended: Time) -> [InvariantResult; 5] {
             {
                 continue;
             }
-            let is_free =
-                |other: &&Activity<'_>| !other.is_standing || replaced.get(&other.channel) < Some(&other.operations);
+            let is_free = |other: &&Activity<'_>| {
+                !other.is_subscription || replaced.get(&other.channel) < Some(&other.operations)
+            };
             if let Some(next) =
                 by_client.values().filter(is_free).find(|other| other.continues(recording, activity, *at))
             {
@@ -179,14 +180,15 @@ fn activities<'a>(Evidence { recording, topology, .. }: &'a Evidence<'_>) -> Act
                 .or(connection.end.as_ref()),
         );
         let new =
-            Activity { channel, target, first: at, last: at, operations: 0, is_standing: standing.is_some(), end };
+            Activity { channel, target, first: at, last: at, operations: 0, is_subscription: standing.is_some(), end };
         if !connection.is_drain {
             let known = activities
                 .entry(work)
                 .or_default()
                 .entry(recording.channel(channel).client)
                 .or_insert(Activity { ..new });
-            let until = |activity: &Activity<'_>| if activity.is_standing { activity.until() } else { activity.last };
+            let until =
+                |activity: &Activity<'_>| if activity.is_subscription { activity.until() } else { activity.last };
             if until(&new) >= until(known) {
                 *known = Activity { first: known.first.min(at), operations: known.operations + 1, ..new };
             }
@@ -233,7 +235,7 @@ impl Activity<'_> {
         // A fault can stall a client long before its connection ends.
         let stalled = disturbances.felt.around(at).map_or(at, |(from, _)| from);
         let asked_for_it = disturbances.requested.iter().any(|began| (self.last..=at).contains(began));
-        self.is_standing
+        self.is_subscription
             || self.operations >= 3 && duration >= SECOND / 2 && self.last + pause_max >= stalled && !asked_for_it
     }
 
@@ -243,7 +245,7 @@ impl Activity<'_> {
         // A client can reconnect before the proxy sees its old connection end.
         let is_new = own.opened > at || own.opened > broken.last && own.process == other.process;
         let is_working =
-            if self.is_standing { self.last > at || is_new && self.until() > at + LAG } else { self.last > at };
+            if self.is_subscription { self.last > at || is_new && self.until() > at + LAG } else { self.last > at };
         let is_restarted = || is_new && !application(recording).any(|old| old.opened < at && same_client(old, own));
         !std::ptr::eq(self, broken) && is_working && (same_client(own, other) || is_restarted())
     }

@@ -15,7 +15,7 @@ use crate::app::{
 };
 
 const POLICY_CHANGED: &str = "changed during the run. Set policies before the run";
-const SUPPLY: &str = "Pass the broker's HTTP API with --api, or its export as `[cluster] definitions`";
+const DEFINITIONS_HINT: &str = "Pass the broker's HTTP API with --api, or its export as `[cluster] definitions`";
 
 /// The deliveries of one copy from one queue.
 struct Stay<'a> {
@@ -42,7 +42,7 @@ struct Arrival<'r> {
     passed: Vec<QueueId>,
 }
 
-pub(super) struct Follower<'a, 'e, 'r> {
+pub(super) struct MessageTracer<'a, 'e, 'r> {
     evidence: &'a Evidence<'a>,
     excuses: &'r mut Excuses<'e>,
     routed: &'r Routed<'a>,
@@ -53,7 +53,7 @@ pub(super) struct Follower<'a, 'e, 'r> {
     entries: Vec<Entry>,
 }
 
-impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
+impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
     pub(super) fn account(
         evidence: &'a Evidence<'a>,
         excuses: &'r mut Excuses<'e>,
@@ -62,33 +62,33 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
     ) -> Account<'a> {
         let Routed { index, publish, ref properties, ref route, window } = *routed;
         let (stays, was_delivered) = (stays(evidence, routed, deliveries), !deliveries.is_empty());
-        let mut follower = Self { evidence, excuses, routed, stays, matched: VecDeque::new(), entries: Vec::new() };
+        let mut tracer = Self { evidence, excuses, routed, stays, matched: VecDeque::new(), entries: Vec::new() };
         let keys: Vec<&str> = properties.keys("CC").chain([publish.address.key.as_str()]).collect();
         let arrival =
             |queue, certainty| Arrival { queue, certainty, window, keys: keys.clone(), from: None, passed: Vec::new() };
         // The plugin for delayed exchanges returns messages that it routes later.
         if !(publish.returned && publish.mandatory) || route.delays || was_delivered {
-            route.queues.iter().for_each(|(queue, certainty)| follower.enter(arrival(*queue, *certainty)));
+            route.queues.iter().for_each(|(queue, certainty)| tracer.enter(arrival(*queue, *certainty)));
         }
         let mut duplicate = None;
         loop {
-            while let Some((arrival, stay)) = follower.matched.pop_front() {
-                follower.settle(&arrival, &stay.deliveries);
+            while let Some((arrival, stay)) = tracer.matched.pop_front() {
+                tracer.settle(&arrival, &stay.deliveries);
             }
             // An unmatched stay means that the message arrived through a binding or dead-letter exchange that Ferret
             // does not know.
-            let Some(stay) = follower.stays.pop_front() else { break };
+            let Some(stay) = tracer.stays.pop_front() else { break };
             let first = stay.deliveries[0];
             if stay.repeats && stay.deaths.is_empty() {
                 duplicate.get_or_insert(first);
                 continue;
             }
             let from = (!stay.deaths.is_empty()).then_some(first.queue);
-            follower.matched.push_back((Arrival { from, ..arrival(first.queue, Certainty::Certain) }, stay));
+            tracer.matched.push_back((Arrival { from, ..arrival(first.queue, Certainty::Certain) }, stay));
         }
-        if follower.entries.is_empty() {
-            let outcome = follower.without_queue();
-            follower.entries.push(Entry {
+        if tracer.entries.is_empty() {
+            let outcome = tracer.without_queue();
+            tracer.entries.push(Entry {
                 queue: None,
                 is_dead_letter: false,
                 entered: window,
@@ -104,7 +104,7 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
             persistent,
             message_id,
             deliveries: deliveries.to_vec(),
-            entries: follower.entries,
+            entries: tracer.entries,
             duplicate,
         }
     }
@@ -234,11 +234,14 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
             }
             _ if arrival.certainty != Certainty::Certain => {
                 format!(
-                    "it is not known whether they were routed to {name}. {SUPPLY}, and create bindings before the run"
+                    "it is not known whether they were routed to {name}. {DEFINITIONS_HINT}, and create bindings \
+                     before the run"
                 )
             }
             _ if rules.policy_changed => format!("the policy of {name} {POLICY_CHANGED}"),
-            _ if !rules.known => format!("they are not in {name}, whose TTL and limits are not known. {SUPPLY}"),
+            _ if !rules.known => {
+                format!("they are not in {name}, whose TTL and limits are not known. {DEFINITIONS_HINT}")
+            }
             _ if rules.is_limited() && !rules.refuses && self.excuses.shared.contains(&arrival.queue) => {
                 format!("{name} has a length limit and other producers. Connect those through AMQP_URL")
             }
@@ -275,7 +278,9 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
             self.entries[position].outcome = match is_route_known {
                 _ if rules.policy_changed => Outcome::Unchecked(format!("the policy of {name} {POLICY_CHANGED}")),
                 true => Outcome::Discarded(why),
-                false => Outcome::Unchecked(format!("the route of the dead letters of {name} is not known. {SUPPLY}")),
+                false => Outcome::Unchecked(format!(
+                    "the route of the dead letters of {name} is not known. {DEFINITIONS_HINT}"
+                )),
             };
         }
     }
@@ -306,8 +311,11 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
         let is_unroutable =
             is_racing || publish.returned || self.evidence.recording.sees_all_clients && !route.is_incomplete;
         self.unaccepted().or(subscribers.filter(|_| is_unroutable).map(Outcome::Unroutable)).unwrap_or_else(|| {
-            let remedy =
-                if self.evidence.topology.has_definitions { "Connect its consumers through AMQP_URL" } else { SUPPLY };
+            let remedy = if self.evidence.topology.has_definitions {
+                "Connect its consumers through AMQP_URL"
+            } else {
+                DEFINITIONS_HINT
+            };
             Outcome::Unchecked(format!("the queues that get messages for {} are not known. {remedy}", publish.address))
         })
     }

@@ -12,7 +12,7 @@ mod table;
 use ferret_history::QueueId;
 use ferret_reports::Fate;
 
-use self::{absence::Absence, excuses::Excuses, follow::Follower, inferred::InferredRoutes};
+use self::{absence::Absence, excuses::Excuses, follow::MessageTracer, inferred::InferredRoutes};
 use super::{
     intervals::Disturbances,
     message::{Properties, milliseconds},
@@ -174,7 +174,7 @@ impl<'a> Ledger<'a> {
             let follow = |(index, deliveries): (usize, &Vec<&'a Delivery>)| {
                 let mut routed = evidence.routed(index);
                 inferred.complete(evidence, &mut routed, deliveries);
-                Follower::account(evidence, &mut excuses, &routed, deliveries)
+                MessageTracer::account(evidence, &mut excuses, &routed, deliveries)
             };
             deliveries.iter().enumerate().map(follow).collect()
         };

@@ -5,26 +5,26 @@ use toml_edit::{InlineTable, Value};
 
 use super::workloads::{Queue, Workloads};
 use crate::swarm::{
-    chance::Chance,
     draw::{table, time},
+    sampling::Sampling,
 };
 
 /// The total publish rate of a group during a burst, in messages per second.
-const BURST: u64 = 300;
+const BURST_RATE: u64 = 300;
 
 impl Workloads<'_> {
     /// Creates the table of a client group that is spread over the nodes or pinned to one. Returns the table and the
     /// number of clients.
     fn group(&mut self, stem: &str, queue: &Queue) -> (InlineTable, u64) {
-        let mut keys = table([("name", self.name(stem).into()), ("queue", queue.name.as_str().into())]);
+        let mut keys = table([("name", self.unique_name(stem).into()), ("queue", queue.name.as_str().into())]);
         let plan = self.plan;
-        let placed = self.maybe(2, &mut keys, "node", |rng| {
-            let any = plan.node(rng);
+        let placed = self.maybe_set(2, &mut keys, "node", |rng| {
+            let any = plan.random_node(rng);
             rng.pick([plan.victim, any]).to_string()
         });
         let count = if placed { self.rng.pick([1, 1, 2]) } else { plan.nodes.min(3) };
         keys.insert("count", count.cast_signed().into());
-        self.maybe(3, &mut keys, "declare", |_| false);
+        self.maybe_set(3, &mut keys, "declare", |_| false);
         (keys, count)
     }
 
@@ -37,34 +37,34 @@ impl Workloads<'_> {
             }
             let (mut keys, count) = self.group("pub", queue);
             keys.extend(route.iter().map(|(key, value)| (key, value.clone())));
-            let mut rate = self.rng.doubling(6, 48);
-            let (moment, soon) = (self.plan.moment(&mut self.rng), self.rng.doubling(150, 600));
-            let mut until = self.plan.rest;
+            let mut rate = self.rng.log_uniform(6, 48);
+            let (moment, soon) = (self.plan.random_episode_start(&mut self.rng), self.rng.log_uniform(150, 600));
+            let mut until = self.plan.publish_until;
             if bursts {
                 keys.insert("start", time(moment).into());
-                (rate, until) = (BURST, Some(moment + soon));
+                (rate, until) = (BURST_RATE, Some(moment + soon));
             } else if self.rng.one_in(4) {
                 until = Some(until.unwrap_or(u64::MAX).min(moment + soon));
             }
             keys.extend(until.map(|until| ("until", time(until))));
             keys.insert("rate", (rate / count).cast_signed().into());
-            if rate > 24 || self.plan.scarce || !self.maybe(6, &mut keys, "body", |_| "1KiB..160KiB") {
-                self.maybe(3, &mut keys, "body", |_| "64B..4KiB");
+            if rate > 24 || self.plan.small_disks || !self.maybe_set(6, &mut keys, "body", |_| "1KiB..160KiB") {
+                self.maybe_set(3, &mut keys, "body", |_| "64B..4KiB");
             }
-            self.publishing_habits(&mut keys, queue);
+            self.publish_options(&mut keys, queue);
             self.add("publishers", keys);
         }
     }
 
-    fn publishing_habits(&mut self, keys: &mut InlineTable, queue: &Queue) {
-        self.maybe(3, keys, "retry", |_| false);
-        self.maybe(3, keys, "mandatory", |_| false);
-        self.maybe(5, keys, "channels", |_| 2);
-        self.maybe(8, keys, "transactions", |_| true);
-        self.maybe(8, keys, "bcc", |_| true);
-        let expires = self.maybe(10, keys, "expires", |rng| time(rng.doubling(200, 4_000)));
+    fn publish_options(&mut self, keys: &mut InlineTable, queue: &Queue) {
+        self.maybe_set(3, keys, "retry", |_| false);
+        self.maybe_set(3, keys, "mandatory", |_| false);
+        self.maybe_set(5, keys, "channels", |_| 2);
+        self.maybe_set(8, keys, "transactions", |_| true);
+        self.maybe_set(8, keys, "bcc", |_| true);
+        let expires = self.maybe_set(10, keys, "expires", |rng| time(rng.log_uniform(200, 4_000)));
         // `properties` generates its own headers, expiration and priority, so it excludes those keys.
-        let properties = !expires && !keys.contains_key("headers") && self.maybe(4, keys, "properties", |_| true);
+        let properties = !expires && !keys.contains_key("headers") && self.maybe_set(4, keys, "properties", |_| true);
         if queue.has_priorities && !properties {
             keys.insert("priority", self.rng.random_range(0..=5i64).into());
         }
@@ -73,9 +73,9 @@ impl Workloads<'_> {
     /// Adds clients that publish large messages faster than they are consumed.
     pub(super) fn bulk(&mut self, queue: &Queue) {
         let (mut keys, count) = self.group("pub", queue);
-        let start = self.plan.moment(&mut self.rng).saturating_sub(1_000).max(1);
+        let start = self.plan.random_episode_start(&mut self.rng).saturating_sub(1_000).max(1);
         keys.extend([("start", time(start)), ("until", time((start + 5_000).min(self.plan.load)))]);
-        keys.extend([("rate", (BURST / count).cast_signed()), ("in-flight", 20)]);
+        keys.extend([("rate", (BURST_RATE / count).cast_signed()), ("in-flight", 20)]);
         keys.insert("body", "16KiB..128KiB".into());
         self.add("publishers", keys);
         let (mut keys, _) = self.group("con", queue);
@@ -84,7 +84,7 @@ impl Workloads<'_> {
     }
 
     /// Adds up to two groups of consumers or getters for the queue, possibly none.
-    pub(super) fn takers(&mut self, queue: &Queue) {
+    pub(super) fn receivers(&mut self, queue: &Queue) {
         for _ in 0..self.rng.pick([0, 1, 1, 1, 2, 2, 2, 2]) {
             if self.rng.one_in(5) { self.getters(queue) } else { self.consumers(queue) }
         }
@@ -93,7 +93,7 @@ impl Workloads<'_> {
     /// Adds consumers that ack every message.
     pub(super) fn steady_consumers(&mut self, queue: &Queue) {
         let (mut keys, _) = self.group("con", queue);
-        if self.maybe(3, &mut keys, "work", |rng| rng.times(50, 1_000)) {
+        if self.maybe_set(3, &mut keys, "work", |rng| rng.duration_range(50, 1_000)) {
             keys.insert("prefetch", 5.into());
         }
         self.add("consumers", keys);
@@ -101,35 +101,35 @@ impl Workloads<'_> {
 
     fn getters(&mut self, queue: &Queue) {
         let (mut keys, count) = self.group("get", queue);
-        keys.insert("rate", (self.rng.doubling(5, 30) / count).cast_signed().into());
-        self.maybe(5, &mut keys, "ack", |_| "auto");
+        keys.insert("rate", (self.rng.log_uniform(5, 30) / count).cast_signed().into());
+        self.maybe_set(5, &mut keys, "ack", |_| "auto");
         self.add("getters", keys);
     }
 
     fn consumers(&mut self, queue: &Queue) {
         let (mut keys, _) = self.group("con", queue);
-        self.maybe(5, &mut keys, "channels", |_| 2);
-        self.maybe(8, &mut keys, "priority", |rng| rng.pick([-1, 2]));
-        self.maybe(4, &mut keys, "cancel-every", |rng| rng.times(600, 6_000));
-        if self.maybe(3, &mut keys, "leave-every", |rng| rng.times(600, 6_000)) {
-            self.maybe(3, &mut keys, "leave", |_| "either");
+        self.maybe_set(5, &mut keys, "channels", |_| 2);
+        self.maybe_set(8, &mut keys, "priority", |rng| rng.pick([-1, 2]));
+        self.maybe_set(4, &mut keys, "cancel-every", |rng| rng.duration_range(600, 6_000));
+        if self.maybe_set(3, &mut keys, "leave-every", |rng| rng.duration_range(600, 6_000)) {
+            self.maybe_set(3, &mut keys, "leave", |_| "either");
         }
-        if !self.maybe(12, &mut keys, "ack", |_| "auto") {
-            self.settling_habits(&mut keys, queue);
+        if !self.maybe_set(12, &mut keys, "ack", |_| "auto") {
+            self.settle_options(&mut keys, queue);
         }
         self.add("consumers", keys);
     }
 
-    fn settling_habits(&mut self, keys: &mut InlineTable, queue: &Queue) {
+    fn settle_options(&mut self, keys: &mut InlineTable, queue: &Queue) {
         let prefetch = self.rng.pick([0, 1, 3, 10, 10, 40]);
         keys.insert("prefetch", prefetch.into());
-        let slowest = if self.plan.impatient { (12_000, 24_000) } else { (1_000, 6_000) };
+        let slowest = if self.plan.short_consumer_timeout { (12_000, 24_000) } else { (1_000, 6_000) };
         let work = self.rng.pick([None, None, Some((10, 100)), Some((10, 100)), Some((100, 1_000)), Some(slowest)]);
-        keys.extend(work.map(|(least, most)| ("work", self.rng.times(least, most))));
-        self.maybe(3, keys, "requeue", |rng| rng.pick([0.1, 0.4]));
-        if queue.has_letters && !self.rng.one_in(4) {
+        keys.extend(work.map(|(least, most)| ("work", self.rng.duration_range(least, most))));
+        self.maybe_set(3, keys, "requeue", |rng| rng.pick([0.1, 0.4]));
+        if queue.has_dead_letters && !self.rng.one_in(4) {
             keys.insert("reject", self.rng.pick([0.1, 0.5]).into());
-            self.maybe(2, keys, "reject-by-nack", |_| true);
+            self.maybe_set(2, keys, "reject-by-nack", |_| true);
         }
         if queue.has_delivery_limit {
             keys.insert("poison", 0.05.into());
@@ -140,16 +140,16 @@ impl Workloads<'_> {
             keys.insert("forward", onward.name.into());
             return;
         }
-        let one_by_one = !self.maybe(4, keys, "ack-every", |rng| rng.random_range(2..=10i64));
+        let one_by_one = !self.maybe_set(4, keys, "ack-every", |rng| rng.random_range(2..=10i64));
         if one_by_one && self.rng.coin() && work.is_some() {
             keys.insert("any-order", true.into());
         }
         // Each commit blocks the channel, so use transactions only with a small prefetch.
-        let commits = (1..=3).contains(&prefetch) && self.maybe(3, keys, "transactions", |_| true);
+        let commits = (1..=3).contains(&prefetch) && self.maybe_set(3, keys, "transactions", |_| true);
         let mut shares = false;
         if prefetch > 0 && !self.shared.is_empty() {
             let other = self.shared[self.rng.random_range(0..self.shared.len())].clone();
-            shares = self.maybe(3, keys, "also", |_| Value::from_iter([other]));
+            shares = self.maybe_set(3, keys, "also", |_| Value::from_iter([other]));
         }
         if keys.contains_key("cancel-every") {
             let third = if commits || shares { "nack" } else { "recover" };
@@ -177,31 +177,33 @@ impl Workloads<'_> {
             requests.insert(repeated, requests[repeated]);
         }
         let mut keys = table([
-            ("name", self.name("adm").into()),
+            ("name", self.unique_name("adm").into()),
             ("queue", queue.name.as_str().into()),
-            ("node", self.plan.node(&mut self.rng).to_string().into()),
+            ("node", self.plan.random_node(&mut self.rng).to_string().into()),
             ("rate", self.rng.pick([0.5, 1.0, 2.0, 8.0]).into()),
             ("requests", Value::from_iter(requests)),
         ]);
         keys.extend(exchange.map(|exchange| ("exchange", exchange)));
         let plan = self.plan;
-        self.maybe(2, &mut keys, "until", |rng| time((plan.moment(rng) + rng.doubling(500, 4_000)).min(plan.load)));
+        self.maybe_set(2, &mut keys, "until", |rng| {
+            time((plan.random_episode_start(rng) + rng.log_uniform(500, 4_000)).min(plan.load))
+        });
         self.add("admins", keys);
     }
 
     /// Adds two competing lockers. The locker on the victim node holds the lock most of the time.
     pub(super) fn lockers(&mut self, queue: &Queue) {
-        let rival = self.plan.node(&mut self.rng);
+        let rival = self.plan.random_node(&mut self.rng);
         for (node, (least, most)) in [(self.plan.victim, (1_000, 3_000)), (rival, (20, 300))] {
             let mut keys = table([
-                ("name", self.name("lock").into()),
+                ("name", self.unique_name("lock").into()),
                 ("queue", queue.name.as_str().into()),
                 ("count", 1.into()),
                 ("node", node.to_string().into()),
-                ("hold", self.rng.times(least, most).into()),
+                ("hold", self.rng.duration_range(least, most).into()),
             ]);
-            if !self.maybe(3, &mut keys, "take", |_| "consume") {
-                keys.insert("retry", self.rng.times(100, 400).into());
+            if !self.maybe_set(3, &mut keys, "take", |_| "consume") {
+                keys.insert("retry", self.rng.duration_range(100, 400).into());
             }
             self.add("lockers", keys);
         }
@@ -209,7 +211,8 @@ impl Workloads<'_> {
 
     pub(super) fn subscribers(&mut self) {
         let stay = self.rng.pick(["500ms..4s", "500ms..4s", "3s..15s"]);
-        let keys = [("name", self.name("sub").into()), ("count", 4.into()), ("rate", 5.into()), ("stay", stay.into())];
+        let keys =
+            [("name", self.unique_name("sub").into()), ("count", 4.into()), ("rate", 5.into()), ("stay", stay.into())];
         self.add("subscribers", table(keys));
     }
 }

@@ -16,22 +16,22 @@ mod workloads;
 pub(super) use plan::LOAD_MIN;
 use toml_edit::DocumentMut;
 
-use super::{Swarm, draw::Drawn};
+use super::{Swarm, draw::GeneratedTimeline};
 use crate::Scenario;
 
 /// Returns the scenario extended with generated queues, clients and settings, and the generated timeline.
-pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> (Scenario, Drawn) {
+pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> (Scenario, GeneratedTimeline) {
     let plan = plan::draw(scenario, swarm, seed);
     let mut file: DocumentMut = scenario.text.parse().expect("it has been parsed before");
     file.remove("swarm");
     settings::draw(&mut file, &plan, seed);
     workloads::draw(scenario, &plan, seed).write(&mut file);
     let text = file.to_string();
-    let mut wider = Scenario::parse(&scenario.path, &text)
+    let mut extended = Scenario::parse(&scenario.path, &text)
         .unwrap_or_else(|problems| panic!("the swarm drew invalid workloads: {problems:?}\n{text}"));
     // Preserve command-line overrides, which are not in the scenario text.
-    (wider.sabotage, wider.run.client) = (scenario.sabotage, scenario.run.client);
-    let weather = swarm.weather.then(|| settings::weather(seed));
-    let (steps, spares) = sequences::draw(&wider, swarm, &plan, seed);
-    (wider, Drawn { founders: None, steps, weather, spares })
+    (extended.sabotage, extended.run.client) = (scenario.sabotage, scenario.run.client);
+    let weather = swarm.weather.then(|| settings::baseline(seed));
+    let (steps, spares) = sequences::draw(&extended, swarm, &plan, seed);
+    (extended, GeneratedTimeline { initial_nodes: None, steps, baseline: weather, spares })
 }

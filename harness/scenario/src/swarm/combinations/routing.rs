@@ -5,7 +5,7 @@ use rand_pcg::Pcg64;
 use toml_edit::{Array, InlineTable, Value};
 
 use super::workloads::{Queue, Workloads};
-use crate::swarm::{chance::Chance, draw::table};
+use crate::swarm::{draw::table, sampling::Sampling};
 
 /// The words for routing keys and header values. There are few, so that other queues' bindings sometimes match too.
 const WORDS: [&str; 2] = ["eu", "new"];
@@ -17,7 +17,7 @@ impl Workloads<'_> {
         let exchange = self.fanout_to(&queues);
         let [named, changed] = [(); 2].map(|()| &queues[self.rng.random_range(0..queues.len())]);
         self.publishers(named, &table([("exchange", exchange.as_str().into())]));
-        queues.iter().for_each(|queue| self.takers(queue));
+        queues.iter().for_each(|queue| self.receivers(queue));
         if self.rng.coin() {
             self.admins(changed, Some(&exchange));
         }
@@ -29,7 +29,7 @@ impl Workloads<'_> {
     }
 
     fn exchange(&mut self, kind: &str, more: InlineTable) -> String {
-        let name = self.name("x");
+        let name = self.unique_name("x");
         let mut keys = table([("name", name.as_str().into()), ("type", kind.into())]);
         keys.extend(more);
         self.add("exchanges", keys);
@@ -48,26 +48,26 @@ impl Workloads<'_> {
         };
         let bindings: Array = bindings.into_iter().zip([&first, &second]).map(of_queue).collect();
         let mut keys = table([("bindings", bindings.into())]);
-        let delayed = self.maybe(3, &mut keys, "delayed", |_| true);
+        let delayed = self.maybe_set(3, &mut keys, "delayed", |_| true);
         let mut exchange = self.exchange(kind, keys);
         if delayed {
-            route.insert("delay", format!("{}ms", self.rng.doubling(100, 4_000)).into());
+            route.insert("delay", format!("{}ms", self.rng.log_uniform(100, 4_000)).into());
         } else if self.rng.coin() {
-            exchange = self.front(&exchange, &second);
+            exchange = self.front_exchange(&exchange, &second);
         } else if self.rng.coin() {
             self.admins(&first, Some(&exchange));
         }
         route.insert("exchange", exchange.into());
         self.publishers(&first, &route);
-        self.takers(&first);
+        self.receivers(&first);
         self.steady_consumers(&second);
     }
 
     /// Adds an exchange that forwards all messages to `downstream`, and returns its name. It also has a route to
     /// `decoy` that no message should follow.
-    fn front(&mut self, behind: &str, astray: &Queue) -> String {
-        let astray = self.fanout_to(std::slice::from_ref(astray));
-        let (key, bound, alternate) = self.rng.pick([("#", behind, &*astray), ("nowhere", &*astray, behind)]);
+    fn front_exchange(&mut self, downstream: &str, decoy: &Queue) -> String {
+        let decoy = self.fanout_to(std::slice::from_ref(decoy));
+        let (key, bound, alternate) = self.rng.pick([("#", downstream, &*decoy), ("nowhere", &*decoy, downstream)]);
         let binding = table([("exchange", bound.into()), ("key", key.into())]);
         self.exchange("topic", table([("bindings", Value::from_iter([binding])), ("alternate", alternate.into())]))
     }
@@ -92,10 +92,10 @@ fn by_key(rng: &mut Pcg64) -> Route {
 fn by_headers(rng: &mut Pcg64) -> Route {
     let headers = |words: [&str; 2]| Value::from(table(HEADERS.into_iter().zip(words.map(Value::from))));
     let [sent, other] = [(); 2].map(|()| [rng.pick(WORDS), rng.pick(WORDS)]);
-    let taken = match rng.coin() {
+    let matching = match rng.coin() {
         true => table([("headers", headers(sent))]),
         false => table([("headers", headers([sent[0], "nowhere"])), ("match", "any".into())]),
     };
     let any = table([("headers", headers(other)), ("match", rng.pick(["all", "all", "any"]).into())]);
-    (table([("headers", headers(sent))]), [taken, any])
+    (table([("headers", headers(sent))]), [matching, any])
 }

@@ -4,7 +4,7 @@ use rand_pcg::Pcg64;
 use toml_edit::{DocumentMut, InlineTable, Item, Value, value};
 
 use super::plan::Plan;
-use crate::swarm::{chance::Chance, draw::Weather};
+use crate::swarm::{draw::Baseline, sampling::Sampling};
 
 const STREAM: u128 = 0x7365_7474_696e_6773;
 const WEATHER_STREAM: u128 = 0x7765_6174_6865_7221;
@@ -15,8 +15,8 @@ pub(super) fn draw(file: &mut DocumentMut, plan: &Plan, seed: u64) {
     let (cluster, run) = ("cluster", "run");
     let drawn: [(&str, &str, Option<Value>); 5] = [
         (cluster, "compact-after", Some(rng.pick([16, 16, 64, 300, 4_096]).into())),
-        (cluster, "backlog", (rng.one_in(6) && !plan.scarce).then(|| "4KiB".into())),
-        (cluster, "consumer-timeout", plan.impatient.then(|| "3s".into())),
+        (cluster, "backlog", (rng.one_in(6) && !plan.small_disks).then(|| "4KiB".into())),
+        (cluster, "consumer-timeout", plan.short_consumer_timeout.then(|| "3s".into())),
         (run, "chaos", Some(rng.pick([0, 0, 1, 3]).into())),
         (run, "publish-timeout", Some(rng.pick(["4s", "12s"]).into())),
     ];
@@ -25,17 +25,17 @@ pub(super) fn draw(file: &mut DocumentMut, plan: &Plan, seed: u64) {
             file[table][key].or_insert(Item::Value(drawn));
         }
     }
-    if plan.scarce {
+    if plan.small_disks {
         file[run]["disk"].or_insert(value(InlineTable::new()))["size"].or_insert(value("16MiB"));
     }
 }
 
 /// Generates the baseline network and disk behavior. Slow disks are common, because they widen the window between a
 /// write and its fsync.
-pub(super) fn weather(seed: u64) -> Weather {
+pub(super) fn baseline(seed: u64) -> Baseline {
     let mut rng = Pcg64::new(u128::from(seed), WEATHER_STREAM);
     let micros = |(least, most): (u64, u64)| least * 1_000..most * 1_000;
-    Weather {
+    Baseline {
         latency: micros(rng.pick([(1, 3), (1, 8), (5, 20)])),
         loss: rng.pick([0, 0, 0, 10]),
         duplicate: rng.pick([0, 0, 0, 10]),

@@ -4,10 +4,10 @@ use rand::RngExt;
 use rand_pcg::Pcg64;
 use toml_edit::{InlineTable, Value};
 
-use super::plan::{Plan, Theme};
+use super::plan::{EpisodeKind, Plan};
 use crate::{
     Scenario,
-    swarm::{chance::Chance, clients::Clients, draw::table},
+    swarm::{clients::ClientEdits, draw::table, sampling::Sampling},
 };
 
 const STREAM: u128 = 0x776f_726b_6c6f_6164;
@@ -21,7 +21,7 @@ pub(super) struct Workloads<'a> {
     pub(super) rng: Pcg64,
     /// The generated tables, each with the name of the TOML array that it is added to.
     tables: Vec<(&'static str, InlineTable)>,
-    named: u64,
+    name_counter: u64,
     /// Queues that the consumers of another queue may also consume from.
     pub(super) shared: Vec<String>,
 }
@@ -30,15 +30,15 @@ pub(super) struct Workloads<'a> {
 #[derive(Clone, Default)]
 pub(super) struct Queue {
     pub(super) name: String,
-    pub(super) has_letters: bool,
+    pub(super) has_dead_letters: bool,
     pub(super) has_delivery_limit: bool,
     pub(super) has_priorities: bool,
 }
 
-pub(super) fn draw(scenario: &Scenario, plan: &Plan, seed: u64) -> Clients {
+pub(super) fn draw(scenario: &Scenario, plan: &Plan, seed: u64) -> ClientEdits {
     let rng = Pcg64::new(u128::from(seed), STREAM);
-    let mut workloads = Workloads { scenario, plan, rng, tables: Vec::new(), named: 0, shared: Vec::new() };
-    if plan.scarce {
+    let mut workloads = Workloads { scenario, plan, rng, tables: Vec::new(), name_counter: 0, shared: Vec::new() };
+    if plan.small_disks {
         let queue = workloads.plain_queue();
         workloads.bulk(&queue);
     }
@@ -49,22 +49,22 @@ pub(super) fn draw(scenario: &Scenario, plan: &Plan, seed: u64) -> Clients {
             _ => workloads.routed(),
         }
     }
-    if workloads.rng.one_in(if plan.has(Theme::Absence) { 2 } else { 4 }) {
+    if workloads.rng.one_in(if plan.has(EpisodeKind::Absence) { 2 } else { 4 }) {
         let queue = workloads.plain_queue();
         workloads.lockers(&queue);
     }
     if workloads.rng.one_in(3) {
         workloads.subscribers();
     }
-    Clients::adding(scenario, workloads.tables)
+    ClientEdits::from_tables(scenario, workloads.tables)
 }
 
 impl Workloads<'_> {
     /// Returns a numbered name that starts with `stem` and does not occur in the scenario file.
-    pub(super) fn name(&mut self, stem: &str) -> String {
+    pub(super) fn unique_name(&mut self, stem: &str) -> String {
         loop {
-            self.named += 1;
-            let name = format!("{stem}{}", self.named);
+            self.name_counter += 1;
+            let name = format!("{stem}{}", self.name_counter);
             if !self.scenario.text.contains(&name) {
                 return name;
             }
@@ -76,7 +76,7 @@ impl Workloads<'_> {
     }
 
     /// Sets `key` to a generated value with probability `1 / parts`. Returns whether the key was set.
-    pub(super) fn maybe<V: Into<Value>>(
+    pub(super) fn maybe_set<V: Into<Value>>(
         &mut self,
         parts: u32,
         keys: &mut InlineTable,
@@ -93,7 +93,7 @@ impl Workloads<'_> {
     fn work_queue(&mut self) {
         let queue = self.queue(true);
         self.publishers(&queue, &InlineTable::new());
-        self.takers(&queue);
+        self.receivers(&queue);
         if self.rng.one_in(3) {
             self.admins(&queue, None);
         }
@@ -102,51 +102,52 @@ impl Workloads<'_> {
 
     /// Adds a queue without a TTL, limits or dead-lettering.
     pub(super) fn plain_queue(&mut self) -> Queue {
-        let (queue, keys) = self.replicas();
+        let (queue, keys) = self.base_queue();
         self.add("queues", keys);
         queue
     }
 
-    fn replicas(&mut self) -> (Queue, InlineTable) {
-        let name = self.name("q");
+    fn base_queue(&mut self) -> (Queue, InlineTable) {
+        let name = self.unique_name("q");
         let mut keys = table([("name", name.as_str().into())]);
         let nodes = self.plan.nodes.cast_signed();
-        let few = !self.plan.has(Theme::DataLoss)
-            && self.maybe(5, &mut keys, "group-size", |rng| rng.pick([1, 1, 2]).min(nodes));
+        let few = !self.plan.has(EpisodeKind::DataLoss)
+            && self.maybe_set(5, &mut keys, "group-size", |rng| rng.pick([1, 1, 2]).min(nodes));
         if !few && nodes > 3 {
-            self.maybe(2, &mut keys, "group-size", |_| nodes);
+            self.maybe_set(2, &mut keys, "group-size", |_| nodes);
         }
         (Queue { name, ..Queue::default() }, keys)
     }
 
     /// Adds a queue with random arguments. It can get a dead-letter queue only if `allow_dead_letters` is set.
-    pub(super) fn queue(&mut self, with_letters: bool) -> Queue {
-        let (mut queue, mut keys) = self.replicas();
+    pub(super) fn queue(&mut self, allow_dead_letters: bool) -> Queue {
+        let (mut queue, mut keys) = self.base_queue();
         let mut overflow = None;
         if self.rng.one_in(3) {
-            if !self.maybe(4, &mut keys, "max-length-bytes", |rng| rng.pick(["1KiB", "8KiB"])) {
-                keys.insert("max-length", self.rng.doubling(2, 30).cast_signed().into());
+            if !self.maybe_set(4, &mut keys, "max-length-bytes", |rng| rng.pick(["1KiB", "8KiB"])) {
+                keys.insert("max-length", self.rng.log_uniform(2, 30).cast_signed().into());
             }
-            let third = if with_letters { "reject-publish-dlx" } else { "reject-publish" };
+            let third = if allow_dead_letters { "reject-publish-dlx" } else { "reject-publish" };
             overflow = Some(self.rng.pick(["drop-head", "reject-publish", "reject-publish", third]));
             keys.extend(overflow.map(|overflow| ("overflow", overflow)));
         }
-        let expires = self.maybe(5, &mut keys, "ttl", |rng| format!("{}ms", rng.doubling(100, 4_000)));
-        queue.has_delivery_limit = self.maybe(6, &mut keys, "delivery-limit", |rng| rng.random_range(0..=4i64));
-        queue.has_priorities = self.maybe(7, &mut keys, "priorities", |_| 5);
-        self.maybe(7, &mut keys, "single-active", |_| true);
-        let gives_up = overflow.is_some() || expires || queue.has_delivery_limit;
+        let expires = self.maybe_set(5, &mut keys, "ttl", |rng| format!("{}ms", rng.log_uniform(100, 4_000)));
+        queue.has_delivery_limit = self.maybe_set(6, &mut keys, "delivery-limit", |rng| rng.random_range(0..=4i64));
+        queue.has_priorities = self.maybe_set(7, &mut keys, "priorities", |_| 5);
+        self.maybe_set(7, &mut keys, "single-active", |_| true);
+        let drops_messages = overflow.is_some() || expires || queue.has_delivery_limit;
         let forwards = overflow == Some("reject-publish-dlx");
-        queue.has_letters = forwards || with_letters && self.rng.random_range(0..3) < if gives_up { 2 } else { 1 };
-        if queue.has_letters {
-            let (key, to) = match !gives_up && self.rng.one_in(3) {
+        queue.has_dead_letters =
+            forwards || allow_dead_letters && self.rng.random_range(0..3) < if drops_messages { 2 } else { 1 };
+        if queue.has_dead_letters {
+            let (key, to) = match !drops_messages && self.rng.one_in(3) {
                 true => ("dead-letters", self.retry_queue(&queue)),
-                false => self.letter_queue(),
+                false => self.dead_letter_queue(),
             };
             keys.insert(key, to.into());
         }
-        if gives_up && !forwards {
-            self.maybe(4, &mut keys, "by-policy", |_| true);
+        if drops_messages && !forwards {
+            self.maybe_set(4, &mut keys, "by-policy", |_| true);
         }
         self.add("queues", keys);
         queue
@@ -154,18 +155,18 @@ impl Workloads<'_> {
 
     /// Adds a retry queue that holds rejected messages for a TTL and then dead-letters them back to `source`. Returns
     /// its name.
-    fn retry_queue(&mut self, back: &Queue) -> String {
-        let (queue, mut keys) = self.replicas();
-        keys.insert("ttl", format!("{}ms", self.rng.doubling(200, 3_000)).into());
-        keys.insert("dead-letters", back.name.as_str().into());
+    fn retry_queue(&mut self, source: &Queue) -> String {
+        let (queue, mut keys) = self.base_queue();
+        keys.insert("ttl", format!("{}ms", self.rng.log_uniform(200, 3_000)).into());
+        keys.insert("dead-letters", source.name.as_str().into());
         self.add("queues", keys);
         queue.name
     }
 
     /// Adds a dead-letter queue. Returns the TOML key and value with which another queue routes to it.
-    fn letter_queue(&mut self) -> (&'static str, String) {
-        let (queue, mut keys) = self.replicas();
-        if self.maybe(4, &mut keys, "max-length", |rng| rng.doubling(3, 30).cast_signed()) {
+    fn dead_letter_queue(&mut self) -> (&'static str, String) {
+        let (queue, mut keys) = self.base_queue();
+        if self.maybe_set(4, &mut keys, "max-length", |rng| rng.log_uniform(3, 30).cast_signed()) {
             keys.insert("overflow", "reject-publish".into());
         }
         self.add("queues", keys);

@@ -13,7 +13,7 @@ use crate::{
 pub(crate) const OPERATIONS: [u64; 2] = [100_000, 1_000_000];
 
 /// The time and memory needed to check one valid history.
-pub(crate) struct Swept {
+pub(crate) struct CheckerMeasurement {
     operations: u64,
     wall: Duration,
     /// The peak resident memory of this process during the check.
@@ -22,21 +22,21 @@ pub(crate) struct Swept {
 
 /// Generates a valid queue history of about `operations` operations, and times its check.
 #[expect(clippy::disallowed_methods, reason = "this command measures wall time")]
-pub(crate) fn sweep(operations: u64) -> Swept {
+pub(crate) fn measure(operations: u64) -> CheckerMeasurement {
     let intervals = sample::correct_queue(operations);
-    let reset = memory::forget_peak();
+    let reset = memory::reset_peak();
     let began = Instant::now();
     let verdict = fifo::check(&intervals);
     let wall = began.elapsed();
     assert_eq!(verdict, fifo::Verdict::Linearizable, "the history is one of a correct queue");
-    Swept { operations: intervals.len() as u64, wall, peak_bytes: memory::peak().filter(|_| reset) }
+    CheckerMeasurement { operations: intervals.len() as u64, wall, peak_bytes: memory::peak().filter(|_| reset) }
 }
 
-pub(crate) fn head() -> String {
+pub(crate) fn table_header() -> String {
     format!("\n{:<20}{:>12}{:>9}{:>16}{:>14}", "checker", "operations", "wall", "operations/s", "peak memory")
 }
 
-impl Swept {
+impl CheckerMeasurement {
     fn per_second(&self) -> f64 {
         self.operations as f64 / self.wall.as_secs_f64()
     }
@@ -48,7 +48,7 @@ impl Swept {
             grouped(self.operations),
             self.wall.as_secs_f64(),
             grouped(self.per_second().round() as u64),
-            memory::told(self.peak_bytes),
+            memory::format_megabytes(self.peak_bytes),
         )
     }
 
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sample_to_check_has_about_the_operations_asked_for_and_is_a_correct_queue() {
-        assert!((9_900..=10_000).contains(&sweep(10_000).operations));
+    fn sample_history_is_valid_and_has_about_the_requested_size() {
+        assert!((9_900..=10_000).contains(&measure(10_000).operations));
     }
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 /// Resets the kernel's peak memory counter (see `proc_pid_clear_refs(5)`). Returns `true` on success.
-pub(crate) fn forget_peak() -> bool {
+pub(crate) fn reset_peak() -> bool {
     fs::write("/proc/self/clear_refs", "5").is_ok()
 }
 
@@ -14,6 +14,6 @@ pub(crate) fn peak() -> Option<u64> {
     Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1024)
 }
 
-pub(crate) fn told(bytes: Option<u64>) -> String {
+pub(crate) fn format_megabytes(bytes: Option<u64>) -> String {
     bytes.map_or("unknown".to_owned(), |bytes| format!("{} MB", bytes / 1_000_000))
 }

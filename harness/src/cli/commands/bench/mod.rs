@@ -65,22 +65,22 @@ pub(crate) fn bench<S: Simulate>(
     streams: &mut Streams<'_>,
 ) -> io::Result<u8> {
     let human = args.message_format == MessageFormat::Human;
-    let mut tell = |row: String| {
+    let mut print_row = |row: String| {
         writeln!(streams.out, "{row}")?;
         streams.out.flush()
     };
     let mut code = exit::PASS;
     // Run the simulations first: later steps need more memory and would distort the peak.
-    let figures = simulation::figures();
+    let figures = simulation::benchmarks();
     let measured = figures.each_ref().map(|figure| figure.measure(args.seed, simulate, interrupt));
     if human {
-        tell(simulation::head())?;
+        print_row(simulation::table_header())?;
     }
     for mut measured in measured {
         if interrupt.asked() {
             return Ok(exit::INCOMPLETE);
         }
-        measured.add_engine(simulate, interrupt);
+        measured.measure_engine(simulate, interrupt);
         if interrupt.asked() {
             return Ok(exit::INCOMPLETE);
         }
@@ -88,23 +88,23 @@ pub(crate) fn bench<S: Simulate>(
         if measured.failed() {
             code = exit::INTERNAL;
         }
-        tell(if human { measured.row() } else { measured.json().to_string() })?;
+        print_row(if human { measured.row() } else { measured.json().to_string() })?;
     }
     let jobs = simulation::two_jobs(args.seed, simulate, interrupt);
     // The timing of an interrupted run is meaningless.
     if interrupt.asked() {
         return Ok(exit::INCOMPLETE);
     }
-    tell(if human { jobs.row() } else { jobs.json().to_string() })?;
+    print_row(if human { jobs.row() } else { jobs.json().to_string() })?;
     if human {
-        tell(checker::head())?;
+        print_row(checker::table_header())?;
     }
     for operations in checker::OPERATIONS {
         if interrupt.asked() {
             return Ok(exit::INCOMPLETE);
         }
-        let swept = checker::sweep(operations);
-        tell(if human { swept.row() } else { swept.json().to_string() })?;
+        let measurement = checker::measure(operations);
+        print_row(if human { measurement.row() } else { measurement.json().to_string() })?;
     }
     Ok(code)
 }

@@ -12,8 +12,8 @@ use crate::{
     cli::{
         commands::bench::memory,
         runner::{
-            apart::simulate_apart,
             interrupt::Interrupt,
+            run_thread::simulate_on_new_thread,
             simulate::{Simulate, Simulated},
         },
         terminal::outcome::verdict_name,
@@ -28,7 +28,7 @@ const SPARSE: (&str, &str) = ("scenarios/bench/sparse.toml", include_str!("../..
 const IDLE: (&str, &str) = ("scenarios/bench/idle.toml", include_str!("../../../../scenarios/bench/idle.toml"));
 
 /// A simulation benchmark: a named scenario and the client library to run it with.
-pub(crate) struct Figure {
+pub(crate) struct Benchmark {
     name: &'static str,
     scenario: Scenario,
     client: ClientKind,
@@ -36,32 +36,32 @@ pub(crate) struct Figure {
 
 /// Returns the benchmarks in ascending order of memory use, so that memory retained by the allocator does not inflate
 /// the next benchmark's peak.
-pub(crate) fn figures() -> [Figure; 4] {
+pub(crate) fn benchmarks() -> [Benchmark; 4] {
     [
-        Figure { name: "idle", scenario: parsed(IDLE), client: ClientKind::Native },
-        Figure { name: "sparse", scenario: parsed(SPARSE), client: ClientKind::Native },
-        Figure { name: "sample", scenario: parsed(SAMPLE), client: ClientKind::Native },
-        Figure { name: "sample", scenario: parsed(SAMPLE), client: ClientKind::Lapin },
+        Benchmark { name: "idle", scenario: parse_scenario(IDLE), client: ClientKind::Native },
+        Benchmark { name: "sparse", scenario: parse_scenario(SPARSE), client: ClientKind::Native },
+        Benchmark { name: "sample", scenario: parse_scenario(SAMPLE), client: ClientKind::Native },
+        Benchmark { name: "sample", scenario: parse_scenario(SAMPLE), client: ClientKind::Lapin },
     ]
 }
 
-fn parsed((path, text): (&str, &str)) -> Scenario {
+fn parse_scenario((path, text): (&str, &str)) -> Scenario {
     Scenario::parse(path, text).expect("the scenarios of the tree are valid")
 }
 
 /// The result of running a benchmark with one seed.
-pub(crate) struct Measured<'a> {
-    figure: &'a Figure,
+pub(crate) struct Measurement<'a> {
+    figure: &'a Benchmark,
     record: RunRecord,
     peak_bytes: Option<u64>,
     bare: Option<Bare>,
 }
 
-impl Figure {
-    pub(crate) fn measure<S: Simulate>(&self, seed: u64, simulate: &S, interrupt: &Interrupt) -> Measured<'_> {
-        let reset = memory::forget_peak();
+impl Benchmark {
+    pub(crate) fn measure<S: Simulate>(&self, seed: u64, simulate: &S, interrupt: &Interrupt) -> Measurement<'_> {
+        let reset = memory::reset_peak();
         let record = self.run(seed, false, simulate, interrupt).record;
-        Measured { figure: self, record, peak_bytes: memory::peak().filter(|_| reset), bare: None }
+        Measurement { figure: self, record, peak_bytes: memory::peak().filter(|_| reset), bare: None }
     }
 
     fn run<S: Simulate>(
@@ -72,21 +72,21 @@ impl Figure {
         interrupt: &Interrupt,
     ) -> Simulated<S::Event> {
         let request = RunOptions { client: Some(self.client), record_trace, ..RunOptions::default() };
-        simulate_apart(simulate, &self.scenario, seed, &request, interrupt, &Progress::default()).0
+        simulate_on_new_thread(simulate, &self.scenario, seed, &request, interrupt, &Progress::default()).0
     }
 }
 
-pub(crate) fn head() -> String {
+pub(crate) fn table_header() -> String {
     format!(
         "{:<16}{:>6}{:>10}{:>9}{:>9}{:>9}{:>10}{:>12}{:>9}  verdict",
         "simulation", "tick", "virtual", "wall", "ratio", "engine", "messages", "messages/s", "memory"
     )
 }
 
-impl Measured<'_> {
+impl Measurement<'_> {
     /// Measures the engine's own cost: repeats the run to record its packets, then replays them without brokers or
     /// clients.
-    pub(crate) fn add_engine<S: Simulate>(&mut self, simulate: &S, interrupt: &Interrupt) {
+    pub(crate) fn measure_engine<S: Simulate>(&mut self, simulate: &S, interrupt: &Interrupt) {
         let run = self.figure.run(self.record.seed, true, simulate, interrupt);
         self.bare = simulate.bare(&self.figure.scenario, &run);
     }
@@ -119,7 +119,7 @@ impl Measured<'_> {
             self.engine_ratio().map_or("unknown".to_owned(), |ratio| format!("{ratio:.1}x")),
             grouped(messages.published),
             grouped(self.messages_per_second().round() as u64),
-            memory::told(self.peak_bytes),
+            memory::format_megabytes(self.peak_bytes),
             verdict_name(*verdict),
         )
     }
@@ -156,7 +156,7 @@ const RUNS: u64 = 4;
 /// Times several seeds of the sample scenario, first on one thread and then on two.
 #[expect(clippy::disallowed_methods, reason = "this command measures wall time")]
 pub(crate) fn two_jobs<S: Simulate>(seed: u64, simulate: &S, interrupt: &Interrupt) -> TwoJobs {
-    let sample = Figure { name: "sample", scenario: parsed(SAMPLE), client: ClientKind::Native };
+    let sample = Benchmark { name: "sample", scenario: parse_scenario(SAMPLE), client: ClientKind::Native };
     let runs = |seeds: std::ops::Range<u64>| {
         for seed in seeds {
             sample.run(seed, false, simulate, interrupt);
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn the_scenarios_to_measure_are_valid_and_named_after_their_files() {
-        for figure in figures() {
+        for figure in benchmarks() {
             assert!(figure.scenario.path.ends_with(&format!("/{}.toml", figure.scenario.name)));
         }
     }

@@ -13,14 +13,14 @@ use crate::{
     cli::{
         exit,
         files::{
-            paths::{Selection, nothing_picked},
+            paths::{Selection, no_match_message},
             reading::read_text,
         },
         terminal::{
-            invalid::{NOTHING_FOUND, problem_messages, tell_invalid},
+            escape::Shown,
+            invalid::{NOTHING_FOUND, problem_messages, report_invalid_as},
             problem::render_problem,
             refusal::refuse,
-            shown::Shown,
             streams::{MessageFormat, Streams},
         },
     },
@@ -30,13 +30,13 @@ use crate::{
 
 /// Selects the machine-readable formats in which input errors are reported, in addition to standard error.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Audience {
+pub(crate) struct ErrorOutput {
     pub(crate) format: MessageFormat,
     /// Whether to print GitHub annotations.
     pub(crate) annotate: bool,
 }
 
-impl Audience {
+impl ErrorOutput {
     fn annotate(self, errors: &[FileError], streams: &mut Streams<'_>) -> io::Result<()> {
         if self.annotate { write!(streams.out, "{}", render_file_errors(errors)) } else { Ok(()) }
     }
@@ -45,7 +45,7 @@ impl Audience {
 /// Reads and validates a policy. On failure, reports the errors and returns the exit code.
 pub(crate) fn read_policy(
     path: &Path,
-    audience: Audience,
+    error_output: ErrorOutput,
     streams: &mut Streams<'_>,
 ) -> io::Result<Result<Policy, u8>> {
     let text = match read_text(path) {
@@ -53,10 +53,10 @@ pub(crate) fn read_policy(
         Err(error) => {
             writeln!(streams.err, "ferret: {}: {error}", path.shown())?;
             let why = error.to_string();
-            audience.annotate(&[whole_file("Unreadable policy", path, &why)], streams)?;
-            if audience.format == MessageFormat::Json {
-                let told = json!({ "policy": path.shown(), "verdict": "unreadable", "explanation": why });
-                writeln!(streams.out, "{told}")?;
+            error_output.annotate(&[file_error("Unreadable policy", path, &why)], streams)?;
+            if error_output.format == MessageFormat::Json {
+                let object = json!({ "policy": path.shown(), "verdict": "unreadable", "explanation": why });
+                writeln!(streams.out, "{object}")?;
             }
             return Ok(Err(exit::INVALID_SCENARIO));
         }
@@ -67,11 +67,11 @@ pub(crate) fn read_policy(
             for problem in &problems {
                 writeln!(streams.err, "{}", render_problem(problem, streams.err_style))?;
             }
-            audience.annotate(&in_lines("Invalid policy", path, &problems), streams)?;
-            if audience.format == MessageFormat::Json {
+            error_output.annotate(&line_errors("Invalid policy", path, &problems), streams)?;
+            if error_output.format == MessageFormat::Json {
                 let problems = problem_messages(&problems);
-                let told = json!({ "policy": path.shown(), "verdict": "invalid", "problems": problems });
-                writeln!(streams.out, "{told}")?;
+                let object = json!({ "policy": path.shown(), "verdict": "invalid", "problems": problems });
+                writeln!(streams.out, "{object}")?;
             }
             Ok(Err(exit::INVALID_SCENARIO))
         }
@@ -81,16 +81,16 @@ pub(crate) fn read_policy(
 /// Reads and validates a baseline. On failure, reports the error and returns the exit code.
 pub(crate) fn read_baseline(
     path: &Path,
-    audience: Audience,
+    error_output: ErrorOutput,
     streams: &mut Streams<'_>,
 ) -> io::Result<Result<Baseline, u8>> {
     let text = read_text(path).map_err(|error| error.to_string());
     match text.and_then(|text| Baseline::parse(&text)) {
         Ok(baseline) => Ok(Ok(baseline)),
         Err(why) => {
-            let told = format!("{} is not a valid baseline: {why}", path.shown());
-            audience.annotate(&[whole_file("No baseline", path, &why)], streams)?;
-            refuse(&told, exit::INVALID_SCENARIO, audience.format, streams).map(Err)
+            let message = format!("{} is not a valid baseline: {why}", path.shown());
+            error_output.annotate(&[file_error("No baseline", path, &why)], streams)?;
+            refuse(&message, exit::INVALID_SCENARIO, error_output.format, streams).map(Err)
         }
     }
 }
@@ -98,19 +98,19 @@ pub(crate) fn read_baseline(
 /// Loads the policy's scenarios and applies its filter. Returns an exit code if any is invalid or none matches.
 pub(crate) fn select(
     policy: &Policy,
-    audience: Audience,
+    error_output: ErrorOutput,
     streams: &mut Streams<'_>,
 ) -> io::Result<Result<Selection, u8>> {
     let paths = &policy.scenarios;
-    let mut selection = match select_all(paths, audience, streams)? {
+    let mut selection = match select_all(paths, error_output, streams)? {
         Ok(selection) => selection,
         Err(code) => return Ok(Err(code)),
     };
     if let Some((text, filter)) = &policy.filter {
-        selection.keep(filter);
+        selection.apply_filter(filter);
         if selection.is_empty() {
-            let why = nothing_picked(text, paths);
-            return refuse(&why, exit::NOTHING_SELECTED, audience.format, streams).map(Err);
+            let why = no_match_message(text, paths);
+            return refuse(&why, exit::NOTHING_SELECTED, error_output.format, streams).map(Err);
         }
     }
     Ok(Ok(selection))
@@ -119,27 +119,28 @@ pub(crate) fn select(
 /// Loads the scenarios at `paths`. Returns an exit code if any is invalid or none is found.
 pub(crate) fn select_all(
     paths: &[PathBuf],
-    audience: Audience,
+    error_output: ErrorOutput,
     streams: &mut Streams<'_>,
 ) -> io::Result<Result<Selection, u8>> {
     let selection = Selection::read(paths);
     if selection.is_empty() {
-        return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, audience.format, streams).map(Err);
+        return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, error_output.format, streams).map(Err);
     }
     if !selection.is_valid() {
-        tell_invalid(&selection, audience.format, streams)?;
+        report_invalid_as(&selection, error_output.format, streams)?;
         let unreadable = selection.unreadable.iter();
         let mut errors: Vec<FileError> =
-            unreadable.map(|(path, error)| whole_file("Unreadable scenario", path, &error.to_string())).collect();
-        errors
-            .extend(selection.invalid.iter().flat_map(|(path, problems)| in_lines("Invalid scenario", path, problems)));
-        audience.annotate(&errors, streams)?;
+            unreadable.map(|(path, error)| file_error("Unreadable scenario", path, &error.to_string())).collect();
+        errors.extend(
+            selection.invalid.iter().flat_map(|(path, problems)| line_errors("Invalid scenario", path, problems)),
+        );
+        error_output.annotate(&errors, streams)?;
         return Ok(Err(exit::INVALID_SCENARIO));
     }
     Ok(Ok(selection))
 }
 
-fn whole_file(title: &str, path: &Path, message: &str) -> FileError {
+fn file_error(title: &str, path: &Path, message: &str) -> FileError {
     FileError {
         file: path.to_string_lossy().into_owned(),
         line: 1,
@@ -148,10 +149,10 @@ fn whole_file(title: &str, path: &Path, message: &str) -> FileError {
     }
 }
 
-fn in_lines(title: &str, path: &Path, problems: &[Problem]) -> Vec<FileError> {
+fn line_errors(title: &str, path: &Path, problems: &[Problem]) -> Vec<FileError> {
     let error = |problem: &Problem| FileError {
         line: u32::try_from(problem.line()).unwrap_or(u32::MAX),
-        ..whole_file(title, path, &[&problem.message, problem.help.as_deref().unwrap_or_default()].join("\n"))
+        ..file_error(title, path, &[&problem.message, problem.help.as_deref().unwrap_or_default()].join("\n"))
     };
     problems.iter().map(error).collect()
 }

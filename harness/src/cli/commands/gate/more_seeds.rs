@@ -16,7 +16,8 @@ use ferret_reports::RunRecord;
 
 use crate::{
     cli::runner::{
-        apart::simulate_apart, interrupt::Interrupt, laboratory::Silence, limits::Limits, simulate::Simulate,
+        interrupt::Interrupt, limits::Limits, run_thread::simulate_on_new_thread, simulate::Simulate,
+        trial_runner::PanicSilencer,
     },
     gate::{
         Baseline, Tolerance,
@@ -29,10 +30,10 @@ use crate::{
 };
 
 /// The number of extra seeds per scenario in the first round. This is usually enough to rule out a regression.
-const FIRST: usize = 4;
+const FIRST_ROUND_SEEDS: usize = 4;
 
 /// The final comparison with the baseline, and the extra runs made for it.
-pub(crate) struct Settled {
+pub(crate) struct FinalComparison {
     pub(crate) comparison: Comparison,
     pub(crate) records: Vec<RunRecord>,
 }
@@ -49,8 +50,13 @@ pub(crate) struct MoreSeeds<'a, S> {
 impl<S: Simulate> MoreSeeds<'_, S> {
     /// Compares `records` with the baseline, and runs extra seeds until each suspected regression is confirmed or ruled
     /// out. The extra seeds follow the highest seed in `records`, so the gate is reproducible.
-    pub(crate) fn settle(&self, baseline: &Baseline, records: &[RunRecord], tolerance: &Tolerance) -> Settled {
-        let _silence = Silence::keep();
+    pub(crate) fn compare_until_decided(
+        &self,
+        baseline: &Baseline,
+        records: &[RunRecord],
+        tolerance: &Tolerance,
+    ) -> FinalComparison {
+        let _silence = PanicSilencer::install();
         let known = KnownTexts::of(baseline);
         let mut runs: Vec<_> = records.iter().map(|record| known.measured(record)).collect();
         let mut more: Vec<RunRecord> = Vec::new();
@@ -61,20 +67,21 @@ impl<S: Simulate> MoreSeeds<'_, S> {
             let decided = comparison.moves.iter().any(|one| one.regression);
             let mut jobs: Vec<(&Scenario, u64)> = Vec::new();
             for open in comparison.open.iter().filter(|_| !decided) {
-                let is_it = |name: &str, hash: &str| (name, hash) == (&open.scenario, &open.text_hash);
+                let is_same_scenario = |name: &str, hash: &str| (name, hash) == (&open.scenario, &open.text_hash);
                 let mut scenarios = self.scenarios.iter();
-                let scenario = scenarios.find(|one| is_it(&one.name, &known.hash(&one.name, &one.text)));
+                let scenario = scenarios.find(|one| is_same_scenario(&one.name, &known.hash(&one.name, &one.text)));
                 let (Some(enough), Some(scenario)) = (open.seeds, scenario) else { continue };
-                let seeds = runs.iter().filter(|run| is_it(&run.scenario, &run.text_hash)).map(|run| run.seed);
+                let seeds =
+                    runs.iter().filter(|run| is_same_scenario(&run.scenario, &run.text_hash)).map(|run| run.seed);
                 let (count, last) = seeds.fold((0, 0), |(count, last), seed| (count + 1, last.max(seed)));
                 let before = made.entry(open.text_hash.clone()).or_default();
-                let round = (*before).max(FIRST).min(enough.saturating_sub(count).max(FIRST));
+                let round = (*before).max(FIRST_ROUND_SEEDS).min(enough.saturating_sub(count).max(FIRST_ROUND_SEEDS));
                 *before += round;
                 jobs.extend((1..=round as u64).filter_map(|next| Some((scenario, last.checked_add(next)?))));
             }
             let fresh = self.run(&jobs);
             if fresh.is_empty() {
-                return Settled { comparison, records: more };
+                return FinalComparison { comparison, records: more };
             }
             runs.extend(fresh.iter().map(|record| known.measured(record)));
             more.extend(fresh);
@@ -89,12 +96,12 @@ impl<S: Simulate> MoreSeeds<'_, S> {
         thread::scope(|scope| {
             for _ in 0..self.workers.min(jobs.len()) {
                 scope.spawn(|| {
-                    while !self.interrupt.asked() && !self.limits.late() {
+                    while !self.interrupt.asked() && !self.limits.is_past_deadline() {
                         let index = next.fetch_add(1, Ordering::Relaxed);
                         let Some((scenario, seed)) = jobs.get(index) else { break };
                         let (request, progress) = (RunOptions::default(), Progress::default());
                         let (simulated, _) =
-                            simulate_apart(self.simulate, scenario, *seed, &request, self.interrupt, &progress);
+                            simulate_on_new_thread(self.simulate, scenario, *seed, &request, self.interrupt, &progress);
                         if !self.interrupt.asked() {
                             done.lock().expect("no holder panics").insert(index, slim(simulated.record));
                         }

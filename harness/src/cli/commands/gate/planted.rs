@@ -13,13 +13,13 @@ use ferret_reports::Stopped;
 use crate::{
     cli::{
         runner::{
-            beat::Beat, interrupt::Interrupt, laboratory::Silence, limits::Limits, live::HEARTBEAT, pool::TICK,
-            simulate::Simulate, twice,
+            determinism, interrupt::Interrupt, limits::Limits, pool::TICK, reporter::HEARTBEAT, simulate::Simulate,
+            ticker::Ticker, trial_runner::PanicSilencer,
         },
-        terminal::{shown::CLEAR_LINE, streams::Streams},
+        terminal::{escape::CLEAR_LINE, streams::Streams},
     },
     gate::{
-        judge::{self, Chased},
+        judge::{self, PlantedBugResult},
         policy::Planted,
     },
     run::RunOptions,
@@ -28,13 +28,13 @@ use crate::{
 };
 
 /// A planted bug and the scenarios to run it in.
-pub(crate) struct Chase<'a> {
+pub(crate) struct HuntTarget<'a> {
     pub(crate) planted: &'a Planted,
     pub(crate) scenarios: &'a [Scenario],
 }
 
 /// The stop conditions and the run counter shared by all hunts for planted bugs.
-struct Bounds<'a> {
+struct HuntContext<'a> {
     interrupt: &'a Interrupt,
     limits: &'a Limits,
     runs: AtomicUsize,
@@ -42,18 +42,18 @@ struct Bounds<'a> {
 
 /// Hunts the planted bugs on `workers` threads, within the budget of `limits`. Returns the results in the order of
 /// `bugs`.
-pub(crate) fn chase_all<S: Simulate>(
-    bugs: &[Chase<'_>],
+pub(crate) fn hunt_all<S: Simulate>(
+    bugs: &[HuntTarget<'_>],
     simulate: &S,
     (interrupt, limits): (&Interrupt, &Limits),
     workers: usize,
     streams: &mut Streams<'_>,
-) -> Vec<Chased> {
-    let _silence = Silence::keep();
-    let bounds = Bounds { interrupt, limits, runs: AtomicUsize::new(0) };
+) -> Vec<PlantedBugResult> {
+    let _silence = PanicSilencer::install();
+    let context = HuntContext { interrupt, limits, runs: AtomicUsize::new(0) };
     let next = AtomicUsize::new(0);
-    let mut found = vec![Chased::default(); bugs.len()];
-    let mut beat = Beat::every(if streams.progress { TICK } else { HEARTBEAT });
+    let mut found = vec![PlantedBugResult::default(); bugs.len()];
+    let mut ticker = Ticker::every(if streams.progress { TICK } else { HEARTBEAT });
     // A failure to write the progress line must not stop the hunt.
     let mut show = |line: &str| {
         let _ =
@@ -63,28 +63,28 @@ pub(crate) fn chase_all<S: Simulate>(
     thread::scope(|scope| {
         let (sender, receiver) = mpsc::channel();
         for _ in 0..workers.min(bugs.len()) {
-            let (sender, bounds, next) = (sender.clone(), &bounds, &next);
+            let (sender, context, next) = (sender.clone(), &context, &next);
             scope.spawn(move || {
                 loop {
                     let index = next.fetch_add(1, Ordering::Relaxed);
                     let Some(bug) = bugs.get(index) else { break };
-                    sender.send((index, chase(bug, simulate, bounds))).expect("the receiver waits for all");
+                    sender.send((index, hunt_bug(bug, simulate, context))).expect("the receiver waits for all");
                 }
             });
         }
         drop(sender);
         let mut done = 0;
         loop {
-            match receiver.recv_timeout(beat.left()) {
-                Ok((index, chased)) => {
-                    found[index] = chased;
+            match receiver.recv_timeout(ticker.remaining()) {
+                Ok((index, result)) => {
+                    found[index] = result;
                     done += 1;
                 }
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
-            if beat.due() {
-                let runs = bounds.runs.load(Ordering::Relaxed);
+            if ticker.poll_tick() {
+                let runs = context.runs.load(Ordering::Relaxed);
                 show(&format!("{done}/{} planted bugs | {runs} runs", bugs.len()));
             }
         }
@@ -96,31 +96,31 @@ pub(crate) fn chase_all<S: Simulate>(
 }
 
 /// Runs seeds until the bug is caught. Each seed is tried in every scenario before the next seed.
-fn chase<S: Simulate>(bug: &Chase<'_>, simulate: &S, bounds: &Bounds<'_>) -> Chased {
-    let mut chased = Chased::default();
+fn hunt_bug<S: Simulate>(bug: &HuntTarget<'_>, simulate: &S, context: &HuntContext<'_>) -> PlantedBugResult {
+    let mut result = PlantedBugResult::default();
     let last = bug.planted.seeds.last.unwrap_or(u64::MAX);
     for seed in bug.planted.seeds.first..=last {
         for scenario in bug.scenarios {
-            let interrupted = bounds.interrupt.asked();
-            if interrupted || bounds.limits.late() {
-                chased.stopped = Some(if interrupted { Stopped::Interrupt } else { Stopped::Budget });
-                return chased;
+            let interrupted = context.interrupt.asked();
+            if interrupted || context.limits.is_past_deadline() {
+                result.stopped = Some(if interrupted { Stopped::Interrupt } else { Stopped::Budget });
+                return result;
             }
             let request = RunOptions { sabotage: Some(bug.planted.bug), ..RunOptions::default() };
-            let record = twice::simulate_with_bug(simulate, scenario, seed, &request, bounds.interrupt).0;
-            chased.runs += 1;
-            bounds.runs.fetch_add(1, Ordering::Relaxed);
+            let record = determinism::simulate_with_bug(simulate, scenario, seed, &request, context.interrupt).0;
+            result.runs += 1;
+            context.runs.fetch_add(1, Ordering::Relaxed);
             let Some(catch) = hunt::catch(&record) else { continue };
-            if judge::tells(bug.planted, &catch) {
-                chased.catch = Some(catch);
-                return chased;
+            if judge::is_expected_catch(bug.planted, &catch) {
+                result.catch = Some(catch);
+                return result;
             }
             for other in catch.by {
-                if !chased.others.contains(&other) {
-                    chased.others.push(other);
+                if !result.others.contains(&other) {
+                    result.others.push(other);
                 }
             }
         }
     }
-    chased
+    result
 }

@@ -10,7 +10,7 @@ use crate::cli::terminal::{
 };
 
 /// The maximum number of changed metrics to print. `gate.json` lists all of them.
-const MOVES_MAX: usize = 20;
+const CHANGES_MAX: usize = 20;
 
 /// Formats the gate's verdict, the result of each check, and the changed metrics.
 pub(crate) fn table(record: &GateRecord, style: Style) -> String {
@@ -36,11 +36,11 @@ pub(crate) fn table(record: &GateRecord, style: Style) -> String {
             let _ = writeln!(text, "  {:17} {:width$}  {replay}", "", "");
         }
     }
-    text + &moves(&record.moves, style)
+    text + &format_changes(&record.moves, style)
 }
 
 /// Formats the metrics that differ from the baseline. Returns an empty string if there are none.
-pub(crate) fn moves(moves: &[MetricMove], style: Style) -> String {
+pub(crate) fn format_changes(moves: &[MetricMove], style: Style) -> String {
     if moves.is_empty() {
         return String::new();
     }
@@ -49,7 +49,7 @@ pub(crate) fn moves(moves: &[MetricMove], style: Style) -> String {
         "  {:<8} {:<scenarios$}  {:<20} {:>12} {:>12} {:>10}  {:>7}  {:>8}  worst\n",
         "moved", "scenario", "metric", "was", "now", "change", "sure", "seeds"
     );
-    for one in moves.iter().take(MOVES_MAX) {
+    for one in moves.iter().take(CHANGES_MAX) {
         let change = one.change_percent.map_or("new".to_owned(), |change| format!("{change:+.1} %"));
         let worst = one.worst_seed.map(|seed| format!("seed {seed}")).unwrap_or_default();
         let word = if one.regression { "WORSE" } else { "" };
@@ -60,18 +60,18 @@ pub(crate) fn moves(moves: &[MetricMove], style: Style) -> String {
             one.metric,
             one.was_text,
             one.now_text,
-            sure(one.sure_percent)
+            format_confidence(one.sure_percent)
         );
         let line = line.trim_end();
         let _ = writeln!(text, "{}", if one.regression { style.bad(line) } else { line.to_owned() });
     }
-    if let Some(more) = moves.len().checked_sub(MOVES_MAX).filter(|more| *more > 0) {
+    if let Some(more) = moves.len().checked_sub(CHANGES_MAX).filter(|more| *more > 0) {
         let _ = writeln!(text, "  and {more} more");
     }
     text
 }
 
 /// Formats a confidence percentage. Rounds down, so that 99.99 is not shown as 100.
-fn sure(percent: f64) -> String {
+fn format_confidence(percent: f64) -> String {
     format!("{:.1} %", (percent * 10.0).floor() / 10.0)
 }

@@ -5,8 +5,8 @@ use std::{fmt::Write as _, io, path::Path};
 use warren::platform::Sabotage;
 
 use crate::{
-    cli::files::{reading::read_own, writing::write_file},
-    search::hunt::{Hunted, Toll},
+    cli::files::{reading::read_verbatim, writing::write_file},
+    search::hunt::{ControlSummary, HuntResult},
 };
 
 /// The marker lines that enclose the table.
@@ -17,7 +17,7 @@ const END: &str = "<!-- ferret hunt: end -->";
 const NAMES_MAX: usize = 3;
 
 /// Renders one row per bug, in the order of `Sabotage::ALL`, followed by a summary paragraph.
-pub(crate) fn table(caught: &[Hunted], control: &Toll, seeds: u64) -> String {
+pub(crate) fn table(caught: &[HuntResult], control: &ControlSummary, seeds: u64) -> String {
     let mut text = String::from("| planted bug | caught by | seeds | CPU | virtual |\n|---|---|---|---|---|\n");
     for bug in Sabotage::ALL {
         for hunted in caught.iter().filter(|hunted| hunted.bug == Some(bug.name())) {
@@ -25,7 +25,7 @@ pub(crate) fn table(caught: &[Hunted], control: &Toll, seeds: u64) -> String {
         }
     }
     let missed = caught.iter().filter(|hunted| hunted.catch.is_none()).count();
-    let (median, worst) = costs(caught);
+    let (median, worst) = median_and_max_cpu(caught);
     let _ = write!(
         text,
         "\n{} of {} caught within {seeds} seeds; {median:.1} s of processor time each in the median, {worst:.1} s at \
@@ -34,7 +34,7 @@ pub(crate) fn table(caught: &[Hunted], control: &Toll, seeds: u64) -> String {
         caught.len()
     );
     if control.runs > 0 {
-        let Toll { runs, alarms, cpu_seconds, virtual_seconds } = control;
+        let ControlSummary { runs, alarms, cpu_seconds, virtual_seconds } = control;
         let _ = write!(
             text,
             " Control: {runs} runs with nothing planted, {} ({virtual_seconds:.0} s simulated in {cpu_seconds:.0} s of \
@@ -50,7 +50,7 @@ pub(crate) fn table(caught: &[Hunted], control: &Toll, seeds: u64) -> String {
     text
 }
 
-fn row(bug: Sabotage, hunted: &Hunted) -> String {
+fn row(bug: Sabotage, hunted: &HuntResult) -> String {
     let by = match &hunted.catch {
         None => "**nothing**".to_owned(),
         Some(catch) => {
@@ -63,13 +63,13 @@ fn row(bug: Sabotage, hunted: &Hunted) -> String {
             if rest > 0 { format!("{} and {rest} more", named.join(", ")) } else { named.join(", ") }
         }
     };
-    let Hunted { seeds, cpu_seconds, virtual_seconds, .. } = hunted;
+    let HuntResult { seeds, cpu_seconds, virtual_seconds, .. } = hunted;
     let sentence = bug.describe();
     format!("| `{}`: {sentence} | {by} | {seeds} | {cpu_seconds:.1} s | {virtual_seconds:.0} s |", bug.name())
 }
 
 /// Returns the median and the maximum CPU time per bug, in seconds.
-pub(crate) fn costs(caught: &[Hunted]) -> (f64, f64) {
+pub(crate) fn median_and_max_cpu(caught: &[HuntResult]) -> (f64, f64) {
     let mut costs: Vec<f64> = caught.iter().map(|one| one.cpu_seconds).collect();
     costs.sort_by(f64::total_cmp);
     let median = costs.get(costs.len() / 2).copied().unwrap_or_default();
@@ -80,9 +80,9 @@ pub(crate) fn costs(caught: &[Hunted]) -> (f64, f64) {
 ///
 /// # Errors
 /// Fails if the file cannot be read or has no markers.
-pub(crate) fn find_place(path: &Path) -> io::Result<()> {
-    let text = read_own(path)?;
-    replaced(&text, "").map(drop).ok_or_else(|| {
+pub(crate) fn check_markers(path: &Path) -> io::Result<()> {
+    let text = read_verbatim(path)?;
+    replace_table(&text, "").map(drop).ok_or_else(|| {
         io::Error::new(io::ErrorKind::InvalidInput, format!("it has no line `{BEGIN}` with a line `{END}` after it"))
     })
 }
@@ -92,14 +92,14 @@ pub(crate) fn find_place(path: &Path) -> io::Result<()> {
 /// # Errors
 /// Fails if the file cannot be read or written. A file without markers is an error and stays unchanged.
 pub(crate) fn write(path: &Path, table: &str) -> io::Result<()> {
-    let text = read_own(path)?;
-    match replaced(&text, table) {
+    let text = read_verbatim(path)?;
+    match replace_table(&text, table) {
         Some(text) => write_file(path, text),
-        None => find_place(path),
+        None => check_markers(path),
     }
 }
 
-fn replaced(text: &str, table: &str) -> Option<String> {
+fn replace_table(text: &str, table: &str) -> Option<String> {
     let (before, rest) = text.split_once(BEGIN)?;
     let (_, after) = rest.split_once(END)?;
     Some(format!("{before}{BEGIN}\n{table}{END}{after}"))
@@ -108,21 +108,28 @@ fn replaced(text: &str, table: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::search::hunt::Catch;
+    use crate::search::hunt::Detection;
 
-    fn hunted(bug: Sabotage, by: &[&str], cpu_seconds: f64) -> Hunted {
+    fn hunted(bug: Sabotage, by: &[&str], cpu_seconds: f64) -> HuntResult {
         let by: Vec<String> = by.iter().map(|&name| name.to_owned()).collect();
-        let catch = (!by.is_empty()).then(|| Catch { by, why: String::new(), replay: String::new() });
-        Hunted { bug: Some(bug.name()), catch, seeds: 2, cpu_seconds, virtual_seconds: 61.7, unfinished: Vec::new() }
+        let catch = (!by.is_empty()).then(|| Detection { by, why: String::new(), replay: String::new() });
+        HuntResult {
+            bug: Some(bug.name()),
+            catch,
+            seeds: 2,
+            cpu_seconds,
+            virtual_seconds: 61.7,
+            unfinished: Vec::new(),
+        }
     }
 
     #[test]
-    fn the_table_is_in_the_order_of_the_list_and_names_first_what_the_bug_breaks() {
+    fn table_is_in_bug_order_and_lists_expected_invariants_first() {
         let caught = [
             hunted(Sabotage::PublishTwice, &[], 9.0),
             hunted(Sabotage::ForgetVote, &["liveness", "monotonic", "prefetch", "durability"], 1.25),
         ];
-        let control = Toll { runs: 4, alarms: 0, cpu_seconds: 5.2, virtual_seconds: 120.0 };
+        let control = ControlSummary { runs: 4, alarms: 0, cpu_seconds: 5.2, virtual_seconds: 120.0 };
         let text = table(&caught, &control, 40);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(
@@ -136,10 +143,10 @@ mod tests {
     }
 
     #[test]
-    fn the_table_replaces_the_one_before_and_nothing_else() {
+    fn only_the_text_between_the_markers_is_replaced() {
         let text = format!("before\n{BEGIN}\nold\n{END}\nafter\n");
-        assert_eq!(replaced(&text, "new\n"), Some(format!("before\n{BEGIN}\nnew\n{END}\nafter\n")));
-        assert_eq!(replaced("no place", "new\n"), None);
-        assert_eq!(replaced(&format!("{END} {BEGIN}"), "new\n"), None);
+        assert_eq!(replace_table(&text, "new\n"), Some(format!("before\n{BEGIN}\nnew\n{END}\nafter\n")));
+        assert_eq!(replace_table("no place", "new\n"), None);
+        assert_eq!(replace_table(&format!("{END} {BEGIN}"), "new\n"), None);
     }
 }

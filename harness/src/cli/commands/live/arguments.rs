@@ -5,7 +5,7 @@ use std::{ffi::OsString, num::NonZeroU32, path::PathBuf, time::Duration};
 use clap::{Args, ValueHint};
 
 use super::{
-    asked::Asked,
+    broker_arg::BrokerArg,
     masked::{Masked, scenario_path},
 };
 use crate::{
@@ -70,8 +70,8 @@ pub(crate) struct LiveArgs {
     /// The broker to test: warren, rabbitmq (installed locally), or the URLs of a running cluster
     ///
     /// If given more than once, each scenario runs on each broker in turn. [default: warren]
-    #[arg(long = "broker", value_name = "BROKER", value_parser = Masked(str::parse::<Asked>))]
-    pub(super) brokers: Vec<Asked>,
+    #[arg(long = "broker", value_name = "BROKER", value_parser = Masked(str::parse::<BrokerArg>))]
+    pub(super) brokers: Vec<BrokerArg>,
 
     /// The management API of your cluster, as http://USER:PASSWORD@HOST:15672
     ///
@@ -112,7 +112,7 @@ pub(crate) struct LiveArgs {
     pub(super) skip_impossible: bool,
 
     /// Also pass the first node's URL to the command in this variable; NAME=AMQP_HOST passes the host
-    #[arg(long = "env", value_name = "NAME", value_parser = Masked(variable), requires = "command")]
+    #[arg(long = "env", value_name = "NAME", value_parser = Masked(parse_env_alias), requires = "command")]
     pub(super) variables: Vec<String>,
 
     /// Keep the cluster running and print its addresses; Ctrl-C or POST /end gives the verdict
@@ -138,7 +138,7 @@ pub(crate) struct LiveArgs {
 
 /// Parses an `--env` value: `NAME`, or `NAME=SOURCE`, where `SOURCE` is a variable that Ferret sets, such as
 /// `AMQP_HOST`.
-fn variable(text: &str) -> Result<String, String> {
+fn parse_env_alias(text: &str) -> Result<String, String> {
     let masked = mask_passwords(text);
     let (name, of) = masked.split_once('=').unwrap_or((&masked, VARIABLES[0]));
     match (name, VARIABLES.contains(&of)) {

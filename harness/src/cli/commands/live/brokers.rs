@@ -4,15 +4,15 @@ use std::{io, path::PathBuf};
 
 use warren_types::text::quoted;
 
-use super::{arguments::LiveArgs, asked::Asked};
+use super::{arguments::LiveArgs, broker_arg::BrokerArg};
 use crate::{
-    cli::terminal::shown::Shown,
+    cli::terminal::escape::Shown,
     live,
     live::{Broker, Commands, Program},
     scenario::{Action, Scenario, Step},
 };
 
-impl Asked {
+impl BrokerArg {
     /// Resolves the argument to a broker. `commands` control the nodes of an existing cluster. `older` is the binary
     /// that Ferret starts nodes with before an upgrade.
     ///
@@ -31,19 +31,19 @@ impl Asked {
                  RabbitMQ's folder"
                     .to_owned()
             }),
-            Self::Existing(doors) => Ok(Broker::Existing(doors.clone(), commands)),
+            Self::Existing(endpoints) => Ok(Broker::Existing(endpoints.clone(), commands)),
         })
     }
 
     /// Returns an error message if an existing cluster's node count differs from that of any scenario.
-    fn lacks_nodes(&self, scenarios: &[Scenario]) -> Option<String> {
-        let Self::Existing(doors) = self else { return None };
-        let other = scenarios.iter().find(|scenario| scenario.cluster.nodes as usize != doors.len());
+    fn node_count_error(&self, scenarios: &[Scenario]) -> Option<String> {
+        let Self::Existing(endpoints) = self else { return None };
+        let other = scenarios.iter().find(|scenario| scenario.cluster.nodes as usize != endpoints.len());
         other.map(|Scenario { name, cluster, .. }| {
             format!(
                 "`{name}` is for {} nodes, and --broker names {}: give one URL for each",
                 cluster.nodes,
-                doors.len()
+                endpoints.len()
             )
         })
     }
@@ -63,7 +63,7 @@ pub(super) struct Trial {
     /// clients.
     pub simulated: Option<Scenario>,
     /// The command that repeats this run, although not with identical timing.
-    pub again: String,
+    pub rerun_command: String,
     /// Why this version of the broker cannot run the scenario, if it cannot.
     pub unsupported: Option<String>,
 }
@@ -75,11 +75,11 @@ pub(super) struct Trial {
 pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Result<Vec<Trial>, String>> {
     let (mut trials, mut impossible) = (Vec::new(), Vec::new());
     let brokers = match &args.brokers[..] {
-        [] => &[Asked::Warren][..],
+        [] => &[BrokerArg::Warren][..],
         some => some,
     };
     if args.from.is_some() {
-        if brokers.len() > 1 || matches!(brokers[0], Asked::Existing(_)) {
+        if brokers.len() > 1 || matches!(brokers[0], BrokerArg::Existing(_)) {
             return Ok(Err("--from is for one broker whose nodes Ferret starts".to_owned()));
         }
         let restarts = |step: &Step| {
@@ -100,7 +100,7 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
         return Ok(Err(format!("{path} begins with Warren {from}: name a `ferret` of that build by --from PROGRAM")));
     }
     if let Some(api) = &args.api {
-        if brokers.iter().filter(|asked| matches!(asked, Asked::Existing(_))).count() != 1 {
+        if brokers.iter().filter(|broker_arg| matches!(broker_arg, BrokerArg::Existing(_))).count() != 1 {
             return Ok(Err("--api needs exactly one running cluster: name it with --broker URL,URL,URL".to_owned()));
         }
         if let Err(why) = live::check_api(api) {
@@ -108,25 +108,23 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
         }
     }
     let has_app = args.serve || !args.command.is_empty();
-    for asked in brokers {
-        if let Some(why) = asked.lacks_nodes(scenarios) {
+    for broker_arg in brokers {
+        if let Some(why) = broker_arg.node_count_error(scenarios) {
             return Ok(Err(why));
         }
-        let mut broker = match asked.broker(commands(args), args.from.clone())? {
+        let mut broker = match broker_arg.broker(commands(args), args.from.clone())? {
             Ok(broker) => broker,
             Err(why) => return Ok(Err(why)),
         };
-        if let Broker::Existing(doors, _) = &mut broker {
-            doors.iter_mut().for_each(|door| door.set_api(args.api.clone()));
+        if let Broker::Existing(endpoints, _) = &mut broker {
+            endpoints.iter_mut().for_each(|endpoint| endpoint.set_api(args.api.clone()));
         }
         for scenario in scenarios {
-            let steps = live::impossible(scenario, &broker, has_app);
-            impossible.extend(
-                steps
-                    .into_iter()
-                    .map(|step| format!("  {}:{}: {}", scenario.path.shown(), step.line, live::refused(step))),
-            );
-            let limits = live::unmeasured(scenario);
+            let steps = live::unsupported_steps(scenario, &broker, has_app);
+            impossible.extend(steps.into_iter().map(|step| {
+                format!("  {}:{}: {}", scenario.path.shown(), step.line, live::describe_unsupported(step))
+            }));
+            let limits = live::unsupported_thresholds(scenario);
             impossible.extend(
                 limits.map(|limit| format!("  {}: the limit on {}", scenario.path.shown(), limit.metric.name())),
             );
@@ -134,14 +132,14 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
                 let way = "`ferret run` writes the faults generated for a seed to drawn.toml";
                 impossible.push(format!("  {}: [swarm] ({way})", scenario.path.shown()));
             }
-            let again = again(scenario, asked, args);
-            let simulated = (matches!(asked, Asked::Warren) && !has_app).then(|| scenario.clone());
-            let mut scenario = live::playable(scenario, &broker, has_app);
+            let again = rerun_command(scenario, broker_arg, args);
+            let simulated = (matches!(broker_arg, BrokerArg::Warren) && !has_app).then(|| scenario.clone());
+            let mut scenario = live::supported_scenario(scenario, &broker, has_app);
             if brokers.len() > 1 {
-                scenario.name = format!("{}.{}", scenario.name, asked.word());
+                scenario.name = format!("{}.{}", scenario.name, broker_arg.label());
             }
             let unsupported = live::unsupported(&scenario, &broker, has_app);
-            trials.push(Trial { scenario, broker: broker.clone(), simulated, again, unsupported });
+            trials.push(Trial { scenario, broker: broker.clone(), simulated, rerun_command: again, unsupported });
         }
     }
     if !impossible.is_empty() && !args.skip_impossible {
@@ -153,12 +151,12 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
     Ok(Ok(trials))
 }
 
-fn again(scenario: &Scenario, asked: &Asked, args: &LiveArgs) -> String {
+fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -> String {
     let mut words = vec!["ferret live".to_owned(), quoted(&scenario.path)];
-    let broker = (!matches!(asked, Asked::Warren)).then(|| asked.to_string());
+    let broker = (!matches!(broker_arg, BrokerArg::Warren)).then(|| broker_arg.to_string());
     let lasts = args.lasts.map(|lasts| format!("{}s", lasts.as_secs_f64()));
     let older = args.from.as_ref().map(|older| older.display().to_string());
-    let api = args.api.as_ref().filter(|_| matches!(asked, Asked::Existing(_))).map(ToString::to_string);
+    let api = args.api.as_ref().filter(|_| matches!(broker_arg, BrokerArg::Existing(_))).map(ToString::to_string);
     let flags = [
         ("--from", &older),
         ("--broker", &broker),

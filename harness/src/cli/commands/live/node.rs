@@ -25,7 +25,7 @@ pub(crate) struct NodeArgs {
     clients: String,
     #[arg(long)]
     cluster: String,
-    #[arg(long = "peer", value_parser = peer)]
+    #[arg(long = "peer", value_parser = parse_peer)]
     peers: Vec<(NodeId, String)>,
     #[arg(long)]
     data: PathBuf,
@@ -39,7 +39,7 @@ pub(crate) struct NodeArgs {
     memory: Option<u64>,
 }
 
-fn peer(text: &str) -> Result<(NodeId, String), String> {
+fn parse_peer(text: &str) -> Result<(NodeId, String), String> {
     let (node, address) = text.split_once('=').ok_or("write NUMBER=HOST:PORT")?;
     Ok((NodeId(node.parse().map_err(|_| "the node id must be a number")?), address.to_owned()))
 }

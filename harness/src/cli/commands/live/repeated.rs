@@ -6,14 +6,14 @@ use ferret_reports::{RunRecord, Verdict};
 use warren_types::text::quoted;
 
 use crate::{
-    cli::terminal::shown::Shown,
+    cli::terminal::escape::Shown,
     run::metric_time,
     scenario::{Metric, Quantile},
 };
 
 /// Formats a line for each scenario that ran more than once: the failure count, the violated invariants, and the median
 /// and worst metrics. `folder` returns a run's output folder.
-pub(super) fn repeated(records: &[RunRecord], folder: impl Fn(&RunRecord) -> PathBuf) -> String {
+pub(super) fn summarize_repeats(records: &[RunRecord], folder: impl Fn(&RunRecord) -> PathBuf) -> String {
     let mut scenarios: BTreeMap<&str, Vec<&RunRecord>> = BTreeMap::new();
     records.iter().for_each(|record| scenarios.entry(&record.scenario.name).or_default().push(record));
     scenarios.retain(|_, records| records.len() > 1);
@@ -51,12 +51,12 @@ mod tests {
     use ferret_reports::Quantiles;
 
     use super::*;
-    use crate::run::some_record;
+    use crate::run::sample_record;
 
     #[test]
-    fn the_median_and_the_worst_of_several_runs_stand_beside_how_many_failed() {
+    fn summary_shows_failure_count_median_and_worst() {
         let record = |(verdict, seconds): (Verdict, u64)| {
-            let mut record = some_record();
+            let mut record = sample_record();
             let nanos = seconds * 1_000_000_000;
             record.verdict = verdict;
             record.latency.unavailable_max_ns = nanos;
@@ -68,7 +68,7 @@ mod tests {
         let figures = "median 2.0s, worst 9.0s";
         let folder = |record: &RunRecord| format!("out/{}", record.latency.unavailable_max_ns / 1_000_000_000).into();
         let line = format!("s  1 of 3 failed; without service: {figures}; confirm p99: {figures}");
-        assert_eq!(repeated(&records, folder), format!("{line}\n  what differs: ferret diff out/9 out/2\n"));
-        assert_eq!(repeated(&records[..1], folder), "");
+        assert_eq!(summarize_repeats(&records, folder), format!("{line}\n  what differs: ferret diff out/9 out/2\n"));
+        assert_eq!(summarize_repeats(&records[..1], folder), "");
     }
 }

@@ -34,7 +34,7 @@ use crate::cli::{
     commands::serve::{pages::Page, store::Store},
     exit,
     runner::interrupt::Interrupt,
-    terminal::{shown::Shown, streams::Streams},
+    terminal::{escape::Shown, streams::Streams},
 };
 
 const EXAMPLES: &str = "\
@@ -62,14 +62,14 @@ pub(crate) struct ServeArgs {
     folder: PathBuf,
 
     /// The address to listen on; port 0 selects a free port
-    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:7979", value_parser = loopback)]
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:7979", value_parser = parse_loopback_address)]
     listen: SocketAddr,
 }
 
 /// The polling interval for Ctrl-C.
-const TICK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-fn loopback(text: &str) -> Result<SocketAddr, String> {
+fn parse_loopback_address(text: &str) -> Result<SocketAddr, String> {
     let example = "write an address and a port, such as 127.0.0.1:7979 or [::1]:7979";
     let address: SocketAddr = text.replacen("localhost:", "127.0.0.1:", 1).parse().map_err(|_| example.to_owned())?;
     if !address.ip().is_loopback() {
@@ -124,12 +124,12 @@ pub(crate) fn serve(args: &ServeArgs, interrupt: &Interrupt, streams: &mut Strea
                 continue;
             };
             let store = store.clone();
-            let answered = service_fn(move |request| {
-                let response = answer(&store, &request);
+            let service = service_fn(move |request| {
+                let response = handle_request(&store, &request);
                 async move { Ok::<_, Infallible>(response) }
             });
             let connection =
-                http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), answered);
+                http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service);
             #[expect(clippy::disallowed_methods, reason = "real sockets in real time; not part of a simulation")]
             tokio::task::spawn_local(async move {
                 // A connection error affects only that client.
@@ -142,11 +142,11 @@ pub(crate) fn serve(args: &ServeArgs, interrupt: &Interrupt, streams: &mut Strea
 
 async fn tick() {
     #[expect(clippy::disallowed_methods, reason = "real sockets in real time; not part of a simulation")]
-    tokio::time::sleep(TICK).await;
+    tokio::time::sleep(POLL_INTERVAL).await;
 }
 
-fn answer(store: &Store, request: &Request<Incoming>) -> Response<Full<Bytes>> {
-    let page = match refusal(request) {
+fn handle_request(store: &Store, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+    let page = match rejection_page(request) {
         Some(page) => page,
         None => pages::page(store, request.uri().path(), request.uri().query().unwrap_or_default()),
     };
@@ -154,7 +154,7 @@ fn answer(store: &Store, request: &Request<Incoming>) -> Response<Full<Bytes>> {
 }
 
 /// Returns an error page if the request names a non-loopback host, or uses a method other than GET or HEAD.
-fn refusal(request: &Request<Incoming>) -> Option<Page> {
+fn rejection_page(request: &Request<Incoming>) -> Option<Page> {
     let mut hosts = request.headers().get_all(header::HOST).iter();
     let host = hosts.next().and_then(|host| host.to_str().ok()).filter(|_| hosts.next().is_none());
     if !host.is_some_and(is_loopback_host) {
@@ -182,7 +182,7 @@ fn is_loopback_host(host: &str) -> bool {
 
 /// The content security policy added to [`ferret_reports::PAGE_POLICY`] for stored files. They may run scripts and open
 /// links, including in new windows. Without `allow-same-origin`, they cannot read or control other pages.
-const FOREIGN: &str = "sandbox allow-scripts allow-popups allow-top-navigation-by-user-activation";
+const SANDBOX_POLICY: &str = "sandbox allow-scripts allow-popups allow-top-navigation-by-user-activation";
 
 fn respond(page: Page, head: bool) -> Response<Full<Bytes>> {
     let length = page.body.len();
@@ -190,7 +190,7 @@ fn respond(page: Page, head: bool) -> Response<Full<Bytes>> {
     *response.status_mut() = page.status;
     let headers = response.headers_mut();
     for (name, value) in [
-        (header::CONTENT_TYPE, page.kind),
+        (header::CONTENT_TYPE, page.content_type),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::X_FRAME_OPTIONS, "DENY"),
         (header::REFERRER_POLICY, "no-referrer"),
@@ -199,8 +199,8 @@ fn respond(page: Page, head: bool) -> Response<Full<Bytes>> {
         headers.insert(name, HeaderValue::from_static(value));
     }
     headers.append(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(ferret_reports::PAGE_POLICY));
-    if page.foreign {
-        headers.append(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(FOREIGN));
+    if page.untrusted {
+        headers.append(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(SANDBOX_POLICY));
     }
     headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
     headers.insert(header::CONTENT_LENGTH, HeaderValue::from(length));
@@ -217,12 +217,12 @@ mod tests {
     #[test]
     fn only_loopback_addresses_are_listened_on() {
         for fine in ["127.0.0.1:0", "127.8.9.1:7979", "[::1]:7979", "localhost:80"] {
-            assert!(loopback(fine).is_ok(), "{fine}");
+            assert!(parse_loopback_address(fine).is_ok(), "{fine}");
         }
         for wrong in ["0.0.0.0:80", "[::]:80", "192.168.1.2:80", "7979", "example.org:80", "[::ffff:10.0.0.1]:80"] {
-            assert!(loopback(wrong).is_err(), "{wrong}");
+            assert!(parse_loopback_address(wrong).is_err(), "{wrong}");
         }
-        let why = loopback("0.0.0.0:80").expect_err("a wildcard address is rejected");
+        let why = parse_loopback_address("0.0.0.0:80").expect_err("a wildcard address is rejected");
         assert!(why.starts_with("0.0.0.0 is not a loopback address") && why.contains("127.0.0.1:80"), "{why}");
     }
 

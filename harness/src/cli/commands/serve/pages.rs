@@ -3,7 +3,7 @@
 use std::{borrow::Cow, path::Path};
 
 use ferret_reports::{
-    StoreFilter, StoredCall, StoredRun, Verdict, render_calls_html, render_difference_html, render_scenario_html,
+    StoreFilter, StoredInvocation, StoredRun, Verdict, render_calls_html, render_difference_html, render_scenario_html,
     render_store_html,
 };
 use hyper::StatusCode;
@@ -12,7 +12,7 @@ use crate::cli::{
     commands::{diff::difference, serve::store::Store},
     files::{
         layout::HISTORY_FILE,
-        run_folder::{NoRun, RunFolder},
+        run_folder::{LoadRunError, RunFolder},
     },
 };
 
@@ -23,100 +23,100 @@ const PLAIN: &str = "text/plain; charset=utf-8";
 pub(crate) struct Page {
     pub(crate) status: StatusCode,
     /// The media type of the body.
-    pub(crate) kind: &'static str,
+    pub(crate) content_type: &'static str,
     /// Whether the body is a stored file, which may come from an untrusted source such as a downloaded CI artifact.
-    pub(crate) foreign: bool,
+    pub(crate) untrusted: bool,
     pub(crate) body: Vec<u8>,
 }
 
 impl Page {
     pub(crate) fn text(status: StatusCode, text: &str) -> Self {
-        Self { status, kind: PLAIN, foreign: false, body: format!("{text}\n").into_bytes() }
+        Self { status, content_type: PLAIN, untrusted: false, body: format!("{text}\n").into_bytes() }
     }
 
     fn html(text: String) -> Self {
-        Self { status: StatusCode::OK, kind: HTML, foreign: false, body: text.into_bytes() }
+        Self { status: StatusCode::OK, content_type: HTML, untrusted: false, body: text.into_bytes() }
     }
 
-    fn missing(what: &str) -> Self {
+    fn not_found(what: &str) -> Self {
         Self::text(StatusCode::NOT_FOUND, what)
     }
 }
 
 /// Returns the page for a request. `path` and `query` are still percent-encoded.
 pub(crate) fn page(store: &Store, path: &str, query: &str) -> Page {
-    let asked = |name: &str| {
+    let parameter = |name: &str| {
         let mut pairs = form_urlencoded::parse(query.as_bytes());
         pairs.find(|(key, value)| key == name && !value.is_empty()).map(|(_, value)| value)
     };
     match path {
-        "/" => list(store, asked),
-        "/compare" => match (asked("a"), asked("b")) {
+        "/" => list(store, parameter),
+        "/compare" => match (parameter("a"), parameter("b")) {
             (Some(first), Some(second)) => compare(store, &first, &second),
-            _ => {
-                Page::missing("Compare what? /compare?a=CALL&b=CALL, or two runs: /compare?a=CALL/SCENARIO/seed-1&b=…")
-            }
+            _ => Page::not_found(
+                "Compare what? /compare?a=CALL&b=CALL, or two runs: /compare?a=CALL/SCENARIO/seed-1&b=…",
+            ),
         },
-        "/scenario" => match asked("name") {
+        "/scenario" => match parameter("name") {
             Some(name) => scenario(store, &name),
-            None => Page::missing("Which scenario? /scenario?name=NAME"),
+            None => Page::not_found("Which scenario? /scenario?name=NAME"),
         },
         _ => match path.strip_prefix("/files/") {
             Some(file) => self::file(store, file),
-            None => Page::missing("There is no such page. The list of runs is at /"),
+            None => Page::not_found("There is no such page. The list of runs is at /"),
         },
     }
 }
 
-fn list<'q>(store: &Store, asked: impl Fn(&str) -> Option<Cow<'q, str>>) -> Page {
-    let verdict = asked("verdict").map(|name| Verdict::from_name(&name));
+fn list<'q>(store: &Store, parameter: impl Fn(&str) -> Option<Cow<'q, str>>) -> Page {
+    let verdict = parameter("verdict").map(|name| Verdict::from_name(&name));
     let verdict = match verdict {
-        Some(None) => return Page::missing("There is no such verdict."),
+        Some(None) => return Page::not_found("There is no such verdict."),
         Some(verdict) => verdict,
         None => None,
     };
     let filter = StoreFilter {
-        text: asked("text").unwrap_or_default().into_owned(),
+        text: parameter("text").unwrap_or_default().into_owned(),
         verdict,
-        tag: asked("tag").map(Cow::into_owned),
+        tag: parameter("tag").map(Cow::into_owned),
     };
-    Page::html(render_store_html(&store.name, &store.calls(), &filter))
+    Page::html(render_store_html(&store.name, &store.sweeps(), &filter))
 }
 
 /// Renders the comparison of two sweeps or two runs. A sweep with a single run is treated as that run.
 fn compare(store: &Store, first: &str, second: &str) -> Page {
-    let calls = store.calls();
+    let calls = store.sweeps();
     let call = |id: &str| calls.iter().find(|call| call.id == id);
     let run_of = |id: &str| match call(id) {
-        Some(StoredCall { runs, .. }) if runs.len() == 1 => Some(runs[0].folder.clone()),
+        Some(StoredInvocation { runs, .. }) if runs.len() == 1 => Some(runs[0].folder.clone()),
         Some(_) => None,
         None => Some(id.to_owned()),
     };
     match (run_of(first), run_of(second), call(first), call(second)) {
-        (Some(first), Some(second), ..) => runs(store, &first, &second),
+        (Some(first), Some(second), ..) => compare_runs(store, &first, &second),
         (_, _, Some(first), Some(second)) => Page::html(render_calls_html(first, second)),
-        _ => Page::missing(
+        _ => Page::not_found(
             "A sweep of several runs cannot be compared with a single run. Choose two sweeps or two runs.",
         ),
     }
 }
 
-fn runs(store: &Store, first: &str, second: &str) -> Page {
+fn compare_runs(store: &Store, first: &str, second: &str) -> Page {
     let (Some((first_folder, first)), Some((second_folder, second))) = (store.run(first), store.run(second)) else {
-        return Page::missing("There is no such run in the store.");
+        return Page::not_found("There is no such run in the store.");
     };
     let read = |folder: &Path| {
         let run = RunFolder::only(folder)?;
         let file = folder.join(HISTORY_FILE);
         // Reject a symlink that leads out of the store. If the file is missing, `history` returns an error with advice.
-        if file.exists() && store.inside(&file).is_none() {
-            return Err(NoRun::NothingThere(folder.to_owned()));
+        if file.exists() && store.resolve_inside(&file).is_none() {
+            return Err(LoadRunError::NotFound(folder.to_owned()));
         }
         let history = run.history()?;
         Ok((run.record, history))
     };
-    let told = read(&first_folder).and_then(|first| Ok((first, read(&second_folder)?)));
-    let difference = match &told {
+    let loaded = read(&first_folder).and_then(|first| Ok((first, read(&second_folder)?)));
+    let difference = match &loaded {
         Ok(((one, one_history), (other, other_history))) => Ok(difference((one, one_history), (other, other_history))),
         Err(error) => Err(error.to_string()),
     };
@@ -124,19 +124,19 @@ fn runs(store: &Store, first: &str, second: &str) -> Page {
 }
 
 fn scenario(store: &Store, name: &str) -> Page {
-    let calls = store.calls();
+    let calls = store.sweeps();
     let mut all: Vec<(u64, &StoredRun)> = Vec::new();
     for call in calls.iter().rev() {
         all.extend(call.runs.iter().filter(|run| run.scenario.name == name).map(|run| (call.time, run)));
     }
     if all.is_empty() {
-        return Page::missing("The store has no run of that scenario.");
+        return Page::not_found("The store has no run of that scenario.");
     }
     Page::html(render_scenario_html(name, &all))
 }
 
 fn file(store: &Store, address: &str) -> Page {
-    let Some((path, body)) = store.file(address) else { return Page::missing("There is no such file in the store.") };
+    let Some((path, body)) = store.file(address) else { return Page::not_found("There is no such file in the store.") };
     let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
     let kind = match extension {
         "html" => HTML,
@@ -145,5 +145,5 @@ fn file(store: &Store, address: &str) -> Page {
         // Serve scenarios, summaries and JUnit files as plain text, so that the browser never executes them.
         _ => PLAIN,
     };
-    Page { status: StatusCode::OK, kind, foreign: true, body }
+    Page { status: StatusCode::OK, content_type: kind, untrusted: true, body }
 }

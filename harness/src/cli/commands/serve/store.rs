@@ -9,20 +9,20 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use ferret_reports::{GateRecord, StoredCall, StoredRun, SweepRecord, SweptRun, Verdict};
+use ferret_reports::{GateRecord, StoredInvocation, StoredRun, SweepRecord, SweptRun, Verdict};
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 
 use crate::cli::{
     files::{
-        layout::{PAGE_FILE, RUN_FILE, SWEEP_FILE},
+        layout::{REPORT_FILE, RUN_FILE, SWEEP_FILE},
         reading, run_id,
     },
-    terminal::shown::Shown,
+    terminal::escape::Shown,
 };
 
 /// The maximum folder depth at which the store is searched for sweeps.
-const DEPTH: u32 = 2;
+const SEARCH_DEPTH: u32 = 2;
 /// The maximum size of a served file, because each file is read entirely into memory.
 const BYTES_MAX: u64 = 256 << 20;
 
@@ -33,32 +33,32 @@ pub(crate) struct Store {
     /// The folder's canonical path.
     root: PathBuf,
     /// Cached run records by path. An entry is valid while the file's modification time and length are unchanged.
-    read: RefCell<BTreeMap<PathBuf, (Stamp, Read)>>,
+    cache: RefCell<BTreeMap<PathBuf, (FileStamp, CachedRun)>>,
 }
 
 /// A file's modification time and length.
-type Stamp = (Option<SystemTime>, u64);
+type FileStamp = (Option<SystemTime>, u64);
 /// A parsed run record, or the error from reading it.
-type Read = Result<Rc<StoredRun>, String>;
+type CachedRun = Result<Rc<StoredRun>, String>;
 
 impl Store {
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
         let root = fs::canonicalize(folder)?;
         fs::read_dir(&root)?;
-        Ok(Self { name: folder.shown(), root, read: RefCell::default() })
+        Ok(Self { name: folder.shown(), root, cache: RefCell::default() })
     }
 
     /// Returns all sweeps in the store, newest first.
-    pub(crate) fn calls(&self) -> Vec<StoredCall> {
+    pub(crate) fn sweeps(&self) -> Vec<StoredInvocation> {
         let mut calls = Vec::new();
-        self.collect(&self.root, DEPTH, &mut calls);
+        self.collect(&self.root, SEARCH_DEPTH, &mut calls);
         calls.sort_by(|one, other| (other.time, &other.id).cmp(&(one.time, &one.id)));
         calls
     }
 
-    fn collect(&self, folder: &Path, depth: u32, calls: &mut Vec<StoredCall>) {
+    fn collect(&self, folder: &Path, depth: u32, calls: &mut Vec<StoredInvocation>) {
         if folder != self.root && folder.join(SWEEP_FILE).is_file() {
-            calls.extend(self.call(folder));
+            calls.extend(self.read_sweep(folder));
             return;
         }
         // Skip folders that are unreadable or were deleted during the scan.
@@ -71,13 +71,13 @@ impl Store {
         }
     }
 
-    fn call(&self, folder: &Path) -> Option<StoredCall> {
+    fn read_sweep(&self, folder: &Path) -> Option<StoredInvocation> {
         let id = folder.strip_prefix(&self.root).ok()?.to_str()?.to_owned();
         let file = folder.join(SWEEP_FILE);
         let written = fs::metadata(&file).and_then(|file| file.modified()).ok();
-        let named = id.split('/').find_map(run_id::time);
+        let named = id.split('/').find_map(run_id::parse_timestamp);
         let written = written.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map_or(0, |time| time.as_secs());
-        let mut call = StoredCall {
+        let mut call = StoredInvocation {
             time: named.unwrap_or(written),
             id,
             page: self.has_page(folder),
@@ -87,7 +87,7 @@ impl Store {
             runs: Vec::new(),
             unreadable: Vec::new(),
         };
-        let sweep: SweepRecord = match self.json(&file) {
+        let sweep: SweepRecord = match self.read_json(&file) {
             Ok(sweep) => sweep,
             Err(error) => {
                 call.unreadable.push(error);
@@ -96,7 +96,7 @@ impl Store {
         };
         call.verdict = sweep.verdict;
         call.request = sweep.request;
-        if let Ok(gate) = self.json::<GateRecord>(&folder.join("gate.json")) {
+        if let Ok(gate) = self.read_json::<GateRecord>(&folder.join("gate.json")) {
             call.verdict = gate.verdict;
             call.gate = Some(gate.name);
         }
@@ -107,13 +107,13 @@ impl Store {
         }
         for run in sweep.runs {
             // The folder name comes from an untrusted file, so check that it is inside the store.
-            let Some(place) = self.inside(&folder.join(&run.folder)) else {
+            let Some(place) = self.resolve_inside(&folder.join(&run.folder)) else {
                 call.unreadable.push(format!("{}: no such folder in the store", run.folder));
                 continue;
             };
-            match self.run_in(&place) {
+            match self.read_run(&place) {
                 Ok(record) => {
-                    if let Some(why) = differs(&run, &record) {
+                    if let Some(why) = describe_mismatch(&run, &record) {
                         call.unreadable.push(format!("{}: {why}", record.folder));
                         call.verdict = call.verdict.max(record.verdict);
                     }
@@ -130,61 +130,61 @@ impl Store {
     }
 
     /// Reads the run record in `folder`, using the cache. `folder` must come from [`Self::resolve_inside`].
-    fn run_in(&self, folder: &Path) -> Read {
+    fn read_run(&self, folder: &Path) -> CachedRun {
         let file = folder.join(RUN_FILE);
         let stamp = fs::symlink_metadata(&file).map(|data| (data.modified().ok(), data.len())).unwrap_or_default();
-        if let Some((known, run)) = self.read.borrow().get(&file)
+        if let Some((known, run)) = self.cache.borrow().get(&file)
             && *known == stamp
         {
             return run.clone();
         }
-        let run = self.json::<StoredRun>(&file).map(|mut run| {
+        let run = self.read_json::<StoredRun>(&file).map(|mut run| {
             run.folder = folder.strip_prefix(&self.root).unwrap_or(folder).to_string_lossy().into_owned();
             Rc::new(run)
         });
-        self.read.borrow_mut().insert(file, (stamp, run.clone()));
+        self.cache.borrow_mut().insert(file, (stamp, run.clone()));
         run
     }
 
     /// Returns the folder and record of the run at `name`, a path relative to the store.
     pub(crate) fn run(&self, name: &str) -> Option<(PathBuf, StoredRun)> {
-        let folder = self.below(name)?;
-        let run = self.run_in(&folder).ok()?;
+        let folder = self.resolve_relative(name)?;
+        let run = self.read_run(&folder).ok()?;
         let run = StoredRun { page: self.has_page(&folder), ..(*run).clone() };
         Some((folder, run))
     }
 
     fn has_page(&self, folder: &Path) -> bool {
-        self.inside(&folder.join(PAGE_FILE)).is_some_and(|page| page.is_file())
+        self.resolve_inside(&folder.join(REPORT_FILE)).is_some_and(|page| page.is_file())
     }
 
     /// Reads the file at `address`, a percent-encoded URL path. Returns `None` unless it is a regular file inside the
     /// store.
     pub(crate) fn file(&self, address: &str) -> Option<(PathBuf, Vec<u8>)> {
         let name = percent_decode_str(address).decode_utf8().ok()?;
-        let path = self.below(&name)?;
+        let path = self.resolve_relative(&name)?;
         let data = fs::metadata(&path).ok()?;
         let bytes = (data.is_file() && data.len() <= BYTES_MAX).then(|| fs::read(&path).ok()).flatten()?;
         Some((path, bytes))
     }
 
-    fn below(&self, name: &str) -> Option<PathBuf> {
+    fn resolve_relative(&self, name: &str) -> Option<PathBuf> {
         let path = Path::new(name);
         // Allow only normal path components: no root, `..` or `.`.
         let plain = !name.is_empty() && path.components().all(|part| matches!(part, Component::Normal(_)));
         let plain =
             plain && !name.contains(['\0', '\\']) && !name.split('/').any(|part| part == "." || part.is_empty());
-        plain.then(|| self.inside(&self.root.join(path))).flatten()
+        plain.then(|| self.resolve_inside(&self.root.join(path))).flatten()
     }
 
     /// Resolves symlinks in `path`. Returns `None` if the result is outside the store.
-    pub(crate) fn inside(&self, path: &Path) -> Option<PathBuf> {
+    pub(crate) fn resolve_inside(&self, path: &Path) -> Option<PathBuf> {
         fs::canonicalize(path).ok().filter(|real| real.starts_with(&self.root))
     }
 
-    fn json<T: DeserializeOwned>(&self, file: &Path) -> Result<T, String> {
+    fn read_json<T: DeserializeOwned>(&self, file: &Path) -> Result<T, String> {
         let name = file.strip_prefix(&self.root).unwrap_or(file).shown();
-        let real = self.inside(file).ok_or_else(|| format!("{name}: not in the store"))?;
+        let real = self.resolve_inside(file).ok_or_else(|| format!("{name}: not in the store"))?;
         let text = reading::read(&real).map_err(|error| format!("{name}: {error}"))?;
         serde_json::from_slice(&text).map_err(|error| format!("{name}: {error}"))
     }
@@ -192,7 +192,7 @@ impl Store {
 
 /// Describes how a run record differs from its entry in `sweep.json`, if it does. The results hash would detect more,
 /// but only the build that wrote it can recompute it, and the store holds sweeps of many versions.
-fn differs(left: &SweptRun, found: &StoredRun) -> Option<String> {
+fn describe_mismatch(left: &SweptRun, found: &StoredRun) -> Option<String> {
     if left.verdict != found.verdict {
         return Some(format!(
             "it ended with `{}`, and its record says `{}`",

@@ -1,0 +1,57 @@
+//! Handles nodes that were removed or belong to a different cluster.
+
+use super::{BACKOFF_MAX, Links, PING_INTERVAL, UNANSWERED_PINGS_MAX};
+use crate::platform::{NodeId, Platform};
+
+impl Links {
+    /// Closes the links to a removed node and refuses its future connections. Idempotent.
+    pub fn dismiss<P: Platform>(&self, platform: &P, peer: NodeId) {
+        self.removed.borrow_mut().insert(peer);
+        let Some(removed) = self.peers.borrow_mut().remove(&peer) else { return };
+        if let Some(task) = removed.connect_task.take() {
+            task.abort();
+        }
+        if self.bootstrap.borrow().is_founder(peer) {
+            let (links, platform_, address) = (self.clone(), platform.clone(), removed.address.borrow().clone());
+            drop(
+                platform.spawn(
+                    "link-removed",
+                    async move { links.announce_to_removed_founder(&platform_, &address).await },
+                ),
+            );
+        }
+    }
+
+    /// Sends handshakes to a removed founder's address indefinitely. If the founder restarts with an empty disk, this
+    /// stops it from bootstrapping a second cluster. It learns of its removal when it connects back.
+    async fn announce_to_removed_founder<P: Platform>(&self, platform: &P, address: &str) {
+        loop {
+            platform.sleep(BACKOFF_MAX).await;
+            tokio::select! {
+                biased;
+                // The reply is ignored.
+                _ = self.send_hello(platform, address, None) => {}
+                () = platform.sleep(PING_INTERVAL * UNANSWERED_PINGS_MAX) => {}
+            }
+        }
+    }
+
+    /// Records a handshake from a different cluster with the same founders, if this node is a founder and `node` is
+    /// not. This node must then have belonged to that cluster before its disk was wiped.
+    pub(super) fn note_older_cluster(&self, node: NodeId) {
+        let bootstrap = self.bootstrap.borrow();
+        if bootstrap.is_founder(self.node) && !bootstrap.is_founder(node) {
+            self.older_cluster_member.set(Some(node));
+        }
+    }
+
+    /// Returns a member of this founder's previous cluster, if one has connected since the last call.
+    pub(crate) fn take_older_cluster_member(&self) -> Option<NodeId> {
+        self.older_cluster_member.take()
+    }
+
+    /// Returns the nodes that belong to a different cluster with the same founders.
+    pub(crate) fn other_cluster_nodes(&self) -> Vec<NodeId> {
+        self.other_cluster_nodes.borrow().iter().copied().collect()
+    }
+}

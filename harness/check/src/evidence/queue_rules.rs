@@ -1,0 +1,131 @@
+//! Looks up queue arguments (TTL, limits, priorities) and follows dead-letter routes.
+
+use std::collections::BTreeMap;
+
+use ferret_history::{History, MessageId, QueueId, QueueRules};
+use warren_platform::{GroupId, Reason};
+
+use crate::evidence::{ledger::Ledger, pairing};
+
+/// The rules of a queue that was declared without arguments.
+static DEFAULT_RULES: QueueRules = QueueRules {
+    ttl_ms: None,
+    length_max: None,
+    bytes_max: None,
+    refuses: false,
+    forwards_refused: false,
+    delivery_limit: None,
+    dead_letters: None,
+    letter_exchange: None,
+    letter_key: None,
+    letters_also: Vec::new(),
+    priorities: 0,
+    single_active: false,
+    by_policy: false,
+};
+
+fn rules(history: &History, queue: QueueId) -> &QueueRules {
+    history.rules.get(queue.0 as usize).unwrap_or(&DEFAULT_RULES)
+}
+
+/// Returns the queues that are reachable from `queues` by dead-lettering, without duplicates. The result can include
+/// members of `queues`.
+pub fn dead_letter_targets(history: &History, queues: &[QueueId]) -> Vec<QueueId> {
+    let mut reached = Vec::new();
+    let mut left = queues.to_vec();
+    while let Some(queue) = left.pop() {
+        for to in rules(history, queue).letter_queues() {
+            if !reached.contains(&to) {
+                reached.push(to);
+                left.push(to);
+            }
+        }
+    }
+    reached
+}
+
+/// Returns the reason for dropping or dead-lettering a message, as a clause to follow "because".
+pub fn describe_drop_reason(reason: Reason) -> &'static str {
+    match reason {
+        Reason::Rejected => "a client had rejected it",
+        Reason::Expired => "its TTL had expired",
+        Reason::Length => "the queue was full",
+        Reason::DeliveryLimit => "it had reached the delivery limit",
+    }
+}
+
+/// Where on its dead-letter route a message may be dropped without being delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DropSite {
+    /// The message cannot be dropped, so a client must receive it.
+    Nowhere,
+    /// The original queue may drop the message.
+    SourceQueue,
+    /// The message may be dropped after dead-lettering: by a later queue, by a purge or delete of that queue, or in a
+    /// dead-letter cycle.
+    Downstream,
+}
+
+impl Ledger<'_> {
+    pub(crate) fn rules(&self, queue: QueueId) -> &QueueRules {
+        rules(self.history, queue)
+    }
+
+    pub(crate) fn rules_of(&self, group: GroupId) -> &QueueRules {
+        if self.history.rules.is_empty() {
+            return &DEFAULT_RULES;
+        }
+        let name = self.groups.get(&group);
+        let queue = name.and_then(|name| self.history.queues.iter().position(|queue| queue == name));
+        queue.map_or(&DEFAULT_RULES, |queue| self.rules(QueueId(queue as u32)))
+    }
+
+    /// Returns where an undelivered message of `queue` may have been dropped.
+    ///
+    /// `expires` means that the message has a per-message TTL. `forwarded` means that it arrives as a dead letter or
+    /// from a delayed exchange, so no nack reveals that a full queue has dead-lettered it.
+    pub(crate) fn drop_site(&self, queue: QueueId, expires: bool, forwarded: bool) -> DropSite {
+        let forwards = |at: QueueId| {
+            let rules = self.rules(at);
+            (forwarded || at != queue) && rules.forwards_refused && rules.letter_queues().next().is_some()
+        };
+        let mut seen = vec![queue];
+        let mut last = queue;
+        while self.rules(last).drop_unseen() || forwards(last) || expires && last == queue && seen.len() == 1 {
+            match self.rules(last).dead_letters {
+                None if !self.rules(last).letters_also.is_empty() => return DropSite::Downstream,
+                None if last == queue => return DropSite::SourceQueue,
+                None => return DropSite::Downstream,
+                Some(to) if seen.contains(&to) || self.topology.first_removal(to).is_some() => {
+                    return DropSite::Downstream;
+                }
+                Some(to) => {
+                    seen.push(to);
+                    last = to;
+                }
+            }
+        }
+        DropSite::Nowhere
+    }
+
+    /// Returns whether the queue may reorder messages, or remove them without a client's request.
+    pub(crate) fn may_reorder_or_drop(&self, queue: QueueId) -> bool {
+        let rules = self.rules(queue);
+        let is_dead_letter_target = self.history.rules.iter().any(|other| other.letter_queues().any(|to| to == queue));
+        rules.drop_unseen()
+            || rules.priorities > 0
+            || rules.delivery_limit.is_some()
+            || is_dead_letter_target
+            || self.timed_queues.contains(&queue)
+    }
+
+    /// Returns the ids of all messages that clients received, keyed by group and message number.
+    pub(crate) fn message_ids_by_number(&self) -> BTreeMap<(GroupId, u64), MessageId> {
+        let pairs = pairing::broker_channels(self);
+        let numbers = self.receipts.iter().filter_map(|receipt| {
+            let assignment = pairs.get(&receipt.channel)?.sent.get(&receipt.delivery.tag)?;
+            Some(((assignment.group, assignment.message), receipt.delivery.message?))
+        });
+        numbers.collect()
+    }
+}

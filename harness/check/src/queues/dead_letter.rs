@@ -1,0 +1,306 @@
+//! `dead-letter`: a dead-lettered message reaches its target queue at least once, with a correct source, reason and
+//! count.
+//!
+//! A queue's log identifies dead-lettered messages by number. The message id is known only if a client received the
+//! message earlier. `no-confirmed-loss` covers the other messages by looking in both queues. A message is exempt if the
+//! target queue may drop it, may have been purged or has no-ack consumers, or if it was dead-lettered after the final
+//! drain began its last pass.
+//!
+//! In a common retry pattern, a rejected message waits in a queue without consumers and then returns. RabbitMQ drops a
+//! message that completes such a cycle without a rejection. In a cycle, only rejected messages are therefore checked,
+//! and only if they cannot have completed it again undelivered.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_history::{EventKind, MessageId, PublishOutcome, QueueId};
+use warren_platform::{GroupId, Observation, Reason};
+
+use crate::{
+    evidence::{
+        ledger::{Ledger, Position, Receipt},
+        queue_rules::{DropSite, dead_letter_targets, describe_drop_reason},
+        verdict::{Judgement, Witness},
+    },
+    queues::loss::conclusive_drain,
+};
+
+const UNIT: &str = "dead letters";
+
+/// How long a queue delete waits for pending dead letters to be forwarded, in virtual nanoseconds.
+const DELETE_TIMEOUT_NS: u64 = 5_000_000_000;
+
+/// A message that its queue dropped or dead-lettered.
+struct DeadLetter {
+    at: Position,
+    group: GroupId,
+    number: u64,
+    reason: Reason,
+    /// The position at which the source queue settled the message, after the target had accepted it.
+    forwarded: Option<Position>,
+    /// Whether the source queue was already deleted. A consumer can still reject a message after the delete.
+    after_delete: bool,
+}
+
+pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
+    let letters = collect_dead_letters(ledger);
+    let ((headers, wrong_header), (refused, lost)) =
+        (check_death_headers(ledger, &letters), check_reject_publish_dlx(ledger));
+    let mut checked = headers + refused;
+    if let Some(witness) = wrong_header.or(lost).or_else(|| find_settled_without_forward(ledger, &letters)) {
+        return Judgement::violated(checked, UNIT, witness);
+    }
+    let numbered = ledger.message_ids_by_number();
+    let mut last_seen: BTreeMap<(MessageId, QueueId), Position> = BTreeMap::new();
+    for receipt in &ledger.receipts {
+        if let Some(message) = receipt.delivery.message.filter(|_| receipt.dead_lettered) {
+            last_seen.insert((message, receipt.queue), receipt.received);
+        }
+    }
+    let last_round = ledger.drain_round.unwrap_or(0);
+    let mut missing: Vec<(&DeadLetter, MessageId, QueueId)> = Vec::new();
+    let cycles: BTreeMap<GroupId, Cycle> =
+        ledger.applied_log().queues.keys().filter_map(|group| Some((*group, find_cycle(ledger, *group)?))).collect();
+    let mut missing_in_cycles: BTreeMap<GroupId, Vec<(&DeadLetter, MessageId, QueueId)>> = BTreeMap::new();
+    // For each queue, the queues from which its dead letters may be delivered. The direct target comes first.
+    let targets = |group: &GroupId| {
+        let to = ledger.rules_of(*group).dead_letters.filter(|to| must_deliver(ledger, *to))?;
+        Some((*group, [vec![to], dead_letter_targets(ledger.history, &[to])].concat()))
+    };
+    let targets: BTreeMap<GroupId, Vec<QueueId>> = ledger.applied_log().queues.keys().filter_map(targets).collect();
+    for letter in letters.iter().filter(|letter| !letter.after_delete) {
+        let cycle = cycles.get(&letter.group).filter(|_| letter.reason == Reason::Rejected);
+        let Some(targets) = targets.get(&letter.group).or(cycle.map(|cycle| &cycle.queues)) else { continue };
+        // If a full target rejects a dead letter, the message stays in the source queue. It may remain there past the
+        // drain or be deleted with that queue.
+        if letter.forwarded.is_none_or(|forwarded| forwarded > last_round) && ledger.rules(targets[0]).refuses {
+            continue;
+        }
+        // A delete waits only a limited time for pending dead letters, so a fault during that time may lose them.
+        let dead_lettered_at = ledger.time(letter.at).0;
+        let too_long =
+            || ledger.fault_intervals().any_fault(dead_lettered_at, dead_lettered_at.saturating_add(DELETE_TIMEOUT_NS));
+        if ledger.is_deleted(letter.group) && letter.forwarded.is_none() && too_long() {
+            continue;
+        }
+        let Some(&message) = numbered.get(&(letter.group, letter.number)).filter(|_| letter.at < last_round) else {
+            continue;
+        };
+        let duration_max_ns = cycle.map_or(0, |cycle| cycle.duration_max_ns);
+        if dead_lettered_at.saturating_add(duration_max_ns) > ledger.time(last_round).0 {
+            continue;
+        }
+        checked += 1;
+        let seen = targets.iter().filter_map(|queue| last_seen.get(&(message, *queue))).max();
+        if seen.is_none_or(|seen| *seen < letter.at) {
+            let missing =
+                if cycle.is_some() { missing_in_cycles.entry(letter.group).or_default() } else { &mut missing };
+            missing.push((letter, message, targets[0]));
+        }
+    }
+    // A message that completed the cycle may have been dead-lettered again before any client received it.
+    for (group, cases) in missing_in_cycles {
+        let unseen = |letter: &&DeadLetter| letter.group == group && !numbered.contains_key(&(group, letter.number));
+        if cases.len() > letters.iter().filter(unseen).count() {
+            missing.extend(cases);
+        }
+    }
+    let Some(&(letter, message, to)) = missing.first() else { return Judgement::holds(checked, UNIT) };
+    if let Err(reason) = conclusive_drain(ledger) {
+        return Judgement::undecided(checked, UNIT, format!("{} were not seen, but {reason}", missing.len()));
+    }
+    let explanation = format!(
+        "{} dead-lettered {} at {} because {}; it never reached the dead-letter queue {}, although the final drain \
+         found every queue empty",
+        ledger.group(letter.group),
+        ledger.message(message),
+        ledger.clock(letter.at),
+        describe_drop_reason(letter.reason),
+        ledger.queue(to)
+    );
+    Judgement::violated(checked, UNIT, Witness { explanation, events: vec![letter.at, last_round] })
+        .cases(missing.len())
+}
+
+/// Checks that a message nacked by a `reject-publish-dlx` queue is still delivered: as a dead letter, or from the queue
+/// itself if the nack had another cause.
+fn check_reject_publish_dlx(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+    let forwards = |queue: &QueueId| {
+        let rules = ledger.rules(*queue);
+        rules.forwards_refused
+            && rules.dead_letters.is_some_and(|to| must_deliver(ledger, to))
+            && !may_be_emptied(ledger, *queue)
+    };
+    let queues: BTreeSet<QueueId> = (0..).map(QueueId).take(ledger.history.rules.len()).filter(forwards).collect();
+    let Some(last_round) = ledger.drain_round.filter(|_| conclusive_drain(ledger).is_ok()) else { return (0, None) };
+    let mut checked = 0;
+    for attempt in
+        ledger.attempts.iter().filter(|it| queues.contains(&it.queue) && it.single_target && !it.via_dead_letter)
+    {
+        let Some((PublishOutcome::Nacked, nacked)) = attempt.outcome else { continue };
+        checked += 1;
+        if attempt.receipts.is_empty() && !ledger.received_as_dead_letter(attempt) && nacked < last_round {
+            let explanation = format!(
+                "{} refused {} at {}; it never reached the dead-letter queue, although the queue has \
+                 reject-publish-dlx",
+                ledger.queue(attempt.queue),
+                ledger.message(attempt.id),
+                ledger.clock(nacked)
+            );
+            return (checked, Some(Witness { explanation, events: vec![attempt.published, nacked, last_round] }));
+        }
+    }
+    (checked, None)
+}
+
+/// Finds a dead letter that the source queue settled, although the target queue existed and enqueued nothing in that
+/// period. This uses the logs, so it works even if the target was purged later.
+fn find_settled_without_forward(ledger: &Ledger<'_>, letters: &[DeadLetter]) -> Option<Witness> {
+    let logs = &ledger.applied_log().queues;
+    if letters.is_empty() || logs.values().any(|log| !log.from_start || log.incomplete.is_some()) {
+        return None;
+    }
+    let mut arrivals: BTreeMap<String, BTreeSet<Position>> = BTreeMap::new();
+    for (group, log) in logs {
+        let enqueued = log.effects.iter().filter(|effect| matches!(effect.observation, Observation::Enqueued { .. }));
+        arrivals.entry(ledger.group(*group)).or_default().extend(enqueued.map(|effect| effect.at));
+    }
+    letters.iter().filter(|letter| !ledger.is_deleted(letter.group)).find_map(|letter| {
+        let (rules, forwarded) = (ledger.rules_of(letter.group), letter.forwarded?);
+        let to = rules.dead_letters.filter(|_| rules.letter_exchange.is_none() && !rules.by_policy)?;
+        let cycles = dead_letter_targets(ledger.history, &[to]).contains(&to);
+        let enqueued = arrivals
+            .get(&ledger.queue(to))
+            .is_some_and(|enqueued| enqueued.range(letter.at..forwarded).next().is_some());
+        (!enqueued && !cycles && ledger.topology.has_queue(to, letter.at, forwarded)).then(|| Witness {
+            explanation: format!(
+                "{} dead-lettered message {} at {} and removed it at {}; the dead-letter queue {} existed all that \
+                 time and enqueued nothing",
+                ledger.group(letter.group),
+                letter.number,
+                ledger.clock(letter.at),
+                ledger.clock(forwarded),
+                ledger.queue(to)
+            ),
+            events: vec![letter.at, forwarded],
+        })
+    })
+}
+
+/// Returns every drop or dead-lettering in the queue logs once, in time order.
+fn collect_dead_letters(ledger: &Ledger<'_>) -> Vec<DeadLetter> {
+    let mut letters = Vec::new();
+    for (&group, log) in &ledger.applied_log().queues {
+        let mut forwarded = BTreeMap::new();
+        let ended = log.effects.iter().position(|effect| matches!(effect.observation, Observation::QueueEnded { .. }));
+        for (position, effect) in log.effects.iter().enumerate().rev() {
+            match *effect.observation {
+                Observation::Settled { message, .. } => drop(forwarded.insert(message, effect.at)),
+                Observation::GivenUp { message: number, reason, .. } => {
+                    let forwarded = forwarded.get(&number).copied();
+                    let after_delete = ended.is_some_and(|ended| ended < position);
+                    letters.push(DeadLetter { at: effect.at, group, number, reason, forwarded, after_delete });
+                }
+                _ => {}
+            }
+        }
+    }
+    letters.sort_by_key(|letter| letter.at);
+    letters
+}
+
+/// A dead-letter route that leads back to its source queue, through queues in which messages only wait for a TTL.
+struct Cycle {
+    /// The queues of the cycle, from the direct dead-letter target to the source queue.
+    queues: Vec<QueueId>,
+    /// The longest time that a message needs to complete the cycle, in virtual nanoseconds.
+    duration_max_ns: u64,
+}
+
+/// The time allowed for forwarding a dead letter to the next queue, in virtual nanoseconds.
+const FORWARD_MAX_NS: u64 = 1_000_000_000;
+
+fn find_cycle(ledger: &Ledger<'_>, group: GroupId) -> Option<Cycle> {
+    let from = ledger.history.queues.iter().position(|queue| ledger.groups.get(&group) == Some(queue))?;
+    let from = QueueId(u32::try_from(from).ok()?);
+    let (mut queues, mut duration_max_ns, mut last) = (Vec::new(), FORWARD_MAX_NS, from);
+    loop {
+        let rules = ledger.rules(last);
+        let drops = rules.length_max.is_some() || rules.bytes_max.is_some();
+        if drops
+            || !rules.letters_also.is_empty()
+            || queues.iter().rev().skip(1).any(|queue| *queue == last)
+            || may_be_emptied(ledger, last)
+        {
+            return None;
+        }
+        if last != from {
+            // A delivery limit can dead-letter the message for a reason that ends the cycle, so skip such queues.
+            let ttl = rules.ttl_ms.filter(|_| rules.delivery_limit.is_none())?;
+            duration_max_ns =
+                duration_max_ns.saturating_add(ttl.saturating_mul(1_000_000)).saturating_add(FORWARD_MAX_NS);
+        } else if rules.ttl_ms.is_some() {
+            return None;
+        }
+        last = rules.dead_letters?;
+        queues.push(last);
+        if last == from {
+            return Some(Cycle { queues, duration_max_ns });
+        }
+    }
+}
+
+/// Returns whether every dead letter that reaches the queue must eventually be delivered to a client.
+fn must_deliver(ledger: &Ledger<'_>, queue: QueueId) -> bool {
+    ledger.drop_site(queue, false, true) == DropSite::Nowhere
+        && !dead_letter_targets(ledger.history, &[queue]).contains(&queue)
+        && !may_be_emptied(ledger, queue)
+}
+
+/// Returns whether the queue may have been purged, deleted, or consumed in no-ack mode.
+fn may_be_emptied(ledger: &Ledger<'_>, queue: QueueId) -> bool {
+    ledger.topology.first_removal(queue).is_some()
+        || ledger.subscriptions.iter().any(|subscription| subscription.no_ack && subscription.queue == queue)
+        || ledger.gets.iter().any(|get| get.no_ack && get.queue == queue)
+}
+
+/// Checks the origin that each received dead letter claims. The source queue must route dead letters to this queue, and
+/// must have dead-lettered a message for that reason earlier.
+fn check_death_headers(ledger: &Ledger<'_>, letters: &[DeadLetter]) -> (u64, Option<Witness>) {
+    let mut first: BTreeMap<(String, Reason), Position> = BTreeMap::new();
+    for letter in letters.iter().rev() {
+        first.insert((ledger.group(letter.group), letter.reason), letter.at);
+    }
+    let sources: BTreeSet<String> = first.keys().map(|(queue, _)| queue.clone()).collect();
+    let mut latest: BTreeMap<_, &Receipt> = BTreeMap::new();
+    let mut receipts = ledger.receipts.iter().peekable();
+    let mut checked = 0;
+    for (at, event) in ledger.history.events.iter().enumerate() {
+        while let Some(receipt) = receipts.next_if(|receipt| receipt.received <= at) {
+            latest.insert(receipt.channel, receipt);
+        }
+        let EventKind::CameDead { channel, from, reason, count } = event.kind else { continue };
+        let Some(receipt) = latest.get(&channel) else { continue };
+        checked += 1;
+        let queue = ledger.queue(from);
+        let happened = first.get(&(queue.clone(), reason)).is_some_and(|first| *first < at);
+        let wrong = if ledger.rules(from).letter_queues().all(|to| to != receipt.queue) {
+            format!("{queue} does not send its dead letters there")
+        } else if count == 0 {
+            format!("its x-death count for {queue} is 0")
+        } else if sources.contains(&queue) && !happened {
+            format!("{queue} had dead-lettered nothing for that reason")
+        } else {
+            continue;
+        };
+        let explanation = format!(
+            "{} received {} from {} at {} as a dead letter of {queue}, because {}; but {wrong}",
+            ledger.client(channel),
+            receipt.delivery.message.map_or("a message".to_owned(), |message| ledger.message(message)),
+            ledger.queue(receipt.queue),
+            ledger.clock(at),
+            describe_drop_reason(reason)
+        );
+        return (checked, Some(Witness { explanation, events: vec![receipt.received, at] }));
+    }
+    (checked, None)
+}

@@ -1,0 +1,45 @@
+//! Counts the messages that are still in delayed exchanges when the final drain ends.
+//!
+//! The drain outlasts every delay that a scenario can set, but messages can remain for two reasons. Delays use the
+//! leader's clock, so a message published while that clock was an hour ahead arrives an hour late. Also, a
+//! `reject-publish` queue with a length limit accepts only a few of the due messages at a time.
+
+use ferret_history::EventKind;
+use warren_platform::Observation;
+
+use crate::evidence::ledger::{Attempt, Ledger};
+
+/// The name prefix of the internal queues in which Warren stores delayed messages.
+const DELAY_QUEUE_PREFIX: &str = "amq.delayed.";
+
+/// Returns how many messages may still be waiting in delayed exchanges, according to the queue logs.
+///
+/// Returns 0 if no clock was skewed and no queue can have rejected a delayed message. Otherwise returns `None` if there
+/// are no logs, as with an external broker.
+pub(crate) fn pending_delayed_count(ledger: &Ledger<'_>) -> Option<u64> {
+    let may_be_refused = |attempt: &Attempt| {
+        let rules = ledger.rules(attempt.queue);
+        attempt.delay.is_some() && rules.refuses && !rules.forwards_refused
+    };
+    if !ledger.history.skewed_clocks && !ledger.attempts.iter().any(may_be_refused) {
+        return Some(0);
+    }
+    let queues = &ledger.applied_log().queues;
+    let events = &ledger.history.events;
+    // Messages forwarded after the drain count as pending, because no client can receive them.
+    let drained = events.iter().rposition(|event| matches!(event.kind, EventKind::DrainEnded { .. }));
+    let drained = drained.unwrap_or(events.len());
+    let pending =
+        queues.iter().filter(|(group, _)| ledger.group(**group).starts_with(DELAY_QUEUE_PREFIX)).map(|(_, log)| {
+            let (mut last, mut forwarded) = (0, 0);
+            for effect in log.effects.iter().take_while(|effect| effect.at < drained) {
+                match *effect.observation {
+                    Observation::Enqueued { last: up_to, .. } => last = up_to,
+                    Observation::Settled { .. } => forwarded += 1,
+                    _ => {}
+                }
+            }
+            last.saturating_sub(forwarded)
+        });
+    if queues.is_empty() { None } else { Some(pending.sum()) }
+}

@@ -1,0 +1,69 @@
+//! Runs the scenario's built-in clients against real processes.
+
+use std::{path::Path, rc::Rc, sync::atomic::AtomicBool, time::Duration};
+
+use ferret_reports::Verdict;
+use ferret_run::{
+    engine::{BuiltinClients, run_phases},
+    progress::Progress,
+};
+use ferret_scenario::Scenario;
+use warren::platform::real::RealPlatform;
+use warren_platform::NodeId;
+
+use super::{
+    Broker, LiveError, LiveOutput,
+    backend::LiveBackend,
+    clients::{ClientGroups, Clients},
+    note, rabbitmq,
+};
+
+/// Runs `scenario` with the built-in clients and checks the history.
+pub async fn execute(
+    scenario: &Scenario,
+    seed: u64,
+    (broker, folder): (&Broker, &Path),
+    stop: &AtomicBool,
+) -> Result<LiveOutput, LiveError> {
+    let mut backend =
+        LiveBackend::prepare_for_builtin_clients(scenario, seed, (broker, folder), ferret_run::empty_history(scenario))
+            .await?;
+    let complete = run_clients(&mut backend, folder, stop).await?;
+    let (broker, standstills, zero) = (backend.broker.clone(), backend.standstills.clone(), backend.zero);
+    let booting: Vec<_> = backend.cluster.booting().filter(|_| complete).collect();
+    let (history, faults) = backend.finish();
+    let (mut record, history) = ferret_run::evaluate_live_run(scenario, seed, history, faults, !complete);
+    for (node, lasted) in booting {
+        record.verdict = record.verdict.max(Verdict::Undecided);
+        let seconds = lasted.as_secs();
+        record.reasons.push(format!("{node} was still booting {seconds} s after its start: see nodes/{node}.log"));
+    }
+    if let Some(text) = rabbitmq::default_limit_note(scenario, &history) {
+        note(&text);
+    }
+    record.broker = Some(broker);
+    standstills.explain(&mut record, zero);
+    Ok(LiveOutput { record, history })
+}
+
+/// Runs all phases. Returns false if `stop` interrupted the run.
+async fn run_clients(backend: &mut LiveBackend, folder: &Path, stop: &AtomicBool) -> Result<bool, LiveError> {
+    let (scenario, recorder) = (Rc::clone(&backend.scenario), Rc::clone(&backend.recorder));
+    let workload_state = BuiltinClients::initial_state(&scenario, &recorder);
+    // The platform requires a folder, although clients write no files.
+    let folder = folder.join("clients");
+    let platform =
+        RealPlatform::new(NodeId(0), &folder).map_err(LiveError::io(format!("use the folder {}", folder.display())))?;
+    let clients = Rc::new(Clients::new(platform, backend.cluster.wires.clone(), backend.endpoints()));
+    // No client may close a channel because of a missing outcome: that would hide it from `liveness`.
+    let mut without_timeout = Scenario::clone(&scenario);
+    without_timeout.run.publish_timeout = Duration::MAX;
+    let (groups, controls) =
+        ferret_run::add_clients(&*clients, &Rc::new(without_timeout), &workload_state, &backend.view);
+    controls.values().for_each(|control| control.watch_stalled_channels(scenario.run.publish_timeout));
+    backend.injector.clients = Some(ClientGroups { clients, groups, conducts: controls });
+    let mut workload = BuiltinClients { scenario: &scenario, state: workload_state, stop };
+    let complete = run_phases(backend, &mut workload, &Progress::default()).await?;
+    backend.zero = workload.state.load_began.get().unwrap_or_default();
+    Ok(complete)
+}

@@ -1,0 +1,346 @@
+//! The simulation backend: builds the world of a scenario and steps it for the run engine.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    rc::Rc,
+    sync::atomic::AtomicBool,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+
+use ferret_check::Invariant;
+use ferret_history::{ClusterView, Event, EventKind, History, Nanos, recorder::Recorder};
+use ferret_reports::{ChaosRecord, FaultRecord, InvariantResult};
+use ferret_scenario::Scenario;
+use ferret_sim::{
+    ChaosCount, LogLine, MachineId, Packet, SimError, StreamConfig, TraceEvent, TraceMode, World, WorldConfig,
+    stable_hash,
+};
+use ferret_workload::WorkloadState;
+use warren_platform::{Chaos, GroupId, LogIndex, NodeId, Observation};
+
+use super::{RunOptions, event_sink::BatchSender, machines, nodes, samples::Sampler, timeline::ClientRole};
+use crate::{
+    engine::{Backend, BuiltinClients, Faults, Halt, PhaseResult, run_phases},
+    faults::Nemesis,
+    progress::Progress,
+};
+
+/// The client group name of the operator's machine. It is not a valid name in a scenario, so it cannot collide.
+const OPERATOR: &str = "the operator";
+/// The maximum time to wait for replicas to converge after the drain.
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// After the replicas converge, the run continues for the liveness bound divided by this value.
+const COOLDOWN_DIVISOR: u32 = 4;
+
+/// The raw results of a run, before the invariants are checked.
+#[derive(Default)]
+pub struct RawRun {
+    pub history: History,
+    pub roles: Vec<ClientRole>,
+    pub faults: Vec<FaultRecord>,
+    /// The counts for each chaos point. Empty if chaos is disabled.
+    pub chaos: Vec<ChaosRecord>,
+    pub trace_hash: u64,
+    pub trace_events: u64,
+    pub trace: Vec<TraceEvent>,
+    /// The captured packets. Empty unless packet capture is enabled.
+    pub packets: Vec<Packet>,
+    /// Machine names, indexed by the machine ids in `trace` and `packets`.
+    pub machines: Vec<String>,
+    /// The brokers' log lines. Empty unless log capture is enabled.
+    pub log: Vec<LogLine>,
+    /// The start of the load phase, in simulation time. All other times in this struct, except those in `log`, are
+    /// relative to it.
+    pub load_began: Nanos,
+    /// The invariants to check. `None` selects all that apply.
+    pub owed: Option<&'static [Invariant]>,
+    /// The results of checks made by the caller. They count towards the verdict.
+    pub found: Vec<InvariantResult>,
+    /// Whether this is a live run, whose history has no events from inside the nodes.
+    pub from_outside: bool,
+    /// Whether the run was interrupted.
+    pub stopped: bool,
+    /// The error that aborted the simulation, such as a task panic. The other fields cover the run up to that error.
+    pub failure: Option<SimError>,
+}
+
+/// Simulates `scenario` on the current thread, which [`crate::sim::run_isolated`] must have created.
+pub(super) fn execute(
+    scenario: &Scenario,
+    seed: u64,
+    options: &RunOptions,
+    handover: Option<BatchSender>,
+    stop: &AtomicBool,
+    progress: &Progress,
+) -> RawRun {
+    let mut backend = SimBackend { handover, ..SimBackend::new(scenario, seed, options, progress) };
+    let mut clients = BuiltinClients { scenario, state: Rc::clone(&backend.workload_state), stop };
+    let polled = pin!(run_phases(&mut backend, &mut clients, progress)).poll(&mut Context::from_waker(Waker::noop()));
+    let Poll::Ready(result) = polled else { unreachable!("a simulated tick never suspends") };
+    RawRun { stopped: matches!(result, Ok(false)), failure: result.err(), ..backend.finish() }
+}
+
+struct SimBackend<'a> {
+    progress: &'a Progress,
+    /// The run is interrupted this long after its load began.
+    until: Option<Duration>,
+    scenario: Rc<Scenario>,
+    world: World,
+    recorder: Rc<Recorder>,
+    workload_state: Rc<WorkloadState>,
+    nodes: BTreeMap<NodeId, MachineId>,
+    view: Rc<RefCell<ClusterView>>,
+    applied: Rc<RefCell<Applied>>,
+    nemesis: Nemesis,
+    /// Each node's start count at its last exit, so that each exit is reported only once.
+    exited: BTreeMap<NodeId, u64>,
+    /// Nodes whose timers currently fire late because of a fault.
+    slowed: BTreeSet<NodeId>,
+    roles: Vec<ClientRole>,
+    sampler: Sampler,
+    /// Sends batches of events to the event sink when the history grows too large.
+    handover: Option<BatchSender>,
+}
+
+/// The last applied index of every replica.
+type Applied = BTreeMap<(GroupId, NodeId), LogIndex>;
+
+impl<'a> SimBackend<'a> {
+    fn new(scenario: &Scenario, seed: u64, options: &RunOptions, progress: &'a Progress) -> Self {
+        let scenario = Rc::new(scenario.clone());
+        let (history, roles) = machines::initial_history(&scenario);
+        let view = Rc::new(RefCell::new(ClusterView::default()));
+        let applied = Rc::new(RefCell::new(Applied::new()));
+        let recorder_cell: Rc<RefCell<Option<Rc<Recorder>>>> = Rc::default();
+        let sink = {
+            let (recorder, view, applied) = (recorder_cell.clone(), view.clone(), applied.clone());
+            move |at: Nanos, node: NodeId, observation: Observation| {
+                view.borrow_mut().observe(node, &observation);
+                track_applied(&mut applied.borrow_mut(), node, &observation);
+                if let Some(recorder) = &*recorder.borrow() {
+                    recorder.record_at(at, EventKind::Observed { node, observation });
+                }
+            }
+        };
+        let world = World::new(world_config(&scenario, seed, options), Rc::new(sink));
+        let clock = {
+            let world = world.clone();
+            move || world.now()
+        };
+        let trace = {
+            let world = world.clone();
+            move |event: &Event| world.trace(None, event.at.0, stable_hash(&event.kind))
+        };
+        let recorder = Rc::new(Recorder::new(history, clock, trace));
+        *recorder_cell.borrow_mut() = Some(recorder.clone());
+        world.set_sabotage(scenario.sabotage);
+        world.set_chaos(scenario.run.chaos);
+        let workload_state = BuiltinClients::initial_state(&scenario, &recorder);
+        let nodes = nodes::add_nodes(&world, &scenario);
+        let (mut clients, controls) = machines::add_clients(&world, &scenario, &workload_state, &view);
+        let (operator, operator_machine) = machines::add_operator(&world, &scenario);
+        // Register the operator as a client, so that a black hole drops its packets too.
+        clients.entry(OPERATOR.to_owned()).or_default().extend(operator_machine);
+        for node in scenario.cluster.node_ids() {
+            recorder.record(EventKind::NodeUp { node });
+        }
+        let sampler = Sampler::new(&nodes, clients.values().flatten().copied());
+        let drawn = scenario.draw(seed);
+        let (machines, cluster) = ((nodes.clone(), clients, controls), (world.clone(), view.clone()));
+        let nemesis = Nemesis::new(cluster, recorder.clone(), scenario.clone(), machines, operator, drawn);
+        Self {
+            progress,
+            until: options.until,
+            scenario,
+            world,
+            recorder,
+            workload_state,
+            nodes,
+            view,
+            applied,
+            nemesis,
+            exited: BTreeMap::new(),
+            slowed: BTreeSet::new(),
+            roles,
+            sampler,
+            handover: None,
+        }
+    }
+
+    /// Returns whether, in every Raft group, all cluster members have the same applied index.
+    fn converged(&self) -> bool {
+        let applied = self.applied.borrow();
+        let members = self.view.borrow().cluster().unwrap_or_default();
+        let mut by_group: BTreeMap<GroupId, (LogIndex, usize)> = BTreeMap::new();
+        for ((group, _), index) in applied.iter().filter(|((_, node), _)| members.contains(node)) {
+            let (first, count) = by_group.entry(*group).or_insert((*index, 0));
+            if first != index {
+                return false;
+            }
+            *count += 1;
+        }
+        by_group.values().all(|(_, count)| *count == members.len())
+    }
+
+    /// Advances the simulation by one tick, and reports exited nodes to the nemesis.
+    fn step(&mut self) -> Result<(), SimError> {
+        self.record_slowed_nodes();
+        let stepped = self.world.step();
+        self.recorder.end_tick();
+        self.sampler.sample_if_due(&self.world, self.world.now());
+        for (node, machine) in &self.nodes {
+            if self.world.has_exited(*machine)
+                && let start = self.world.machine_counters(*machine).starts
+                && self.exited.insert(*node, start) != Some(start)
+            {
+                self.nemesis.node_exited(*node);
+            }
+        }
+        self.flush_events();
+        stepped
+    }
+
+    fn flush_events(&mut self) {
+        let held = self.recorder.with(|history| history.events.len());
+        let handover = self.handover.as_mut().filter(|handover| handover.is_due(held));
+        let (Some(handover), Some(zero)) = (handover, self.workload_state.load_began.get()) else { return };
+        let mut batch = self.nemesis.scheduler.release_history();
+        batch.rebase_time(zero);
+        batch.faults = self.nemesis.scheduler.records().into_iter().map(|fault| fault.description).collect();
+        handover.send(batch);
+        self.world.stop_recording_trace();
+    }
+
+    fn record_slowed_nodes(&mut self) {
+        let slowed = self.nemesis.slowed();
+        if slowed.is_empty() && self.slowed.is_empty() {
+            return;
+        }
+        for &node in slowed.difference(&self.slowed) {
+            self.recorder.record(EventKind::Slowed { node });
+        }
+        for &node in self.slowed.difference(&slowed) {
+            self.recorder.record(EventKind::UpToSpeed { node });
+        }
+        self.slowed = slowed;
+    }
+
+    fn finish(self) -> RawRun {
+        self.recorder.record(EventKind::Ended);
+        let (trace_hash, trace_events) = self.world.trace_hash();
+        let mut faults = self.nemesis.records();
+        let mut history = self.recorder.finish();
+        history.stored_at_end = self.sampler.stored(&self.world);
+        history.samples = self.sampler.finish();
+        let zero = self.workload_state.load_began.get().unwrap_or_default();
+        history.rebase_time(zero);
+        faults.iter_mut().for_each(|fault| rebase_fault_times(fault, zero));
+        let mut packets = self.world.take_packets();
+        packets.iter_mut().for_each(|packet| packet.rebase_time(zero));
+        let mut trace = self.world.take_trace();
+        trace.iter_mut().for_each(|event| event.at = event.at.since(zero));
+        history.faults = faults.iter().map(|fault| fault.description.clone()).collect();
+        let chaos = match self.scenario.run.chaos > 0.0 {
+            true => self.world.chaos().into_iter().map(chaos_record).collect(),
+            false => Vec::new(),
+        };
+        RawRun {
+            history,
+            roles: self.roles,
+            faults,
+            chaos,
+            trace_hash,
+            trace_events,
+            trace,
+            packets,
+            load_began: zero,
+            machines: self.world.machine_names(),
+            ..RawRun::default()
+        }
+    }
+}
+
+/// Makes a fault's start and end times relative to `zero`, the start of the load phase.
+pub fn rebase_fault_times(fault: &mut FaultRecord, zero: Nanos) {
+    for time in [&mut fault.began_ns, &mut fault.ended_ns].into_iter().flatten() {
+        *time = time.saturating_sub(zero.0);
+    }
+}
+
+fn chaos_record((point, ChaosCount { asked, fired }): (Chaos, ChaosCount)) -> ChaosRecord {
+    ChaosRecord { point: point.name().into(), sentence: point.describe().into(), asked, fired }
+}
+
+impl Backend for SimBackend<'_> {
+    type Error = SimError;
+
+    const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+    fn recorder(&self) -> &Recorder {
+        &self.recorder
+    }
+
+    fn tick(&self) -> Duration {
+        self.scenario.run.tick
+    }
+
+    async fn advance(&mut self, faults: Faults) -> PhaseResult<SimError> {
+        if self.until.is_some() && self.nemesis.scheduler.elapsed() >= self.until {
+            return Err(Halt::Interrupted);
+        }
+        match faults {
+            Faults::On => self.nemesis.act(),
+            Faults::Off => self.nemesis.poll_admin_replies(),
+        }
+        self.step()?;
+        self.progress.set_virtual_time(self.nemesis.scheduler.elapsed().unwrap_or_default());
+        Ok(())
+    }
+
+    fn begin_timeline(&mut self) {
+        self.nemesis.begin();
+    }
+
+    fn end_faults(&mut self) -> Result<(), SimError> {
+        self.nemesis.heal();
+        Ok(())
+    }
+
+    async fn wait_for_replicas(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+        self.wait(stop, CONVERGE_TIMEOUT, Faults::Off, Self::converged).await?;
+        // The queues need time to requeue the messages that the last clients held.
+        self.wait(stop, self.scenario.run.liveness / COOLDOWN_DIVISOR + self.tick(), Faults::Off, |_| false).await
+    }
+}
+
+fn world_config(scenario: &Scenario, seed: u64, options: &RunOptions) -> WorldConfig {
+    WorldConfig {
+        seed,
+        tick: scenario.run.tick,
+        latency: scenario.run.net.latency.min..scenario.run.net.latency.max,
+        loss: scenario.run.net.loss,
+        duplicate: scenario.run.net.duplicate,
+        disk_sync: scenario.run.disk.sync.min..scenario.run.disk.sync.max,
+        disk_sector: scenario.run.disk.sector as usize,
+        disk_size: scenario.run.disk.size,
+        streams: StreamConfig::default(),
+        trace: if options.record_trace { TraceMode::Record } else { TraceMode::HashOnly },
+        capture: options.packets,
+    }
+}
+
+fn track_applied(applied: &mut Applied, node: NodeId, observation: &Observation) {
+    match observation {
+        Observation::Applied { group, index, .. } | Observation::SnapshotInstalled { group, index, .. } => {
+            applied.insert((*group, node), *index);
+        }
+        Observation::GroupClosed { group } => {
+            applied.remove(&(*group, node));
+        }
+        _ => {}
+    }
+}

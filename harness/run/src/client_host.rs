@@ -1,0 +1,39 @@
+//! Abstracts where clients run: on simulated machines, or in this process against a real cluster.
+
+use std::rc::Rc;
+
+use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
+use warren_platform::{NodeId, Platform};
+
+/// The port on which simulated nodes accept AMQP connections.
+pub(super) const CLIENT_PORT: u16 = 5672;
+
+/// An environment that runs clients. It passes each client a platform at startup.
+pub trait ClientHost {
+    type Platform: Platform;
+
+    /// Adds a client, and starts it.
+    fn add(&self, name: &str, boot: impl Fn(Self::Platform) -> LocalBoxFuture<'static, ()> + 'static) -> MachineId;
+
+    /// Returns a function that maps a node to the `host:port` that this client uses to connect to it.
+    fn client_addresses(&self, client: u32) -> Rc<dyn Fn(NodeId) -> String>;
+
+    /// Drops all further traffic of a client without closing its connections.
+    fn unplug(client: &Self::Platform);
+}
+
+impl ClientHost for World {
+    type Platform = SimPlatform;
+
+    fn add(&self, name: &str, boot: impl Fn(SimPlatform) -> LocalBoxFuture<'static, ()> + 'static) -> MachineId {
+        self.add_client(name, boot)
+    }
+
+    fn client_addresses(&self, _client: u32) -> Rc<dyn Fn(NodeId) -> String> {
+        Rc::new(|node| format!("{node}:{CLIENT_PORT}"))
+    }
+
+    fn unplug(client: &SimPlatform) {
+        client.unplug();
+    }
+}

@@ -1,0 +1,440 @@
+//! Creates the machines other than broker nodes: the scenario's clients and the operator.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    time::Duration,
+};
+
+use ferret_history::{ClientId, ClusterView, History, QueueRules};
+use ferret_scenario::{
+    AckMode, Action, CONSUMER_TIMEOUT, ClientKind, ConsumerBehavior, Placement, QueueKind, Request, Scenario, Target,
+    skews_clocks,
+};
+use ferret_sim::{MachineId, World};
+use ferret_workload::{
+    ClientConfig, WorkloadState, admin,
+    admin::{AdminPlan, TopologySetup},
+    consumer,
+    consumer::ConsumerPlan,
+    dead_letters, drain,
+    drain::DrainPlan,
+    getter,
+    getter::GetterPlan,
+    link::{LinkSetup, Route},
+    lock,
+    lock::LockerPlan,
+    publisher,
+    publisher::PublisherPlan,
+    publisher_faults::PublisherFaults,
+    subscriber,
+    subscriber::SubscriberPlan,
+};
+use warren_platform::NodeId;
+
+use super::{
+    addresses::cluster_address,
+    client_host::ClientHost,
+    timeline::ClientRole,
+    topology::{changes, exchange_id, exchange_setup, headers, initial_topology, millis, publishing, queue_id},
+};
+use crate::faults::{Operator, PublisherControls};
+
+/// The prefetch of the final drain. It is large so that queues empty quickly.
+const DRAIN_PREFETCH: u16 = 500;
+/// The name of the client that declares queues, exchanges and bindings before the load.
+const SETUP: &str = "setup";
+/// Within this time, a broker detects a client that vanished without closing its connection, and requeues its messages.
+const DEAD_CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The outcome of a `basic.get` is recorded as unknown after this time without a reply.
+const GET_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns a history with the scenario's names and rules but no events, and the clients' roles. Names are ordered by
+/// id.
+pub fn initial_history(scenario: &Scenario) -> (History, Vec<ClientRole>) {
+    let mut roles = Vec::new();
+    let mut group = |name: &str, count: u32, role: &'static str| {
+        roles.extend((1..=count).map(|number| ClientRole { name: format!("{name}-{number}"), role }));
+    };
+    for publishers in &scenario.publishers {
+        group(&publishers.name, publishers.count, "publisher");
+    }
+    for consumers in &scenario.consumers {
+        group(&consumers.name, consumers.count, "consumer");
+    }
+    for getters in &scenario.getters {
+        group(&getters.name, getters.count, "getter");
+    }
+    for lockers in &scenario.lockers {
+        group(&lockers.name, lockers.count, "locker");
+    }
+    for subscribers in &scenario.subscribers {
+        group(&subscribers.name, subscribers.count, "subscriber");
+    }
+    let locks = scenario.locks();
+    for queue in &locks {
+        roles.push(ClientRole { name: format!("{}-seeder", scenario.queues[*queue].name), role: "seeder" });
+    }
+    roles.push(ClientRole { name: "drain".into(), role: "drain" });
+    for admins in &scenario.admins {
+        roles.extend(
+            (1..=admins.count).map(|number| ClientRole { name: format!("{}-{number}", admins.name), role: "admin" }),
+        );
+    }
+    if scenario.needs_setup() {
+        roles.push(ClientRole { name: SETUP.into(), role: "setup" });
+    }
+    let history = History {
+        clients: roles.iter().map(|role| role.name.clone()).collect(),
+        queues: scenario.queues.iter().map(|queue| queue.name.clone()).collect(),
+        nodes: scenario.cluster.node_ids().chain(scenario.cluster.spare_ids()).collect(),
+        locks: locks.into_iter().map(queue_id).collect(),
+        exchanges: scenario.exchanges.iter().map(|exchange| exchange.name.clone()).collect(),
+        rules: rules(scenario),
+        publishing: publishing(scenario),
+        skewed_clocks: skews_clocks(scenario),
+        consumer_timeout_ms: Some(scenario.cluster.consumer_timeout)
+            .filter(|timeout| *timeout != CONSUMER_TIMEOUT)
+            .map(millis),
+        body_max: scenario.publishers.iter().map(|group| group.body.max).max().filter(|_| scenario.from.is_none()),
+        bodies: body_size_ranges(scenario),
+        ..History::default()
+    };
+    (history, roles)
+}
+
+/// Returns the minimum and maximum body size for each queue. Empty if no queue has a limit in bytes.
+fn body_size_ranges(scenario: &Scenario) -> Vec<[u64; 2]> {
+    if scenario.queues.iter().all(|queue| queue.rules.bytes_max.is_none()) {
+        return Vec::new();
+    }
+    let of_queue = |queue: usize| {
+        let gets_dead_letters =
+            scenario.queues.iter().flat_map(|from| from.rules.letter_queues()).any(|to| to == queue_id(queue));
+        let gets_any = gets_dead_letters || scenario.consumers.iter().any(|group| group.habits.forward == Some(queue));
+        let senders =
+            scenario.publishers.iter().filter(|group| gets_any || group.exchange.is_some() || group.queue == queue);
+        let (least, most) =
+            (senders.clone().map(|group| group.body.min).min(), senders.map(|group| group.body.max).max());
+        [least.unwrap_or(1), most.unwrap_or(u64::MAX)]
+    };
+    (0..scenario.queues.len()).map(of_queue).collect()
+}
+
+/// Returns the rules of each queue. Empty if all queues have the default rules.
+fn rules(scenario: &Scenario) -> Vec<QueueRules> {
+    let rules: Vec<QueueRules> = scenario.queues.iter().map(|queue| queue.rules.clone()).collect();
+    if rules.iter().all(|rules| *rules == QueueRules::default()) { Vec::new() } else { rules }
+}
+
+/// Adds the operator's machine to the world, if a step needs one.
+pub fn add_operator(world: &World, scenario: &Scenario) -> (Operator, Option<MachineId>) {
+    let operator = Operator::default();
+    let addresses = scenario.cluster.node_ids().chain(scenario.cluster.spare_ids()).map(cluster_address).collect();
+    let wanted = scenario.steps.iter().any(|step| matches!(step.action, Action::Operate { .. }));
+    let machine = wanted.then(|| operator.add(world, addresses));
+    (operator, machine)
+}
+
+/// Adds the scenario's clients to `host`. Returns each group's machines by group name, and the controls for publisher
+/// misbehaviour.
+pub fn add_clients<V: ClientHost>(
+    host: &V,
+    scenario: &Rc<Scenario>,
+    workload: &Rc<WorkloadState>,
+    view: &Rc<RefCell<ClusterView>>,
+) -> (BTreeMap<String, Vec<MachineId>>, PublisherControls) {
+    let mut conducts = PublisherControls::new();
+    let machines = BTreeMap::new();
+    let queues = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
+    let mut builder = ClientBuilder { host, scenario, workload, view, client_next: 0, queues, machines };
+    for group in &scenario.publishers {
+        for member in 0..group.count {
+            let conduct = Rc::<PublisherFaults>::default();
+            let mut role = builder.role(group.queue, group.node, member, group.confirms || group.transactions, 0);
+            role.setup.transactions = group.transactions;
+            role.setup.declare = group.declare;
+            role.relies = !group.declare || group.exchange.is_some() || builder.has_dead_letter_target(group.queue);
+            role.until = group.until;
+            if group.channels > 1 || group.transactions {
+                role.kind = ClientKind::Native;
+            }
+            let exchange = group.exchange.map_or_else(String::new, |index| scenario.exchanges[index].name.clone());
+            let mut plan = PublisherPlan {
+                route: Route {
+                    exchange,
+                    key: scenario.routing_key(&group.routing, group.queue),
+                    mandatory: group.mandatory,
+                },
+                headers: headers(group),
+                expiration: group.expires.map(|time| millis(time).to_string()),
+                start: group.start,
+                ramp: group.ramp,
+                exchange: group.exchange.map(exchange_id),
+                role,
+                interval: interval(group.rate),
+                messages: group.messages,
+                body: group.body,
+                properties: group.properties,
+                priority: published_priority(scenario, group.priority),
+                channels: group.channels,
+                in_flight: if group.transactions { 1 } else { group.in_flight as usize },
+                retry: group.retry,
+                timeout: scenario.run.publish_timeout,
+                sequence_last: Rc::default(),
+                conduct: Rc::clone(&conduct),
+            };
+            if group.bcc {
+                // Clear the routing key only if there are no bindings, because a binding could match the empty key.
+                let has_bindings =
+                    group.exchange.is_some() || scenario.queues[group.queue].rules.letter_exchange.is_some();
+                plan.route_via_bcc(!has_bindings);
+            }
+            let machine =
+                builder.add(&group.name, move |platform, workload| publisher::run(platform, plan.clone(), workload));
+            conducts.insert(machine, conduct);
+        }
+    }
+    for group in &scenario.consumers {
+        for member in 0..group.count {
+            let mut role = builder.role(group.queue, group.node, member, false, group.prefetch);
+            role.setup.declare = group.declare;
+            role.relies = !group.declare || group.habits.forward.is_some() || !group.also.is_empty();
+            role.setup.shares_prefetch = !group.also.is_empty();
+            role.until = group.until;
+            role.setup.confirms = group.habits.forward.is_some();
+            role.setup.transactions = group.habits.transactions;
+            if group.habits != ConsumerBehavior::default() || group.channels > 1 || !group.also.is_empty() {
+                role.kind = ClientKind::Native;
+            }
+            let forward = group.habits.forward.map(|to| (queue_id(to), Route::to(&scenario.queues[to].name)));
+            let plan = ConsumerPlan {
+                role,
+                habits: group.habits,
+                vanish_until: (scenario.run.duration + scenario.run.liveness).saturating_sub(DEAD_CLIENT_TIMEOUT),
+                channels: group.channels,
+                also: group.also.iter().map(|&of| (queue_id(of), scenario.queues[of].name.clone())).collect(),
+                forward,
+                timeout: scenario.run.publish_timeout,
+                sequence_last: Rc::default(),
+                no_ack: group.ack == AckMode::Auto,
+                work: group.work,
+                requeue: group.requeue,
+                reject: group.reject,
+                poison: group.poison,
+            };
+            builder.add(&group.name, move |platform, workload| {
+                let machine = platform.clone();
+                consumer::run(platform, plan.clone(), workload, move || V::unplug(&machine))
+            });
+        }
+    }
+    for group in &scenario.getters {
+        for member in 0..group.count {
+            let mut role = builder.role(group.queue, group.node, member, false, 0);
+            role.setup.declare = group.declare;
+            role.relies = !group.declare;
+            role.until = group.until;
+            let plan = GetterPlan {
+                role,
+                no_ack: group.ack == AckMode::Auto,
+                interval: interval(group.rate),
+                timeout: GET_TIMEOUT,
+            };
+            builder.add(&group.name, move |platform, workload| getter::run(platform, plan.clone(), workload));
+        }
+    }
+    for group in &scenario.lockers {
+        for member in 0..group.count {
+            let plan = LockerPlan {
+                role: builder.role(group.queue, group.node, member, false, 1),
+                take: group.take,
+                hold: group.hold,
+                retry: group.retry,
+                timeout: GET_TIMEOUT,
+            };
+            builder.add(&group.name, move |platform, workload| lock::run(platform, plan.clone(), workload));
+        }
+    }
+    builder.add_subscribers();
+    for queue in scenario.locks() {
+        let role = builder.role(queue, Placement::Spread, 0, true, 0);
+        builder.add("seeder", move |platform, workload| lock::seed(platform, role.clone(), workload));
+    }
+    let plan = DrainPlan {
+        roles: (0..scenario.queues.len())
+            .map(|queue| builder.role(queue, Placement::Spread, 0, false, DRAIN_PREFETCH))
+            .collect(),
+        nodes: {
+            let (view, scenario) = (view.clone(), scenario.clone());
+            Rc::new(move || members(&view, &scenario).len())
+        },
+        limit: scenario.run.drain,
+        twice: scenario.queues.iter().any(|queue| queue.rules.dead_letters.is_some()),
+    };
+    builder.add("drain", move |platform, workload| drain::run(platform, plan.clone(), workload));
+    if scenario.needs_setup() {
+        builder.add_admins();
+    }
+    (builder.machines, conducts)
+}
+
+struct ClientBuilder<'a, V> {
+    host: &'a V,
+    scenario: &'a Rc<Scenario>,
+    workload: &'a Rc<WorkloadState>,
+    view: &'a Rc<RefCell<ClusterView>>,
+    client_next: u32,
+    /// The names of the scenario's queues.
+    queues: Vec<String>,
+    machines: BTreeMap<String, Vec<MachineId>>,
+}
+
+impl<V: ClientHost> ClientBuilder<'_, V> {
+    /// The next client's role. `member` is its position within its group.
+    fn role(&self, queue: usize, placement: Placement, member: u32, confirms: bool, prefetch: u16) -> ClientConfig {
+        let wanted = &self.scenario.queues[queue];
+        ClientConfig {
+            client: ClientId(self.client_next),
+            queue: queue_id(queue),
+            setup: LinkSetup {
+                queue: wanted.name.clone(),
+                declare: true,
+                kind: wanted.kind,
+                group_size: Some(u32::try_from(wanted.group_size).expect("at most 7")),
+                arguments: dead_letters::arguments(&wanted.rules, &self.queues),
+                tells_attached: self.workload.records_changes,
+                confirms,
+                prefetch,
+                shares_prefetch: false,
+                transactions: false,
+            },
+            kind: self.scenario.run.client,
+            relies: false,
+            until: None,
+            choose: self.node_selector(placement, member),
+        }
+    }
+
+    /// Returns whether the queue dead-letters to another queue, which must then be declared first.
+    fn has_dead_letter_target(&self, queue: usize) -> bool {
+        self.scenario.queues[queue].rules.letter_queues().next().is_some()
+    }
+
+    fn add_subscribers(&mut self) {
+        for group in &self.scenario.subscribers {
+            for member in 0..group.count {
+                // Subscribers use queue 0 only to derive names for their temporary queues.
+                let mut role = self.role(0, group.node, member, true, 0);
+                (role.setup.declare, role.setup.tells_attached) = (false, true);
+                let plan = SubscriberPlan {
+                    role,
+                    awaits_load: !self.scenario.publishers.is_empty() || !self.scenario.lockers.is_empty(),
+                    kinds: group.kinds.clone(),
+                    stay: group.stay,
+                    interval: interval(group.rate),
+                    number_last: Rc::default(),
+                };
+                self.add(&group.name, move |platform, workload| subscriber::run(platform, plan.clone(), workload));
+            }
+        }
+    }
+
+    /// Adds the admin clients, which change queues and bindings, and the setup client, which declares them at the
+    /// start.
+    fn add_admins(&mut self) {
+        let scenario = self.scenario.clone();
+        let names = Rc::new(TopologySetup {
+            queues: (0..scenario.queues.len())
+                .map(|queue| self.role(queue, Placement::Spread, 0, false, 0).setup)
+                .collect(),
+            exchanges: scenario.exchanges.iter().map(|exchange| exchange_setup(&scenario, exchange)).collect(),
+        });
+        let plan = |builder: &Self, queue, placement, member| {
+            let mut role = builder.role(queue, placement, member, false, 0);
+            role.setup.declare = false;
+            role.kind = ClientKind::Native;
+            let (changes, last, interval) = (Vec::new(), Vec::new(), Duration::ZERO);
+            AdminPlan { role, names: names.clone(), changes, interval, last, until: None, asked: Rc::default() }
+        };
+        for group in &scenario.admins {
+            for member in 0..group.count {
+                let mut plan = plan(self, group.queue, group.node, member);
+                plan.role.relies = true;
+                plan.changes = group.requests.iter().flat_map(|request| changes(&scenario, group, *request)).collect();
+                (plan.interval, plan.until) = (interval(group.rate), group.until);
+                // Other queues lose their bindings with the exchange.
+                let only = (!group.requests.contains(&Request::DeleteExchange)).then_some(group.queue);
+                plan.last = initial_topology(&scenario, only);
+                self.add(&group.name, move |platform, workload| admin::run(platform, plan.clone(), workload));
+            }
+        }
+        let mut plan = plan(self, 0, Placement::Spread, 0);
+        plan.last = initial_topology(&scenario, None);
+        self.add(SETUP, move |platform, workload| admin::prepare(platform, plan.clone(), workload));
+    }
+
+    fn node_selector(&self, placement: Placement, member: u32) -> Rc<dyn Fn(usize) -> (NodeId, String)> {
+        let scenario = self.scenario.clone();
+        let (view, addresses) = (self.view.clone(), self.host.client_addresses(self.client_next));
+        Rc::new(move |hop| {
+            let nodes = members(&view, &scenario);
+            let leader = |queue: usize| view.borrow().leader(&scenario.queues[queue].name);
+            let spread = nodes[(member as usize + hop) % nodes.len()];
+            let node = match placement {
+                Placement::At(Target::Node(node)) => node,
+                Placement::At(Target::Leader(queue)) => leader(queue).unwrap_or(spread),
+                Placement::At(Target::Followers(queue) | Target::OneFollower(queue)) => {
+                    let leader = leader(queue);
+                    let followers: Vec<NodeId> = nodes.iter().copied().filter(|node| Some(*node) != leader).collect();
+                    followers.get((member as usize + hop) % followers.len().max(1)).copied().unwrap_or(spread)
+                }
+                Placement::At(Target::OneLearner(queue)) => {
+                    let members = view.borrow().members(&scenario.queues[queue].name);
+                    let learners = members.map(|[_, learners]| learners).unwrap_or_default();
+                    learners.get((member as usize + hop) % learners.len().max(1)).copied().unwrap_or(spread)
+                }
+                Placement::Spread | Placement::At(Target::Majority | Target::Minority | Target::All | Target::Any) => {
+                    spread
+                }
+            };
+            (node, addresses(node))
+        })
+    }
+
+    fn add<F>(&mut self, group: &str, run_client: impl Fn(V::Platform, Rc<WorkloadState>) -> F + 'static) -> MachineId
+    where
+        F: Future<Output = ()> + 'static,
+    {
+        let workload = self.workload.clone();
+        let name = workload.recorder.with(|history| history.clients[self.client_next as usize].clone());
+        self.client_next += 1;
+        let boot = move |platform: V::Platform| {
+            Box::pin(run_client(platform, workload.clone())) as ferret_sim::LocalBoxFuture<'static, ()>
+        };
+        let machine = self.host.add(&name, boot);
+        self.machines.entry(group.to_owned()).or_default().push(machine);
+        machine
+    }
+}
+
+/// Returns the cluster's current members, or the initial nodes if the membership is not known yet.
+fn members(view: &Rc<RefCell<ClusterView>>, scenario: &Scenario) -> Vec<NodeId> {
+    view.borrow().cluster().unwrap_or_else(|| scenario.cluster.node_ids().collect())
+}
+
+fn interval(rate: f64) -> Duration {
+    Duration::from_secs_f64(1.0 / rate)
+}
+
+/// A quorum queue without `priorities` lets messages with a priority above 4 overtake others, but the checkers expect
+/// FIFO order from it. If the scenario has such a queue, its priorities are mapped to 0 to 4 in the same order.
+fn published_priority(scenario: &Scenario, priority: u8) -> u8 {
+    const NORMAL_MAX: u8 = 4;
+    if !scenario.queues.iter().any(|queue| queue.kind == QueueKind::Quorum && queue.rules.priorities == 0) {
+        return priority;
+    }
+    let higher: BTreeSet<u8> = scenario.publishers.iter().map(|it| it.priority).filter(|it| *it > priority).collect();
+    priority.min(NORMAL_MAX.saturating_sub(higher.len() as u8))
+}

@@ -1,0 +1,53 @@
+//! Formats the terminal summary of a live run with a user's application.
+
+use std::fmt::Write;
+
+use ferret_reports::{Fate, InvariantResult, InvariantVerdict, MessageLedger, RunRecord, grouped, took};
+
+use crate::{
+    cli::terminal::style::{Style, wrapped},
+    live::{UNCONFIRMED, were},
+};
+
+/// Formats the outcomes of the application's messages, its longest stall, and any caveats to a passing verdict.
+pub(super) fn application_summary(record: &RunRecord, ledger: &MessageLedger, style: Style) -> String {
+    let mut text = format_outcomes(ledger);
+    let mut add_line = |line: &str| {
+        let _ = writeln!(text, "{}", wrapped("  ", line, style.width));
+    };
+    if let Some(longest) = record.timeline.standstills.first() {
+        let (lasted, from) = (took(longest.lasted_ns()), longest.from_ns as f64 / 1e9);
+        let rest = if longest.went_on { "" } else { " until the end" };
+        add_line(&format!("longest standstill of a client: {lasted} ({}, from {from:.1} s{rest})", longest.client));
+    }
+    let held = |result: &&InvariantResult| {
+        result.name == UNCONFIRMED && result.verdict == InvariantVerdict::Holds && !result.is_warning()
+    };
+    if let Some(unconfirmed) = record.invariants.iter().find(held) {
+        let published = were(unconfirmed.checked as usize);
+        add_line(&format!("{published} published without confirms: the publisher would not learn of a loss"));
+    }
+    if ledger.other_deliveries > 0 {
+        add_line(&format!(
+            "deliveries from other producers, which are not followed: {}",
+            grouped(ledger.other_deliveries)
+        ));
+    }
+    text
+}
+
+fn format_outcomes(ledger: &MessageLedger) -> String {
+    let total = grouped(ledger.publishes);
+    let mut text = format!("  {total} {}\n", if ledger.publishes == 1 { "publish" } else { "publishes" });
+    let mut fates = ledger.fates.clone();
+    fates.entry(Fate::Lost).or_default();
+    for (fate, count) in fates {
+        let _ = write!(text, "    {:>width$}  {}", grouped(count), fate.label(), width = total.len());
+        if fate == Fate::DeadLettered && !ledger.dead_letters.is_empty() {
+            let next = ledger.dead_letters.iter().map(|(fate, count)| format!("{} {}", grouped(*count), fate.label()));
+            let _ = write!(text, " (then {})", next.collect::<Vec<_>>().join(", "));
+        }
+        text.push('\n');
+    }
+    text
+}

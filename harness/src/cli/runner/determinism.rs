@@ -1,0 +1,100 @@
+//! `--verify-determinism`: runs a seed twice and reports the first event that differs.
+
+use std::{fmt::Display, time::Duration};
+
+use ferret_reports::{RunRecord, Verdict};
+
+use crate::{
+    cli::runner::{
+        interrupt::Interrupt,
+        run_thread::simulate_on_new_thread,
+        simulate::{Simulate, Simulated},
+    },
+    history::{Event, History},
+    progress::Progress,
+    run::RunOptions,
+    scenario::Scenario,
+    search::hunt,
+};
+
+/// Events shown before the first difference.
+const EVENTS_BEFORE: usize = 5;
+
+/// Runs a scenario with a planted bug, and returns the record and the CPU time. Runs it twice if the bug shows only as
+/// nondeterminism.
+pub(crate) fn simulate_with_bug<S: Simulate>(
+    simulate: &S,
+    scenario: &Scenario,
+    seed: u64,
+    request: &RunOptions,
+    interrupt: &Interrupt,
+) -> (RunRecord, Duration) {
+    let twice = request.sabotage.is_some_and(hunt::needs_two_runs);
+    let request = RunOptions { record_trace: twice, ..*request };
+    let run = || simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &Progress::default());
+    let (mut first, mut cpu) = run();
+    if twice && !interrupt.asked() {
+        let (second, more) = run();
+        cpu += more;
+        // An interrupted run cannot be compared with a complete run.
+        if !interrupt.asked() {
+            compare::<S>(&mut first, &second);
+        }
+    }
+    (first.record, cpu)
+}
+
+/// Compares two runs of one seed. If they differ, marks `first` as not deterministic and records the first difference.
+pub(crate) fn compare<S: Simulate>(first: &mut Simulated<S::Event>, second: &Simulated<S::Event>) {
+    let machines = &first.machines;
+    let traces = difference(&first.trace, &second.trace, |event| S::describe(event, machines));
+    let histories = || history_difference(&first.history, &second.history);
+    let reason = match traces {
+        Some(trace) => {
+            let history = histories().map(|history| format!("\nin the history, {history}")).unwrap_or_default();
+            format!("the same seed gave two different runs: {trace}{history}")
+        }
+        None if first.record.trace_hash != second.record.trace_hash && first.history.forgotten.events > 0 => format!(
+            "the trace hashes differ ({} and {}); `--hold all` keeps the events of a run this long, and shows where",
+            first.record.trace_hash, second.record.trace_hash
+        ),
+        None if first.record.trace_hash != second.record.trace_hash => format!(
+            "the trace hashes differ ({} and {}), though all recorded events are equal",
+            first.record.trace_hash, second.record.trace_hash
+        ),
+        None => match histories() {
+            Some(history) => format!("the traces are equal, but in the history, {history}"),
+            None if first.history != second.history => "the histories are of different clients or queues".to_owned(),
+            None => return,
+        },
+    };
+    first.record.verdict = Verdict::NotDeterministic.max(first.record.verdict);
+    // The replay command needs this flag, because a single run cannot show nondeterminism.
+    first.record.replay += " --verify-determinism";
+    first.record.reasons.insert(0, reason);
+}
+
+/// Describes the first difference between two histories. History events contain full details, where the trace has only
+/// a hash.
+fn history_difference(first: &History, second: &History) -> Option<String> {
+    difference(&first.events, &second.events, |Event { at, kind }| {
+        format!("{}.{:09} s  {kind:?}", at.0 / 1_000_000_000, at.0 % 1_000_000_000)
+    })
+}
+
+/// Describes the first differing event and the events before it. Returns `None` if the sequences are equal.
+fn difference<E: PartialEq, D: Display>(first: &[E], second: &[E], describe: impl Fn(&E) -> D) -> Option<String> {
+    let same = first.iter().zip(second).take_while(|(one, other)| one == other).count();
+    if same == first.len() && same == second.len() {
+        return None;
+    }
+    let at =
+        |events: &[E]| events.get(same).map_or("(the run has ended)".to_owned(), |event| describe(event).to_string());
+    let mut lines = vec![format!("event {} differs", same + 1)];
+    for (index, event) in first.iter().enumerate().take(same).skip(same.saturating_sub(EVENTS_BEFORE)) {
+        lines.push(format!("    both    {:>8}  {}", index + 1, describe(event)));
+    }
+    lines.push(format!("    first   {:>8}  {}", same + 1, at(first)));
+    lines.push(format!("    second  {:>8}  {}", same + 1, at(second)));
+    Some(lines.join("\n"))
+}

@@ -1,0 +1,77 @@
+//! Tests that downtime and recovery time are measured separately for each queue.
+
+use ferret::{run::RunOutput, scenario::Scenario};
+use ferret_reports::{Verdict, lock_overlaps, render_junit, render_markdown};
+
+use super::fixture;
+
+/// Returns a five-node scenario with a three-voter and a five-voter queue. Killing both followers of the first leaves
+/// the second with a majority.
+fn one_queue_down(duration: &str, steps: &str, threshold: &str) -> Scenario {
+    fixture::parse(&format!(
+        r#"
+version = 1
+name = "one-queue-down"
+[run]
+duration = "{duration}"
+publish-timeout = "30s"
+[cluster]
+nodes = 5
+[[queues]]
+name = "small"
+group-size = 3
+[[queues]]
+name = "large"
+group-size = 5
+[[publishers]]
+name = "to-small"
+queue = "small"
+node = "leader:small"
+rate = 20
+[[publishers]]
+name = "to-large"
+queue = "large"
+node = "leader:small"
+rate = 20
+[timeline]
+steps = [{steps}]
+[expect]
+thresholds = {{ {threshold} }}
+"#
+    ))
+}
+
+fn crossed_threshold(output: &RunOutput) -> &str {
+    let record = &output.record;
+    assert_eq!(record.verdict, Verdict::Threshold, "{:?}", record.reasons);
+    let [reason] = &record.reasons[..] else { panic!("one limit was crossed: {:?}", record.reasons) };
+    // The Markdown and JUnit reports must name the queue too.
+    for rendered in [
+        render_markdown(std::slice::from_ref(record), &Default::default(), record.verdict),
+        render_junit(std::slice::from_ref(record), &Default::default()),
+    ] {
+        assert!(rendered.contains("(queue small)") || rendered.contains("\\(queue small\\)"), "{rendered}");
+    }
+    reason
+}
+
+#[test]
+fn a_healthy_queue_does_not_hide_an_unavailable_one() {
+    let kill = r#"{ at = "3s", kill = { node = "followers:small" }, for = "6s" }"#;
+    let output = fixture::run(&one_queue_down("14s", kill, r#""unavailable.max" = "< 2s""#), 1);
+    let reason = crossed_threshold(&output);
+    assert!(reason.starts_with("unavailable.max is 6.") || reason.starts_with("unavailable.max is 7."), "{reason}");
+    assert!(output.record.latency.unavailable_max_ns > 6 * fixture::SECOND);
+    assert_eq!(lock_overlaps(&output.record), None);
+}
+
+#[test]
+fn a_queue_that_had_not_recovered_when_the_load_ended_crosses_any_limit() {
+    // The latency fault ends while the queue is down, which starts the recovery timer. The kill lasts until the load
+    // stops.
+    let steps = r#"{ at = "3s", kill = { node = "followers:small" }, for = "60s" },
+                   { at = "4s", latency = { from = "all", to = "all", add = "1ms" }, for = "1s", may-miss = true }"#;
+    let output = fixture::run(&one_queue_down("9s", steps, r#""recovery.max" = "< 20s""#), 1);
+    let reason = crossed_threshold(&output);
+    assert!(reason.contains("recovery.max is not recovered when the load ended, after 4.0s"), "{reason}");
+}

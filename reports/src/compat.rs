@@ -1,0 +1,21 @@
+//! Deprecated names of renamed public items, so that programs written against an earlier release still compile.
+
+pub(crate) mod root {
+    #[deprecated = "renamed"]
+    pub use crate::{AvailabilityByQueue as Service, OutageSpan as Silence, PrunedSummary as Gaps};
+}
+
+pub(crate) mod load {
+    #[deprecated = "renamed"]
+    pub use crate::load::{LoadMetric as LoadFigure, LoadRound as LoadTurn, load_comparison as compared};
+}
+
+pub(crate) mod store {
+    #[deprecated = "renamed"]
+    pub use crate::store::{Divergence as Parting, StoredInvocation as StoredCall};
+}
+
+pub(crate) mod sweep {
+    #[deprecated = "renamed"]
+    pub use crate::sweep::{SkippedRun as UnmadeRun, SkippedRuns as Unmade};
+}
