@@ -332,6 +332,7 @@ fn a_leader_whose_disk_stalls_steps_down_and_catches_up_later() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn confirmed_messages_survive_crashes_and_stalls_in_order() {
     for seed in 1..=12 {
         run_with_random_faults(seed);
@@ -339,6 +340,7 @@ fn confirmed_messages_survive_crashes_and_stalls_in_order() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn runs_with_the_same_seed_are_identical() {
     assert_eq!(run_with_random_faults(77), run_with_random_faults(77));
 }

@@ -28,6 +28,7 @@ async fn load(machines: &Machines, format: &str) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn older_formats_open_with_their_queues_bindings_and_messages() {
     for format in
         ["format-1", "format-2", "format-3", "format-4", "format-5", "format-6", "format-7", "format-8", "format-10"]

@@ -57,6 +57,7 @@ fn idle_queues_add_no_messages_even_while_a_node_is_down() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_queue_in_use_fails_over_first_and_idle_queues_follow() {
     simulate(async {
         let nodes = Machines::new(Compaction::default()).start_all().await;
@@ -90,6 +91,7 @@ fn a_learner_that_returns_catches_up_with_a_hibernating_leader() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn after_a_restart_of_all_nodes_every_queue_elects_a_leader_and_hibernates() {
     simulate(async {
         let machines = Machines::new(Compaction::default());

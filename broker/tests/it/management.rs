@@ -362,6 +362,7 @@ fn an_import_keeps_the_permissions_of_a_configured_user() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn permissions_are_enforced_over_amqp_and_http() {
     with_cluster(async |cluster| {
         let app = json!({"password": "secret", "tags": "management"});

@@ -58,6 +58,7 @@ async fn assert_all_delivered(process: &Process, group: GroupId) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn enough_queues_page_out_to_meet_the_memory_limit() {
     simulate(async {
         let nodes = machines().start_all().await;
@@ -76,6 +77,7 @@ fn enough_queues_page_out_to_meet_the_memory_limit() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn memory_pressure_compacts_logs_and_a_returning_node_gets_snapshots() {
     simulate(async {
         let machines = machines();

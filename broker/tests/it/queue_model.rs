@@ -148,6 +148,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn replicas_agree_after_a_snapshot_restore_at_any_point(
         sent in proptest::collection::vec(sent(), 0..60),
     ) {

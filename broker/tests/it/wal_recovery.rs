@@ -210,6 +210,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn after_any_power_losses_everything_synced_is_there_and_the_rest_is_a_prefix(
         seed: u64,
         lives in proptest::collection::vec(1_u64..60, 1..6),
@@ -224,6 +225,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn recovery_makes_page_cache_data_durable(seed: u64, steps in 1_u64..40) {
         let mut bench = CrashTest::new(seed);
         let wal = bench.recover();

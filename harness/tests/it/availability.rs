@@ -56,6 +56,7 @@ fn crossed_threshold(output: &RunOutput) -> &str {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_healthy_queue_does_not_hide_an_unavailable_one() {
     let kill = r#"{ at = "3s", kill = { node = "followers:small" }, for = "6s" }"#;
     let output = fixture::run(&one_queue_down("14s", kill, r#""unavailable.max" = "< 2s""#), 1);
@@ -66,6 +67,7 @@ fn a_healthy_queue_does_not_hide_an_unavailable_one() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_queue_that_had_not_recovered_when_the_load_ended_crosses_any_limit() {
     // The latency fault ends while the queue is down, which starts the recovery timer. The kill lasts until the load
     // stops.

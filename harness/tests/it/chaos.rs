@@ -21,6 +21,7 @@ fn fired(record: &RunRecord) -> BTreeMap<String, u64> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_seed_determines_which_chaos_points_fire() {
     let run = |seed| TestScenario { run: "duration = \"4s\"\nchaos = 5", seed, ..TestScenario::default() }.run().record;
     let (first, second, other) = (run(1), run(1), run(2));
@@ -33,6 +34,7 @@ fn the_seed_determines_which_chaos_points_fire() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn without_chaos_no_point_fires_or_is_recorded() {
     let record = TestScenario::default().run().record;
     assert_eq!(record.chaos, []);
@@ -41,6 +43,7 @@ fn without_chaos_no_point_fires_or_is_recorded() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn every_chaos_point_fires_in_the_hunt_scenarios_without_a_violation() {
     let mut total: BTreeMap<String, u64> = BTreeMap::new();
     let mut scenarios: Vec<Scenario> = hunt_scenarios();

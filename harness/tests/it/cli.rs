@@ -509,6 +509,7 @@ fn a_non_scenario_file_gets_a_short_error() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_help_of_each_command_matches_its_snapshot() {
     let verbs = cli::verbs();
     for verb in std::iter::once(None).chain(verbs.iter().map(|verb| Some(verb.as_str()))) {

@@ -60,6 +60,7 @@ fn as_ack(kind: &EventKind, many: bool) -> EventKind {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_close_is_detected_at_once_and_a_vanished_client_by_heartbeat() {
     let leaving = |leave: &str| {
         let text = TestScenario::with_steps("").text().replace("duration = \"4s\"", "duration = \"20s\"").replace(
@@ -91,6 +92,7 @@ fn a_close_is_detected_at_once_and_a_vanished_client_by_heartbeat() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_forwarded_message_is_published_on_the_channel_that_it_came_on_and_acked_once_it_is_confirmed() {
     let text = TestScenario::with_steps("")
         .text()
@@ -190,6 +192,7 @@ fn a_consumer_timeout_closes_the_channel_and_is_reported() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_that_missed_a_redeclare_finds_the_new_queue() {
     let text = include_str!("../../../scenarios/regressions/delete-of-the-old-queue.toml");
     let consumer = "consumers = [{ name = 'con', queue = 'jobs', node = 'n2', declare = false, leave-every = '3s', \

@@ -29,6 +29,7 @@ fn small_scenario(keys: &str) -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn every_scenario_of_the_tree_that_is_long_enough_can_draw_combinations() {
     for scenario in all_scenarios().iter().filter(|scenario| scenario.swarm.is_none()) {
         let mut unlimited = scenario.clone();
@@ -48,6 +49,7 @@ fn every_scenario_of_the_tree_that_is_long_enough_can_draw_combinations() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_hundred_seeds_cover_rare_feature_combinations() {
     let all: Vec<Scenario> = generate(&hunt_scenario(), 100).collect();
     let some = |what: &str, has: &dyn Fn(&Scenario) -> bool| assert!(all.iter().any(has), "no seed has {what}");
@@ -72,6 +74,7 @@ fn a_hundred_seeds_cover_rare_feature_combinations() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn one_node_is_wiped_and_only_if_every_queue_tolerates_it() {
     let losing: Vec<Scenario> = generate(&hunt_scenario(), 200).filter(|it| kinds(it).contains("wipe")).collect();
     assert!(losing.len() > 20, "{}", losing.len());
@@ -93,6 +96,7 @@ fn the_swarm_uses_only_listed_faults_and_keeps_explicit_settings() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_combination_runs_again_without_the_swarm() {
     assert_replays_without_swarm(&parse(&small_scenario("")), 2);
 }
@@ -109,6 +113,7 @@ fn combinations_have_every_second_seed_of_a_hunt() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn consumers_settle_out_of_order_by_nack_and_in_transactions_and_admins_delete_exchanges() {
     let text = r#"
 version = 1

@@ -91,6 +91,7 @@ fn invalid_fault_steps_are_reported() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn added_latency_delays_the_confirms() {
     let step = r#"{ at = "1s", latency = { from = "all", to = "all", add = "100ms..120ms" }, for = "2s" }"#;
     let output = TestScenario::with_steps(step).run();
@@ -101,6 +102,7 @@ fn added_latency_delays_the_confirms() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn packet_loss_duplication_and_reordering_are_tolerated() {
     for (step, description, effect) in [
         (r#"{ at = "1s", loss = { from = "all", to = "all", share = 0.1 }, for = "2s" }"#, "lose 10 % of ", "lost "),
@@ -151,12 +153,14 @@ fn a_flapping_node_is_cut_half_of_the_time() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn only_the_bridge_reaches_both_halves() {
     let output = TestScenario::with_steps(r#"{ at = "1s", partition = { bridge = "n2" }, for = "2s" }"#).run();
     assert_effect(&output, "partition n1 | n3 with n2 as the bridge for 2s", "dropped ");
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_ring_partition_of_five_cuts_non_neighbours() {
     let text = TestScenario::with_steps(r#"{ at = "1s", partition = { ring = "all" }, for = "2s" }"#).text();
     let output = super::fixture::run(&parse(&text.replace("nodes = 3", "nodes = 5")), 1);
@@ -164,6 +168,7 @@ fn a_ring_partition_of_five_cuts_non_neighbours() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_rolling_restart_takes_each_node_down_once_and_one_at_a_time() {
     let step = r#"{ at = "500ms", rolling-restart = { node = "all", down = "300ms", pause = "700ms" } }"#;
     let output = TestScenario { run: "duration = \"6s\"", ..TestScenario::with_steps(step) }.run();
@@ -178,6 +183,7 @@ fn a_rolling_restart_takes_each_node_down_once_and_one_at_a_time() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_that_stops_only_after_the_heal_counts_for_the_fault_that_asked_it_to() {
     let step =
         r#"{ at = "3998ms", rolling-restart = { node = "all", down = "300ms", pause = "700ms", how = "stop" } }"#;
@@ -188,6 +194,7 @@ fn a_node_that_stops_only_after_the_heal_counts_for_the_fault_that_asked_it_to()
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_graceful_stop_confirms_pending_publishes() {
     let step = r#"{ at = "500ms", rolling-restart = { node = "all", down = "300ms", pause = "700ms", how = "stop" } }"#;
     let output = TestScenario { run: "duration = \"6s\"", ..TestScenario::with_steps(step) }.run();
@@ -219,6 +226,7 @@ fn a_graceful_stop_confirms_pending_publishes() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_majority_wipe_is_reported_as_expected_data_loss() {
     let output = TestScenario::with_steps(r#"{ at = "1s", wipe = { node = "majority" }, for = "1s" }"#).run();
     let fault = assert_effect(&output, "wipe the disk of ", "ended 2 processes");
@@ -247,6 +255,7 @@ fn a_leader_with_a_slow_processor_delays_its_polls() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_whose_sync_fails_ends_itself_and_is_started_at_the_end() {
     for (step, description) in [
         (r#"{ at = "1s", disk-error = { node = "n2", what = "sync" }, for = "1s" }"#, "fail the syncs of n2 for 1s"),
@@ -261,6 +270,7 @@ fn a_node_whose_sync_fails_ends_itself_and_is_started_at_the_end() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_read_error_stops_a_starting_node() {
     let steps = r#"{ at = "1s", kill = { node = "n2" }, for = "500ms" },
                    { at = "1s", disk-error = { node = "n2", what = "read" }, for = "1s" },
@@ -272,6 +282,7 @@ fn a_read_error_stops_a_starting_node() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn rot_and_misdirection_are_counted() {
     let output = TestScenario::with_steps(r#"{ at = "2s", bit-rot = { node = "n3", bits = 2 } }"#).run();
     assert_effect(&output, "flip 2 bits on the disk of n3", "flipped 2 bits");
@@ -286,6 +297,7 @@ fn exits(output: &RunOutput, node: u64) -> bool {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_that_has_lost_a_log_segment_does_not_start_again() {
     let kill = r#"{ at = "2s", kill = { node = "n3" }, for = "500ms" }"#;
     let output = TestScenario::with_steps(
@@ -312,6 +324,7 @@ fn a_lost_file_does_not_excuse_an_exit_for_another_reason() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_that_is_restored_from_a_backup_stops() {
     let restore = r#"{ at = "2s", restore = { node = "n3" }, for = "500ms" }"#;
     let output =
@@ -323,6 +336,7 @@ fn a_node_that_is_restored_from_a_backup_stops() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn clock_drift_and_freeze_affect_clock_reads() {
     for (step, description) in [
         (
@@ -338,6 +352,7 @@ fn clock_drift_and_freeze_affect_clock_reads() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_history_records_which_node_was_slowed() {
     for (step, is_slowed) in [
         (r#"{ at = "1s", pause = { node = "n1" }, for = "1s" }"#, true),
@@ -366,6 +381,7 @@ fn the_history_records_which_node_was_slowed() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn wall_clock_jumps_and_freezes_are_tolerated() {
     for step in [
         r#"{ at = "1s", clock-jump = { node = "n1", back = "5min" }, for = "1s" }"#,
@@ -388,6 +404,7 @@ fn slow_consumers_take_less_and_lose_nothing() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn clients_that_crash_leave_unknowns_behind_and_come_back() {
     for (step, crashed) in [
         (r#"{ at = "1s", client-crash = { client = "con" }, for = "1s" }"#, 2),
@@ -402,6 +419,7 @@ fn clients_that_crash_leave_unknowns_behind_and_come_back() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn churning_clients_come_back_each_time() {
     let output =
         TestScenario::with_steps(r#"{ at = "1s", churn = { client = "con", every = "500ms" }, for = "2s" }"#).run();

@@ -22,6 +22,7 @@ fn folder() -> TempDir {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_planted_bug_is_found_shrunk_explained_and_gone_without_it() {
     let folder = folder();
     // Use a large budget, so that a slow debug build shrinks to the same result.
@@ -43,6 +44,7 @@ fn a_planted_bug_is_found_shrunk_explained_and_gone_without_it() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn ctrl_c_stops_the_demo_and_points_to_partial_results() {
     let folder = folder();
     let mut child = demo(&folder, &["--out", "demo"]).stdout(Stdio::piped()).spawn().expect("it runs");

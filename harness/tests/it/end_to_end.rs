@@ -23,6 +23,7 @@ fn invariant<'a>(output: &'a RunOutput, name: &str) -> &'a InvariantResult {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn one_seed_gives_one_run_and_another_seed_another() {
     let play = TestScenario::with_steps(PARTITION);
     let (once, again) = (play.run(), play.run());
@@ -56,21 +57,25 @@ fn assert_bug_detected(name: &str) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn confirming_before_a_majority_is_found() {
     assert_bug_detected("confirm-before-majority");
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn confirming_before_the_sync_is_found() {
     assert_bug_detected("confirm-before-sync");
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn forgetting_a_vote_is_found() {
     assert_bug_detected("forget-vote");
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn redelivering_without_the_flag_is_found() {
     assert_bug_detected("redeliver-without-flag");
 }
@@ -145,6 +150,7 @@ fn a_crossed_threshold_fails_the_run_with_its_measure() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_required_invariant_with_nothing_to_check_fails_the_run() {
     let play = TestScenario { expect: "invariants = [\"durability\"]", ..TestScenario::default() };
     let output = play.run();

@@ -17,6 +17,7 @@ fn others(node: &str) -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_isolated_leader_loses_the_queue_to_the_others() {
     let output =
         TestScenario::with_steps(r#"{ at = "1s", partition = { isolate = "leader:orders" }, for = "3s" }"#).run();
@@ -59,6 +60,7 @@ fn a_leader_that_cannot_send_is_replaced() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_killed_node_stays_down_for_the_duration_and_its_clients_reconnect() {
     let output = TestScenario::with_steps(r#"{ at = "1s", kill = { node = "n1" }, for = "2s" }"#).run();
     let (fault, began, ended) = fault(&output);
@@ -97,6 +99,7 @@ fn nothing_is_confirmed_while_a_majority_of_disks_does_not_sync() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_stalled_disk_holds_writes_too() {
     let output =
         TestScenario::with_steps(r#"{ at = "1s", disk-stall = { node = "all", what = "all" }, for = "2s" }"#).run();
@@ -107,6 +110,7 @@ fn a_stalled_disk_holds_writes_too() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn slow_disks_make_slow_confirms() {
     let output =
         TestScenario::with_steps(r#"{ at = "1s", disk-slow = { node = "all", sync = "200ms" }, for = "2s" }"#).run();
@@ -118,6 +122,7 @@ fn slow_disks_make_slow_confirms() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_reset_node_loses_its_connections_and_nothing_else() {
     let output = TestScenario::with_steps(r#"{ at = "1s", reset = { node = "n1" } }"#).run();
     let (fault, began, ended) = fault(&output);
@@ -130,6 +135,7 @@ fn a_reset_node_loses_its_connections_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn resetting_a_group_of_clients_resets_all_of_it_and_no_other() {
     let output = TestScenario::with_steps(r#"{ at = "1s", reset = { client = "pub" } }"#).run();
     let (fault, began, _) = fault(&output);
@@ -154,6 +160,7 @@ fn a_paused_leader_is_silent_and_replaced() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_heal_ends_active_faults_and_restarts_nodes() {
     let output = TestScenario::with_steps(
         r#"{ at = "1s", partition = { isolate = "n1" } },
@@ -170,6 +177,7 @@ fn a_heal_ends_active_faults_and_restarts_nodes() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_restart_ends_the_kill_that_it_undoes() {
     let output =
         TestScenario::with_steps(r#"{ at = "1s", kill = { node = "n3" } }, { at = "2s", restart = { node = "n3" } }"#)
@@ -182,6 +190,7 @@ fn a_restart_ends_the_kill_that_it_undoes() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_active_fault_is_healed_when_the_load_stops() {
     let output = TestScenario::with_steps(
         r#"{ at = "2s", disk-stall = { node = "one-follower:orders" }, for = "1min" },
@@ -210,6 +219,7 @@ const WITHOUT_EFFECT: &str = r#"
 "#;
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_fault_without_effect_fails_the_run_and_is_named() {
     let steps: &'static str = WITHOUT_EFFECT.replace(", MISS", "").leak();
     let output = TestScenario::with_steps(steps).run();
@@ -246,6 +256,7 @@ fn a_fault_without_effect_fails_the_run_and_is_named() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_fault_that_may_miss_does_not_fail_the_run() {
     let steps: &'static str = WITHOUT_EFFECT.replace("MISS", "may-miss = true").leak();
     let output = TestScenario::with_steps(steps).run();
@@ -254,6 +265,7 @@ fn a_fault_that_may_miss_does_not_fail_the_run() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_stall_covered_by_another_has_no_effect() {
     let output = TestScenario::with_steps(
         r#"{ at = "1s", disk-stall = { node = "all" }, for = "2s" },
@@ -313,6 +325,7 @@ fn a_link_stays_cut_and_a_process_paused_until_the_last_fault_ends() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_that_lost_power_is_not_started_by_the_end_of_a_kill() {
     let output = TestScenario::with_steps(
         r#"{ at = "1s", kill = { node = "n1" }, for = "1s" },
@@ -327,6 +340,7 @@ fn a_node_that_lost_power_is_not_started_by_the_end_of_a_kill() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_step_waits_for_its_leader_and_does_not_hold_up_the_next() {
     let output = TestScenario {
         run: "duration = \"6s\"",

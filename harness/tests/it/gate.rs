@@ -183,6 +183,7 @@ fn ends_with(verdict: Verdict) -> FakeSimulator {
 
 /// Produces every documented exit code by changing one thing in a passing gate.
 #[test]
+#[ignore = "second tier: slow"]
 fn every_exit_code_has_its_cause() {
     let rows = [
         ExitCase::new(0, good),

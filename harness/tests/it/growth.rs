@@ -59,6 +59,7 @@ body = "100KiB"
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_that_is_short_of_memory_stops_its_publishers_and_loses_nothing() {
     let (limited, unlimited) = (run_flood("nodes = 3\nmemory = \"1MiB\""), run_flood("nodes = 3"));
     let stopped =

@@ -39,6 +39,7 @@ fn count_scenarios(folder: &Path) -> usize {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn builtin_scenarios_match_the_repository() {
     let installed = Installed::new();
     let (status, all, err) = installed.ferret(&["check", "builtin:"]);
@@ -58,6 +59,7 @@ fn builtin_scenarios_match_the_repository() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn hunt_uses_the_builtin_scenarios() {
     let installed = Installed::new();
     let args = ["hunt", "--only", "redeliver-without-flag", "--seeds", "2", "--no-control"];
@@ -80,6 +82,7 @@ fn a_missing_scenario_does_not_fall_back_to_a_builtin() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn every_template_is_written_with_its_new_name_runs_and_passes() {
     let installed = Installed::new();
     for template in ["work-queue", "retry", "lock", "full-disk", "rolling-restart"] {

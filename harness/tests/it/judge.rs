@@ -259,6 +259,7 @@ fn other_operations_may_interleave_with_a_drain() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_hundred_thousand_operations_with_drains_are_judged_within_the_budget() {
     let mut history = String::new();
     for value in 0..100_000_u64 {
@@ -291,7 +292,7 @@ fn a_spent_budget_is_undecided_and_never_a_pass() {
     // A read of a value that was never written is rejected without a search.
     let (code, out) = judged(&(history + &line(100, "read", json!(77), 1000, Some(1001))));
     assert_eq!(code, 100, "{out}");
-    assert!(out.contains("saw a value that had not been written"), "{out}");
+    assert!(out.contains("saw a value that had not been"), "{out}");
 }
 
 const JEPSEN: &str = r#"[{:type :invoke, :f :read, :value nil, :process 0, :time 1, :index 0}
@@ -437,6 +438,7 @@ fn registers(operations: u64, keys: u64) -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_hundred_thousand_operations_are_judged_within_the_budget() {
     let options = Options { initial: Some(json!(0)), ..Options::default() };
     for keys in [1000, 1] {

@@ -179,6 +179,7 @@ fn a_silent_broker_times_out_after_two_heartbeats() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_handshake_into_a_partition_fails_with_its_stream() {
     simulate(Script { silent: true, ..Script::default() }, async |client| {
         let stream = client.platform.connect("broker:5672").await.unwrap();

@@ -93,6 +93,7 @@ fn node_pids(folder: &Path) -> Vec<u32> {
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn a_killed_node_loses_nothing_and_no_process_is_left_running() {
     let folder = tempfile::tempdir().expect("a folder");
     let killed =
@@ -109,6 +110,7 @@ fn a_killed_node_loses_nothing_and_no_process_is_left_running() {
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn data_deleted_outside_the_timeline_is_reported_as_lost() {
     let folder = tempfile::tempdir().expect("a folder");
     // The command prints the broker address and runs until the test closes its stdin.
@@ -168,6 +170,7 @@ fn destroy_cluster(folder: &TempDir) {
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn the_http_api_injects_faults_and_returns_verdicts() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut running =
@@ -200,6 +203,7 @@ fn the_http_api_injects_faults_and_returns_verdicts() {
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn a_verdict_request_reports_a_node_that_cannot_start() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut running =
@@ -230,6 +234,7 @@ fn http_request(address: &str, request: &str, body: &str, header: &str) -> (u16,
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn a_command_that_is_not_there_or_never_connects_is_named() {
     let folder = tempfile::tempdir().expect("a folder");
     let output = live(folder.path(), SCENARIO, &["--", "no-such-program"]).output().expect("it runs");
@@ -250,6 +255,7 @@ fn a_command_that_is_not_there_or_never_connects_is_named() {
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn disks_clocks_and_clients_of_real_runs_are_disturbed_and_nothing_is_lost() {
     let folder = tempfile::tempdir().expect("a folder");
     let disturbed = format!(
@@ -278,6 +284,7 @@ steps = [
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn a_restart_upgrades_old_nodes_and_keeps_their_data() {
     let folder = tempfile::tempdir().expect("a folder");
     // A wrapper script that logs each start and then executes the current binary.
@@ -300,6 +307,7 @@ fn a_restart_upgrades_old_nodes_and_keeps_their_data() {
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn applications_can_connect_with_tls() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut running =
@@ -344,6 +352,7 @@ fn is_running(process: &str) -> bool {
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn killing_ferret_kills_its_child_processes() {
     let folder = tempfile::tempdir().expect("a folder");
     let command = ["--", "sh", "-c", "setsid sleep 1000 & echo $!; echo $$; exec sleep 1000"];
@@ -365,6 +374,7 @@ fn killing_ferret_kills_its_child_processes() {
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn a_broken_disk_ends_its_node_and_a_full_one_refuses_writes() {
     let folder = tempfile::tempdir().expect("a folder");
     let broken = format!(

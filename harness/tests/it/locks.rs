@@ -68,6 +68,7 @@ fn takers(output: &RunOutput) -> (BTreeSet<String>, BTreeSet<String>) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn every_locker_gets_the_lock_and_returns_it() {
     let (native, lapin) = ("duration = \"8s\"", "duration = \"8s\"\nclient = \"lapin\"");
     for (run, clients) in [(native, GETTERS), (native, CONSUMERS), (lapin, GETTERS), (lapin, CONSUMERS)] {
@@ -102,6 +103,7 @@ fn a_stale_isolated_holder_is_not_a_violation() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_split_brain_grants_the_lock_twice() {
     let alone = Scenario { sabotage: Some(Sabotage::CommitAlone), ..with_isolated_leader(GETTERS) };
     // Try several seeds, because the isolated side must have had the lock.

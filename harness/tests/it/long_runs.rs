@@ -64,6 +64,7 @@ fn violated(history: &History) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn pruning_changes_no_verdict_or_metric() {
     let (whole, long) = (run(120, None, None), run(120, Some(HOLD), None));
     assert_eq!(whole.record.verdict, Verdict::Pass, "{:?}", whole.record.reasons);
@@ -84,6 +85,7 @@ fn pruning_changes_no_verdict_or_metric() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_early_violation_is_kept_and_pruning_continues() {
     for bug in [Sabotage::RedeliverWithoutFlag, Sabotage::SkipSync] {
         let (whole, long) = (run(100, None, Some(bug)), run(100, Some(HOLD), Some(bug)));
@@ -106,6 +108,7 @@ fn assert_found_after_pruning(history: &History, name: Invariant) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_pruned_message_that_reappears_is_a_violation() {
     let history = run(80, None, None).history;
     assert_eq!(violated(&check::pruned_history(&history, &CheckConfig::default(), HOLD)), [""; 0]);
@@ -138,6 +141,7 @@ fn a_pruned_message_that_reappears_is_a_violation() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_delivery_tag_that_is_used_again_long_after_is_a_violation() {
     let text = r#"
 version = 1
@@ -156,6 +160,7 @@ timeline = { steps = [{ at = "30s", partition = { isolate = "leader:orders" }, f
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_pruned_run_saves_every_event_and_explains_any_message() {
     let folder = tempfile::tempdir().expect("a folder for the test");
     let path = |name: &str| folder.path().join(name).to_string_lossy().into_owned();

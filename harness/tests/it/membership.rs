@@ -91,6 +91,7 @@ fn a_transfer_makes_the_named_follower_the_leader() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_queue_grows_by_a_learner_on_every_replica() {
     let output = play(3, r#"{ at = "1s", grow = { queue = "orders", node = "one-learner:orders" } }"#);
     let fault = assert_effect(&output, "grow", "changed 1 group; ");
@@ -126,6 +127,7 @@ fn members_outlive_the_power_loss_of_all_nodes() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_request_that_the_cluster_refuses_had_no_effect_and_says_why() {
     for (size, step, why) in [
         (3, r#"transfer-leader = { queue = "orders", to = "leader:orders" }"#, "leads it already"),
@@ -143,6 +145,7 @@ fn a_request_that_the_cluster_refuses_had_no_effect_and_says_why() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_partitioned_voter_can_be_removed() {
     let steps = r#"{ at = "1s", partition = { isolate = "n1" }, for = "3s" },
                    { at = "1200ms", shrink = { queue = "orders", node = "n1" } }"#;
@@ -202,6 +205,7 @@ fn an_unused_spare_stays_idle() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_removed_leader_exits_and_a_learner_is_promoted() {
     let output = play(3, r#"{ at = "1s", remove-member = { node = "leader:orders" } }"#);
     let fault = assert_effect(&output, "remove-member", "changed 1 cluster; ");
@@ -233,6 +237,7 @@ fn an_admin_request_pending_when_the_load_stops_is_recorded() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_heal_neither_cancels_a_removal_nor_restarts_the_node() {
     let steps = r#"{ at = "1s", remove-member = { node = "n4" } }, { at = "1002ms", heal = "all", may-miss = true }"#;
     let output = play(3, steps);
@@ -246,6 +251,7 @@ fn a_heal_neither_cancels_a_removal_nor_restarts_the_node() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_removed_node_exits_again_after_a_restart() {
     let steps = r#"{ at = "500ms", remove-member = { node = "n2" } },
                    { at = "3500ms", restart = { node = "n2" } }"#;
@@ -300,6 +306,7 @@ fn add_member_requires_a_spare() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn planted_membership_bugs_are_caught_without_false_positives() {
     for (name, bugs) in [
         ("membership", &["learners-count", "forget-membership", "members-from-declaration", "changes-overlap"][..]),

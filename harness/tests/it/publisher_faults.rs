@@ -73,6 +73,7 @@ fn a_duplicate_channel_close_fault_has_no_effect() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_channel_error_drops_later_publishes_and_the_channel_reopens() {
     let step = r#"{ at = "1s", channel-close = { client = "pub", every = "400ms", how = "error" }, for = "2s" }"#;
     let play = TestScenario {
@@ -147,6 +148,7 @@ const STALL_AND_FLOOD: &str = r#"{ at = "1s", disk-stall = { node = "all" }, for
     { at = "1s", ignore-flow = { client = "pub" }, for = "1s" }"#;
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_blocked_publisher_pauses_unless_it_ignores_flow() {
     let compliant = run(&backpressure_scenario(STALL, "100000"), 1);
     let meanwhile = published_during_stall(&compliant);
@@ -161,6 +163,7 @@ fn a_blocked_publisher_pauses_unless_it_ignores_flow() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_publisher_that_ignores_flow_ignores_its_own_window_too() {
     let windowed = run(&backpressure_scenario(STALL, "5"), 1);
     assert!(published_during_stall(&windowed) <= 10);
@@ -170,6 +173,7 @@ fn a_publisher_that_ignores_flow_ignores_its_own_window_too() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn ignore_flow_has_no_effect_without_backpressure() {
     let output =
         run(&backpressure_scenario(r#"{ at = "1s", ignore-flow = { client = "pub" }, for = "1s" }"#, "100000"), 1);
@@ -185,6 +189,7 @@ fn a_permanently_blocked_publisher_violates_liveness() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn publishes_dropped_on_a_blocked_channel_are_detected() {
     let output = run(&with_bug(backpressure_scenario(STALL_AND_FLOOD, "100000"), Sabotage::BlockedDropped), 1);
     assert_eq!(verdict(&output, Invariant::NoConfirmedLoss), InvariantVerdict::Violated);

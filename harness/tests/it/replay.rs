@@ -92,6 +92,7 @@ fn an_unknown_invariant_in_a_reproducer_is_refused() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn shrinking_keeps_the_name_within_the_limit_and_stable() {
     let workspace = Workspace::new(&[("a.toml", &named(&"l".repeat(100)))]);
     let script = || FakeSimulator { bad: Some((1, Verdict::Violated)), ..FakeSimulator::default() };

@@ -90,6 +90,7 @@ fn path_str(path: &Path) -> &str {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_failing_seed_is_shrunk_to_a_concrete_scenario_that_replays_to_the_byte() {
     let folder = Folder::new();
     let (file, repro) = (folder.path("greedy.toml"), folder.path("small.repro.toml"));
@@ -171,6 +172,7 @@ fn concrete_and_drawn(text: &str, seed: u64) -> [RunSummary; 2] {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_concrete_timeline_of_a_seed_gives_the_trace_of_the_seed() {
     let text = SCENARIO.replace("after = { confirmed = 20 }", "at = \"2200ms\"");
     for seed in [1, 2] {
@@ -180,6 +182,7 @@ fn the_concrete_timeline_of_a_seed_gives_the_trace_of_the_seed() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_concrete_triggered_step_keeps_its_time_and_node() {
     // The concrete scenario renumbers the faults in time order, so the trace hash differs and is not compared.
     let [(concrete, _), (drawn, _)] = concrete_and_drawn(SCENARIO, 2);
@@ -187,6 +190,7 @@ fn a_concrete_triggered_step_keeps_its_time_and_node() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn system_entropy_in_the_broker_is_reported_as_nondeterminism() {
     let folder = Folder::new();
     let text = SCENARIO.replace("steps = [", &format!("steps = [\n  {KILL_LEADER}"));

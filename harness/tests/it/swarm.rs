@@ -49,6 +49,7 @@ pub(super) fn with_swarm(swarm: &str, steps: &'static str) -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn every_scenario_of_the_tree_can_be_swarmed_with_steps_that_a_file_can_hold() {
     for scenario in all_scenarios().into_iter().filter(|scenario| !has_combinations(scenario)) {
         for seed in 0..12 {
@@ -72,6 +73,7 @@ fn every_scenario_of_the_tree_can_be_swarmed_with_steps_that_a_file_can_hold() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn each_seed_uses_a_subset_of_faults_and_all_seeds_cover_them() {
     let scenario =
         all_scenarios().into_iter().find(|scenario| scenario.name == "many-queues").expect("it is in the gate");
@@ -97,6 +99,7 @@ fn each_seed_uses_a_subset_of_faults_and_all_seeds_cover_them() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn at_most_one_node_loses_synced_data_and_only_in_a_quiet_period() {
     let scenario =
         all_scenarios().into_iter().find(|scenario| scenario.name == "many-queues").expect("it is in the gate");
@@ -132,6 +135,7 @@ fn at_most_one_node_loses_synced_data_and_only_in_a_quiet_period() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn generated_membership_changes_are_survivable() {
     let (mut joins, mut leaves) = (0, 0);
     for scenario in all_scenarios() {
@@ -171,6 +175,7 @@ fn generated_membership_changes_are_survivable() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn every_admin_action_is_generated_and_often_has_an_effect() {
     let actions = ["transfer-leader", "grow", "shrink", "add-member", "remove-member"];
     let swarm = format!("faults = {actions:?}\nintensity = 90\nweather = false");
@@ -230,6 +235,7 @@ fn every_action_except_heal_and_restart_can_be_generated() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_generated_scenario_replays_without_the_swarm() {
     let changes = "faults = [\"add-member\", \"remove-member\", \"grow\", \"kill\"]\nintensity = 60";
     assert_replays_without_swarm(&parse(&with_swarm("intensity = 60", "")), 3);
@@ -276,6 +282,7 @@ fn a_seed_whose_faults_may_all_miss_gets_a_reliable_one() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_run_without_an_effective_fault_is_vacuous() {
     // No queue has a backlog, so no publisher is blocked and `ignore-flow` has no effect.
     let output = run(&parse(&with_swarm("faults = [\"ignore-flow\"]", "")), 1);
@@ -302,6 +309,7 @@ fn a_swarm_table_filters_faults_and_keeps_the_timeline() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_clock_that_drifts_never_runs_at_the_right_rate() {
     let scenario =
         parse(&with_swarm("faults = [\"clock-drift\"]", r#"{ at = "1s", kill = { node = "n1" }, for = "1s" }"#));
@@ -331,6 +339,7 @@ fn without_a_swarm_table_the_timeline_and_its_expectations_are_replaced() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn some_clusters_start_small_and_any_member_may_be_wiped() {
     let scenario =
         all_scenarios().into_iter().find(|scenario| scenario.name == "quorum-leader-loss").expect("the gate has it");
@@ -393,6 +402,7 @@ fn generated_clients_replay_without_the_swarm() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn publisher_order_is_not_required_if_all_publishes_are_delayed() {
     let mut delayed = 0;
     for seed in 0..400 {
@@ -406,6 +416,7 @@ fn publisher_order_is_not_required_if_all_publishes_are_delayed() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_admin_that_redeclares_a_queue_also_rebinds_it() {
     let (mut own, mut drawn) = (0, 0);
     for scenario in

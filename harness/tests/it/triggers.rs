@@ -12,6 +12,7 @@ fn nth_event_time(events: &[Event], count: usize, of: impl Fn(&EventKind) -> boo
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_step_begins_when_a_message_count_is_reached() {
     type EventFilter = fn(&EventKind) -> bool;
     let counts: [(&'static str, &str, EventFilter); 4] = [
@@ -78,6 +79,7 @@ fn a_step_begins_when_a_node_goes_down_or_returns_or_a_client_comes_back() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_step_begins_on_compaction_and_on_snapshot_install() {
     let steps = r#"{ at = "100ms", kill = { node = "n3" }, for = "2s" },
                    { when = "compacted:orders", reset = { client = "pub" } },
@@ -99,6 +101,7 @@ fn a_step_begins_on_compaction_and_on_snapshot_install() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_trigger_that_never_comes_is_a_fault_without_effect() {
     let never = |step| TestScenario::with_steps(step).run().record;
     let record = never(r#"{ after = { confirmed = 100000 }, pause = { node = "n1" }, for = "1s" }"#);
@@ -117,6 +120,7 @@ fn a_trigger_that_never_comes_is_a_fault_without_effect() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_repeated_step_leaves_one_record_for_each_time() {
     let step = r#"{ at = "500ms", every = "1s", count = 3, kill = { node = "n2" }, for = "300ms" }"#;
     let output = TestScenario::with_steps(step).run();
@@ -135,6 +139,7 @@ fn a_repeated_step_leaves_one_record_for_each_time() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_triggered_step_picks_a_running_node() {
     let steps = r#"{ at = "500ms", kill = { node = "n2" }, for = "2s" },
                    { when = "down:n2", kill = { node = "any" }, for = "500ms" }"#;

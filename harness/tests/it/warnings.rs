@@ -30,6 +30,7 @@ fn simulate(text: &str, hold: Option<usize>) -> RunRecord {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_setting_that_loses_messages_is_a_warning_unless_the_scenario_makes_it_fail() {
     let (cycle, poison) = ("ttl = '100ms'\ndead-letters = 'q'", Some("poison = 1.0"));
     let fanout = scenario("", "max-length = 1", Some(""))

@@ -48,6 +48,7 @@ fn looping(stuck: bool, yields: bool, timeout: Duration) -> Result<(), SimError>
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_endless_loop_is_aborted_and_its_machine_is_named() {
     for yields in [false, true] {
         let Err(SimError::Stuck { last, .. }) = looping(true, yields, seconds(3)) else { panic!("it is stuck") };
@@ -61,6 +62,7 @@ fn the_same_run_without_the_loop_ends() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_run_may_exceed_the_timeout_while_virtual_time_advances() {
     let enough = Arc::new(AtomicBool::new(false));
     let shared = Arc::clone(&enough);

@@ -22,6 +22,7 @@ fn hostile_text_stays_within_its_table_row() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_summary_stays_below_its_limit_and_reports_omissions() {
     let mut run = sample::violated(1);
     run.scenario.name = "é|".repeat(5_000);

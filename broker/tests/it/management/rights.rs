@@ -59,6 +59,7 @@ async fn connect(cluster: &Cluster, user: &str) -> Vec<RawClient> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn every_route_answers_every_tag_as_rabbitmq_does() {
     with_cluster(async |cluster| {
         let restore = async || assert_eq!(cluster.send(NodeId(1), "POST /api/definitions", GUEST, SETUP).await.0, 204);

@@ -25,6 +25,7 @@ fn write_and_release(pages: &Pages<TornDisk>, count: usize) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_page_relocated_during_a_read_is_not_overwritten() {
     let disk = TornDisk::default();
     let pages = run_now(Pages::recover(disk.clone(), &BTreeMap::new())).unwrap();
@@ -57,6 +58,7 @@ fn small_pages_move_only_if_that_frees_sectors() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn unused_files_are_recycled_and_do_not_accumulate() {
     let disk = TornDisk::default();
     let pages = run_now(Pages::recover(disk.clone(), &BTreeMap::new())).unwrap();

@@ -110,6 +110,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases() / 2, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn registers_mean_the_same_in_every_format(
         steps in steps(prop_oneof![reads(Verb::Read), reads(Verb::Write), cas()])
     ) {
@@ -130,11 +131,13 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn sets_mean_the_same_in_every_format(steps in steps(prop_oneof![additions(&[1, 2, 3]), elements()])) {
         agree(steps, ModelKind::Set, &Plain(vec![json!([])]))?;
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn transactions_mean_the_same_in_every_format(steps in steps(transactions())) {
         agree(steps, ModelKind::MultiRegister, &Plain(vec![Value::Null; 3]))?;
     }

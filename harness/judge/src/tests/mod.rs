@@ -498,6 +498,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn no_text_makes_a_reader_panic(text in "(\\PC|[\\[\\](){}:#_\"\\\\;, 0-9a-z\n]){0,60}") {
         let mut reader = EdnReader::new(&text);
         while let Ok(Some(_)) = reader.value() {}

@@ -121,6 +121,7 @@ fn kinds(scenario: &Scenario) -> Vec<&'static str> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn one_fault_and_a_few_messages_are_found_among_many() {
     let (start, best) = shrunk(u64::MAX, |scenario, messages| messages >= 7 && kinds(scenario).contains(&"power-loss"));
     assert_eq!(kinds(&best.scenario), ["power-loss"]);

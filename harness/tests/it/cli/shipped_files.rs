@@ -25,6 +25,7 @@ fn the_schemas_in_the_tree_are_those_that_this_program_prints() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn every_scenario_in_the_tree_is_valid() {
     let scenarios = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let (mut out, mut err) = (Vec::new(), Vec::new());

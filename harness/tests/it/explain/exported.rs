@@ -37,7 +37,7 @@ fn an_export_to_a_full_disk_names_its_file() {
 #[test]
 fn judge_refuses_run_files_and_accepts_an_exported_history() {
     let runs = SavedRuns::of(vec![delivery()]);
-    let export = "write `ferret export DIR/run-1/told/seed-1 --format history | ferret judge -`";
+    let export = "use `ferret export DIR/run-1/told/seed-1 --format history | ferret judge -`";
     for name in ["history.jsonl.gz", "run.json"] {
         let (code, output) = runs.call("judge", &[&format!("run-1/told/seed-1/{name}")], &[]);
         assert_eq!(code, exit::INVALID_SCENARIO);

@@ -52,6 +52,7 @@ fn scenario_with_resets() -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_exported_history_is_rejected_exactly_when_the_run_lost_messages() {
     let mut seen = BTreeSet::new();
     for seed in ["1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12"] {

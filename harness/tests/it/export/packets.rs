@@ -249,6 +249,7 @@ fn a_run_without_history_exports_packets_but_not_events() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_run_with_another_client_and_a_planted_bug_is_exported_as_it_was() {
     let options = ["--client", "lapin", "--sabotage", "prefetch-ignored"];
     let run = RunFixture::run(FAULTY_SCENARIO, &options);
@@ -258,6 +259,7 @@ fn a_run_with_another_client_and_a_planted_bug_is_exported_as_it_was() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_client_is_recognized_with_verify_determinism() {
     let run = RunFixture::run(FAULTY_SCENARIO, &["--client", "lapin"]);
     let mut record = run.read_record();

@@ -225,6 +225,7 @@ fn syncs_end_when_the_simulated_disks_have_synced() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_violation_is_marked_where_its_witness_ends() {
     let run = RunFixture::run(FAULTY_SCENARIO, &["--sabotage", "drop-ack"]);
     let trace: Value = serde_json::from_slice(&run.export("perfetto", &[])).expect("the trace is JSON");

@@ -156,6 +156,7 @@ fn counters_and_sets_are_distinguished_by_their_reads() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn ten_thousand_additions_are_judged_within_the_budget() {
     let adds = |value: &dyn Fn(u64) -> Value| -> String {
         (0..10_000).map(|at| line(at as u32, "add", value(at), at * 10, Some(at * 10 + 300))).collect()

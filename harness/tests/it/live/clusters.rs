@@ -25,6 +25,7 @@ fn exits_with(command: &mut Command, code: u8) -> String {
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn a_rolling_restart_without_a_pause_reaches_every_node_and_takes_one_at_a_time() {
     let folder = tempfile::tempdir().expect("a folder");
     let step = r#"{ at = "100ms", rolling-restart = { node = "all", down = "10ms", pause = "1ms", how = "stop" } }"#;
@@ -36,6 +37,7 @@ fn a_rolling_restart_without_a_pause_reaches_every_node_and_takes_one_at_a_time(
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn outcomes_are_still_recorded_after_the_publish_timeout() {
     let folder = tempfile::tempdir().expect("a folder");
     let scenario = SHORT.replace("\"1s\"", "\"2s\", publish-timeout = \"200ms\"").replace("20 }", "20, channels = 2 }")
@@ -46,6 +48,7 @@ fn outcomes_are_still_recorded_after_the_publish_timeout() {
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
 fn definitions_are_loaded_before_the_application_starts() {
     let folder = tempfile::tempdir().expect("a folder");
     let definitions = r#"{

@@ -284,6 +284,7 @@ async fn run_all(address: String) -> BTreeMap<Fate, u64> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn correct_applications_balance_and_one_removed_message_is_reported() {
     let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let [clients, peers] = listeners.map(|listener| listener.local_addr().unwrap().to_string());
