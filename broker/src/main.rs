@@ -421,14 +421,7 @@ fn node_id(text: &str) -> Result<NodeId, String> {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = text.split_at(text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len()));
-    match (number.parse(), unit) {
-        (Ok(number), "ms") => Ok(Duration::from_millis(number)),
-        (Ok(number), "s") => Ok(Duration::from_secs(number)),
-        (Ok(number @ 0..=1_000_000), "min") => Ok(Duration::from_secs(60 * number)),
-        (Ok(number @ 0..=1_000_000), "h") => Ok(Duration::from_secs(3600 * number)),
-        _ => Err("expected a duration such as 500ms, 10s, 30min or 2h".to_owned()),
-    }
+    warren_types::quantity::duration(text).map_err(|_| "expected a duration such as 500ms, 10s, 30min or 2h".to_owned())
 }
 
 fn size(text: &str) -> Result<u64, String> {

@@ -18,6 +18,7 @@ use amq_protocol::{
 };
 use bytes::{Buf, Bytes, BytesMut};
 
+pub use self::frequent::FrequentMethod;
 use super::nesting;
 
 /// Bytes of a frame beyond its payload: type, channel, size, end octet.

@@ -45,18 +45,7 @@ pub(super) fn select_columns(rows: &[Json], columns: &[&str]) -> Json {
 
 /// Pads cells so that the columns line up.
 pub(super) fn aligned(lines: &[Vec<String>]) -> String {
-    let columns = lines.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| {
-        lines.iter().filter_map(|line| line.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..columns).map(width).collect();
-    let mut text = String::new();
-    for line in lines {
-        let padded: String = line.iter().zip(&widths).map(|(cell, &width)| format!("{cell:<width$}  ")).collect();
-        text += padded.trim_end();
-        text.push('\n');
-    }
-    text
+    warren_types::table::align(lines, ..0)
 }
 
 /// Escapes control characters, so that the text cannot inject terminal commands or line breaks.

@@ -1,10 +1,12 @@
-//! Types and parsers that Warren's definitions share with Ferret's scenarios.
+//! Types, parsers and the table printer that Warren and Ferret share.
 //!
 //! They are apart from the broker so that a scenario can be parsed without compiling it.
 
 mod exchange_kind;
 mod pattern;
+pub mod quantity;
 mod refusal;
+pub mod table;
 pub mod text;
 mod value;
 pub mod vhost;

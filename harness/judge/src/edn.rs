@@ -210,9 +210,14 @@ impl<'t> Reader<'t> {
                         Some('\\') => Some('\\'),
                         Some('"') => Some('"'),
                         Some('u') => {
-                            let digits: String = characters.by_ref().take(4).map(|(_, digit)| digit).collect();
-                            // A UTF-16 surrogate is not a valid character by itself.
-                            hexadecimal(&digits).map(|code| char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER))
+                            let mut take = |count| characters.by_ref().take(count).map(|(_, c)| c).collect::<String>();
+                            hexadecimal(&take(4)).and_then(|code| {
+                                char::from_u32(code).or_else(|| {
+                                    // A surrogate is valid only as the first of a pair.
+                                    let second = hexadecimal(take(6).strip_prefix("\\u")?)?;
+                                    char::decode_utf16([code as u16, second as u16]).next()?.ok()
+                                })
+                            })
                         }
                         _ => None,
                     };
@@ -300,4 +305,16 @@ fn hexadecimal(digits: &str) -> Option<u32> {
 pub(super) fn field(map: &str, key: &str) -> Option<Range<usize>> {
     let entries = Reader::new(map).map().ok().flatten()?;
     entries.into_iter().find(|(name, ..)| name == key).map(|(.., span)| span)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escaped_surrogate_pairs_stay_distinct() {
+        let value = |text| Some(Reader::new(text).map().ok()??.remove(0).1);
+        assert_eq!(value(r#"{:value "\ud83d\ude00\ud83d\ude01"}"#), Some("😀😁".into()));
+        assert_eq!(value(r#"{:value "\ud83d alone"}"#), None);
+    }
 }

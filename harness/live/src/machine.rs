@@ -1,5 +1,5 @@
 //! Injects disk, CPU and clock faults into a real node by controlling the library that is preloaded into its process
-//! (`harness/preload`).
+//! (`harness/live/preload`).
 
 use std::{
     env, fs, io,

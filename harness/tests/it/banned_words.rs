@@ -3,9 +3,7 @@
 //! These words were once used in a project-specific sense that confused readers. The test scans the string literals of
 //! all sources, because most output comes from them.
 
-use std::{fs, path::Path};
-
-use crate::style::collect_sources;
+use crate::style::files;
 
 /// Banned words, each with suggested replacements.
 const BANNED: [(&str, &str); 18] = [
@@ -90,17 +88,12 @@ fn literals_are_found_and_words_in_names_are_not() {
 
 #[test]
 fn user_facing_text_has_no_banned_words() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     let mut found = Vec::new();
     let mut scan =
         |place: String, text: &str| found.extend(find_banned(text).iter().map(|word| format!("{place} {word}")));
-    for crate_ in ["broker", "harness", "reports"] {
-        let mut files = Vec::new();
-        collect_sources(&root.join(crate_).join("src"), &mut files);
-        for file in files.iter().filter(|file| !file.iter().any(|part| part == "tests" || part == "tests.rs")) {
-            let shown = file.strip_prefix(root).expect("it is of the workspace").display();
-            let text = fs::read_to_string(file).expect("a source file");
-            literals(&text).into_iter().for_each(|(line, text)| scan(format!("{shown}:{line}"), text));
+    for (file, text) in files("rs") {
+        if file.iter().any(|part| part == "src") && !file.iter().any(|part| part == "tests" || part == "tests.rs") {
+            literals(&text).into_iter().for_each(|(line, text)| scan(format!("{}:{line}", file.display()), text));
         }
     }
     for verb in ferret::cli::verbs() {

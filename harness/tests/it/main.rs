@@ -39,6 +39,7 @@ mod style;
 mod swarm;
 mod sweep;
 mod triggers;
+mod tutorials;
 mod warnings;
 mod watchdog;
 mod workspace;

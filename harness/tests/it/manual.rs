@@ -14,25 +14,7 @@ use serde_json::Value;
 
 /// Returns the text of every manual page, keyed by its path in the repository.
 pub fn pages() -> BTreeMap<PathBuf, String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
-    let folders = ["", ".github", "broker", "harness", "reports", "scenarios"].map(|folder| root.join(folder));
-    let scenarios = fs::read_dir(root.join("scenarios")).expect("the scenarios");
-    let below = scenarios.map(|entry| entry.expect("an entry of a folder").path()).filter(|path| path.is_dir());
-    let mut pages = BTreeMap::new();
-    for folder in folders.into_iter().chain(below) {
-        for file in fs::read_dir(folder).expect("a folder of the tree") {
-            let path = file.expect("an entry of a folder").path();
-            if path.extension().is_some_and(|extension| extension == "md") {
-                let text = fs::read_to_string(&path).expect("a page");
-                pages.insert(path.strip_prefix(root).expect("it is below the root").to_owned(), text);
-            }
-        }
-    }
-    pages
-}
-
-fn page<'a>(pages: &'a BTreeMap<PathBuf, String>, path: &str) -> &'a str {
-    pages.get(Path::new(path)).unwrap_or_else(|| panic!("there is no {path}"))
+    crate::style::files("md")
 }
 
 /// Returns GitHub's link anchor for a heading.
@@ -72,7 +54,11 @@ fn the_manual_quotes_current_trace_hashes() {
     let pages = pages();
     let traces = include_str!("../../../scenarios/smoke/traces.txt");
     let known: BTreeSet<&str> = traces.lines().filter_map(|line| line.rsplit(' ').next()).collect();
-    let passes = page(&pages, "harness/README.md").lines().filter(|line| line.starts_with("pass   "));
+    let passes = pages
+        .iter()
+        .filter(|(path, _)| path.starts_with("docs/ferret"))
+        .flat_map(|(_, text)| text.lines())
+        .filter(|line| line.starts_with("pass   "));
     let quoted = passes.filter_map(|line| line.split_once("trace ")).map(|(_, rest)| &rest[..16]);
     let quoted: Vec<&str> = quoted.collect();
     assert!(!quoted.is_empty() && quoted.iter().all(|hash| known.contains(hash)), "{quoted:?} {known:?}");
@@ -96,14 +82,10 @@ fn the_manual_has_every_key_and_name_of_scenarios_and_policies() {
     let of_scenarios = keys(scenario.as_value()).into_iter().chain(names).chain(Metric::ALL.map(Metric::name));
     let of_scenarios: Vec<&str> = of_scenarios.collect();
     assert!(of_scenarios.len() > 80, "too few names found: {of_scenarios:?}");
-    for (path, names) in [
-        ("scenarios/README.md", of_scenarios),
-        ("scenarios/ci/README.md", keys(policy.as_value()).into_iter().collect()),
-    ] {
-        let text = page(&pages, path);
-        let ways = |name: &str| [format!("`{name}`"), format!("{name} = "), format!("[{name}]")];
-        let is_missing = |name: &&str| !ways(name).iter().any(|way| text.contains(way));
-        let missing: Vec<&str> = names.into_iter().filter(is_missing).collect();
-        assert!(missing.is_empty(), "{path} lacks {missing:?}");
-    }
+    let reference: String =
+        pages.into_iter().filter(|(path, _)| path.starts_with("docs/ferret")).map(|(_, text)| text).collect();
+    let spellings = |name: &str| [format!("`{name}`"), format!("{name} = "), format!("[{name}]")];
+    let is_missing = |name: &&str| !spellings(name).iter().any(|spelling| reference.contains(spelling));
+    let missing: Vec<&str> = of_scenarios.into_iter().chain(keys(policy.as_value())).filter(is_missing).collect();
+    assert!(missing.is_empty(), "docs/ferret lacks {missing:?}");
 }

@@ -1,6 +1,7 @@
 //! Source style checks for all crates, covering rules that rustfmt and clippy do not enforce.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
 };
@@ -8,15 +9,31 @@ use std::{
 /// The maximum line width. Rustfmt enforces it for code, but not for comments.
 const WIDTH_MAX: usize = 120;
 
-pub fn collect_sources(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("a folder of sources") {
-        let path = entry.expect("an entry of a folder").path();
-        if path.is_dir() {
-            collect_sources(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            found.push(path);
+pub fn workspace_root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in the workspace")
+}
+
+/// Returns the text of every file with this extension in the source folders, keyed by its path in the repository.
+pub fn files(extension: &str) -> BTreeMap<PathBuf, String> {
+    let mut found = BTreeMap::new();
+    let mut folders = vec![PathBuf::new()];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(workspace_root().join(&folder)).expect("the folder is readable") {
+            let entry = entry.expect("the entry is readable");
+            let path = folder.join(entry.file_name());
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                let is_source = [".github", "broker", "docs", "harness", "reports", "scenarios"]
+                    .iter()
+                    .any(|top| path.starts_with(top));
+                if is_source && !path.ends_with("target") && !path.ends_with("node_modules") {
+                    folders.push(path);
+                }
+            } else if path.extension().is_some_and(|found| found == extension) {
+                found.insert(path, fs::read_to_string(entry.path()).expect("the file is text"));
+            }
         }
     }
+    found
 }
 
 /// Returns the line numbers of comments wider than `WIDTH_MAX`.
@@ -29,20 +46,12 @@ fn overlong_comments(text: &str) -> Vec<usize> {
 fn comments_are_no_wider_than_code() {
     let long = |width: usize| format!("fn f() {{}}\n    // {}\n", "x".repeat(width - 7));
     assert_eq!((overlong_comments(&long(WIDTH_MAX)), overlong_comments(&long(WIDTH_MAX + 1))), (vec![], vec![2]));
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
-    let mut found = Vec::new();
-    for crate_ in ["broker", "harness", "reports"] {
-        for part in ["src", "tests"] {
-            collect_sources(&root.join(crate_).join(part), &mut found);
-        }
+    let sources = files("rs");
+    assert!(sources.len() > 800, "too few source files found: {}", sources.len());
+    let mut wide = Vec::new();
+    for (path, text) in sources {
+        wide.extend(overlong_comments(&text).into_iter().map(|line| format!("{}:{line}", path.display())));
     }
-    assert!(found.len() > 200, "too few source files found: {}", found.len());
-    let named = |path: &PathBuf| {
-        let text = fs::read_to_string(path).expect("a source file");
-        let shown = path.strip_prefix(root).expect("it is of the workspace").display().to_string();
-        overlong_comments(&text).into_iter().map(move |line| format!("{shown}:{line}")).collect::<Vec<_>>()
-    };
-    let wide: Vec<String> = found.iter().flat_map(named).collect();
     assert!(wide.is_empty(), "wrap these comments at {WIDTH_MAX} columns: {}", wide.join(", "));
 }
 
@@ -55,17 +64,11 @@ fn included_paths(text: &str) -> Vec<&str> {
 #[test]
 fn included_files_are_inside_their_crate() {
     assert_eq!(included_paths("a(include_str!(\"../b.toml\"), include_bytes!(\"c\"))"), ["../b.toml", "c"]);
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
-    for crate_ in ["broker", "harness", "reports"] {
-        let (mut found, src) = (Vec::new(), root.join(crate_).join("src"));
-        collect_sources(&src, &mut found);
-        for file in found {
-            let text = fs::read_to_string(&file).expect("a source file");
-            let folders = file.strip_prefix(&src).expect("it is below src").components().count();
-            for path in included_paths(&text) {
-                let up = path.split('/').filter(|part| *part == "..").count();
-                assert!(up <= folders, "{}: {path} is outside the crate, and so not in its package", file.display());
-            }
+    for (file, text) in files("rs") {
+        let Some(depth) = file.iter().rev().position(|part| part == "src") else { continue };
+        for path in included_paths(&text) {
+            let up = path.split('/').filter(|part| *part == "..").count();
+            assert!(up <= depth, "{}: {path} is outside the crate, and so not in its package", file.display());
         }
     }
 }

@@ -17,35 +17,59 @@ const PUBLISH: [u8; 4] = [0, 60, 0, 40];
 const DELIVER: [u8; 4] = [0, 60, 0, 60];
 const ACK: [u8; 4] = [0, 60, 0, 80];
 
-/// Decodes `payload` if it is exactly one `basic.publish`, `basic.deliver` or `basic.ack`.
-pub(super) fn read(payload: &[u8]) -> Option<AMQPClass> {
-    let (&id, mut fields) = payload.split_first_chunk()?;
-    let rest = &mut fields;
-    let method = match id {
-        PUBLISH => {
-            let _reserved = rest.try_get_u16().ok()?;
-            let (exchange, routing_key, flags) = (read_string(rest)?, read_string(rest)?, rest.try_get_u8().ok()?);
-            AMQPMethod::Publish(Publish { exchange, routing_key, mandatory: flags & 1 != 0, immediate: flags & 2 != 0 })
-        }
-        DELIVER => AMQPMethod::Deliver(Deliver {
-            consumer_tag: read_string(rest)?,
-            delivery_tag: rest.try_get_u64().ok()?,
-            redelivered: rest.try_get_u8().ok()? & 1 != 0,
-            exchange: read_string(rest)?,
-            routing_key: read_string(rest)?,
-        }),
-        ACK => {
-            AMQPMethod::Ack(Ack { delivery_tag: rest.try_get_u64().ok()?, multiple: rest.try_get_u8().ok()? & 1 != 0 })
-        }
-        _ => return None,
-    };
-    rest.is_empty().then_some(AMQPClass::Basic(method))
+/// A `basic.publish`, `basic.deliver` or `basic.ack` that borrows its strings from the frame.
+#[derive(Debug, PartialEq, Eq)]
+pub enum FrequentMethod<'a> {
+    Publish { exchange: &'a str, key: &'a str, mandatory: bool, immediate: bool },
+    Deliver { consumer: &'a str, tag: u64, redelivered: bool, exchange: &'a str, key: &'a str },
+    Ack { tag: u64, multiple: bool },
 }
 
-fn read_string(rest: &mut &[u8]) -> Option<ShortString> {
+impl<'a> FrequentMethod<'a> {
+    /// Parses a method frame's payload. Returns `None` for other methods and for malformed input.
+    pub fn parse(payload: &'a [u8]) -> Option<Self> {
+        let (&id, mut fields) = payload.split_first_chunk()?;
+        let rest = &mut fields;
+        let method = match id {
+            PUBLISH => {
+                let _reserved = rest.try_get_u16().ok()?;
+                let (exchange, key, flags) = (read_string(rest)?, read_string(rest)?, rest.try_get_u8().ok()?);
+                Self::Publish { exchange, key, mandatory: flags & 1 != 0, immediate: flags & 2 != 0 }
+            }
+            DELIVER => Self::Deliver {
+                consumer: read_string(rest)?,
+                tag: rest.try_get_u64().ok()?,
+                redelivered: rest.try_get_u8().ok()? & 1 != 0,
+                exchange: read_string(rest)?,
+                key: read_string(rest)?,
+            },
+            ACK => Self::Ack { tag: rest.try_get_u64().ok()?, multiple: rest.try_get_u8().ok()? & 1 != 0 },
+            _ => return None,
+        };
+        rest.is_empty().then_some(method)
+    }
+}
+
+/// Decodes `payload` if it is a [`FrequentMethod`].
+pub(super) fn read(payload: &[u8]) -> Option<AMQPClass> {
+    Some(AMQPClass::Basic(match FrequentMethod::parse(payload)? {
+        FrequentMethod::Publish { exchange, key, mandatory, immediate } => {
+            AMQPMethod::Publish(Publish { exchange: exchange.into(), routing_key: key.into(), mandatory, immediate })
+        }
+        FrequentMethod::Deliver { consumer, tag, redelivered, exchange, key } => AMQPMethod::Deliver(Deliver {
+            consumer_tag: consumer.into(),
+            delivery_tag: tag,
+            redelivered,
+            exchange: exchange.into(),
+            routing_key: key.into(),
+        }),
+        FrequentMethod::Ack { tag, multiple } => AMQPMethod::Ack(Ack { delivery_tag: tag, multiple }),
+    }))
+}
+
+fn read_string<'a>(rest: &mut &'a [u8]) -> Option<&'a str> {
     let length = rest.try_get_u8().ok()?;
-    let text = rest.split_off(..usize::from(length))?;
-    str::from_utf8(text).ok().map(ShortString::from)
+    str::from_utf8(rest.split_off(..usize::from(length))?).ok()
 }
 
 /// Appends `method` if it is `basic.publish`, `basic.deliver` or `basic.ack`. Returns false for other methods.
@@ -122,6 +146,13 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn arbitrary_fields_are_read_as_the_library_reads_them(id in 0..3usize, fields: Vec<u8>) {
+            let bytes = [&[PUBLISH, DELIVER, ACK][id][..], &fields].concat();
+            let theirs = parse_class(&bytes[..]).ok().filter(|(rest, _)| rest.is_empty()).map(|(_, method)| method);
+            prop_assert_eq!(read(&bytes), theirs);
+        }
+
         #[test]
         fn encoding_matches_the_library(method in method()) {
             let mut bytes = Vec::new();

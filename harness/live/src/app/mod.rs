@@ -9,7 +9,6 @@ mod client;
 mod command;
 mod control;
 mod drain;
-mod fast_path;
 mod findings;
 mod history;
 mod intervals;

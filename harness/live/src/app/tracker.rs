@@ -12,14 +12,12 @@ use std::{collections::BTreeMap, rc::Rc};
 
 use amq_protocol::protocol::{AMQPClass, channel, connection};
 use ferret_history::{ChannelId, ClientId, EventKind, Settle};
-use warren::amqp::codec;
+use warren::amqp::{codec, codec::FrequentMethod};
 use warren_platform::NodeId;
 
 use self::{consuming::Consuming, declaring::Declaring, publishing::Publishing};
 use super::{
     client::Login,
-    fast_path,
-    fast_path::FrequentMethod,
     mark, message,
     process::Process,
     proxy::Origin,
@@ -127,9 +125,9 @@ impl Tracker {
             return put_header(out, frame, marked.as_deref());
         }
         out.extend_from_slice(frame);
-        match (kind, (kind == METHOD).then(|| fast_path::read(payload)).flatten()) {
+        match (kind, (kind == METHOD).then(|| FrequentMethod::parse(payload)).flatten()) {
             (BODY, _) => self.with_channel(now, number, |open, cx| open.publishing.body(cx, payload)),
-            (_, Some(FrequentMethod::Publish { exchange, key })) => self.with_channel(now, number, |open, cx| {
+            (_, Some(FrequentMethod::Publish { exchange, key, .. })) => self.with_channel(now, number, |open, cx| {
                 let flags = out.len() - 2;
                 open.publishing.begin(cx, exchange, key, out[flags] & 1 == 1);
                 out[flags] |= u8::from(!cx.recording.sees_all_clients);
@@ -153,8 +151,8 @@ impl Tracker {
             (METHOD, Some(open)) if payload.starts_with(&RETURN) => return open.publishing.hold_return(frame),
             _ => out.extend_from_slice(frame),
         }
-        match (kind == METHOD).then(|| fast_path::read(payload)) {
-            Some(Some(FrequentMethod::Deliver { consumer, tag, redelivered })) => {
+        match (kind == METHOD).then(|| FrequentMethod::parse(payload)) {
+            Some(Some(FrequentMethod::Deliver { consumer, tag, redelivered, .. })) => {
                 self.with_channel(now, number, |open, cx| open.consuming.deliver(cx, consumer, tag, redelivered))
             }
             Some(Some(FrequentMethod::Ack { tag, multiple })) => {

@@ -86,7 +86,7 @@ pub(crate) struct HuntArgs {
     list: bool,
 
     /// Hunt only these bugs, separated by commas: `a,b`
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = sabotage_parser())]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = sabotage_parser(), hide_possible_values = true)]
     only: Vec<Sabotage>,
 
     /// The number of seeds to try per bug, and the number of control runs

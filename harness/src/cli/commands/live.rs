@@ -111,7 +111,8 @@ pub(crate) fn live(
         if interrupt.asked() || artifacts.write_error().is_some() {
             break;
         }
-        let Trial { scenario, broker, simulated, rerun_command: again, .. } = &trials[run.scenario as usize];
+        let Trial { scenario, broker, simulated, rerun_command, .. } = &trials[run.scenario as usize];
+        let again = &brokers::with_seed(rerun_command, run.seed);
         let folder = artifacts.run_folder(&folders[run.scenario as usize], run.seed);
         let (LiveOutput { mut record, history }, ledger) =
             match run_once(scenario, run.seed, (broker, &folder), app, interrupt) {

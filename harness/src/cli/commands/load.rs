@@ -4,6 +4,7 @@ use std::{fmt::Write as _, io, path::PathBuf, thread, time::Duration};
 
 use clap::{Args, ValueEnum};
 use ferret_reports::{LOAD_VERSION, LoadRecord, LoadRound, LoadedBroker, grouped, load_comparison, render_load_html};
+use warren_types::table::align;
 
 use super::{
     live::{broker_arg::BrokerArg, masked::Masked},
@@ -153,9 +154,8 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
         duration: args.lasts,
     };
     make_folder(&args.out)?;
-    let nodes = args.out.join("nodes");
-    // Remove node data left by an aborted invocation.
-    let _ = std::fs::remove_dir_all(&nodes);
+    // The folder is new, so removing it cannot hit the user's files or the nodes of another invocation.
+    let nodes = tempfile::Builder::new().prefix("nodes-").tempdir_in(&args.out)?.keep();
     let (size, width) = ((args.nodes, args.rounds), subjects.iter().map(|it| it.name.len()).max().unwrap_or(0));
     let measured = thread::scope(|scope| {
         let (sender, turns) = std::sync::mpsc::channel();
@@ -217,15 +217,5 @@ fn table(brokers: &[LoadedBroker]) -> String {
     rows[0].extend(brokers.iter().map(|broker| broker.product.clone()));
     rows[0].extend(brokers.iter().skip(1).map(|other| format!("to {}", other.name)));
     rows.extend(load_comparison(brokers).into_iter().map(|(name, cells)| [vec![name.to_owned()], cells].concat()));
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
-    let mut text = String::new();
-    for row in &rows {
-        let _ = write!(text, "{:width$}", row[0], width = widths[0]);
-        for (cell, width) in row.iter().zip(&widths).skip(1) {
-            let _ = write!(text, "  {cell:>width$}");
-        }
-        text.push('\n');
-    }
-    text
+    align(&rows, 1..)
 }

@@ -77,8 +77,8 @@ pub(crate) struct ShrinkArgs {
     #[arg(long, value_name = "NAME", value_parser = parse_goal)]
     invariant: Option<Goal>,
 
-    /// Plant a bug in every node, overriding the scenario
-    #[arg(long, value_name = "NAME", value_parser = sabotage_parser())]
+    /// Plant a bug from `ferret hunt --list` in every node, overriding the scenario
+    #[arg(long, value_name = "NAME", value_parser = sabotage_parser(), hide_possible_values = true)]
     sabotage: Option<Sabotage>,
 
     /// The client library to use, overriding the scenario

@@ -6,6 +6,7 @@
 
 use std::{
     env,
+    ffi::OsString,
     fs::{self, File, OpenOptions, TryLockError},
     io::{self, ErrorKind, Read, Write},
     os::unix::fs::{MetadataExt, OpenOptionsExt},
@@ -15,7 +16,7 @@ use std::{
 
 use warren_types::text::quoted;
 
-use crate::cli::files::writing::io_context;
+use crate::{cli::files::writing::io_context, live::mask_passwords};
 
 const LOCK_FILE: &str = ".ferret.lock";
 /// The maximum length of the lock holder's command line in error messages.
@@ -64,7 +65,7 @@ impl OutLock {
                 continue;
             }
             // The holder's name is only informational. The lock works even if this write fails, as on a full disk.
-            let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", describe_process()));
+            let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", describe_process(env::args_os().skip(1))));
             return Ok(Some(Self { path, _file: file }));
         }
     }
@@ -78,8 +79,11 @@ impl Drop for OutLock {
 }
 
 /// Returns this process's command line and id, for example "`ferret run a.toml --out x` (process 17)".
-fn describe_process() -> String {
-    let arguments = env::args_os().skip(1).map(|argument| format!(" {}", quoted(&argument.to_string_lossy())));
+fn describe_process(arguments: impl Iterator<Item = OsString>) -> String {
+    let arguments = arguments.map(|argument| {
+        let argument = argument.to_string_lossy();
+        format!(" {}", quoted(&mask_passwords(&argument)))
+    });
     let command: String = format!("`ferret{}", arguments.collect::<String>());
     let shown: String = command.chars().take(COMMAND_CHARACTERS_MAX).collect();
     let rest = if shown.len() < command.len() { "…" } else { "" };
@@ -89,6 +93,12 @@ fn describe_process() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lock_file_has_no_password() {
+        let holder = describe_process(["live", "--broker", "amqp://app:s3 cret@host"].map(OsString::from).into_iter());
+        assert!(holder.contains("@host") && !holder.contains("cret"), "{holder}");
+    }
 
     #[test]
     fn lock_is_exclusive_and_released_when_the_holder_exits() {

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use ferret_reports::{GateRecord, MetricMove, Verdict};
+use warren_types::table::align;
 
 use crate::cli::terminal::{
     outcome::verdict_name,
@@ -44,26 +45,25 @@ pub(crate) fn format_changes(moves: &[MetricMove], style: Style) -> String {
     if moves.is_empty() {
         return String::new();
     }
-    let scenarios = moves.iter().map(|one| one.scenario.chars().count()).max().unwrap_or(0);
-    let mut text = format!(
-        "  {:<8} {:<scenarios$}  {:<20} {:>12} {:>12} {:>10}  {:>7}  {:>8}  worst\n",
-        "moved", "scenario", "metric", "was", "now", "change", "sure", "seeds"
-    );
-    for one in moves.iter().take(CHANGES_MAX) {
-        let change = one.change_percent.map_or("new".to_owned(), |change| format!("{change:+.1} %"));
-        let worst = one.worst_seed.map(|seed| format!("seed {seed}")).unwrap_or_default();
-        let word = if one.regression { "WORSE" } else { "" };
-        let seeds = format!("{} → {}", one.baseline_seeds, one.seeds);
-        let line = format!(
-            "  {word:<8} {:<scenarios$}  {:<20} {:>12} {:>12} {change:>10}  {:>7}  {seeds:>8}  {worst}",
-            one.scenario,
-            one.metric,
-            one.was_text,
-            one.now_text,
-            format_confidence(one.sure_percent)
-        );
-        let line = line.trim_end();
-        let _ = writeln!(text, "{}", if one.regression { style.bad(line) } else { line.to_owned() });
+    let mut rows =
+        vec![["moved", "scenario", "metric", "was", "now", "change", "sure", "seeds", "worst"].map(str::to_owned)];
+    rows.extend(moves.iter().take(CHANGES_MAX).map(|change| {
+        [
+            if change.regression { "WORSE" } else { "" }.to_owned(),
+            change.scenario.clone(),
+            change.metric.clone(),
+            change.was_text.clone(),
+            change.now_text.clone(),
+            change.change_percent.map_or("new".to_owned(), |percent| format!("{percent:+.1} %")),
+            format_confidence(change.sure_percent),
+            format!("{} → {}", change.baseline_seeds, change.seeds),
+            change.worst_seed.map(|seed| format!("seed {seed}")).unwrap_or_default(),
+        ]
+    }));
+    let regressions = [false].into_iter().chain(moves.iter().map(|change| change.regression));
+    let mut text = String::new();
+    for (line, is_regression) in align(&rows, 3..8).lines().zip(regressions) {
+        let _ = writeln!(text, "  {}", if is_regression { style.bad(line) } else { line.to_owned() });
     }
     if let Some(more) = moves.len().checked_sub(CHANGES_MAX).filter(|more| *more > 0) {
         let _ = writeln!(text, "  and {more} more");

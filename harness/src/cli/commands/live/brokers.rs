@@ -177,3 +177,20 @@ fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -
     }
     live::mask_urls_in(&words.join(" "))
 }
+
+/// Adds `--seed` to a rerun command, before the application's own arguments. Seed 1 is the default.
+pub(super) fn with_seed(command: &str, seed: u64) -> String {
+    if seed == 1 {
+        command.to_owned()
+    } else {
+        command.replacen("ferret live", &format!("ferret live --seed {seed}"), 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_rerun_uses_the_seed_of_its_run() {
+        assert_eq!(super::with_seed("ferret live a.toml -- app", 7), "ferret live --seed 7 a.toml -- app");
+    }
+}

@@ -1,0 +1,65 @@
+//! Follows the tutorials of `docs/learn` in an empty folder.
+//!
+//! A code block with `file=NAME` is saved under that name. In a `console` block, each line after `$ ` is run and must
+//! exit with 0, or with the code in a trailing `# exit N`. The lines below it must occur in its output. Numbers may
+//! differ, and `…` stands for omitted text.
+
+use std::{env, fs, path::Path, process::Command};
+
+use crate::style::workspace_root;
+
+#[test]
+#[ignore = "second tier: runs many seeds"]
+fn the_scenario_tutorial_works_as_written() {
+    assert!(follow("first-scenario.md") >= 6);
+}
+
+#[test]
+#[ignore = "second tier: starts real nodes, and installs pika"]
+fn the_application_tutorial_works_as_written() {
+    assert!(follow("your-application.md") >= 4);
+}
+
+/// Returns the number of commands that were run.
+fn follow(page: &str) -> usize {
+    let text = fs::read_to_string(workspace_root().join("docs/learn").join(page)).expect("the page exists");
+    let folder = tempfile::tempdir().expect("a folder for the test");
+    let mut commands = 0;
+    for block in text.split("```").skip(1).step_by(2) {
+        let (info, body) = block.split_once('\n').expect("a block has lines");
+        if let Some((_, name)) = info.split_once("file=") {
+            fs::write(folder.path().join(name), body).expect("the folder is writable");
+            continue;
+        }
+        assert_eq!(info, "console", "{page} has a block that is not tested");
+        for step in block.split("\n$ ").skip(1) {
+            let (command, quoted) = step.split_once('\n').unwrap_or((step, ""));
+            let output = run(command, folder.path());
+            for part in quoted.split(['\n', '…']) {
+                assert!(
+                    without_numbers(&output).contains(&without_numbers(part)),
+                    "`{command}` lacks `{part}`:\n{output}"
+                );
+            }
+            commands += 1;
+        }
+    }
+    commands
+}
+
+/// Runs a shell command with this build of `ferret`, checks its exit code, and returns its output.
+fn run(command: &str, folder: &Path) -> String {
+    let programs = Path::new(env!("CARGO_BIN_EXE_ferret")).parent().expect("the program is in a folder");
+    let path = format!("{}:{}", programs.display(), env::var("PATH").unwrap_or_default());
+    let output =
+        Command::new("sh").args(["-c", command]).env("PATH", path).current_dir(folder).output().expect("sh starts");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let expected = command.split_once("# exit ").map_or(0, |(_, code)| code.parse().expect("an exit code"));
+    assert_eq!(output.status.code(), Some(expected), "{command}\n{text}");
+    text
+}
+
+/// Removes line breaks, and words that contain a digit.
+fn without_numbers(text: &str) -> String {
+    text.split_whitespace().filter(|word| !word.contains(|c: char| c.is_ascii_digit())).collect::<Vec<_>>().join(" ")
+}
