@@ -1,4 +1,4 @@
-//! Data written by released versions must open without loss. `broker/README.md` lists which version wrote which format.
+//! Data written by released versions must open without loss. `docs/upgrading.md` lists which version wrote which format.
 
 use std::{collections::BTreeSet, path::Path};
 

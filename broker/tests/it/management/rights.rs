@@ -21,7 +21,7 @@ PUT queues/foreign-vhost/local {"durable":false} => 401 401 401 401 401 401 401 
 GET nodes/here => 401 401 401 401 401 401 401 ok
 PATCH queues/home-vhost/q => 404 404 404 404 404 404 404 404"#;
 
-/// Warren's answer, given RabbitMQ's. `docs/warren/http-rights.md` explains the differences.
+/// Warren's answer, given RabbitMQ's. `docs/warren/rabbitmq-4.md` explains the differences.
 fn expected<'a>(request: &str, user: &str, recorded: &'a str) -> &'a str {
     let is = |prefixes: &[&str]| prefixes.iter().any(|prefix| request.starts_with(prefix));
     let is_parameter = ["parameters", "-limits", "cluster-name"].iter().any(|kind| request.contains(kind));
