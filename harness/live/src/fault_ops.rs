@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ferret_run::faults::{description, description::ResolvedTargets};
-use ferret_scenario::{Action, ClientFault, LinkFault, MachineFault, Partition, Reset};
+use ferret_run::faults::targets;
+use ferret_scenario::{Action, ClientFault, LinkFault, MachineFault, Partition, Reset, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
 use super::{
@@ -71,14 +71,14 @@ pub fn affected_links(action: &Action<ResolvedTargets>, nodes: &[NodeId]) -> Vec
             pairs.flat_map(|(one, two)| links_between(&one.nodes, &two.nodes)).collect()
         }
         Action::Partition(Partition::Bridge(bridge)) => {
-            let [one, two] = description::halves(bridge, nodes);
+            let [one, two] = bridge.other_halves(nodes);
             links_between(&one, &two)
         }
         Action::OneWay { from, to } | Action::Weather { from, to, .. } => {
             let pairs = from.nodes.iter().flat_map(|from| to.nodes.iter().map(move |to| (*from, *to)));
             pairs.filter(|(from, to)| from != to).collect()
         }
-        Action::Partition(Partition::Ring) => description::ring_partition_links(nodes),
+        Action::Partition(Partition::Ring) => targets::ring_partition_links(nodes),
         Action::BlackHole { node } => boundary_links(&node.nodes, nodes),
         _ => Vec::new(),
     }

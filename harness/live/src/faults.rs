@@ -13,9 +13,9 @@ use ferret_history::{ClusterView, EventKind, Nanos, NodeDown, Victim, nanos, rec
 use ferret_reports::FaultRecord;
 use ferret_run::{
     engine::{BegunStep, Leaders, Roster, Scheduler},
-    faults::{description, description::ResolvedTargets, effect},
+    faults::targets,
 };
-use ferret_scenario::{Action, Scenario};
+use ferret_scenario::{Action, Scenario, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
 use super::{LiveError, clients::ClientGroups, cluster::Cluster, fault_ops, fault_ops::FaultOp, proxy::LinkDirection};
@@ -154,7 +154,7 @@ impl FaultInjector {
     pub fn end_if_ineffective(&mut self, number: u32, cluster: &mut Cluster) -> Result<Option<String>, LiveError> {
         if let Some(position) = self.active.iter().position(|active| active.fault == number) {
             let ActiveFault { action, effects, .. } = &self.active[position];
-            let nodes = description::target_nodes(action);
+            let nodes = targets::target_nodes(action);
             let takes_down = matches!(action, Action::Kill { .. } | Action::PowerLoss { .. });
             let are_down = !nodes.is_empty() && nodes.iter().all(|node| self.is_down(*node));
             if !effects.is_empty() || !(takes_down || are_down) {
@@ -379,7 +379,7 @@ impl FaultInjector {
             self.active.remove(position);
         let hits = self.hits(&action, cluster) - hits_before;
         if hits > 0 {
-            let (verb, noun) = effect::hit_label(action.kind());
+            let (verb, noun) = action.descriptor().hit_label;
             effects.push(format!("{verb} {hits} {noun}{}", if hits == 1 { "" } else { "s" }));
         }
         let held = cluster.wires.delay_count(&links) - held_before;
@@ -397,7 +397,7 @@ impl FaultInjector {
                 false => format!("it hit no node: check the queue name. Existing queues: {}", queues.join(", ")),
             }
         } else {
-            effect::no_effect_text(action.kind()).to_owned()
+            action.descriptor().no_effect.to_owned()
         };
         self.scheduler.set_effect(fault, !effects.is_empty(), description);
         Ok(())

@@ -178,14 +178,8 @@ impl Machine {
                 PreloadFault::Trouble(MachineFault::ClockDrift { gain: more }) => gain += i64::from(*more),
                 PreloadFault::Trouble(MachineFault::ClockFreeze { wall_only: true }) => wall_frozen = true,
                 PreloadFault::Trouble(MachineFault::ClockFreeze { wall_only: false }) => frozen = true,
-                // These faults change files once, and need no setting in the page.
-                PreloadFault::Trouble(
-                    MachineFault::BitRot { .. }
-                    | MachineFault::Misdirect { .. }
-                    | MachineFault::LoseFile { .. }
-                    | MachineFault::BackUp
-                    | MachineFault::Restore,
-                ) => {}
+                // The preload library has no part in the other faults.
+                PreloadFault::Trouble(_) => {}
             }
         }
         let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::Spread;
+use super::{
+    Spread,
+    faults::{Fault, client, clock, cluster, disk, network, process},
+};
 
 /// The action of a timeline step. `N` is the target type: [`super::Target`]s as written in the file, or
 /// [`super::DrawnTarget`]s after the random choices are made.
@@ -291,50 +294,55 @@ impl<N> Action<N> {
 
     /// Returns the action's key in scenario files.
     pub fn kind(&self) -> &'static str {
+        self.descriptor().key
+    }
+
+    /// Returns the descriptor of this kind of action.
+    pub fn descriptor(&self) -> &'static Fault {
         match self {
-            Self::Partition(_) => "partition",
-            Self::OneWay { .. } => "one-way",
-            Self::Kill { .. } => "kill",
-            Self::PowerLoss { .. } => "power-loss",
-            Self::DiskStall { .. } => "disk-stall",
-            Self::DiskSlow { .. } => "disk-slow",
-            Self::Reset(_) => "reset",
-            Self::Pause { .. } => "pause",
-            Self::Heal => "heal",
-            Self::Restart { .. } => "restart",
+            Self::Partition(_) => &network::PARTITION,
+            Self::OneWay { .. } => &network::ONE_WAY,
+            Self::Kill { .. } => &process::KILL,
+            Self::PowerLoss { .. } => &process::POWER_LOSS,
+            Self::DiskStall { .. } => &disk::DISK_STALL,
+            Self::DiskSlow { .. } => &disk::DISK_SLOW,
+            Self::Reset(_) => &network::RESET,
+            Self::Pause { .. } => &process::PAUSE,
+            Self::Heal => &cluster::HEAL,
+            Self::Restart { .. } => &process::RESTART,
             Self::Weather { weather, .. } => match weather {
-                LinkFault::Latency(_) => "latency",
-                LinkFault::Loss(_) => "loss",
-                LinkFault::Duplicate(_) => "duplicate",
-                LinkFault::Reorder { .. } => "reorder",
-                LinkFault::Bandwidth { .. } => "bandwidth",
+                LinkFault::Latency(_) => &network::LATENCY,
+                LinkFault::Loss(_) => &network::LOSS,
+                LinkFault::Duplicate(_) => &network::DUPLICATE,
+                LinkFault::Reorder { .. } => &network::REORDER,
+                LinkFault::Bandwidth { .. } => &network::BANDWIDTH,
             },
-            Self::BlackHole { .. } => "black-hole",
-            Self::Flap { .. } => "flap",
-            Self::RollingRestart { .. } => "rolling-restart",
-            Self::Wipe { .. } => "wipe",
+            Self::BlackHole { .. } => &network::BLACK_HOLE,
+            Self::Flap { .. } => &network::FLAP,
+            Self::RollingRestart { .. } => &process::ROLLING_RESTART,
+            Self::Wipe { .. } => &process::WIPE,
             Self::Trouble { trouble, .. } => match trouble {
-                MachineFault::SlowCpu { .. } => "slow-cpu",
-                MachineFault::DiskError(_) => "disk-error",
-                MachineFault::BitRot { .. } => "bit-rot",
-                MachineFault::Misdirect { .. } => "misdirect",
-                MachineFault::ClockJump { .. } => "clock-jump",
-                MachineFault::ClockDrift { .. } => "clock-drift",
-                MachineFault::ClockFreeze { .. } => "clock-freeze",
-                MachineFault::LoseFile { .. } => "lose-file",
-                MachineFault::BackUp => "back-up",
-                MachineFault::Restore => "restore",
+                MachineFault::SlowCpu { .. } => &process::SLOW_CPU,
+                MachineFault::DiskError(_) => &disk::DISK_ERROR,
+                MachineFault::BitRot { .. } => &disk::BIT_ROT,
+                MachineFault::Misdirect { .. } => &disk::MISDIRECT,
+                MachineFault::ClockJump { .. } => &clock::CLOCK_JUMP,
+                MachineFault::ClockDrift { .. } => &clock::CLOCK_DRIFT,
+                MachineFault::ClockFreeze { .. } => &clock::CLOCK_FREEZE,
+                MachineFault::LoseFile { .. } => &disk::LOSE_FILE,
+                MachineFault::BackUp => &disk::BACK_UP,
+                MachineFault::Restore => &disk::RESTORE,
             },
-            Self::Client { trouble: ClientFault::Slow { .. }, .. } => "slow-consumer",
-            Self::Client { trouble: ClientFault::Crash, .. } => "client-crash",
-            Self::Client { trouble: ClientFault::Churn { .. }, .. } => "churn",
-            Self::Client { trouble: ClientFault::ChannelClose { .. }, .. } => "channel-close",
-            Self::Client { trouble: ClientFault::IgnoreFlow, .. } => "ignore-flow",
-            Self::Operate { admin_action: AdminAction::TransferLeader { .. }, .. } => "transfer-leader",
-            Self::Operate { admin_action: AdminAction::Grow { .. }, .. } => "grow",
-            Self::Operate { admin_action: AdminAction::Shrink { .. }, .. } => "shrink",
-            Self::Operate { admin_action: AdminAction::AddMember, .. } => "add-member",
-            Self::Operate { admin_action: AdminAction::RemoveMember, .. } => "remove-member",
+            Self::Client { trouble: ClientFault::Slow { .. }, .. } => &client::SLOW_CONSUMER,
+            Self::Client { trouble: ClientFault::Crash, .. } => &client::CLIENT_CRASH,
+            Self::Client { trouble: ClientFault::Churn { .. }, .. } => &client::CHURN,
+            Self::Client { trouble: ClientFault::ChannelClose { .. }, .. } => &client::CHANNEL_CLOSE,
+            Self::Client { trouble: ClientFault::IgnoreFlow, .. } => &client::IGNORE_FLOW,
+            Self::Operate { admin_action: AdminAction::TransferLeader { .. }, .. } => &cluster::TRANSFER_LEADER,
+            Self::Operate { admin_action: AdminAction::Grow { .. }, .. } => &cluster::GROW,
+            Self::Operate { admin_action: AdminAction::Shrink { .. }, .. } => &cluster::SHRINK,
+            Self::Operate { admin_action: AdminAction::AddMember, .. } => &cluster::ADD_MEMBER,
+            Self::Operate { admin_action: AdminAction::RemoveMember, .. } => &cluster::REMOVE_MEMBER,
         }
     }
 

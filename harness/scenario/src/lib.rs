@@ -3,7 +3,7 @@
 //! A file passes through these stages:
 //! 1. [`shape`] validates it against the JSON schema.
 //! 2. [`file`] and [`step_table`] deserialize it into [`values`] with source spans.
-//! 3. [`check`] and [`steps`] produce a [`Scenario`] or a list of [`Problem`]s.
+//! 3. [`check`], [`steps`] and [`faults`] produce a [`Scenario`] or a list of [`Problem`]s.
 //! 4. If the scenario has a [`swarm`], the seed's random faults are added.
 //! 5. [`Scenario::draw`] produces the concrete timeline for the seed.
 
@@ -16,12 +16,11 @@ mod dead_letters;
 mod definitions;
 mod draw;
 mod expect;
-mod fault_steps;
+pub mod faults;
 mod file;
 pub mod findings;
 mod lockers;
 mod model;
-mod operator;
 mod repro;
 mod required;
 mod risks;

@@ -19,6 +19,18 @@ pub struct At<T> {
 #[derive(Clone, Debug)]
 pub struct Field<T>(pub Option<At<T>>);
 
+impl<T> Field<T> {
+    pub(crate) fn value(&self) -> Option<&T> {
+        self.0.as_ref().map(|at| &at.value)
+    }
+}
+
+impl<K> Field<Name<K>> {
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.value().map(|name| name.text.as_str())
+    }
+}
+
 impl<T> Default for Field<T> {
     fn default() -> Self {
         Self(None)

@@ -388,7 +388,7 @@ pub(crate) fn format_duration(duration: Duration) -> String {
     format!("{}{unit}", nanos / size)
 }
 
-fn time(duration: Duration) -> String {
+pub(super) fn time(duration: Duration) -> String {
     quoted(&format_duration(duration))
 }
 

@@ -6,11 +6,15 @@ use std::{cell::RefCell, collections::BTreeSet, rc::Rc, time::Duration};
 
 use ferret_history::{ClusterView, EventKind, History, Nanos, nanos, recorder::Recorder};
 use ferret_reports::FaultRecord;
-use ferret_scenario::{Action, DrawnStep, DrawnTarget, Scenario, Step, Target, Trigger, TriggerEvent, resolve};
+use ferret_scenario::{
+    Action, DrawnStep, DrawnTarget, Scenario, Step, Target, Trigger, TriggerEvent,
+    faults::{ResolvedTargets, format_duration},
+    resolve,
+};
 use warren_platform::NodeId;
 
 use crate::faults::{
-    description::{self, ResolvedTargets},
+    targets::{resolve_targets, target_nodes},
     triggers::{self, TriggerTracker},
     victims,
 };
@@ -150,7 +154,7 @@ impl Scheduler {
     /// Resolves the step's targets to nodes, and records that it began and which nodes and clients it may harm.
     pub fn begin_step(&mut self, DueStep { fault, step }: DueStep, roster: &Roster) -> BegunStep {
         let (began, written) = (self.recorder.now(), &self.scenario.steps[step.step]);
-        let waited = description::format_duration(self.elapsed().unwrap_or_default().saturating_sub(step.at));
+        let waited = format_duration(self.elapsed().unwrap_or_default().saturating_sub(step.at));
         let mut targets = Vec::new();
         let _ = written.action.map(|target| targets.push(target.clone()));
         let mut targets = targets.iter();
@@ -161,13 +165,13 @@ impl Scheduler {
             unmatched.extend(resolved.unresolved.iter().cloned());
             resolved
         });
-        let mut description = description::describe(&action, step.lasts, &self.scenario.queues, &roster.members);
+        let mut description = action.describe(step.lasts, &self.scenario.queues, &roster.members);
         if let Some(trigger) = &written.trigger {
             description += &format!(", {}", triggers::describe_fired(trigger, |queue| self.queue_name(queue)));
         }
         let record = &mut self.records[fault as usize];
         record.description = description;
-        record.nodes = description::target_nodes(&action).iter().map(ToString::to_string).collect();
+        record.nodes = target_nodes(&action).iter().map(ToString::to_string).collect();
         record.began_ns = Some(began.0);
         self.recorder.record(EventKind::FaultBegan { fault });
         for victim in self.recorder.with(|history| victims(&action, &roster.members, history)) {
@@ -296,7 +300,7 @@ impl Scheduler {
         let leader = |queue| self.leader(queue);
         let followers = |target: &DrawnTarget| resolve(&[*target], leader, replicas);
         let size = self.scenario.cluster.node_ids().count();
-        description::resolve_targets(written, drawn, size, |queue| self.queue_name(queue), leader, followers)
+        resolve_targets(written, drawn, size, |queue| self.queue_name(queue), leader, followers)
     }
 
     fn leader(&self, queue: usize) -> Option<NodeId> {

@@ -3,15 +3,14 @@
 use std::collections::BTreeSet;
 
 use ferret_history::{EventKind, NodeDown};
-use ferret_scenario::{Action, ClientFault, DiskError, MachineFault, Partition, Reset, StallScope};
-use ferret_sim::{ClockRate, MachineId};
+use ferret_scenario::{Action, ClientFault, MachineFault, Partition, Reset, StallScope, faults::ResolvedTargets};
+use ferret_sim::MachineId;
 use warren_platform::NodeId;
 
 use super::{
-    description,
-    description::ResolvedTargets,
     impairments::{FaultResource, Impairment, LinkProperty},
     nemesis::Nemesis,
+    targets,
 };
 
 impl Nemesis {
@@ -33,7 +32,7 @@ impl Nemesis {
                 self.impair(fault, links, &Impairment::Cut)
             }
             Action::Partition(Partition::Bridge(bridge)) => {
-                let links = self.links_between(&description::halves(bridge, &self.cluster_nodes()));
+                let links = self.links_between(&bridge.other_halves(&self.cluster_nodes()));
                 self.impair(fault, links, &Impairment::Cut)
             }
             Action::Partition(Partition::Ring) => {
@@ -214,34 +213,17 @@ impl Nemesis {
     }
 
     fn apply_node_fault(&mut self, fault: u32, nodes: &[NodeId], trouble: &MachineFault) -> Vec<FaultResource> {
-        let machines: Vec<MachineId> = nodes.iter().map(|node| self.nodes[node]).collect();
-        let (resource, impairment): (fn(MachineId) -> FaultResource, Impairment) = match trouble {
-            MachineFault::SlowCpu { poll } => (FaultResource::Processor, Impairment::SlowCpu(*poll)),
-            MachineFault::DiskError(error @ (DiskError::Sync | DiskError::Read | DiskError::NoSpace)) => {
-                (FaultResource::Disk, Impairment::DiskError(*error))
+        match trouble {
+            MachineFault::BitRot { bits } => self.flip_bits(fault, nodes, *bits),
+            MachineFault::LoseFile { prefix } => self.lose_file(fault, nodes, prefix),
+            MachineFault::BackUp => self.back_up(fault, nodes),
+            MachineFault::Restore => self.restore(fault, nodes),
+            lasting => {
+                let (resource, impairment) = Impairment::of(lasting).expect("one-time faults are handled above");
+                let resources = nodes.iter().map(|node| resource(self.nodes[node])).collect();
+                self.impair(fault, resources, &impairment)
             }
-            MachineFault::BitRot { bits } => {
-                for (node, machine) in nodes.iter().zip(&machines) {
-                    let flipped = self.world.disk(*machine).rot(*bits);
-                    self.impairments.effect(fault).hits += flipped;
-                    if flipped > 0 {
-                        self.recorder.record(EventKind::SyncedDataLost { node: *node });
-                    }
-                }
-                return Vec::new();
-            }
-            MachineFault::LoseFile { prefix } => return self.lose_file(fault, nodes, prefix),
-            MachineFault::BackUp => return self.back_up(fault, nodes),
-            MachineFault::Restore => return self.restore(fault, nodes),
-            MachineFault::Misdirect { writes } => (FaultResource::WritePlacement, Impairment::Misdirect(*writes)),
-            MachineFault::ClockJump { by_nanos } => (FaultResource::WallClock, Impairment::WallJump(*by_nanos)),
-            MachineFault::ClockDrift { gain } => (FaultResource::Clock, Impairment::Rate(ClockRate::Drift(*gain))),
-            MachineFault::ClockFreeze { wall_only: true } => (FaultResource::WallClock, Impairment::WallFreeze),
-            MachineFault::ClockFreeze { wall_only: false } => {
-                (FaultResource::Clock, Impairment::Rate(ClockRate::Frozen))
-            }
-        };
-        self.impair(fault, machines.into_iter().map(resource).collect(), &impairment)
+        }
     }
 
     /// Returns all links to and from `nodes`, including client links.
@@ -260,7 +242,7 @@ impl Nemesis {
 
     /// Returns the links to cut for a ring partition, in which each node reaches only the majority nearest to it.
     fn ring_partition_links(&self) -> Vec<FaultResource> {
-        let links = description::ring_partition_links(&self.cluster_nodes());
+        let links = targets::ring_partition_links(&self.cluster_nodes());
         links
             .into_iter()
             .map(|(from, to)| FaultResource::Link { from: self.nodes[&from], to: self.nodes[&to] })

@@ -1,4 +1,4 @@
-//! Faults that change a node's data folder from outside: a deleted file, a backup and a restore.
+//! Faults that change a node's data folder from outside: bit rot, a deleted file, a backup and a restore.
 
 use ferret_history::{EventKind, NodeDown};
 use warren_platform::{NodeId, Observation};
@@ -6,6 +6,17 @@ use warren_platform::{NodeId, Observation};
 use super::{impairments::FaultResource, nemesis::Nemesis};
 
 impl Nemesis {
+    pub(super) fn flip_bits(&mut self, fault: u32, nodes: &[NodeId], bits: u64) -> Vec<FaultResource> {
+        for node in nodes {
+            let flipped = self.world.disk(self.nodes[node]).rot(bits);
+            self.impairments.effect(fault).hits += flipped;
+            if flipped > 0 {
+                self.recorder.record(EventKind::SyncedDataLost { node: *node });
+            }
+        }
+        Vec::new()
+    }
+
     pub(super) fn lose_file(&mut self, fault: u32, nodes: &[NodeId], prefix: &str) -> Vec<FaultResource> {
         for node in nodes {
             if let Some(name) = self.world.disk(self.nodes[node]).lose_file(prefix) {

@@ -25,6 +25,8 @@ pub struct Effect {
     /// A counter whose meaning depends on the fault kind. `hit_label` has the verb and noun that describe it.
     pub hits: u64,
     pub hit_label: (&'static str, &'static str),
+    /// The fault kind's text for a lack of effect.
+    pub no_effect: &'static str,
     /// Remarks on unexpected conditions, such as "n2 was down already".
     pub notes: Vec<String>,
 }
@@ -49,6 +51,7 @@ impl Effect {
             disks_wiped,
             hits: felt,
             hit_label: _,
+            no_effect: _,
             notes: _,
         } = self;
         *slowed_for >= SYNC_DELAY_MIN
@@ -94,63 +97,6 @@ impl Effect {
             (false, true) => done,
             (false, false) => format!("{done}; {}", self.notes.join("; ")),
         }
-    }
-}
-
-/// Returns the text to report when a fault of this kind had no effect.
-pub fn no_effect_text(kind: &str) -> &'static str {
-    match kind {
-        "partition" | "one-way" => "nothing: no packet was sent on the affected links",
-        "disk-stall" => "nothing: no disk operation ran during the fault",
-        "disk-slow" => "nothing: no fsync was delayed",
-        "pause" => "nothing: no task was runnable during the fault",
-        "kill" | "power-loss" | "wipe" => "nothing: the node was not running",
-        "restart" => "nothing: the node was already running",
-        "reset" => "nothing: no connection was established",
-        "black-hole" | "flap" => "nothing: no packet was sent on the affected links",
-        "latency" | "loss" | "duplicate" | "reorder" | "bandwidth" => "nothing: no packet was affected",
-        "slow-cpu" | "slow-consumer" => "nothing: no task had to wait",
-        "disk-error" => "nothing: no matching disk operation ran during the fault",
-        "bit-rot" => "nothing: the disk had no synced data",
-        "misdirect" => "nothing: no fsync during the fault could be misdirected",
-        "lose-file" => "nothing: no matching file existed",
-        "back-up" => "nothing: the data folder was empty",
-        "restore" => "nothing: this node has no earlier `back-up`",
-        "clock-jump" => "nothing: the wall clock was not read during the fault",
-        "clock-freeze" | "clock-drift" => "nothing: the clock was not read during the fault",
-        "transfer-leader" | "grow" | "shrink" | "add-member" | "remove-member" => "nothing: there was no such node",
-        "client-crash" => "nothing: no such client was running",
-        "churn" => "nothing: no connection was established",
-        "channel-close" => "nothing: the fault closed no channel",
-        "ignore-flow" => "nothing: no client of the group was under backpressure",
-        "heal" => "nothing: no fault was active and no node was down",
-        _ => "nothing",
-    }
-}
-
-/// Returns the verb and noun that describe the counter of this fault kind, such as "delayed" and "packet".
-pub fn hit_label(kind: &str) -> (&'static str, &'static str) {
-    match kind {
-        "latency" => ("delayed", "packet"),
-        "loss" => ("lost", "packet"),
-        "duplicate" => ("duplicated", "packet"),
-        "reorder" => ("held back", "packet"),
-        "bandwidth" => ("throttled", "packet"),
-        "slow-cpu" | "slow-consumer" => ("delayed", "poll"),
-        "disk-error" => ("failed", "disk operation"),
-        "disk-stall" => ("held", "disk operation"),
-        "disk-slow" => ("slowed", "sync"),
-        "churn" => ("reset", "connection"),
-        "client-crash" => ("crashed", "client"),
-        "channel-close" => ("ended", "channel"),
-        "ignore-flow" => ("forced", "message"),
-        "bit-rot" => ("flipped", "bit"),
-        "lose-file" => ("deleted", "file"),
-        "back-up" => ("copied", "file"),
-        "restore" => ("restored", "file"),
-        "misdirect" => ("misdirected", "sector"),
-        "clock-jump" | "clock-freeze" | "clock-drift" => ("skewed", "clock reading"),
-        _ => ("did", "thing"),
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
 };
 
 use ferret_history::Nanos;
-use ferret_scenario::{ChannelEnd, DiskError, LinkFault};
+use ferret_scenario::{ChannelEnd, DiskError, LinkFault, MachineFault};
 use ferret_sim::{Bandwidth, ClockRate, DiskFault, MachineId, Reorder, World};
 use ferret_workload::publisher_faults::PublisherFaults;
 use warren_platform::NodeId;
@@ -99,7 +99,24 @@ pub enum Impairment {
     IgnoreFlow,
 }
 
+type MachineResource = fn(MachineId) -> FaultResource;
+
 impl Impairment {
+    /// Returns the resource that `fault` impairs while it lasts, and how. Returns `None` for a one-time change.
+    pub fn of(fault: &MachineFault) -> Option<(MachineResource, Self)> {
+        use MachineFault::{BackUp, BitRot, LoseFile, Restore};
+        Some(match fault {
+            MachineFault::SlowCpu { poll } => (FaultResource::Processor, Self::SlowCpu(*poll)),
+            MachineFault::DiskError(error) => (FaultResource::Disk, Self::DiskError(*error)),
+            MachineFault::Misdirect { writes } => (FaultResource::WritePlacement, Self::Misdirect(*writes)),
+            MachineFault::ClockJump { by_nanos } => (FaultResource::WallClock, Self::WallJump(*by_nanos)),
+            MachineFault::ClockDrift { gain } => (FaultResource::Clock, Self::Rate(ClockRate::Drift(*gain))),
+            MachineFault::ClockFreeze { wall_only: true } => (FaultResource::WallClock, Self::WallFreeze),
+            MachineFault::ClockFreeze { wall_only: false } => (FaultResource::Clock, Self::Rate(ClockRate::Frozen)),
+            BitRot { .. } | LoseFile { .. } | BackUp | Restore => return None,
+        })
+    }
+
     fn priority(&self) -> u8 {
         match self {
             Self::StallAll => 2,

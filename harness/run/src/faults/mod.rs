@@ -7,13 +7,13 @@
 mod apply;
 mod catalogue;
 mod data_folder;
-pub mod description;
-pub mod effect;
+mod effect;
 mod impairments;
 mod nemesis;
 mod operator;
 mod recurring;
 mod slowed;
+pub mod targets;
 pub(crate) mod triggers;
 mod victims;
 

@@ -14,7 +14,7 @@ use ferret_sim::{FolderCopy, MachineId, World};
 use warren_platform::NodeId;
 
 use super::{
-    ClusterView, effect,
+    ClusterView,
     effect::Effect,
     impairments::{FaultResource, Impairment, Impairments, PublisherControls},
     operator::Operator,
@@ -222,7 +222,8 @@ impl Nemesis {
 
     fn inject(&mut self, BegunStep { fault, action, ends, notes, .. }: BegunStep) {
         self.impairments.effect(fault).notes.extend(notes);
-        self.impairments.effect(fault).hit_label = effect::hit_label(action.kind());
+        self.impairments.effect(fault).hit_label = action.descriptor().hit_label;
+        self.impairments.effect(fault).no_effect = action.descriptor().no_effect;
         let resources = self.apply(fault, &action);
         let recurring = self.start_recurring(fault, &action);
         self.active.push(ActiveFault { fault, ends, resources, recurring });
@@ -287,7 +288,7 @@ impl Nemesis {
         let description = effect.describe(if masked {
             "nothing: another fault masked it for its whole duration"
         } else {
-            effect::no_effect_text(&self.scheduler.record(fault).kind)
+            effect.no_effect
         });
         self.scheduler.set_effect(fault, effect.is_effective(), description);
     }

@@ -11,13 +11,13 @@ use std::{
 };
 
 use ferret_history::{EventKind, QueueId};
-use ferret_scenario::AdminAction;
+use ferret_scenario::{AdminAction, faults::ResolvedTargets};
 use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use tokio::sync::Notify;
 use warren::operator::{Change, Reply, Request, RequestError, send_request};
 use warren_platform::{NodeId, Platform};
 
-use super::{Nemesis, description::ResolvedTargets};
+use super::Nemesis;
 use crate::addresses::cluster_address;
 
 /// The timeout of an admin request, including retries. It is long enough for a leader election to finish.

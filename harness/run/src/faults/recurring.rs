@@ -4,12 +4,11 @@
 use std::{collections::VecDeque, mem, time::Duration};
 
 use ferret_history::{EventKind, Nanos, NodeDown, nanos};
-use ferret_scenario::{Action, AdminAction, ClientFault};
+use ferret_scenario::{Action, AdminAction, ClientFault, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
 use super::{
     Nemesis,
-    description::ResolvedTargets,
     impairments::{FaultResource, Impairment},
 };
 

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use ferret_history::{ClientId, History, Victim};
-use ferret_scenario::{Action, AdminAction, MachineFault, Partition, Reset};
+use ferret_scenario::{Action, AdminAction, MachineFault, Partition, Reset, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
-use super::description::{ResolvedTargets, target_nodes};
+use super::targets::target_nodes;
 
 /// Returns the nodes and clients that `action` may affect. `cluster` lists the current members.
 pub fn victims(action: &Action<ResolvedTargets>, cluster: &[NodeId], history: &History) -> BTreeSet<Victim> {

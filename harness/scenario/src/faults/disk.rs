@@ -1,0 +1,293 @@
+//! Faults of a node's disk and data folder.
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{
+    Capability, DEFAULTS, Fault,
+    format::{format_range, plural},
+    write_node,
+};
+use crate::{
+    Action, DiskError, MachineFault, StallScope,
+    values::{DurationRangeText, Field, Name, OneOrMany, names},
+    write::{quoted, times},
+};
+
+pub(super) const FAULTS: &[Fault] =
+    &[DISK_SLOW, DISK_STALL, DISK_ERROR, BIT_ROT, MISDIRECT, LOSE_FILE, BACK_UP, RESTORE];
+
+pub(crate) const DISK_SLOW: Fault = Fault {
+    key: "disk-slow",
+    examples: &[(
+        "each fsync takes longer",
+        r#"{ at = "5s", disk-slow = { node = "followers:orders", sync = "50ms..200ms" }, for = "6s" }"#,
+    )],
+    notes: "In the simulation, a total delay below 1 ms does not count as an effect.",
+    needs: Some(Capability::Machine),
+    hit_label: ("slowed", "sync"),
+    no_effect: "nothing: no fsync was delayed",
+    parse: |checker, step| {
+        let table = step.disk_slow.value()?;
+        let sync = checker.range(&table.sync);
+        Some(Action::DiskSlow { node: checker.targets(&table.node)?, sync: sync? })
+    },
+    write: |action, _| {
+        let Action::DiskSlow { node, sync } = action else { unreachable!() };
+        format!("{{ node = {node}, sync = {} }}", times(*sync))
+    },
+    describe: |action, _| {
+        let Action::DiskSlow { node, sync } = action else { unreachable!() };
+        format!("slow each sync of {node} by {}", format_range(sync))
+    },
+    ..DEFAULTS
+};
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["node", "sync"]))]
+pub(crate) struct DiskSlowTable {
+    node: Field<OneOrMany>,
+    /// The delay added to each fsync.
+    sync: Field<DurationRangeText>,
+}
+
+pub(crate) const DISK_STALL: Fault = Fault {
+    key: "disk-stall",
+    examples: &[(
+        "fsyncs, or all disk operations, hang",
+        r#"{ at = "5s", disk-stall = { node = "majority", what = "sync" }, for = "4s" }"#,
+    )],
+    notes: "The operations continue when the step ends.",
+    needs: Some(Capability::Machine),
+    hit_label: ("held", "disk operation"),
+    no_effect: "nothing: no disk operation ran during the fault",
+    parse: |checker, step| {
+        let table = step.disk_stall.value()?;
+        let what = if table.what.name() == Some("all") { StallScope::All } else { StallScope::Sync };
+        Some(Action::DiskStall { node: checker.targets(&table.node)?, what })
+    },
+    write: |action, _| {
+        let Action::DiskStall { node, what } = action else { unreachable!() };
+        let what = if *what == StallScope::All { ", what = \"all\"" } else { "" };
+        format!("{{ node = {node}{what} }}")
+    },
+    describe: |action, _| {
+        let Action::DiskStall { node, what } = action else { unreachable!() };
+        format!("stall the {} of {node}", if *what == StallScope::All { "disk" } else { "syncs" })
+    },
+    ..DEFAULTS
+};
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["node"]))]
+pub(crate) struct DiskStallTable {
+    node: Field<OneOrMany>,
+    /// The operations that hang: only fsyncs (`sync`), or `all`. Default sync.
+    what: Field<Name<names::StallName>>,
+}
+
+pub(crate) const DISK_ERROR: Fault = Fault {
+    key: "disk-error",
+    examples: &[(
+        "fsyncs fail and drop their dirty pages, reads fail, or the disk is full",
+        r#"{ at = "5s", disk-error = { node = "any", what = "sync" }, for = "2s" }"#,
+    )],
+    notes: "Fsyncs and reads fail with `EIO`, and writes with `ENOSPC`. The node may exit.",
+    needs: Some(Capability::Machine),
+    may_stop_node: true,
+    hit_label: ("failed", "disk operation"),
+    no_effect: "nothing: no matching disk operation ran during the fault",
+    parse: |checker, step| {
+        let table = step.disk_error.value()?;
+        let what = table.what.name().map(|what| match what {
+            "read" => DiskError::Read,
+            "no-space" => DiskError::NoSpace,
+            _ => DiskError::Sync,
+        });
+        checker.machine_fault(&table.node, what.map(MachineFault::DiskError))
+    },
+    write: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::DiskError(error) } = action else { unreachable!() };
+        let what = match error {
+            DiskError::Sync => "sync",
+            DiskError::Read => "read",
+            DiskError::NoSpace => "no-space",
+        };
+        format!("{{ node = {node}, what = \"{what}\" }}")
+    },
+    describe: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::DiskError(error) } = action else { unreachable!() };
+        match error {
+            DiskError::Sync => format!("fail the syncs of {node}"),
+            DiskError::Read => format!("fail the reads of {node}"),
+            DiskError::NoSpace => format!("fill the disk of {node}"),
+        }
+    },
+    ..DEFAULTS
+};
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["node", "what"]))]
+pub(crate) struct DiskErrorTable {
+    node: Field<OneOrMany>,
+    /// The operations that fail: fsyncs (`sync`), reads (`read`), or writes because the disk is full (`no-space`).
+    what: Field<Name<names::DiskErrorName>>,
+}
+
+pub(crate) const BIT_ROT: Fault = Fault {
+    key: "bit-rot",
+    examples: &[(
+        "bits of synced data are permanently flipped",
+        r#"{ at = "5s", bit-rot = { node = "one-follower:orders", bits = 3 } }"#,
+    )],
+    notes: "The data counts as lost only after the process exits, because it is still in memory. A live run \
+            flips bits anywhere in the node's files. This fault destroys synced data, so `invariants = \
+            [\"all\"]` does not require `durability`.",
+    needs: Some(Capability::Machine),
+    accepts_for: false,
+    may_stop_node: true,
+    hit_label: ("flipped", "bit"),
+    no_effect: "nothing: the disk had no synced data",
+    parse: |checker, step| {
+        let table = step.bit_rot.value()?;
+        checker.machine_fault(&table.node, Some(MachineFault::BitRot { bits: table.bits.or(1) }))
+    },
+    write: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::BitRot { bits } } = action else { unreachable!() };
+        format!("{{ node = {node}, bits = {bits} }}")
+    },
+    describe: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::BitRot { bits } } = action else { unreachable!() };
+        format!("flip {bits} bit{} on the disk of {node}", plural(*bits))
+    },
+    ..DEFAULTS
+};
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["node"]))]
+pub(crate) struct BitRotTable {
+    node: Field<OneOrMany>,
+    /// The number of bits to flip. Default 1.
+    #[schemars(range(min = 1, max = 1000))]
+    bits: Field<u64>,
+}
+
+pub(crate) const MISDIRECT: Fault = Fault {
+    key: "misdirect",
+    examples: &[(
+        "an fsync writes a sector to the wrong location",
+        r#"{ at = "5s", misdirect = { node = "one-follower:orders", writes = 1 }, for = "6s" }"#,
+    )],
+    notes: "This fault destroys synced data, so `invariants = [\"all\"]` does not require `durability`.",
+    needs: Some(Capability::SimulatedDisk),
+    may_stop_node: true,
+    hit_label: ("misdirected", "sector"),
+    no_effect: "nothing: no fsync during the fault could be misdirected",
+    parse: |checker, step| {
+        let table = step.misdirect.value()?;
+        checker.machine_fault(&table.node, Some(MachineFault::Misdirect { writes: table.writes.or(1) }))
+    },
+    write: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::Misdirect { writes } } = action else { unreachable!() };
+        format!("{{ node = {node}, writes = {writes} }}")
+    },
+    describe: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::Misdirect { writes } } = action else { unreachable!() };
+        format!("misdirect {writes} write{} of {node}", plural(*writes))
+    },
+    ..DEFAULTS
+};
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["node"]))]
+pub(crate) struct MisdirectTable {
+    node: Field<OneOrMany>,
+    /// The number of misdirected writes. Default 1.
+    #[schemars(range(min = 1, max = 1000))]
+    writes: Field<u64>,
+}
+
+pub(crate) const LOSE_FILE: Fault = Fault {
+    key: "lose-file",
+    examples: &[(
+        "a file of the data folder disappears; the node must not start without data that it had synced",
+        r#"{ at = "5s", lose-file = { node = "one-follower:orders", prefix = "wal-" } }"#,
+    )],
+    notes: "The node may refuse to start afterwards. This fault destroys synced data, so `invariants = \
+            [\"all\"]` does not require `durability`.",
+    needs: Some(Capability::SimulatedDisk),
+    accepts_for: false,
+    may_stop_node: true,
+    hit_label: ("deleted", "file"),
+    no_effect: "nothing: no matching file existed",
+    parse: |checker, step| {
+        let table = step.lose_file.value()?;
+        let prefix = table.prefix.value().cloned().unwrap_or_default();
+        checker.machine_fault(&table.node, Some(MachineFault::LoseFile { prefix }))
+    },
+    write: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::LoseFile { prefix } } = action else { unreachable!() };
+        format!("{{ node = {node}, prefix = {} }}", quoted(prefix))
+    },
+    describe: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::LoseFile { prefix } } = action else { unreachable!() };
+        if prefix.is_empty() {
+            format!("delete a file of {node}")
+        } else {
+            format!("delete a {prefix}* file of {node}")
+        }
+    },
+    ..DEFAULTS
+};
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["node"]))]
+pub(crate) struct LoseFileTable {
+    node: Field<OneOrMany>,
+    /// Delete a random file whose name starts with this prefix, such as `wal-` or `pages-`. Default: any file.
+    prefix: Field<String>,
+}
+
+pub(crate) const BACK_UP: Fault = Fault {
+    key: "back-up",
+    examples: &[("the data folder is copied, for a later `restore`", r#"{ at = "2s", back-up = { node = "all" } }"#)],
+    notes: "The copy is atomic and includes unsynced data.",
+    needs: Some(Capability::SimulatedDisk),
+    accepts_for: false,
+    hit_label: ("copied", "file"),
+    no_effect: "nothing: the data folder was empty",
+    parse: |checker, step| checker.machine_fault(&step.back_up.value()?.node, Some(MachineFault::BackUp)),
+    write: write_node,
+    describe: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::BackUp } = action else { unreachable!() };
+        format!("back up the data folder of {node}")
+    },
+    ..DEFAULTS
+};
+
+pub(crate) const RESTORE: Fault = Fault {
+    key: "restore",
+    examples: &[(
+        "the machine loses power and comes back with the data folder of its latest `back-up`",
+        r#"{ at = "5s", restore = { node = "one-follower:orders" }, for = "1s", may-miss = true }"#,
+    )],
+    notes: "A node without an earlier `back-up` is skipped. This fault destroys synced data, so `invariants = \
+            [\"all\"]` does not require `durability`.",
+    needs: Some(Capability::SimulatedDisk),
+    may_stop_node: true,
+    hit_label: ("restored", "file"),
+    no_effect: "nothing: this node has no earlier `back-up`",
+    parse: |checker, step| checker.machine_fault(&step.restore.value()?.node, Some(MachineFault::Restore)),
+    write: write_node,
+    describe: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::Restore } = action else { unreachable!() };
+        format!("restore the data folder of {node}")
+    },
+    ..DEFAULTS
+};

@@ -1,0 +1,195 @@
+//! Faults that end, suspend or slow a node's process.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{Capability, DEFAULTS, Fault, FaultOption, format::format_duration, write_node};
+use crate::{
+    Action, MachineFault,
+    values::{DurationText, Field, Name, OneOrMany, names},
+    write::time,
+};
+
+pub(super) const FAULTS: &[Fault] = &[KILL, POWER_LOSS, WIPE, RESTART, ROLLING_RESTART, PAUSE, SLOW_CPU];
+
+pub(crate) const KILL: Fault = Fault {
+    key: "kill",
+    examples: &[(
+        "the process is killed; unsynced writes survive in the page cache",
+        r#"{ at = "5s", kill = { node = "leader:orders" }, for = "3s" }"#,
+    )],
+    notes: "The node is started again when the step ends. A live run sends SIGKILL.",
+    needs: Some(Capability::Kill),
+    may_stop_node: true,
+    no_effect: "nothing: the node was not running",
+    parse: |checker, step| Some(Action::Kill { node: checker.targets(&step.kill.value()?.node)? }),
+    write: write_node,
+    describe: |action, _| {
+        let Action::Kill { node } = action else { unreachable!() };
+        format!("kill {node}")
+    },
+    ..DEFAULTS
+};
+
+pub(crate) const POWER_LOSS: Fault = Fault {
+    key: "power-loss",
+    examples: &[(
+        "the machine loses power; unsynced writes are lost or torn, sector by sector",
+        r#"{ at = "5s", power-loss = { node = "all" }, for = "3s" }"#,
+    )],
+    notes: "In the simulation, a sector that is being written may be lost entirely, including its synced data. A \
+            live run sends SIGKILL, hides the closed connections from peers, and [undoes unsynced \
+            writes](power-loss.md).",
+    needs: Some(Capability::Machine),
+    may_stop_node: true,
+    no_effect: "nothing: the node was not running",
+    parse: |checker, step| Some(Action::PowerLoss { node: checker.targets(&step.power_loss.value()?.node)? }),
+    write: write_node,
+    describe: |action, _| {
+        let Action::PowerLoss { node } = action else { unreachable!() };
+        format!("cut the power of {node}")
+    },
+    ..DEFAULTS
+};
+
+pub(crate) const WIPE: Fault = Fault {
+    key: "wipe",
+    examples: &[(
+        "the machine loses power and restarts with an empty disk",
+        r#"{ at = "5s", wipe = { node = "one-follower:orders" }, for = "3s", may-miss = true }"#,
+    )],
+    notes: "A wiped voter cannot vote until it has caught up. No broker can recover from the loss of a \
+            majority's disks. A live run sends SIGKILL and empties the data folder. This fault destroys synced \
+            data, so `invariants = [\"all\"]` does not require `durability`.",
+    needs: Some(Capability::Wipe),
+    may_stop_node: true,
+    no_effect: "nothing: the node was not running",
+    parse: |checker, step| Some(Action::Wipe { node: checker.targets(&step.wipe.value()?.node)? }),
+    write: write_node,
+    describe: |action, _| {
+        let Action::Wipe { node } = action else { unreachable!() };
+        format!("wipe the disk of {node}")
+    },
+    ..DEFAULTS
+};
+
+pub(crate) const RESTART: Fault = Fault {
+    key: "restart",
+    examples: &[("a node that is down is started", r#"{ at = "8s", restart = { node = "all" } }"#)],
+    notes: "An earlier step must be able to take a node down.",
+    needs: Some(Capability::Kill),
+    accepts_for: false,
+    no_effect: "nothing: the node was already running",
+    parse: |checker, step| Some(Action::Restart { node: checker.targets(&step.restart.value()?.node)? }),
+    write: write_node,
+    describe: |action, _| {
+        let Action::Restart { node } = action else { unreachable!() };
+        format!("restart {node}")
+    },
+    ..DEFAULTS
+};
+
+pub(crate) const ROLLING_RESTART: Fault = Fault {
+    key: "rolling-restart",
+    examples: &[(
+        "nodes are killed, or asked to stop (`how = \"stop\"`), and started one after the other",
+        r#"{ at = "5s", rolling-restart = { node = "all", down = "1s", pause = "2s" } }"#,
+    )],
+    notes: "A node that does not stop gracefully is killed after 20 s, or after 30 s in a live run. A live run \
+            waits for each node to boot. With `from` under `[cluster]` or `ferret live --from`, this is a \
+            rolling upgrade.",
+    needs: Some(Capability::Kill),
+    option: Some(FaultOption {
+        text: "how = \"stop\"",
+        is_set: |action| matches!(action, Action::RollingRestart { stop: true, .. }),
+        needs: Capability::GracefulStop,
+    }),
+    accepts_for: false,
+    no_effect: "nothing",
+    parse: |checker, step| {
+        let table = step.rolling_restart.value()?;
+        let down = checker.positive_duration(&table.down, Some(Duration::from_secs(1)));
+        let pause = checker.positive_duration(&table.pause, Some(Duration::from_secs(2)));
+        let stop = table.how.name() == Some("stop");
+        Some(Action::RollingRestart { node: checker.targets(&table.node)?, down: down?, pause: pause?, stop })
+    },
+    write: |action, _| {
+        let Action::RollingRestart { node, down, pause, stop } = action else { unreachable!() };
+        let how = if *stop { ", how = \"stop\"" } else { "" };
+        format!("{{ node = {node}, down = {}, pause = {}{how} }}", time(*down), time(*pause))
+    },
+    describe: |action, _| {
+        let Action::RollingRestart { node, down, stop, .. } = action else { unreachable!() };
+        let how = if *stop { "stop and start" } else { "restart" };
+        format!("{how} {node} one by one, each down for {}", format_duration(*down))
+    },
+    ..DEFAULTS
+};
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["node"]))]
+pub(crate) struct RollingTable {
+    node: Field<OneOrMany>,
+    /// How long each node stays down. Default 1s.
+    down: Field<DurationText>,
+    /// The time between starting one node and stopping the next. Default 2s.
+    pause: Field<DurationText>,
+    /// How to stop each node: `kill` it immediately, or `stop` it gracefully. Default `kill`.
+    how: Field<Name<names::StopName>>,
+}
+
+pub(crate) const PAUSE: Fault = Fault {
+    key: "pause",
+    examples: &[(
+        "the process is suspended, as by SIGSTOP; its timers fire late",
+        r#"{ at = "5s", pause = { node = "leader:orders" }, for = "4s" }"#,
+    )],
+    notes: "A live run sends SIGSTOP and SIGCONT.",
+    needs: Some(Capability::Pause),
+    no_effect: "nothing: no task was runnable during the fault",
+    parse: |checker, step| Some(Action::Pause { node: checker.targets(&step.pause.value()?.node)? }),
+    write: write_node,
+    describe: |action, _| {
+        let Action::Pause { node } = action else { unreachable!() };
+        format!("pause {node}")
+    },
+    ..DEFAULTS
+};
+
+pub(crate) const SLOW_CPU: Fault = Fault {
+    key: "slow-cpu",
+    examples: &[(
+        "each poll of a task takes `poll` of CPU time",
+        r#"{ at = "5s", slow-cpu = { node = "leader:orders", poll = "2ms" }, for = "6s" }"#,
+    )],
+    notes: "A live run delays each wake-up of the process by `poll`.",
+    needs: Some(Capability::Machine),
+    hit_label: ("delayed", "poll"),
+    no_effect: "nothing: no task had to wait",
+    parse: |checker, step| {
+        let table = step.slow_cpu.value()?;
+        let poll = checker.positive_duration(&table.poll, None);
+        checker.machine_fault(&table.node, poll.map(|poll| MachineFault::SlowCpu { poll }))
+    },
+    write: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::SlowCpu { poll } } = action else { unreachable!() };
+        format!("{{ node = {node}, poll = {} }}", time(*poll))
+    },
+    describe: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::SlowCpu { poll } } = action else { unreachable!() };
+        format!("slow the CPU of {node} to {} per poll", format_duration(*poll))
+    },
+    ..DEFAULTS
+};
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["node", "poll"]))]
+pub(crate) struct SlowCpuTable {
+    node: Field<OneOrMany>,
+    /// The CPU time that each poll of a task takes.
+    poll: Field<DurationText>,
+}
