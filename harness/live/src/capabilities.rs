@@ -1,25 +1,60 @@
-//! Determines which steps and thresholds a live run supports.
+//! Declares the capabilities of each live backend, and finds the steps and thresholds that it does not support.
 
+use ferret_run::engine::Support;
 use ferret_scenario::{
-    Action, LinkFault, MachineFault, Metric, Reset, Scenario, Step, Target, Threshold, Trigger, TriggerEvent,
+    Metric, Scenario, Step, Threshold,
+    faults::Capability::{
+        BuiltinClients, GracefulStop, Kill, LogEvents, Machine, Packets, Pause, PeerLinks, QueueRoles, Wipe,
+    },
 };
 
-use super::{Broker, existing::Commands, machine};
+use super::{Broker, existing::Commands, machine::is_preload_available};
+
+impl Broker {
+    /// Returns the capabilities of a run on this broker. `has_app` is true if an application replaces the built-in
+    /// clients.
+    pub fn support(&self, has_app: bool) -> Support {
+        let cluster = match self {
+            Self::Warren(_) => local_processes(),
+            Self::RabbitMq(_) => {
+                local_processes().without(&[Wipe], "RabbitMQ does not let a wiped node rejoin under its old name")
+            }
+            Self::Existing(_, commands) => existing_cluster(commands),
+        };
+        cluster
+            .without(&[Packets], "TCP hides duplicated and reordered packets")
+            .without(&[LogEvents], "real nodes do not report snapshots or log compaction to Ferret")
+            .only_if(BuiltinClients, !has_app, "it needs the scenario's own clients, which an application replaces")
+    }
+}
+
+fn local_processes() -> Support {
+    Support::only(&[PeerLinks, Kill, GracefulStop, Pause, Wipe, Machine, BuiltinClients, QueueRoles]).only_if(
+        Machine,
+        is_preload_available(),
+        "this build has no preload library, which needs Linux with glibc",
+    )
+}
+
+fn existing_cluster(Commands { kill, start, pause, resume }: &Commands) -> Support {
+    Support::only(&[Kill, Pause, BuiltinClients])
+        .only_if(Kill, kill.is_some() && start.is_some(), "it needs `--kill` and `--start`")
+        .only_if(Pause, pause.is_some() && resume.is_some(), "it needs `--pause` and `--resume`")
+        .without(&[PeerLinks], "the traffic between the nodes does not pass through Ferret")
+        .without(&[GracefulStop, Wipe, Machine], "it needs nodes that Ferret has started")
+        .without(&[QueueRoles], "Ferret does not know the queue leaders of an existing cluster")
+}
 
 /// Returns the steps that cannot run on `broker`. `has_app` is true if an application replaces the built-in clients.
 pub fn unsupported_steps<'a>(scenario: &'a Scenario, broker: &Broker, has_app: bool) -> Vec<&'a Step> {
-    let is_supported = |step: &&Step| {
-        step.trigger.as_ref().is_none_or(|trigger| is_observable(trigger, has_app))
-            && match broker {
-                Broker::Warren(_) => is_supported_locally(&step.action, has_app),
-                // RabbitMQ does not let a wiped node rejoin the cluster under its old name.
-                Broker::RabbitMq(_) => {
-                    is_supported_locally(&step.action, has_app) && !matches!(step.action, Action::Wipe { .. })
-                }
-                Broker::Existing(_, commands) => is_supported_on_existing(commands, step, has_app),
-            }
-    };
-    scenario.steps.iter().filter(|step| !is_supported(step)).collect()
+    let support = broker.support(has_app);
+    scenario.steps.iter().filter(|step| support.refusal(&step.needs()).is_some()).collect()
+}
+
+/// Names `step` and the reason why it cannot run on `broker`. Returns `None` if it can run.
+pub fn explain_unsupported(step: &Step, broker: &Broker, has_app: bool) -> Option<String> {
+    let reason = broker.support(has_app).refusal(&step.needs())?;
+    Some(format!("{} ({reason})", describe_unsupported(step)))
 }
 
 /// Returns the thresholds that a live run cannot check, because they need the nodes' internal metrics.
@@ -37,71 +72,36 @@ pub fn describe_unsupported(step: &Step) -> String {
     format!("{}{suffix}", step.action.kind())
 }
 
-/// Returns whether a live run can observe the trigger's condition.
-fn is_observable(trigger: &Trigger, has_app: bool) -> bool {
-    match trigger {
-        Trigger::Happened(TriggerEvent::Down(_) | TriggerEvent::Restarted(_) | TriggerEvent::LeaderChanged(_)) => true,
-        Trigger::Happened(TriggerEvent::SnapshotInstalled(_) | TriggerEvent::Compacted(_)) => false,
-        Trigger::Reached(..) | Trigger::Happened(TriggerEvent::Redelivered(_) | TriggerEvent::Reconnected(_)) => {
-            !has_app
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Program;
+
+    #[test]
+    fn a_step_is_refused_for_its_fault_option_target_or_trigger() {
+        let (warren, rabbitmq) = (Broker::Warren(Program::new("w".into())), Broker::RabbitMq(Program::new("r".into())));
+        let commands = Commands { kill: Some("true".into()), start: Some("true".into()), ..Commands::default() };
+        let existing = Broker::Existing(Vec::new(), commands);
+        for (step, broker, has_app, reason) in [
+            ("at = '1s', wipe.node = 'n1'", &warren, true, None),
+            ("at = '1s', wipe.node = 'n1'", &rabbitmq, false, Some("wipe (RabbitMQ does not")),
+            ("at = '1s', back-up.node = 'n1'", &warren, false, Some("only the simulation")),
+            ("at = '1s', pause.node = 'n1'", &existing, false, Some("`--pause`")),
+            ("at = '1s', rolling-restart.node = 'all'", &existing, false, None),
+            ("at = '1s', rolling-restart = { node = 'all', how = 'stop' }", &existing, false, Some("has started")),
+            ("at = '1s', kill.node = 'leader:q'", &existing, false, Some("queue leaders")),
+            ("after.acked = 1, kill.node = 'n1'", &warren, false, None),
+            ("after.acked = 1, kill.node = 'n1'", &warren, true, Some("own clients")),
+            ("when = 'compacted:q', kill.node = 'n1'", &warren, false, Some("compaction")),
+        ] {
+            let text = format!(
+                "version = 1\nname = 's'\nrun = {{ duration = '9s' }}\ncluster = {{ nodes = 3 }}\n\
+                 queues = [{{ name = 'q' }}]\ntimeline = {{ steps = [{{ {step} }}] }}"
+            );
+            let scenario = Scenario::parse_for_application("s.toml", &text).expect(step);
+            let found = explain_unsupported(&scenario.steps[0], broker, has_app);
+            assert_eq!(found.is_some(), reason.is_some(), "{step}: {found:?}");
+            assert!(found.unwrap_or_default().contains(reason.unwrap_or_default()), "{step}");
         }
     }
-}
-
-fn is_supported_locally(action: &Action<Vec<Target>>, has_app: bool) -> bool {
-    match action {
-        Action::Partition(_)
-        | Action::OneWay { .. }
-        | Action::Kill { .. }
-        | Action::Reset(Reset::Node(_))
-        | Action::Pause { .. }
-        | Action::Heal
-        | Action::Restart { .. }
-        | Action::BlackHole { .. }
-        | Action::Flap { .. }
-        | Action::RollingRestart { .. }
-        | Action::Wipe { .. } => true,
-        // TCP hides packet duplication and reordering from applications.
-        Action::Weather { weather: impairment, .. } => {
-            matches!(impairment, LinkFault::Latency(_) | LinkFault::Loss(_) | LinkFault::Bandwidth { .. })
-        }
-        Action::Trouble {
-            trouble:
-                MachineFault::Misdirect { .. }
-                | MachineFault::LoseFile { .. }
-                | MachineFault::BackUp
-                | MachineFault::Restore,
-            ..
-        } => false,
-        Action::PowerLoss { .. } | Action::DiskStall { .. } | Action::DiskSlow { .. } | Action::Trouble { .. } => {
-            machine::is_preload_available()
-        }
-        Action::Reset(Reset::Client(_)) | Action::Client { .. } => !has_app,
-        Action::Operate { .. } => false,
-    }
-}
-
-/// Returns whether `step` can run on an existing cluster.
-///
-/// Ferret controls only the client connections of such a cluster. Process faults need commands from the user, and queue
-/// leaders are unknown.
-fn is_supported_on_existing(commands: &Commands, step: &Step, has_app: bool) -> bool {
-    let mut needs_no_roles = true;
-    let _ = step.action.map(|targets| {
-        needs_no_roles &= !targets.iter().any(|target| {
-            matches!(target, Target::Leader(_) | Target::Followers(_) | Target::OneFollower(_) | Target::OneLearner(_))
-        });
-    });
-    let needs_leader = matches!(step.trigger, Some(Trigger::Happened(TriggerEvent::LeaderChanged(_))));
-    needs_no_roles
-        && !needs_leader
-        && match &step.action {
-            Action::Reset(Reset::Node(_)) | Action::BlackHole { .. } | Action::Heal => true,
-            Action::Kill { .. } | Action::Restart { .. } | Action::RollingRestart { stop: false, .. } => {
-                commands.kill.is_some() && commands.start.is_some()
-            }
-            Action::Pause { .. } => commands.pause.is_some() && commands.resume.is_some(),
-            Action::Reset(Reset::Client(_)) | Action::Client { .. } => !has_app,
-            _ => false,
-        }
 }

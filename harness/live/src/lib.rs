@@ -49,7 +49,7 @@ use std::{
 };
 
 pub use app::{App, REPEATS, UNCONFIRMED, VARIABLES, were};
-pub use capabilities::{describe_unsupported, unsupported_steps, unsupported_thresholds};
+pub use capabilities::{describe_unsupported, explain_unsupported, unsupported_steps, unsupported_thresholds};
 pub use cluster::Cluster;
 pub use existing::{Commands, NodeEndpoint};
 use ferret_history::{ClusterView, History};

@@ -2,7 +2,7 @@
 
 use ferret_scenario::{Expect, Scenario, Step};
 
-use crate::{Broker, describe_unsupported, unsupported_steps};
+use crate::{Broker, explain_unsupported};
 
 /// Parses a step such as `{"kill": {"node": "leader:orders"}, "for": "3s"}`. Without `at`, the step begins immediately.
 ///
@@ -29,13 +29,10 @@ pub fn read(scenario: &Scenario, broker: &Broker, json: &str) -> Result<(Scenari
         });
         messages.collect::<Vec<_>>().join("; ")
     })?;
-    if let Some(step) = unsupported_steps(&parsed, broker, true).first() {
-        return Err(format!(
-            "not possible with this broker and an application of your own: {}",
-            describe_unsupported(step)
-        ));
-    }
     let step = parsed.steps.last().cloned().ok_or("there is no step")?;
+    if let Some(why) = explain_unsupported(&step, broker, true) {
+        return Err(format!("not possible with this broker and an application of your own: {why}"));
+    }
     Ok((parsed, step))
 }
 

@@ -6,6 +6,7 @@
 
 mod builtin;
 mod scheduler;
+mod support;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use ferret_history::{EventKind, nanos, recorder::Recorder};
 pub use self::{
     builtin::BuiltinClients,
     scheduler::{BegunStep, DueStep, Leaders, Roster, Scheduler},
+    support::Support,
 };
 use crate::progress::{Phase, Progress};
 

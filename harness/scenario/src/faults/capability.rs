@@ -1,5 +1,7 @@
 //! The capabilities that timeline steps need of a backend.
 
+use crate::{Step, Target, Trigger, TriggerEvent};
+
 /// A kind of control over a cluster, or of knowledge about it, that only some backends have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -24,4 +26,41 @@ pub enum Capability {
     BuiltinClients,
     /// Sending an operator's requests to the cluster.
     Admin,
+    /// Knowing the leader and the replicas of each queue.
+    QueueRoles,
+    /// Observing snapshots and log compaction.
+    LogEvents,
+}
+
+impl Step {
+    /// Returns the capabilities that the step's fault, targets and trigger need, in this order.
+    pub fn needs(&self) -> Vec<Capability> {
+        let fault = self.action.descriptor();
+        let mut needs = Vec::from_iter(fault.needs);
+        needs.extend(fault.option.iter().filter(|option| (option.is_set)(&self.action)).map(|option| option.needs));
+        let _ = self.action.map(|targets| needs.extend(targets.iter().filter_map(target_needs)));
+        needs.extend(self.trigger.as_ref().and_then(trigger_needs));
+        needs
+    }
+}
+
+fn target_needs(target: &Target) -> Option<Capability> {
+    match target {
+        Target::Leader(_) | Target::Followers(_) | Target::OneFollower(_) | Target::OneLearner(_) => {
+            Some(Capability::QueueRoles)
+        }
+        Target::Majority | Target::Minority | Target::All | Target::Any | Target::Node(_) => None,
+    }
+}
+
+fn trigger_needs(trigger: &Trigger) -> Option<Capability> {
+    match trigger {
+        Trigger::Reached(..) => Some(Capability::BuiltinClients),
+        Trigger::Happened(event) => match event {
+            TriggerEvent::Down(_) | TriggerEvent::Restarted(_) => None,
+            TriggerEvent::LeaderChanged(_) => Some(Capability::QueueRoles),
+            TriggerEvent::SnapshotInstalled(_) | TriggerEvent::Compacted(_) => Some(Capability::LogEvents),
+            TriggerEvent::Redelivered(_) | TriggerEvent::Reconnected(_) => Some(Capability::BuiltinClients),
+        },
+    }
 }

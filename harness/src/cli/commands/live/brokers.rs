@@ -120,9 +120,9 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
             endpoints.iter_mut().for_each(|endpoint| endpoint.set_api(args.api.clone()));
         }
         for scenario in scenarios {
-            let steps = live::unsupported_steps(scenario, &broker, has_app);
-            impossible.extend(steps.into_iter().map(|step| {
-                format!("  {}:{}: {}", scenario.path.shown(), step.line, live::describe_unsupported(step))
+            impossible.extend(scenario.steps.iter().filter_map(|step| {
+                let why = live::explain_unsupported(step, &broker, has_app)?;
+                Some(format!("  {}:{}: {why}", scenario.path.shown(), step.line))
             }));
             let limits = live::unsupported_thresholds(scenario);
             impossible.extend(
