@@ -16,6 +16,7 @@ mod export;
 mod faults;
 mod fixture;
 mod gate;
+mod generated_docs;
 mod growth;
 mod installed;
 mod judge;

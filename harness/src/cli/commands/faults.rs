@@ -21,7 +21,7 @@ Each example is a step of a scenario's timeline. A target is `leader:Q`, `follow
 may be ranges such as \"2s..5s\", drawn from the seed. A step begins in one way: `at`, `after` or `when`;
 `every` goes alone or with `at`. A step that turns out to have done nothing fails the run, and so does one whose
 trigger never comes, unless it says `may-miss = true`. A swarm (`ferret run --swarm`, or a section `[swarm]`)
-draws any of them from the seed, but `heal` and `restart`.";
+draws faults from the seed; `ferret schema` lists the kinds that it can draw.";
 
 /// Keys that any step may have.
 const COMMON_STEP_KEYS: [&str; 5] = ["for", "may-miss", "delay", "count", "until"];
