@@ -11,14 +11,13 @@
 //! faults are set at run time ([`fault`]). Bit rot and misdirected writes are visible to the next read, as if the page
 //! cache had been evicted.
 //!
-//! The disk has a fixed capacity. Removed files that are still open do not count towards it.
-//!
 //! Not modelled: read and write latency, background write-back (unsynced data survives a power loss at random instead),
 //! contention between operations, the order of sector writes, and an fsync that continues after its process is killed.
 
 mod contents;
 mod fault;
 mod folder;
+mod space;
 mod unsynced;
 
 use std::{
@@ -79,8 +78,7 @@ pub(super) struct DiskState {
     sync: Range<Duration>,
     /// The physical sector size in bytes. A write torn by a power loss corrupts a whole sector.
     sector: usize,
-    /// The capacity in bytes.
-    size: u64,
+    space: space::Space,
     names: RefCell<Names>,
     durable_names: RefCell<Names>,
     /// Directory changes since the last directory fsync, oldest first.
@@ -137,7 +135,7 @@ impl DiskState {
             rng: RefCell::new(rng),
             sync,
             sector,
-            size,
+            space: space::Space::new(size),
             names: RefCell::default(),
             durable_names: RefCell::default(),
             name_changes: RefCell::default(),
@@ -312,20 +310,6 @@ impl DiskState {
         self.name_changes.borrow_mut().push(change);
     }
 
-    fn stored_bytes(&self) -> u64 {
-        self.names.borrow().values().map(|inode| inode.contents.borrow().len()).sum()
-    }
-
-    /// Fails with `ENOSPC` if growing the file to `len` bytes would exceed the disk's capacity.
-    fn check_free_space(&self, inode: &Inode, len: u64) -> io::Result<()> {
-        let growth = len.saturating_sub(inode.contents.borrow().len());
-        if self.size == u64::MAX || growth == 0 || self.stored_bytes() + growth <= self.size {
-            return Ok(());
-        }
-        self.count(|counters| counters.writes_failed += 1);
-        Err(io::Error::from_raw_os_error(libc::ENOSPC))
-    }
-
     fn unsynced_bytes(&self) -> u64 {
         self.names.borrow().values().map(|inode| inode.contents.borrow().unsynced_bytes()).sum()
     }
@@ -451,8 +435,7 @@ impl Disk for SimDisk {
     }
 
     async fn free(&self) -> io::Result<Option<u64>> {
-        let disk = &self.0;
-        Ok((disk.size != u64::MAX).then(|| disk.size.saturating_sub(disk.stored_bytes())))
+        Ok(self.0.free_bytes())
     }
 }
 
