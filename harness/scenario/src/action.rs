@@ -184,6 +184,10 @@ pub enum MachineFault {
     BackUp,
     /// The machine loses power, and its data folder is replaced with the latest copy.
     Restore,
+    /// Another process occupies `bytes` bytes of the disk.
+    DiskFill {
+        bytes: u64,
+    },
 }
 
 impl MachineFault {
@@ -332,6 +336,7 @@ impl<N> Action<N> {
                 MachineFault::LoseFile { .. } => &disk::LOSE_FILE,
                 MachineFault::BackUp => &disk::BACK_UP,
                 MachineFault::Restore => &disk::RESTORE,
+                MachineFault::DiskFill { .. } => &disk::DISK_FILL,
             },
             Self::Client { trouble: ClientFault::Slow { .. }, .. } => &client::SLOW_CONSUMER,
             Self::Client { trouble: ClientFault::Crash, .. } => &client::CLIENT_CRASH,

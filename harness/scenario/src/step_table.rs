@@ -79,6 +79,8 @@ pub(super) struct StepTable {
     pub(super) slow_cpu: Field<process::SlowCpuTable>,
     /// Make disk operations fail.
     pub(super) disk_error: Field<disk::DiskErrorTable>,
+    /// Let another process occupy a part of a node's disk space.
+    pub(super) disk_fill: Field<disk::DiskFillTable>,
     /// Flip bits in synced data.
     pub(super) bit_rot: Field<disk::BitRotTable>,
     /// Make an fsync write a sector to the wrong offset, overwriting another sector.
@@ -142,6 +144,7 @@ impl StepTable {
             (&process::WIPE, span(&self.wipe)),
             (&process::SLOW_CPU, span(&self.slow_cpu)),
             (&disk::DISK_ERROR, span(&self.disk_error)),
+            (&disk::DISK_FILL, span(&self.disk_fill)),
             (&disk::BIT_ROT, span(&self.bit_rot)),
             (&disk::MISDIRECT, span(&self.misdirect)),
             (&disk::LOSE_FILE, span(&self.lose_file)),

@@ -30,7 +30,7 @@ fn scenario_of(steps: &str) -> String {
         r#"
 version = 1
 name = "listed"
-run = {{ duration = "20s" }}
+run = {{ duration = "20s", disk = {{ size = "64MiB" }} }}
 cluster = {{ nodes = 4, spares = 1 }}
 queues = [{{ name = "orders" }}]
 publishers = [{{ name = "pub", queue = "orders", rate = 1 }}]
@@ -88,6 +88,21 @@ fn invalid_fault_steps_are_reported() {
     let ring = scenario_of(r#"{ at = "1s", partition = { ring = "all" } }"#).replace("nodes = 4", "nodes = 3");
     let problems = ferret::scenario::Scenario::parse("play.toml", &ring).expect_err("a ring of three");
     assert_eq!(problems[0].message, "a ring needs at least four nodes");
+}
+
+#[test]
+fn a_filled_disk_blocks_publishers_until_the_space_is_freed() {
+    let steps = r#"{ at = "1s", disk-fill = { node = "all", size = "52MiB" }, for = "3s" }"#;
+    let unlimited = TestScenario { run: "duration = \"8s\"", steps, ..TestScenario::default() }.text();
+    let problems = ferret::scenario::Scenario::parse("play.toml", &unlimited).expect_err("the disks have no size");
+    assert_eq!(problems[0].message, "`disk-fill` needs a disk size");
+    let output = super::fixture::run(&parse(&unlimited.replace("disk = { ", "disk = { size = \"64MiB\", ")), 1);
+    let fill = assert_effect(&output, "occupy 54,525,952 bytes on the disk of n1, n2, n3", "affected ");
+    let blocked = output.history.events.iter().find(|event| matches!(event.kind, EventKind::Blocked { .. }));
+    assert!((began(fill)..ended(fill)).contains(&blocked.expect("a publisher was blocked").at.0));
+    assert_eq!(confirms(&output, "pub", ended(fill) - SECOND, ended(fill)), 0);
+    assert!(confirms(&output, "pub", ended(fill), u64::MAX) > 0);
+    assert_passed(&output);
 }
 
 #[test]

@@ -44,6 +44,7 @@ pub enum FaultResource {
     Processor(MachineId),
     /// The placement of a disk's writes, which a fault can misdirect.
     WritePlacement(MachineId),
+    DiskSpace(MachineId),
     /// The rate of a machine's monotonic clock and wall clock.
     Clock(MachineId),
     WallClock(MachineId),
@@ -92,6 +93,7 @@ pub enum Impairment {
     SlowCpu(Duration),
     DiskError(DiskError),
     Misdirect(u64),
+    Fill(u64),
     Rate(ClockRate),
     WallJump(i64),
     WallFreeze,
@@ -108,6 +110,7 @@ impl Impairment {
         Some(match fault {
             MachineFault::SlowCpu { poll } => (FaultResource::Processor, Self::SlowCpu(*poll)),
             MachineFault::DiskError(error) => (FaultResource::Disk, Self::DiskError(*error)),
+            MachineFault::DiskFill { bytes } => (FaultResource::DiskSpace, Self::Fill(*bytes)),
             MachineFault::Misdirect { writes } => (FaultResource::WritePlacement, Self::Misdirect(*writes)),
             MachineFault::ClockJump { by_nanos } => (FaultResource::WallClock, Self::WallJump(*by_nanos)),
             MachineFault::ClockDrift { gain } => (FaultResource::Clock, Self::Rate(ClockRate::Drift(*gain))),
@@ -257,6 +260,7 @@ impl Impairments {
             Impairment::LinkQuality(_)
             | Impairment::SlowCpu(_)
             | Impairment::Misdirect(_)
+            | Impairment::Fill(_)
             | Impairment::Rate(_)
             | Impairment::WallJump(_)
             | Impairment::WallFreeze
@@ -327,6 +331,7 @@ impl Impairments {
             FaultResource::LinkQuality { .. }
             | FaultResource::Processor(_)
             | FaultResource::WritePlacement(_)
+            | FaultResource::DiskSpace(_)
             | FaultResource::Clock(_)
             | FaultResource::WallClock(_)
             | FaultResource::Channel(_)
@@ -360,6 +365,7 @@ impl Impairments {
             (FaultResource::WritePlacement(machine), Impairment::Misdirect(count)) => {
                 world.disk(machine).set_misdirections(*count)
             }
+            (FaultResource::DiskSpace(machine), Impairment::Fill(bytes)) => world.disk(machine).set_filled(*bytes),
             (FaultResource::Clock(machine), Impairment::Rate(rate)) => world.set_clock_rate(machine, *rate),
             (FaultResource::WallClock(machine), Impairment::WallJump(by)) => world.jump_wall_clock(machine, *by),
             (FaultResource::WallClock(machine), Impairment::WallFreeze) => world.freeze_wall_clock(machine, true),
@@ -389,6 +395,7 @@ impl Impairments {
             FaultResource::Client(machine) => self.world.start(machine),
             FaultResource::Processor(machine) => self.world.set_poll_cost(machine, Duration::ZERO),
             FaultResource::WritePlacement(machine) => self.world.disk(machine).set_misdirections(0),
+            FaultResource::DiskSpace(machine) => self.world.disk(machine).set_filled(0),
             FaultResource::Clock(machine) => self.world.set_clock_rate(machine, ClockRate::Drift(0)),
             FaultResource::WallClock(machine) => {
                 self.world.freeze_wall_clock(machine, false);
@@ -425,6 +432,7 @@ impl Impairments {
             FaultResource::LinkQuality { .. }
             | FaultResource::Processor(_)
             | FaultResource::WritePlacement(_)
+            | FaultResource::DiskSpace(_)
             | FaultResource::Clock(_)
             | FaultResource::WallClock(_)
             | FaultResource::Channel(_)
@@ -449,6 +457,7 @@ impl Impairments {
             }
             FaultResource::Processor(machine) => self.world.machine_counters(machine).processor.polls_delayed,
             FaultResource::WritePlacement(machine) => self.world.disk(machine).counters().sectors_misdirected,
+            FaultResource::DiskSpace(machine) => self.world.disk(machine).fill_hits(),
             FaultResource::Clock(machine) => {
                 let clock = self.world.machine_counters(machine).clock;
                 clock.monotonic_skewed + clock.timers_skewed

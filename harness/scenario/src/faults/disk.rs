@@ -9,13 +9,13 @@ use super::{
     write_node,
 };
 use crate::{
-    Action, DiskError, MachineFault, StallScope,
-    values::{DurationRangeText, Field, Name, OneOrMany, names},
+    Action, DISK_UNLIMITED, DiskError, MachineFault, StallScope,
+    values::{At, DurationRangeText, Field, Name, OneOrMany, SizeText, names},
     write::{quoted, times},
 };
 
 pub(super) const FAULTS: &[Fault] =
-    &[DISK_SLOW, DISK_STALL, DISK_ERROR, BIT_ROT, MISDIRECT, LOSE_FILE, BACK_UP, RESTORE];
+    &[DISK_SLOW, DISK_STALL, DISK_ERROR, DISK_FILL, BIT_ROT, MISDIRECT, LOSE_FILE, BACK_UP, RESTORE];
 
 pub(crate) const DISK_SLOW: Fault = Fault {
     key: "disk-slow",
@@ -135,6 +135,48 @@ pub(crate) struct DiskErrorTable {
     node: Field<OneOrMany>,
     /// The operations that fail: fsyncs (`sync`), reads (`read`), or writes because the disk is full (`no-space`).
     what: Field<Name<names::DiskErrorName>>,
+}
+
+pub(crate) const DISK_FILL: Fault = Fault {
+    key: "disk-fill",
+    examples: &[(
+        "another process takes disk space, and frees it when the fault ends",
+        r#"{ at = "5s", disk-fill = { node = "all", size = "52MiB" }, for = "6s" }"#,
+    )],
+    notes: "Requires `size` under `[run.disk]`; the example suits 64MiB. A node raises its disk alarm and blocks \
+            publishers while less than a quarter of its disk is free. With no space left, writes that grow a \
+            file fail with `ENOSPC`. Overlapping steps on one node do not add up: the earliest applies.",
+    needs: Some(Capability::SimulatedDisk),
+    may_stop_node: true,
+    hit_label: ("affected", "disk operation"),
+    no_effect: "nothing: the node did not read its free space or run out of it",
+    parse: |checker, step| {
+        let At { value: table, span } = step.disk_fill.0.as_ref()?;
+        if checker.run.disk.size == DISK_UNLIMITED {
+            let help = "write `disk = { size = \"64MiB\" }` under `[run]`".to_owned();
+            checker.problems.add(span, "`disk-fill` needs a disk size", "the disks are unlimited", Some(help));
+        }
+        let bytes = table.size.size(checker.problems, None);
+        checker.machine_fault(&table.node, bytes.map(|bytes| MachineFault::DiskFill { bytes }))
+    },
+    write: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::DiskFill { bytes } } = action else { unreachable!() };
+        format!("{{ node = {node}, size = \"{bytes}B\" }}")
+    },
+    describe: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::DiskFill { bytes } } = action else { unreachable!() };
+        format!("occupy {} byte{} on the disk of {node}", ferret_reports::grouped(*bytes), plural(*bytes))
+    },
+    ..DEFAULTS
+};
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["node", "size"]))]
+pub(crate) struct DiskFillTable {
+    node: Field<OneOrMany>,
+    /// The space to occupy. If less is free, the disk is full.
+    size: Field<SizeText>,
 }
 
 pub(crate) const BIT_ROT: Fault = Fault {

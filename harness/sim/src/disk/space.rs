@@ -1,17 +1,41 @@
 //! The capacity and free space of a simulated disk. Removed files that are still open take no space.
 
-use std::io;
+use std::{cell::Cell, io};
 
-use super::{DiskState, Inode};
+use super::{DiskState, Inode, SimDiskControl};
 
 pub(super) struct Space {
     /// The capacity in bytes. `u64::MAX` is unlimited.
     size: u64,
+    /// The bytes that another process occupies.
+    filled: Cell<u64>,
+    fill_hits: Cell<u64>,
 }
 
 impl Space {
     pub(super) fn new(size: u64) -> Self {
-        Self { size }
+        Self { size, filled: Cell::new(0), fill_hits: Cell::new(0) }
+    }
+
+    fn usable_bytes(&self) -> u64 {
+        self.size.saturating_sub(self.filled.get())
+    }
+
+    fn count_fill_hit(&self) {
+        self.fill_hits.set(self.fill_hits.get() + u64::from(self.filled.get() > 0));
+    }
+}
+
+impl SimDiskControl {
+    /// Lets another process occupy `bytes` bytes, or all free space if that is less. 0 ends the fault. An unlimited
+    /// disk is not affected.
+    pub fn set_filled(&self, bytes: u64) {
+        self.0.space.filled.set(bytes);
+    }
+
+    /// Returns the number of free-space readings and refused writes while another process occupied space.
+    pub fn fill_hits(&self) -> u64 {
+        self.0.space.fill_hits.get()
     }
 }
 
@@ -23,15 +47,19 @@ impl DiskState {
     /// Fails with `ENOSPC` if growing the file to `len` bytes would exceed the disk's capacity.
     pub(super) fn check_free_space(&self, inode: &Inode, len: u64) -> io::Result<()> {
         let growth = len.saturating_sub(inode.contents.borrow().len());
-        if self.space.size == u64::MAX || growth == 0 || self.stored_bytes() + growth <= self.space.size {
+        if self.space.size == u64::MAX || growth == 0 || self.stored_bytes() + growth <= self.space.usable_bytes() {
             return Ok(());
         }
+        self.space.count_fill_hit();
         self.count(|counters| counters.writes_failed += 1);
         Err(io::Error::from_raw_os_error(libc::ENOSPC))
     }
 
     /// Returns the free space in bytes, or `None` if the disk is unlimited.
     pub(super) fn free_bytes(&self) -> Option<u64> {
-        (self.space.size != u64::MAX).then(|| self.space.size.saturating_sub(self.stored_bytes()))
+        (self.space.size != u64::MAX).then(|| {
+            self.space.count_fill_hit();
+            self.space.usable_bytes().saturating_sub(self.stored_bytes())
+        })
     }
 }
