@@ -7,7 +7,10 @@ use toml::de::DeTable;
 use warren_types::ROOT;
 
 use super::{EXPANDED_KEY, broker::VhostDefinitions, mentions};
-use crate::Scenario;
+use crate::{
+    Scenario,
+    write::{line, quoted},
+};
 
 /// The lists whose entries belong to a virtual host.
 const VHOST_LISTS: [&str; 7] =
@@ -22,7 +25,7 @@ impl Scenario {
     pub fn definitions_file(&self) -> io::Result<Option<(Json, String)>> {
         let Ok(document) = DeTable::parse(&self.text) else { return Ok(None) };
         let document = document.get_ref();
-        let setting = |key: &str| document.get("cluster")?.get_ref().as_table()?.get(key)?.get_ref().as_str();
+        let setting = |key| cluster_setting(document, key);
         let Some(name) = setting(EXPANDED_KEY) else { return Ok(None) };
         let path = Path::new(&self.path).with_file_name(name);
         let invalid = |why: String| io::Error::other(format!("{}: {why}", path.display()));
@@ -36,6 +39,20 @@ impl Scenario {
         let broker = VhostDefinitions::read(&text, setting("vhost"), &mentions(document));
         Ok(Some((json, broker.map_or_else(|_| default_vhost.to_owned(), |broker| broker.vhost))))
     }
+
+    /// Writes the `[cluster]` keys that name the imported definitions. Only the scenario's text has them.
+    pub(crate) fn write_definitions_source(&self, out: &mut String) {
+        let Ok(document) = DeTable::parse(&self.text) else { return };
+        for key in [EXPANDED_KEY, "vhost"] {
+            if let Some(value) = cluster_setting(document.get_ref(), key) {
+                line(out, key, quoted(value));
+            }
+        }
+    }
+}
+
+fn cluster_setting<'a>(document: &'a DeTable<'_>, key: &str) -> Option<&'a str> {
+    document.get("cluster")?.get_ref().as_table()?.get(key)?.get_ref().as_str()
 }
 
 /// Parses definitions, so that every entry names its virtual host and `vhosts` lists all of them.

@@ -86,6 +86,19 @@ fn referenced_and_reachable_definitions_are_imported() {
 }
 
 #[test]
+fn a_rewritten_scenario_still_counts_as_imported() {
+    // Only an imported topology may lose all dead letters of a queue.
+    let broker = BROKER
+        .replace("\"fanout\"", "\"direct\"")
+        .replace(r#""routing_key": "", "arguments": {}"#, r#""routing_key": "x""#);
+    let scenario = parsed(&read(&SCENARIO.replace("QUEUES", ""), &broker).expect("the definitions are supported"));
+    assert!(!scenario.lost_letters().is_empty());
+    let written = scenario.to_toml();
+    assert!(written.contains("defined-by = \"broker.json\"\nvhost = \"shop\"\n"), "{written}");
+    assert_eq!(parsed(&written).to_toml(), written);
+}
+
+#[test]
 fn unsupported_definitions_are_rejected_only_if_used() {
     let used = SCENARIO.replace("QUEUES", "getters = [{ name = \"tail\", queue = \"stream\", rate = 1 }]");
     let problems = read(&used, BROKER).expect_err("there are no streams");
