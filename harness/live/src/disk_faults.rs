@@ -8,7 +8,7 @@
 mod journal;
 mod rollback;
 
-use std::{fs, io, os::unix::fs::FileExt, path::Path};
+use std::{collections::BTreeSet, fs, io, os::unix::fs::FileExt, path::Path};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
@@ -34,8 +34,8 @@ pub fn lose_unsynced(entries: &Path, now: u64, seed: u64) -> io::Result<u64> {
     Ok(lost)
 }
 
-/// Flips `bits` random bits in the files under `folder`. Returns the number of flips, which is capped at the files'
-/// size in bytes.
+/// Flips `bits` random bits, each in a different byte of the files under `folder`. Returns the number of flips, which
+/// is capped at the files' size in bytes.
 ///
 /// # Errors
 /// Fails if a file cannot be changed.
@@ -52,8 +52,11 @@ pub fn flip_bits(folder: &Path, bits: u64, seed: u64) -> io::Result<u64> {
     let mut rng = Pcg64::seed_from_u64(seed);
     let sizes = files.iter().map(|file| Ok(file.metadata()?.len())).collect::<io::Result<Vec<u64>>>()?;
     let total: u64 = sizes.iter().sum();
-    for _ in 0..bits.min(total) {
-        let mut offset = rng.random_range(0..total);
+    let mut offsets = BTreeSet::new();
+    while (offsets.len() as u64) < bits.min(total) {
+        offsets.insert(rng.random_range(0..total));
+    }
+    for mut offset in offsets {
         let file = sizes.iter().position(|size| match offset.checked_sub(*size) {
             Some(rest) => {
                 offset = rest;
@@ -147,13 +150,13 @@ mod tests {
     }
 
     #[test]
-    fn bit_rot_flips_at_most_the_requested_bits() {
+    fn bit_rot_flips_exactly_the_requested_bits() {
         let folder = tempfile::tempdir().expect("a folder");
         fs::create_dir(folder.path().join("deep")).expect("a folder");
         fs::write(folder.path().join("deep/file"), [0; 100]).expect("it is written");
-        assert_eq!(flip_bits(folder.path(), 3, 7).expect("files can be changed"), 3);
+        assert_eq!(flip_bits(folder.path(), 100, 7).expect("files can be changed"), 100);
         let rotten = fs::read(folder.path().join("deep/file")).expect("it is there");
-        assert!((1..=3).contains(&rotten.iter().map(|byte| byte.count_ones()).sum::<u32>()));
+        assert_eq!(rotten.iter().map(|byte| byte.count_ones()).sum::<u32>(), 100);
         fs::write(folder.path().join("deep/file"), []).expect("it is written");
         assert_eq!(flip_bits(folder.path(), 3, 7).expect("files can be changed"), 0);
     }

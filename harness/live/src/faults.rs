@@ -1,6 +1,8 @@
 //! Executes a scenario's fault timeline on real processes and on the proxied links between them.
 
 mod restarts;
+#[cfg(test)]
+mod tests;
 
 use std::{
     cell::RefCell,
@@ -284,8 +286,10 @@ impl FaultInjector {
                 if let Some(machine) = cluster.machine(*node) {
                     let flipped = machine.flip_bits(*bits, self.seed ^ self.recorder.now().0);
                     let flipped = flipped.map_err(LiveError::io(format!("change the files of {node}")))?;
-                    self.recorder.record(EventKind::SyncedDataLost { node: *node });
-                    effects = (flipped > 0).then(|| format!("flipped {flipped} bits on the disk of {node}"));
+                    if flipped > 0 {
+                        self.recorder.record(EventKind::SyncedDataLost { node: *node });
+                        effects = Some(format!("flipped {flipped} bits on the disk of {node}"));
+                    }
                 }
             }
             FaultOp::ResetClients(group) => {
