@@ -255,7 +255,7 @@ impl Backend for LiveBackend {
     fn end_faults(&mut self) -> Result<(), LiveError> {
         // A node that has only just exited must be started too.
         self.record_exits()?;
-        self.injector.heal(&mut self.cluster)
+        self.injector.heal(&mut self.cluster).map(drop)
     }
 
     /// Waits until no node is booting, and prints the log tail of each node that failed to start.

@@ -46,6 +46,12 @@ struct ActiveFault {
     effects: Vec<String>,
 }
 
+impl ActiveFault {
+    fn is_finished(&self) -> bool {
+        self.due.is_empty() && self.undo.is_empty()
+    }
+}
+
 pub struct FaultInjector {
     pub scheduler: Scheduler,
     recorder: Rc<Recorder>,
@@ -116,8 +122,7 @@ impl FaultInjector {
                 }
             }
         }
-        while let Some(finished) = self.active.iter().position(|active| active.due.is_empty() && active.undo.is_empty())
-        {
+        while let Some(finished) = self.active.iter().position(ActiveFault::is_finished) {
             self.end(finished, cluster)?;
         }
         self.scheduler.poll_triggers();
@@ -133,15 +138,18 @@ impl FaultInjector {
         Ok(())
     }
 
-    /// Ends every fault and starts every node.
-    pub fn heal(&mut self, cluster: &mut Cluster) -> Result<(), LiveError> {
+    /// Ends every fault and starts every node. Returns the nodes that were down although no fault kept them down.
+    pub fn heal(&mut self, cluster: &mut Cluster) -> Result<Vec<NodeId>, LiveError> {
         while !self.active.is_empty() {
             self.end(0, cluster)?;
         }
+        let mut started = Vec::new();
         for node in cluster.nodes() {
-            self.start(node, cluster)?;
+            if self.start(node, cluster)? {
+                started.push(node);
+            }
         }
-        Ok(())
+        Ok(started)
     }
 
     /// Returns whether the step has started and its immediate operations have run.
@@ -151,15 +159,15 @@ impl FaultInjector {
         self.scheduler.record(number).began_ns.is_some_and(is_done)
     }
 
-    /// Ends a step that has no effect because its target nodes are down. Returns the reason if the step is over and had
-    /// no effect.
+    /// Ends a step that can no longer have an effect, for example because its target nodes are down. Returns the reason
+    /// if the step is over and had no effect.
     pub fn end_if_ineffective(&mut self, number: u32, cluster: &mut Cluster) -> Result<Option<String>, LiveError> {
         if let Some(position) = self.active.iter().position(|active| active.fault == number) {
             let ActiveFault { action, effects, .. } = &self.active[position];
             let nodes = targets::target_nodes(action);
-            let takes_down = matches!(action, Action::Kill { .. } | Action::PowerLoss { .. });
+            let acts_at_once = matches!(action, Action::Kill { .. } | Action::PowerLoss { .. } | Action::Heal);
             let are_down = !nodes.is_empty() && nodes.iter().all(|node| self.is_down(*node));
-            if !effects.is_empty() || !(takes_down || are_down) {
+            if !effects.is_empty() || !(acts_at_once || are_down) {
                 return Ok(None);
             }
             self.end(position, cluster)?;
@@ -187,9 +195,11 @@ impl FaultInjector {
         let mut effects = Vec::new();
         match &action {
             Action::Heal => {
-                let others = self.active.len();
-                self.heal(cluster)?;
-                effects.push(format!("ended {others} fault{}", if others == 1 { "" } else { "s" }));
+                let ended = self.active.iter().filter(|active| !active.is_finished()).count();
+                if ended > 0 {
+                    effects.push(format!("ended {ended} fault{}", if ended == 1 { "" } else { "s" }));
+                }
+                effects.extend(self.heal(cluster)?.iter().map(|node| format!("started {node}")));
             }
             Action::Restart { node } => {
                 for node in &node.nodes {
@@ -393,7 +403,7 @@ impl FaultInjector {
         self.scheduler.end_step(fault);
         let description = if !effects.is_empty() {
             effects.join(", ")
-        } else if self.scheduler.record(fault).nodes.is_empty() {
+        } else if self.scheduler.record(fault).nodes.is_empty() && action != Action::Heal {
             let view = self.view.borrow();
             let queues: Vec<&str> = view.queues().collect();
             match queues.is_empty() {
