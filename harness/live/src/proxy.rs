@@ -37,6 +37,8 @@ const BUFFERED_BYTES_MAX: usize = 1 << 20;
 const PACKET_BYTES: usize = 1448;
 /// Linux's minimum retransmission timeout. A lost packet and all data after it are delayed by this time.
 const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
+/// A bandwidth-limited link sends in slices, so that its connections take turns and a heal takes effect promptly.
+const SLICES_PER_SECOND: u64 = 20;
 
 /// One direction of a link, as `(sender, receiver)`.
 pub type LinkDirection = (NodeId, NodeId);
@@ -53,6 +55,8 @@ struct State {
     delay_counts: RefCell<BTreeMap<LinkDirection, u64>>,
     /// The active link impairments of each direction, each with the number of its fault.
     impairments: RefCell<BTreeMap<LinkDirection, Vec<(u32, LinkFault)>>>,
+    /// When each bandwidth-limited direction will have sent the slices that its connections have reserved.
+    busy_until: RefCell<BTreeMap<LinkDirection, Instant>>,
     /// A reset counter for each node or client. Incrementing it closes that party's open connections.
     resets: RefCell<BTreeMap<NodeId, u64>>,
     open: RefCell<BTreeMap<NodeId, u64>>,
@@ -149,6 +153,36 @@ impl NetworkProxy {
         delay
     }
 
+    /// Reserves the link for the first slice of `bytes` bytes. Returns the slice's length and the time from `now` until
+    /// it has been sent, or `None` if the direction has no bandwidth limit.
+    fn reserve(&self, direction: LinkDirection, bytes: usize, now: Instant) -> Option<(usize, Duration)> {
+        let impairments = self.0.impairments.borrow();
+        let rates = impairments.get(&direction)?.iter().filter_map(|(_, impairment)| match impairment {
+            LinkFault::Bandwidth { bytes_per_second, .. } => Some(*bytes_per_second),
+            _ => None,
+        });
+        let rate = rates.min()?.max(1);
+        let slice = rate.div_ceil(SLICES_PER_SECOND).min(bytes as u64);
+        let mut busy_until = self.0.busy_until.borrow_mut();
+        let until = busy_until.entry(direction).or_insert(now);
+        *until = now.max(*until) + Duration::from_nanos(slice * 1_000_000_000 / rate);
+        *self.0.delay_counts.borrow_mut().entry(direction).or_default() += 1;
+        Some((slice as usize, *until - now))
+    }
+
+    /// Writes `bytes` no faster than the direction's bandwidth limit allows.
+    async fn send(&self, direction: LinkDirection, to: &mut OwnedWriteHalf, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty()
+            && let Some((slice, wait)) = self.reserve(direction, bytes.len(), now())
+        {
+            sleep(wait).await;
+            self.wait_while_cut(direction).await;
+            to.write_all(&bytes[..slice]).await?;
+            bytes = &bytes[slice..];
+        }
+        to.write_all(bytes).await
+    }
+
     /// Closes all connections of a node or client, and returns their number.
     pub fn reset(&self, node: NodeId) -> u64 {
         *self.0.resets.borrow_mut().entry(node).or_default() += 1;
@@ -233,14 +267,14 @@ impl NetworkProxy {
                     self.wait_while_cut(direction).await;
                     let delay = self.delay(direction, count, &mut rng);
                     match delayed.chunks.is_empty() && delay.is_zero() {
-                        true => to.write_all(&buffer[..count]).await,
+                        true => self.send(direction, &mut to, &buffer[..count]).await,
                         false => {
                             delayed.push(delay, &buffer[..count]);
                             Ok(())
                         }
                     }
                 }
-                chunk = delayed.next(), if !delayed.chunks.is_empty() => to.write_all(&chunk).await,
+                chunk = delayed.next(), if !delayed.chunks.is_empty() => self.send(direction, &mut to, &chunk).await,
             };
             if arrived.is_err() {
                 return;
@@ -248,7 +282,7 @@ impl NetworkProxy {
         }
         while !delayed.chunks.is_empty() {
             let chunk = delayed.next().await;
-            if to.write_all(&chunk).await.is_err() {
+            if self.send(direction, &mut to, &chunk).await.is_err() {
                 return;
             }
         }
@@ -291,9 +325,8 @@ fn impairment_delay(impairment: &LinkFault, bytes: usize, rng: &mut Pcg64) -> Du
             let lost = (0..bytes.div_ceil(PACKET_BYTES)).any(|_| rng.random_bool(share.clamp(0.0, 1.0)));
             if lost { RETRANSMISSION_TIMEOUT } else { Duration::ZERO }
         }
-        LinkFault::Bandwidth { bytes_per_second, .. } => {
-            Duration::from_secs_f64(bytes as f64 / (*bytes_per_second).max(1) as f64)
-        }
+        // The delays of chunks overlap, so they cannot limit a rate. `NetworkProxy::send` does that.
+        LinkFault::Bandwidth { .. } => Duration::ZERO,
         // TCP hides duplicated and reordered packets from the application.
         LinkFault::Duplicate(_) | LinkFault::Reorder { .. } => Duration::ZERO,
     }
@@ -332,7 +365,7 @@ mod tests {
         let (proxy, mut rng) = (NetworkProxy::default(), Pcg64::seed_from_u64(1));
         let latency = LinkFault::Latency(Spread::exactly(Duration::from_millis(50)));
         proxy.impair(&[DIRECTION], 7, &latency);
-        proxy.impair(&[DIRECTION], 8, &LinkFault::Bandwidth { bytes_per_second: 1000, queue_bytes: 0 });
+        proxy.impair(&[DIRECTION], 8, &LinkFault::Latency(Spread::exactly(Duration::from_millis(100))));
         assert_eq!(proxy.delay(DIRECTION, 100, &mut rng), Duration::from_millis(150));
         assert_eq!(proxy.delay((DIRECTION.1, DIRECTION.0), 100, &mut rng), Duration::ZERO);
         proxy.clear_impairment(&[DIRECTION], 7);
@@ -345,5 +378,17 @@ mod tests {
         let mut rng = Pcg64::seed_from_u64(1);
         assert_eq!(impairment_delay(&LinkFault::Loss(1.0), 1, &mut rng), RETRANSMISSION_TIMEOUT);
         assert_eq!(impairment_delay(&LinkFault::Loss(0.0), 1 << 20, &mut rng), Duration::ZERO);
+    }
+
+    #[test]
+    fn data_sent_at_the_same_time_shares_the_bandwidth() {
+        let (proxy, start, millis) = (NetworkProxy::default(), now(), Duration::from_millis);
+        proxy.impair(&[DIRECTION], 7, &LinkFault::Bandwidth { bytes_per_second: 1000, queue_bytes: 0 });
+        assert_eq!(proxy.reserve(DIRECTION, 10, start), Some((10, millis(10))));
+        assert_eq!(proxy.reserve(DIRECTION, 5000, start), Some((50, millis(60))));
+        // An idle link does not save up bandwidth.
+        assert_eq!(proxy.reserve(DIRECTION, 10, start + millis(900)), Some((10, millis(10))));
+        proxy.clear_impairment(&[DIRECTION], 7);
+        assert_eq!(proxy.reserve(DIRECTION, 10, start), None);
     }
 }
