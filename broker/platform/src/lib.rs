@@ -7,6 +7,7 @@ mod chaos;
 pub mod defaults;
 mod members;
 mod observe;
+pub mod reply;
 mod sabotage;
 
 use std::{

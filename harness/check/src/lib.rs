@@ -28,7 +28,6 @@ use evidence::{
 use ferret_history::{EventKind, History, Publishing, QueueRules};
 use ferret_reports::InvariantResult;
 pub use incremental::{IncrementalChecker, pruned_history};
-pub use liveness::is_consumer_timeout;
 use queues::{
     changes, confirms, dead_letter, delivery, delivery_count, dispatch_order, expiry, length, linearizability, lock,
     loss, order, ownership, prefetch, requeue, settles, temporary,

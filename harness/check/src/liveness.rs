@@ -40,12 +40,11 @@ mod stalled_queue;
 mod starvation;
 mod stuck_dead_letters;
 mod unanswered;
-pub(crate) mod unexplained_disconnects;
+mod unexplained_disconnects;
 mod unsent;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use consumer_timeout::is_consumer_timeout;
 use ferret_history::{EventKind, PublishOutcome, nanos};
 pub(crate) use starvation::consumer_priority;
 use warren_platform::{GroupId, NodeId, Observation};

@@ -24,6 +24,8 @@ pub struct Replica {
     pub applied: Option<Nanos>,
     /// Later events that affected the node or its copy of the entry, such as crashes and log truncations.
     pub fates: Vec<(Nanos, String)>,
+    /// The `fates` that show the node without the entry.
+    pub(crate) absences: Vec<(Nanos, String)>,
     /// Whether the node's snapshot includes the entry.
     covered: bool,
     /// Whether the entry is gone from the node's log. If so, later fsyncs, acknowledgements and applies at its index
@@ -100,6 +102,7 @@ impl Replica {
             committed: None,
             applied: None,
             fates: Vec::new(),
+            absences: Vec::new(),
             covered: false,
             lost: false,
         }
@@ -121,7 +124,7 @@ impl Replica {
                 if self.appended.is_none() && !self.lost {
                     self.appended = Some(at);
                 } else if self.lost {
-                    self.fates.push((at, format!("put another entry in its place, of term {}", term.0)));
+                    self.record(at, format!("put another entry in its place, of term {}", term.0), self.lost);
                 } else {
                     self.fates.push((at, "appended it again".to_owned()));
                 }
@@ -152,7 +155,7 @@ impl Replica {
                 // Record a snapshot only if it changes the entry's status on this node.
                 if before != (self.lost, self.covered) {
                     let what = if slot.replaced { "has another entry in its place" } else { "covers it" };
-                    self.fates.push((at, format!("installed a snapshot that {what} (up to {})", index.0)));
+                    self.record(at, format!("installed a snapshot that {what} (up to {})", index.0), self.lost);
                 }
             }
             Observation::Recovered(ref state)
@@ -166,15 +169,22 @@ impl Replica {
                 };
                 self.covered &= state.snapshot.0 >= entry.index;
                 let fate = if self.lost { "came back without it" } else { "came back with it" };
-                self.fates.push((at, format!("{fate}: its log ends at {}", last.0)));
+                self.record(at, format!("{fate}: its log ends at {}", last.0), self.lost);
             }
             Observation::BecameLeader { group, term } if group == entry.group && self.can_record_more() => {
                 let lacks = slot.contents.is_some() && !self.has_entry() && !self.covered;
                 let fate = if lacks { "was elected leader without it" } else { "was elected leader" };
-                self.fates.push((at, format!("{fate}, term {}", term.0)));
+                self.record(at, format!("{fate}, term {}", term.0), lacks);
             }
             _ => {}
         }
+    }
+
+    fn record(&mut self, at: Nanos, fate: String, is_absent: bool) {
+        if is_absent {
+            self.absences.push((at, fate.clone()));
+        }
+        self.fates.push((at, fate));
     }
 
     fn has_entry(&self) -> bool {

@@ -255,9 +255,9 @@ fn describe_lifecycle(narrator: &Narrator<'_>, life: &Lifecycle) -> String {
                 format!("{} of {} nodes reported it as durable: {}", count, life.replicas.len(), durable.join(", "))
             }
         });
-        let fates = life.replicas.iter().flat_map(|one| one.fates.iter().map(|(time, fate)| (*time, one.node, fate)));
-        let mut gone: Vec<_> =
-            fates.filter(|(_, _, fate)| fate.contains("without it") || fate.contains("in its place")).collect();
+        let fates =
+            life.replicas.iter().flat_map(|one| one.absences.iter().map(|(time, fate)| (*time, one.node, fate)));
+        let mut gone: Vec<_> = fates.collect();
         gone.sort_by_key(|(time, node, _)| (*time, *node));
         sentences.extend(gone.iter().map(|(time, node, fate)| format!("At {} {node} {fate}", at(*time))));
     }

@@ -3,6 +3,7 @@
 //! Events are listed in the order in which they happened. The order is total because the simulation is single-threaded.
 //! The history is the only input of the checkers.
 
+mod close_reason;
 mod cluster_view;
 mod compat;
 mod pruned;
@@ -12,6 +13,7 @@ pub mod temporary;
 
 use std::time::Duration;
 
+pub use close_reason::{CloseReason, CloseScope};
 pub use cluster_view::ClusterView;
 use ferret_reports::{DiskSample, LinkSample};
 use serde::{Deserialize, Serialize};
@@ -162,7 +164,7 @@ pub enum EventKind {
     Unblocked {
         channel: ChannelId,
     },
-    /// The channel was closed or lost, for any reason.
+    /// The channel was closed or lost. `reason` is the stored form of a [`CloseReason`].
     ChannelLost {
         channel: ChannelId,
         reason: String,

@@ -7,7 +7,7 @@
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 
 use amq_protocol::types::FieldTable;
-use ferret_history::{Change, ChangeOutcome, EventKind, ExchangeId, QueueId};
+use ferret_history::{Change, ChangeOutcome, CloseReason, EventKind, ExchangeId, QueueId};
 use warren_platform::Platform;
 
 use super::{
@@ -173,7 +173,7 @@ impl<P: Platform> Admin<P> {
                     Some(change) => *change,
                     None => {
                         link.close().await;
-                        return ChannelExit::Done("done changing".into());
+                        return ChannelExit::Done(CloseReason::DoneChanging.to_string());
                     }
                 }
             } else {
@@ -209,7 +209,7 @@ impl<P: Platform> Admin<P> {
             let event = tokio::select! {
                 biased;
                 event = link.next() => event,
-                () = &mut timeout => LinkEvent::Closed(format!("no answer within {REPLY_TIMEOUT:?}")),
+                () = &mut timeout => LinkEvent::Closed(CloseReason::RequestTimeout(REPLY_TIMEOUT).to_string()),
             };
             match event {
                 LinkEvent::Changed => break (ChangeOutcome::Done, None),

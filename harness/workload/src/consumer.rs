@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::{ChannelId, EventKind, MessageId, PublishOutcome, QueueId, Settle};
+use ferret_history::{ChannelId, CloseReason, EventKind, MessageId, PublishOutcome, QueueId, Settle};
 use ferret_scenario::{ConsumerBehavior, DisconnectMode, OnCancel, Spread};
 use rand::RngExt;
 use rand_pcg::Pcg64;
@@ -170,14 +170,14 @@ impl<P: Platform> Consumer<P> {
             if should_stop(&workload, role) {
                 self.flush_acks(link);
                 link.close().await;
-                return "done consuming".into();
+                return CloseReason::DoneConsuming.to_string();
             }
             let loading = workload.phase.get() == Phase::Load;
             if loading && self.disconnect_at.is_some_and(|disconnect_at| disconnect_at <= now) {
                 return self.disconnect(link, unplug).await;
             }
             if self.published.oldest().is_some_and(|since| now - since > plan.timeout) {
-                return format!("no outcome within {:?}", plan.timeout);
+                return CloseReason::PublishTimeout(plan.timeout).to_string();
             }
             self.cancel_or_resubscribe(link, now);
             tokio::select! {
@@ -382,7 +382,7 @@ impl<P: Platform> Consumer<P> {
         };
         if vanishes && in_time {
             unplug();
-            return "its cable was pulled".into();
+            return CloseReason::Unplugged.to_string();
         }
         let held = mem::take(&mut self.work).into_iter().map(|(_, tag, _)| tag).max();
         if let Some(tag) = held.or(self.ack_batch.take().map(|(_, tag, _)| tag)) {
@@ -391,6 +391,6 @@ impl<P: Platform> Consumer<P> {
         if link.close().await {
             self.workload.recorder.record(EventKind::ClosedInOrder { channel: self.channel });
         }
-        "left".into()
+        CloseReason::Left.to_string()
     }
 }

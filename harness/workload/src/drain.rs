@@ -7,7 +7,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use ferret_history::{ChannelId, EventKind, QueueId, Settle};
+use ferret_history::{ChannelId, CloseReason, EventKind, QueueId, Settle};
 use ferret_scenario::{QueueKind, Scenario};
 use warren_platform::{NodeId, Platform};
 
@@ -115,7 +115,7 @@ async fn drain_through<P: Platform>(
     if result.is_ok() {
         link.close().await;
     }
-    let reason = result.clone().err().unwrap_or_else(|| "found empty".into());
+    let reason = result.clone().err().unwrap_or_else(|| CloseReason::FoundEmpty.to_string());
     workload.recorder.record(EventKind::ChannelLost { channel, reason });
     result
 }
@@ -138,13 +138,13 @@ async fn empty_by_consuming<P: Platform>(
     let (queue, prefetch) = (role.queue, role.setup.prefetch);
     workload.recorder.record(EventKind::Subscribe { channel, queue, prefetch, no_ack: false });
     link.consume(&role.setup.queue, false);
-    let (mut timeout, mut result) = (REPLY_TIMEOUT, Err("no answer to a consume within 5 s".to_owned()));
+    let (mut timeout, mut result) = (REPLY_TIMEOUT, Err(CloseReason::DrainConsumeTimeout.to_string()));
     loop {
         match next_event(platform, link, timeout).await {
             Some(LinkEvent::Consuming(_)) => (timeout, result) = (IDLE_TIMEOUT, Ok(())),
             Some(LinkEvent::Delivered(incoming)) => {
                 record_and_ack(workload, link, channel, queue, &incoming);
-                result = Err("not found empty yet".into());
+                result = Err(CloseReason::NotEmptyYet.to_string());
             }
             Some(LinkEvent::Closed(reason)) => return Err(reason),
             Some(_) => {}
@@ -178,7 +178,7 @@ async fn empty_queue<P: Platform>(
         }
         Some(LinkEvent::Closed(reason)) => return Err(reason),
         Some(_) => return Err("an answer that nobody asked for".into()),
-        None => return Err("no answer to a get within 5 s".into()),
+        None => return Err(CloseReason::DrainGetTimeout.to_string()),
     }
     let prefetch = role.setup.prefetch;
     workload.recorder.record(EventKind::Subscribe { channel, queue, prefetch, no_ack: false });
@@ -188,7 +188,7 @@ async fn empty_queue<P: Platform>(
             Some(LinkEvent::Delivered(incoming)) => record_and_ack(workload, link, channel, queue, &incoming),
             Some(LinkEvent::Closed(reason)) => return Err(reason),
             Some(_) => {}
-            None => return Err("not found empty yet".into()),
+            None => return Err(CloseReason::NotEmptyYet.to_string()),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use ferret_history::{ChannelId, EventKind, Settle};
+use ferret_history::{ChannelId, CloseReason, EventKind, Settle};
 use warren_platform::Platform;
 
 use super::{
@@ -48,7 +48,7 @@ async fn poll_channel<P: Platform>(
         match requested_at {
             None if workload.phase.get() >= Phase::Drain || workload.is_past(plan.role.until) => {
                 link.close().await;
-                return "done polling".into();
+                return CloseReason::DonePolling.to_string();
             }
             None if due <= now => {
                 workload.recorder.record(EventKind::Get { channel, queue, no_ack: plan.no_ack });
@@ -56,7 +56,7 @@ async fn poll_channel<P: Platform>(
                 requested_at = Some(now);
                 due = now + plan.interval;
             }
-            Some(since) if now - since > plan.timeout => return format!("no answer within {:?}", plan.timeout),
+            Some(since) if now - since > plan.timeout => return CloseReason::RequestTimeout(plan.timeout).to_string(),
             _ => {}
         }
         let pause = if requested_at.is_some() { PHASE_POLL } else { due.saturating_sub(now).min(PHASE_POLL) };

@@ -15,7 +15,7 @@ use ::lapin::{
     types::FieldTable,
 };
 use amq_protocol::protocol::BasicProperties;
-use ferret_history::{PublishOutcome, Settle};
+use ferret_history::{CloseReason, PublishOutcome, Settle};
 use tokio::{sync::mpsc, task::AbortHandle};
 use warren_platform::Platform;
 
@@ -68,7 +68,7 @@ impl LapinLink {
         };
         let (connection, channel) = tokio::select! {
             opened = opening => opened?,
-            () = platform.sleep(OPEN_TIMEOUT) => return Err("no answer within 10 s while opening".into()),
+            () = platform.sleep(OPEN_TIMEOUT) => return Err(CloseReason::OpenTimeout.to_string()),
         };
         let connection = Rc::new(connection);
         let (commands, queue) = mpsc::unbounded_channel();
@@ -104,7 +104,7 @@ impl LapinLink {
         self.send(Command::Close);
         loop {
             if let LinkEvent::Closed(reason) = self.next().await {
-                return reason == "closed";
+                return CloseReason::parse(&reason) == CloseReason::ConnectionCloseOk;
             }
         }
     }
@@ -151,7 +151,7 @@ impl<P: Platform> Worker<P> {
                 return;
             }
             if last {
-                self.emit(LinkEvent::Closed("closed".into()));
+                self.emit(LinkEvent::Closed(CloseReason::ConnectionCloseOk.to_string()));
                 return;
             }
         }

@@ -23,7 +23,8 @@ pub mod subscriber;
 use std::{cell::Cell, rc::Rc, time::Duration};
 
 use ferret_history::{
-    Change, ChangeId, ChangeOutcome, ChannelId, ClientId, Delivery, EventKind, Nanos, QueueId, recorder::Recorder,
+    Change, ChangeId, ChangeOutcome, ChannelId, ClientId, CloseReason, Delivery, EventKind, Nanos, QueueId,
+    recorder::Recorder,
 };
 use ferret_scenario::ClientKind;
 use tokio::sync::oneshot;
@@ -234,7 +235,7 @@ impl OpenChannel {
 impl Drop for OpenChannel {
     fn drop(&mut self) {
         if !self.is_lost {
-            let reason = "the client crashed".into();
+            let reason = CloseReason::ClientCrashed.to_string();
             self.workload.recorder.record(EventKind::ChannelLost { channel: self.id, reason });
         }
     }

@@ -7,7 +7,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use ferret_history::{ChannelId, EventKind, MessageId, PublishOutcome, Settle};
+use ferret_history::{ChannelId, CloseReason, EventKind, MessageId, PublishOutcome, Settle};
 use ferret_scenario::{AcquireMode, Spread};
 use rand::RngExt;
 use rand_pcg::Pcg64;
@@ -54,7 +54,7 @@ pub async fn seed<P: Platform>(platform: P, role: ClientConfig, workload: Rc<Wor
     if reason.is_none() {
         link.close().await;
     }
-    open.record_lost(reason.unwrap_or_else(|| "the lock is in its queue".into()));
+    open.record_lost(reason.unwrap_or_else(|| CloseReason::LockPublished.to_string()));
 }
 
 /// Acquires and releases the lock repeatedly until the load ends.
@@ -126,7 +126,7 @@ impl<P: Platform> Locker<'_, P> {
                     state = State::Requested { since: now };
                 }
                 State::Requested { since } if now - since > self.plan.timeout => {
-                    return format!("no answer within {:?}", self.plan.timeout);
+                    return CloseReason::RequestTimeout(self.plan.timeout).to_string();
                 }
                 _ => {}
             }
@@ -164,7 +164,7 @@ impl<P: Platform> Locker<'_, P> {
 
     async fn disconnect(&self, link: &mut Link) -> String {
         link.close().await;
-        "done locking".into()
+        CloseReason::DoneLocking.to_string()
     }
 
     fn on_acquired(&mut self, incoming: &Incoming) -> State {

@@ -15,7 +15,7 @@ use amq_protocol::{
     protocol::BasicProperties,
     types::{AMQPValue, FieldTable},
 };
-use ferret_history::{ChannelId, EventKind, ExchangeId, MessageId, PublishOutcome, Stray};
+use ferret_history::{ChannelId, CloseReason, EventKind, ExchangeId, MessageId, PublishOutcome, Stray};
 use ferret_scenario::Spread;
 use rand_pcg::Pcg64;
 use warren_platform::{NodeId, Platform};
@@ -259,7 +259,7 @@ impl<P: Platform> Publisher<P> {
             }
             match exit {
                 ChannelExit::Done => {
-                    open.record_lost("load stopped".into());
+                    open.record_lost(CloseReason::LoadStopped.to_string());
                     return LinkEnd::Done;
                 }
                 ChannelExit::Connection(reason) => {
@@ -330,14 +330,14 @@ impl<P: Platform> Publisher<P> {
                 return ChannelExit::Done;
             }
             if outstanding.first_key_value().is_some_and(|(_, first)| now - first.since > timeout) {
-                let reason = format!("no outcome within {timeout:?}");
+                let reason = CloseReason::PublishTimeout(timeout).to_string();
                 match self.plan.conduct.stall_timeout() {
                     Some(_) => return ChannelExit::Stalled(unconfirmed, reason),
                     None => break ChannelExit::Connection(reason),
                 }
             }
             if self.leaving.get() {
-                return ChannelExit::Stalled(unconfirmed, "hung up by its client".into());
+                return ChannelExit::Stalled(unconfirmed, CloseReason::HungUp.to_string());
             }
             if ending_since.is_some_and(|since| now - since > timeout) {
                 break ChannelExit::Connection(format!("the channel was not closed within {timeout:?}"));

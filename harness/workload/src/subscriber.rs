@@ -17,7 +17,7 @@ use amq_protocol::{
     types::{AMQPValue, FieldTable},
 };
 use ferret_history::{
-    EventKind, MessageId, PublishOutcome, Settle,
+    CloseReason, CloseScope, EventKind, MessageId, PublishOutcome, Settle,
     temporary::{EXPIRES, Found, Kind, Step},
 };
 use ferret_scenario::Spread;
@@ -259,9 +259,11 @@ impl<P: Platform> Round<'_, P> {
         let passive = Declare { queue: name.into(), passive: true, ..Declare::default() };
         let found = match declare_queue(&mut self.sender, passive).await {
             Ok(_) => Found::Open,
-            Err(reason) if reason.starts_with("404 ") => Found::Missing,
-            Err(reason) if reason.starts_with("405 ") => Found::Locked,
-            Err(reason) => return Err(reason),
+            Err(reason) => match CloseReason::parse(&reason) {
+                CloseReason::Broker(CloseScope::Request, 404, _) => Found::Missing,
+                CloseReason::Broker(CloseScope::Request, 405, _) => Found::Locked,
+                _ => return Err(reason),
+            },
         };
         self.record(Step::Probed(found));
         if found != Found::Open {

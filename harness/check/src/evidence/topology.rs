@@ -26,7 +26,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use ferret_history::{Change, ChangeOutcome, ClientId, EventKind, ExchangeId, History, Publishing, QueueId};
+use ferret_history::{
+    Change, ChangeOutcome, ClientId, CloseReason, EventKind, ExchangeId, History, Publishing, QueueId,
+};
 use warren_platform::{Observation, Reason};
 
 use crate::evidence::{
@@ -177,12 +179,11 @@ impl Topology {
         !self.changes.is_empty()
     }
 
-    /// Returns whether a topology change explains why the broker closed `client`'s channel at `at` with `reply`: either
+    /// Returns whether a topology change explains why the broker closed `client`'s channel at `at` for `reason`: either
     /// a queue or exchange may have been deleted, or the client's change was refused.
-    pub(crate) fn explains_close(&self, reply: &str, client: ClientId, at: Position) -> bool {
-        let gone = ["consumer cancelled by the broker", "404 ", "NOT_FOUND"].iter().any(|words| reply.contains(words));
-        let refused = reply.contains("406 ");
-        gone && self.first_delete.is_some_and(|deleted| deleted < at) || refused && self.admins.contains(&client)
+    pub(crate) fn explains_close(&self, reason: CloseReason<'_>, client: ClientId, at: Position) -> bool {
+        reason.is_not_found() && self.first_delete.is_some_and(|deleted| deleted < at)
+            || reason.is_precondition_failed() && self.admins.contains(&client)
     }
 
     /// Returns the client's publish options, or `None` if it simply publishes to a queue by name.

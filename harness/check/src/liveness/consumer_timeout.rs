@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{ChannelId, EventKind, nanos};
-use warren_platform::defaults::CONSUMER_TIMEOUT;
+use ferret_history::{ChannelId, CloseReason, EventKind, nanos};
+use warren_platform::{defaults::CONSUMER_TIMEOUT, reply::ReplyCause};
 
 use crate::{
     evidence::{
@@ -16,11 +16,6 @@ use crate::{
     },
     queues::settles::{assignment_ends, client_settles},
 };
-
-/// Returns whether `reply` is the text with which Warren or RabbitMQ closes a channel on a consumer timeout.
-pub fn is_consumer_timeout(reply: &str) -> bool {
-    reply.contains("delivery acknowledgement on channel")
-}
 
 /// The time allowed for `channel.close` to reach the client, in nanoseconds.
 const CLOSE_LATENCY_MAX_NS: u64 = 5_000_000_000;
@@ -48,17 +43,23 @@ impl UnackedIntervals {
         Self(unacked)
     }
 
-    /// Returns whether a consumer timeout justifies closing the channel at `now` with `reply`.
+    /// Returns whether a consumer timeout justifies closing the channel at `now` with `reason`.
     ///
     /// Half the timeout is enough, because the broker's timer starts before the message reaches the client. A client
     /// that loses one channel drops its other channels too, so their deliveries also count.
-    pub(crate) fn explains_close(&self, ledger: &Ledger<'_>, reply: &str, channel: ChannelId, now: u64) -> bool {
+    pub(crate) fn explains_close(
+        &self,
+        ledger: &Ledger<'_>,
+        reason: CloseReason<'_>,
+        channel: ChannelId,
+        now: u64,
+    ) -> bool {
         let client = ledger.channels.get(&channel).map(|channel| channel.client);
         let lost_together = ledger.channels.iter().filter(|(_, other)| {
             Some(other.client) == client && other.lost.is_some_and(|lost| ledger.time(lost).0 == now)
         });
         let mut unacked = lost_together.filter_map(|(id, _)| self.0.get(id)).flatten();
-        is_consumer_timeout(reply)
+        reason.has_cause(ReplyCause::ConsumerTimeout)
             && unacked.any(|(_, since, until)| *until > now && now - since >= consumer_timeout_ns(ledger) / 2)
     }
 }

@@ -10,8 +10,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use ferret_history::{ChannelId, Event, EventKind, PublishOutcome};
-use warren_platform::{NodeId, Observation};
+use ferret_history::{ChannelId, CloseReason, Event, EventKind, PublishOutcome};
+use warren_platform::{NodeId, Observation, reply::ReplyCause};
 
 use crate::{
     evidence::{
@@ -29,52 +29,6 @@ const FAULT_DELAY_MAX_NS: u64 = 15_000_000_000;
 /// nanoseconds.
 const CLIENT_TIMEOUT_MIN_NS: u64 = 5_000_000_000;
 
-/// The close reasons that a client records when it disconnects voluntarily or the harness stops it.
-const VOLUNTARY_REASONS: [&str; 13] = [
-    "load stopped",
-    "done consuming",
-    "done polling",
-    "done locking",
-    "done changing",
-    "left",
-    "its cable was pulled",
-    "the lock is in its queue",
-    "the client crashed",
-    "closed by its client",
-    "hung up by its client",
-    "found empty",
-    "not found empty yet",
-];
-
-/// The close reasons that mean that the client closed the channel and, unless a fault interfered, received `close-ok`.
-const CLEAN_CLOSE_REASONS: [&str; 5] =
-    ["load stopped", "done consuming", "done polling", "closed by its client", "found empty"];
-
-/// Prefixes of the close reasons that a client records after a timeout.
-const TIMEOUT_PREFIXES: [&str; 2] = ["no outcome within", "no answer"];
-
-/// Part of Warren's error text when a client closes while its last acks cannot be committed because the queue has no
-/// leader.
-const NO_LEADER: &str = "no leader within reach";
-
-/// Part of Warren's error text for clients of a replica that is lagging and has no space to catch up.
-const REPLICA_LAGGING: &str = "no room to catch up";
-
-/// Part of Warren's error text when the result of a no-ack `basic.get` is unknown because the node installed a snapshot
-/// in place of that log entry.
-const GET_RESULT_UNKNOWN: &str = "may have answered with a message";
-
-/// An error text that no fault can justify in a simulation, because simulated clients settle each delivery tag once.
-const UNKNOWN_TAG: &str = "unknown delivery tag";
-
-/// The error text with which a broker rejects a publish in a transaction, where `basic.nack` is not available.
-const COMMIT_REFUSED: &str = "partial tx completion";
-
-/// Returns whether `reason` means that the client closed the channel cleanly.
-pub(crate) fn is_clean_close(reason: &str) -> bool {
-    CLEAN_CLOSE_REASONS.contains(&reason)
-}
-
 /// Returns the number of closed or lost channels, and a witness for the first that has no valid cause.
 pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     let waiting = oldest_unanswered_publishes(ledger);
@@ -85,7 +39,7 @@ pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     let mut unblocked: BTreeMap<ChannelId, u64> = BTreeMap::new();
     for (at, event) in ledger.external_events() {
         let (id, reason) = match &event.kind {
-            EventKind::ChannelLost { channel, reason } => (channel, reason),
+            EventKind::ChannelLost { channel, reason } => (channel, CloseReason::parse(reason)),
             EventKind::Blocked { channel } => {
                 blocked.insert(*channel);
                 continue;
@@ -99,14 +53,14 @@ pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         };
         let Some(channel) = ledger.channels.get(id) else { continue };
         checked += 1;
-        if VOLUNTARY_REASONS.contains(&reason.as_str()) || reason.ends_with(COMMIT_REFUSED) {
+        if reason.is_voluntary() || reason.has_cause(ReplyCause::CommitRefused) {
             continue;
         }
         if ledger.topology.explains_close(reason, channel.client, at) {
             continue;
         }
         // Only the complete history shows whether the node later catches up.
-        let excused = match reason.contains(REPLICA_LAGGING) {
+        let excused = match reason.has_cause(ReplyCause::ReplicaLagging) {
             true => ledger.is_partial || installs_snapshot(&ledger.history.events[at..], channel.node),
             false => ledger.in_pruned_prefix(at),
         };
@@ -119,7 +73,7 @@ pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
             &ledger.history.events
                 [before(now.saturating_sub(CLIENT_TIMEOUT_MIN_NS))..before(now + CLIENT_TIMEOUT_MIN_NS)]
         };
-        if reason.contains(GET_RESULT_UNKNOWN) && installs_snapshot(around(), channel.node) {
+        if reason.has_cause(ReplyCause::GetResultUnknown) && installs_snapshot(around(), channel.node) {
             continue;
         }
         if consumer_timeout_possible(ledger)
@@ -127,7 +81,7 @@ pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         {
             continue;
         }
-        let timed_out = TIMEOUT_PREFIXES.iter().any(|prefix| reason.starts_with(prefix));
+        let timed_out = reason.is_timeout();
         if timed_out && blocked.contains(id) {
             continue;
         }
@@ -137,8 +91,9 @@ pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
             continue;
         }
         let from = requested.saturating_sub(FAULT_DELAY_MAX_NS);
-        let any_fault_counts = timed_out || reason.contains(NO_LEADER);
-        if reason.contains(UNKNOWN_TAG) && !ledger.groups.is_empty() {
+        let any_fault_counts = timed_out || reason.has_cause(ReplyCause::NoLeader);
+        // No fault justifies this in a simulation, because simulated clients settle each delivery tag once.
+        if reason.has_cause(ReplyCause::UnknownTag) && !ledger.groups.is_empty() {
             let (client, when) = (ledger.client(*id), ledger.clock(at));
             let explanation = format!(
                 "{client} lost channel {} to {} at {when} ({reason}), although it had settled only valid delivery tags",

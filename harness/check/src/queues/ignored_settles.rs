@@ -12,7 +12,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use ferret_history::{ChannelId, ClientId, EventKind};
+use ferret_history::{ChannelId, ClientId, CloseReason, EventKind};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
@@ -22,7 +22,6 @@ use crate::{
         pairing::{AssignmentId, BrokerChannel},
         verdict::{Witness, seconds},
     },
-    liveness::unexplained_disconnects::is_clean_close,
     queues::settles::{AssignmentEnd, ClientSettle, assignment_ends, client_settles},
 };
 
@@ -108,7 +107,9 @@ fn clean_close(ledger: &Ledger<'_>, channel: ChannelId) -> Option<(ClientId, Pos
     let channel = ledger.channels.get(&channel)?;
     let closed = channel.lost?;
     match &ledger.history.events[closed].kind {
-        EventKind::ChannelLost { reason, .. } if is_clean_close(reason) => Some((channel.client, closed)),
+        EventKind::ChannelLost { reason, .. } if CloseReason::parse(reason).is_clean() => {
+            Some((channel.client, closed))
+        }
         _ => None,
     }
 }

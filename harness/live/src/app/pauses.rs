@@ -9,12 +9,12 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
 };
 
-use ferret_history::{ChannelId, ClientId, EventKind, Nanos, PublishOutcome, QueueId};
+use ferret_history::{ChannelId, ClientId, CloseReason, EventKind, Nanos, PublishOutcome, QueueId};
 use ferret_reports::Standstill;
 
 use super::{
     intervals::LAG,
-    recording::{LOST, Recording, Seen},
+    recording::{Recording, Seen},
 };
 
 /// The maximum number of pauses in a report.
@@ -103,7 +103,7 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
             Seen::Event(EventKind::ChannelLost { channel, reason }) => {
                 let Some(client) = of_channel.get(channel) else { continue };
                 let progress = by_client.entry(first[*client]).or_default();
-                if reason == LOST && !spans[*client].work.is_empty() {
+                if CloseReason::parse(reason) == CloseReason::AppConnectionLost && !spans[*client].work.is_empty() {
                     progress.paused_since.get_or_insert(*at);
                 } else if progress.unconfirmed == 0 {
                     // The client has no pending work, so it is not paused.
@@ -160,7 +160,9 @@ fn connection_spans<'a>(
                     spans[*client].work.insert(Some(queue(from)));
                 }
             }
-            Seen::Event(EventKind::ChannelLost { channel, reason }) if reason == LOST => {
+            Seen::Event(EventKind::ChannelLost { channel, reason })
+                if CloseReason::parse(reason) == CloseReason::AppConnectionLost =>
+            {
                 if let Some(client) = of_channel.get(channel) {
                     spans[*client].lost.get_or_insert(*at);
                 }
@@ -250,7 +252,10 @@ mod tests {
     }
 
     fn lost(client: u32) -> Seen {
-        Seen::Event(EventKind::ChannelLost { channel: ChannelId(client), reason: LOST.to_owned() })
+        Seen::Event(EventKind::ChannelLost {
+            channel: ChannelId(client),
+            reason: CloseReason::AppConnectionLost.to_string(),
+        })
     }
 
     fn publishes(client: u32, index: usize) -> Seen {

@@ -18,8 +18,6 @@ pub const SECOND: Time = 1000 * MILLISECOND;
 /// Later than any event. Sums of a few such times do not overflow.
 pub const NEVER: Time = u64::MAX / 8;
 
-/// The history's reason for a channel that ended with a lost connection.
-pub const LOST: &str = "the connection was lost";
 /// Consumers of direct replies name this queue. Publishers use a routing key that starts with it.
 pub const DIRECT_REPLY: &str = "amq.rabbitmq.reply-to";
 

@@ -11,7 +11,7 @@ mod publishing;
 use std::{collections::BTreeMap, rc::Rc};
 
 use amq_protocol::protocol::{AMQPClass, channel, connection};
-use ferret_history::{ChannelId, ClientId, EventKind, Settle};
+use ferret_history::{ChannelId, ClientId, CloseReason, CloseScope, EventKind, Settle};
 use warren::amqp::codec;
 use warren_platform::NodeId;
 
@@ -23,7 +23,7 @@ use super::{
     mark, message,
     process::Process,
     proxy::Origin,
-    recording::{Channel, Connection, End, LOST, NEVER, Name, Recorder, Recording, Time},
+    recording::{Channel, Connection, End, NEVER, Name, Recorder, Recording, Time},
 };
 
 const METHOD: u8 = 1;
@@ -292,12 +292,12 @@ impl Tracker {
             let (at, end) = cx.recording.channel(open.id).end.clone()?;
             open.publishing.finish(cx, &end);
             open.consuming.finish(cx, at, &end);
-            let reason = match end {
-                End::ConnectionLost => LOST.to_owned(),
-                End::ChannelError { code, text } => format!("closed by the broker: {code} {text}"),
-                End::ByClient | End::Cancelled => "closed by the client".to_owned(),
+            let reason = match &end {
+                End::ConnectionLost => CloseReason::AppConnectionLost,
+                End::ChannelError { code, text } => CloseReason::Broker(CloseScope::AppChannel, *code, text),
+                End::ByClient | End::Cancelled => CloseReason::AppClosed,
             };
-            cx.record(EventKind::ChannelLost { channel: open.id, reason });
+            cx.record(EventKind::ChannelLost { channel: open.id, reason: reason.to_string() });
             Some(())
         });
         if finished.flatten().is_some() {

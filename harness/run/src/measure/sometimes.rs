@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ClientId, Connection, EventKind, History, PublishOutcome};
+use ferret_history::{ClientId, CloseReason, Connection, EventKind, History, PublishOutcome};
 use ferret_scenario::Sometimes;
-use warren_platform::{GroupId, Observation};
+use warren_platform::{GroupId, Observation, reply::ReplyCause};
 
 #[derive(Default)]
 pub(super) struct SometimesCounter {
@@ -28,7 +28,9 @@ impl SometimesCounter {
             {
                 Sometimes::Redelivered
             }
-            EventKind::ChannelLost { reason, .. } if ferret_check::is_consumer_timeout(reason) => {
+            EventKind::ChannelLost { reason, .. }
+                if CloseReason::parse(reason).has_cause(ReplyCause::ConsumerTimeout) =>
+            {
                 Sometimes::ConsumerTimeout
             }
             EventKind::ChannelOpened { client, connection: Connection::New, .. }

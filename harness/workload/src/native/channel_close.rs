@@ -6,6 +6,7 @@ use amq_protocol::{
     frame::{AMQPContentHeader, AMQPFrame},
     protocol::{AMQPClass, BasicProperties, basic, channel, queue},
 };
+use ferret_history::{CloseReason, CloseScope};
 use ferret_scenario::{ChannelEnd, NAME_BYTES_MAX};
 
 use super::{ChannelReader, NativeLink, handshake};
@@ -106,20 +107,20 @@ impl ChannelReader {
                 if state == ChannelStatus::ClosingByBroker && close.reply_code == NOT_FOUND =>
             {
                 self.outgoing.send_method(AMQPClass::Channel(channel::AMQPMethod::CloseOk(channel::CloseOk {})));
-                self.channel_closed(format!("channel closed: {} {}", close.reply_code, close.reply_text));
+                self.channel_closed(CloseScope::Channel.reason(close.reply_code, close.reply_text.as_str()));
             }
             channel::AMQPMethod::Close(close)
                 if matches!(state, ChannelStatus::AwaitingReply | ChannelStatus::Declaring) =>
             {
                 self.outgoing.send_method(AMQPClass::Channel(channel::AMQPMethod::CloseOk(channel::CloseOk {})));
                 self.reset_channel();
-                self.emit(LinkEvent::Refused(format!("{} {}", close.reply_code, close.reply_text)));
+                self.emit(LinkEvent::Refused(CloseScope::Request.reason(close.reply_code, close.reply_text.as_str())));
             }
             channel::AMQPMethod::Close(close) => {
-                return Err(format!("channel closed: {} {}", close.reply_code, close.reply_text));
+                return Err(CloseScope::Channel.reason(close.reply_code, close.reply_text.as_str()));
             }
             channel::AMQPMethod::CloseOk(_) if state == ChannelStatus::Closing => {
-                self.channel_closed("closed by its client".into())
+                self.channel_closed(CloseReason::ChannelCloseOk.to_string())
             }
             _ => {}
         }

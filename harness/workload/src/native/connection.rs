@@ -11,13 +11,14 @@ use amq_protocol::{
     frame::AMQPFrame,
     protocol::{AMQPClass, connection},
 };
+use ferret_history::{CloseReason, CloseScope};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf},
     sync::Notify,
 };
 use warren_platform::Platform;
 
-use super::{CHANNEL, CLOSED, ChannelReader, frames, frames::FrameReader};
+use super::{CHANNEL, ChannelReader, frames, frames::FrameReader};
 use crate::link::LinkEvent;
 
 /// The maximum capacity in bytes that the write buffer keeps between writes.
@@ -181,9 +182,9 @@ fn handle(frame: AMQPFrame, wire: &SendBuffer, channels: &Channels) -> Result<()
             channels.values().for_each(|channel| channel.connection_closed(close.reply_code));
             let ok = connection::AMQPMethod::CloseOk(connection::CloseOk {});
             wire.send(&AMQPFrame::Method(0, AMQPClass::Connection(ok)));
-            Err(format!("connection closed: {} {}", close.reply_code, close.reply_text))
+            Err(CloseScope::Connection.reason(close.reply_code, close.reply_text.as_str()))
         }
-        connection::AMQPMethod::CloseOk(_) => Err(CLOSED.into()),
+        connection::AMQPMethod::CloseOk(_) => Err(CloseReason::ConnectionCloseOk.to_string()),
         connection::AMQPMethod::Blocked(_) => {
             channels.values().for_each(|channel| channel.emit(LinkEvent::Blocked));
             Ok(())

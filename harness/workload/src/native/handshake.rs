@@ -8,6 +8,7 @@ use amq_protocol::{
     types::{AMQPValue, FieldTable, LongString},
     uri::AMQPUri,
 };
+use ferret_history::CloseScope;
 use ferret_scenario::QueueKind;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -246,10 +247,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FramedStream<'_, S> {
             };
             match frame {
                 AMQPFrame::Method(_, AMQPClass::Connection(connection::AMQPMethod::Close(close))) => {
-                    return Err(format!("connection closed: {} {}", close.reply_code, close.reply_text));
+                    return Err(CloseScope::Connection.reason(close.reply_code, close.reply_text.as_str()));
                 }
                 AMQPFrame::Method(_, AMQPClass::Channel(channel::AMQPMethod::Close(close))) => {
-                    return Err(format!("channel closed: {} {}", close.reply_code, close.reply_text));
+                    return Err(CloseScope::Channel.reason(close.reply_code, close.reply_text.as_str()));
                 }
                 AMQPFrame::Method(at, method) if at == channel => {
                     return pick(method).ok_or_else(|| format!("the broker answered with something else than {name}"));

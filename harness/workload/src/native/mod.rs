@@ -17,7 +17,7 @@ use amq_protocol::{
     protocol::{AMQPClass, BasicProperties, basic, connection as amqp_connection, tx},
     types::{AMQPValue, FieldTable},
 };
-use ferret_history::{PublishOutcome, Settle};
+use ferret_history::{CloseReason, PublishOutcome, Settle};
 use handshake::Login;
 pub(super) use handshake::queue_arguments;
 pub use handshake::url_host;
@@ -38,8 +38,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of a connection's first channel.
 const CHANNEL: u16 = 1;
 const CONSUMER: &str = "ferret";
-/// The close reason reported after a clean close handshake.
-const CLOSED: &str = "closed";
 
 /// A channel, and the connection that it may share with others.
 pub struct NativeLink {
@@ -87,7 +85,7 @@ impl NativeLink {
         };
         let (stream, frames, negotiated) = tokio::select! {
             opened = opening => opened?,
-            () = platform.sleep(OPEN_TIMEOUT) => return Err("no answer within 10 s while opening".into()),
+            () = platform.sleep(OPEN_TIMEOUT) => return Err(CloseReason::OpenTimeout.to_string()),
         };
         let connection = Connection::open(platform, stream, frames, negotiated.heartbeat);
         let mut link = Self::with_connection(&connection, setup);
@@ -132,7 +130,7 @@ impl NativeLink {
 
     /// Drops the connection and all its channels without a close handshake.
     pub fn hang_up(&self) {
-        self.connection.abort("hung up by its client");
+        self.connection.abort(&CloseReason::HungUp.to_string());
     }
 
     pub fn publish(&mut self, route: &Route, properties: BasicProperties, body: &[u8]) -> u64 {
@@ -249,7 +247,7 @@ impl NativeLink {
         self.outgoing.send(&AMQPFrame::Method(0, AMQPClass::Connection(amqp_connection::AMQPMethod::Close(close))));
         loop {
             if let LinkEvent::Closed(reason) = self.next().await {
-                return reason == CLOSED;
+                return CloseReason::parse(&reason) == CloseReason::ConnectionCloseOk;
             }
         }
     }
@@ -357,7 +355,7 @@ impl ChannelReader {
             }
             basic::AMQPMethod::Cancel(cancel) => {
                 self.emit(LinkEvent::Cancelled(consumer_number(cancel.consumer_tag.as_str())));
-                return Err("consumer cancelled by the broker".into());
+                return Err(CloseReason::ConsumerCancelled.to_string());
             }
             method @ (basic::AMQPMethod::Deliver(_) | basic::AMQPMethod::GetOk(_) | basic::AMQPMethod::Return(_)) => {
                 self.content = Some(PartialMessage {
