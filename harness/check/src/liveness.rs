@@ -1,39 +1,20 @@
 //! `liveness`: the cluster works again within a time bound after the last heal.
 //!
-//! These checks also apply during faults, regardless of how the run ends:
-//! - after each log entry, no message is ready while a consumer has credit (see [`starvation`]);
-//! - a leader whose disk is stalled steps down within the bound (see [`check_stalled_leader`]);
-//! - a node that is asked to stop exits in time (see [`slow_shutdown`]);
-//! - a queue with a stable leader requeues the messages assigned to a node that is down (see [`orphaned_messages`]);
-//! - with a healthy majority of voters, a queue keeps committing (see [`stalled_queue`]), and every queue and the
-//!   metadata group has a leader (see [`leaderless`]).
-//!
-//! Nothing more is required if the cluster or a group has no majority at the end, because nodes are down or have lost
-//! fsynced data. Otherwise these checks apply, each only if the history is long enough to decide it:
-//! - every member is running, unless a fault explains why not;
-//! - a publish gets an outcome if its channel stays open and its publisher waits (see also [`unanswered`]);
-//! - every group has a leader;
-//! - every running replica has applied the entries that any replica had applied one bound before the end;
-//! - no message is still assigned to an exited process, or to a node whose clients have all disconnected;
-//! - every connected consumer is served (see [`detached_consumers`]);
-//! - no publisher is still blocked (see [`blocked`]);
-//! - assigned messages reach the client (see [`unsent`]), and settles take effect (see `ignored_settles`);
-//! - the consumer timeout is enforced (see [`consumer_timeout`]);
-//! - no connection is lost and no request times out without a fault (see [`unexplained_disconnects`]);
-//! - every running node accepts and answers clients (see [`admission`]);
-//! - dead letters are forwarded (see [`stuck_dead_letters`]);
-//! - the disk space of acked messages is reclaimed (see [`disk_usage`]);
-//! - the final drain emptied every queue through every node that can run (see `drained`). If only this check fails, the
-//!   verdict is undecided.
+//! [`checks`] lists the checks. The first one that fails is reported. Some also apply during faults, regardless of how
+//! the run ends. The others are skipped if the cluster or a group has no majority at the end, and each applies only if
+//! the history is long enough to decide it. If all pass but the final drain did not empty every queue through every
+//! node that can run (see `drained`), the verdict is undecided.
 
 mod admission;
 mod blocked;
+pub(crate) mod checks;
 mod consumer_timeout;
 mod detached_consumers;
 mod disk_usage;
 mod exited_nodes;
 mod leaderless;
 mod orphaned_messages;
+mod recovery;
 mod slow_shutdown;
 mod stalled_leader;
 mod stalled_queue;
@@ -45,31 +26,28 @@ mod unsent;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{EventKind, PublishOutcome, nanos};
+use ferret_history::nanos;
 pub(crate) use starvation::consumer_priority;
-use warren_platform::{GroupId, NodeId, Observation};
+use warren_platform::{GroupId, NodeId};
 
 use crate::{
-    CheckConfig,
+    CheckConfig, LivenessCheck,
     evidence::{
         ledger::{Ledger, Position},
-        pairing,
         verdict::{Judgement, Witness, seconds},
     },
     liveness::{
-        admission::check_admission,
-        blocked::{check_unblocked, find_blocked_while_empty},
+        blocked::find_blocked_while_empty,
         consumer_timeout::check_consumer_timeout,
-        detached_consumers::check_consumers_attached,
         disk_usage::check_disk_usage,
         exited_nodes::{NodeExit, unexplained_exits},
         leaderless::check_leaderless,
         orphaned_messages::check_orphaned_messages,
+        recovery::{RecoveryChecker, recovery_start},
         slow_shutdown::check_shutdown_time,
         stalled_leader::check_stalled_leader,
         stalled_queue::check_stalled_queue,
         starvation::{ConsumerKey, Holder, ReplayResult, replay_queues},
-        stuck_dead_letters::check_dead_letters_forwarded,
         unanswered::find_unanswered_publish,
         unexplained_disconnects::check_disconnects,
         unsent::check_assignments_sent,
@@ -80,11 +58,6 @@ use crate::{
     },
 };
 
-const UNIT: &str = "obligations";
-
-/// After a channel closes, its unacked messages must be requeued within the liveness bound divided by this value.
-const CLOSE_BOUND_DIVISOR: u64 = 4;
-
 /// A consumer with credit must be served within the liveness bound divided by this value.
 const ATTACH_BOUND_DIVISOR: u64 = 2;
 
@@ -92,18 +65,18 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let running = ledger.running();
     let Some(healed) = ledger.healed else {
         return match unrecoverable_reason(ledger, &running, &BTreeMap::new()) {
-            Some(reason) => Judgement::not_recoverable(0, UNIT, reason),
-            None => Judgement::undecided(0, UNIT, "the history ends before the faults were healed".to_owned()),
+            Some(reason) => Judgement::not_recoverable(0, reason),
+            None => Judgement::undecided(0, "the history ends before the faults were healed".to_owned()),
         };
     };
     let bound = nanos(config.liveness_bound);
     let DuringFaults { checked, held, attached, violation } = DuringFaults::check(ledger, bound);
     if let Some(witness) = violation {
-        return Judgement::violated(checked, UNIT, witness);
+        return Judgement::violated(checked, witness);
     }
     let exits = unexplained_exits(ledger, &running, healed);
     if let Some(reason) = unrecoverable_reason(ledger, &running, &exits) {
-        return Judgement::not_recoverable(checked, UNIT, reason);
+        return Judgement::not_recoverable(checked, reason);
     }
     let start = recovery_start(ledger, healed);
     let bound_end = start.saturating_add(bound);
@@ -113,24 +86,24 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let early = end < bound_end;
     let (deadline, timeout) = if early { (end, 0) } else { (bound_end, bound) };
     let mut checker = RecoveryChecker { ledger, running, healed, deadline, timeout, end, checked };
-    let violation = checker
-        .check_members(&exits)
-        .or_else(|| find_unanswered_publish(ledger, bound))
-        .or_else(|| checker.check_publish_outcomes())
-        .or_else(|| checker.check_leaders())
-        .or_else(|| checker.check_convergence())
-        .or_else(|| checker.check_orphans())
-        .or_else(|| checker.check_consumers())
-        .or_else(|| checker.check_closed_channels(&held, &attached))
-        .or_else(|| checker.check_blocked())
-        .or_else(|| find_blocked_while_empty(ledger, start))
+    let violation = LivenessCheck::ExitedNode
+        .found(checker.check_members(&exits))
+        .or_else(|| LivenessCheck::UnansweredPublish.found(find_unanswered_publish(ledger, bound)))
+        .or_else(|| LivenessCheck::UnansweredPublish.found(checker.check_publish_outcomes()))
+        .or_else(|| LivenessCheck::NoLeaderAfterHeal.found(checker.check_leaders()))
+        .or_else(|| LivenessCheck::LaggingReplica.found(checker.check_convergence()))
+        .or_else(|| LivenessCheck::StaleAssignment.found(checker.check_orphans()))
+        .or_else(|| LivenessCheck::DetachedConsumer.found(checker.check_consumers()))
+        .or_else(|| LivenessCheck::UnreleasedChannel.found(checker.check_closed_channels(&held, &attached)))
+        .or_else(|| LivenessCheck::BlockedPublisher.found(checker.check_blocked()))
+        .or_else(|| LivenessCheck::BlockedWhileEmpty.found(find_blocked_while_empty(ledger, start)))
         .or_else(|| checker.check_clients(bound));
     let (disks, overfull) = check_disk_usage(ledger, bound);
     checker.checked += disks;
     let since_heal = seconds(end.saturating_sub(ledger.time(healed).0));
     // Disk space is reclaimed continuously, so excess usage is a violation even if the run ends before the bound.
-    if let (None, Some(witness)) = (&violation, overfull) {
-        return Judgement::violated(checker.checked, UNIT, witness);
+    if let (None, Some(witness)) = (&violation, LivenessCheck::UnreclaimedSpace.found(overfull)) {
+        return Judgement::violated(checker.checked, witness);
     }
     match (violation, drain_proof(ledger)) {
         (Some(witness), _) if early => {
@@ -139,18 +112,18 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
                 witness.explanation,
                 seconds(bound)
             );
-            Judgement::undecided(checker.checked, UNIT, reason)
+            Judgement::undecided(checker.checked, reason)
         }
-        (Some(witness), _) => Judgement::violated(checker.checked, UNIT, witness),
-        (None, Err(reason)) => Judgement::undecided(checker.checked, UNIT, reason),
-        (None, Ok(DrainProof { skipped_nodes: without, .. })) => Judgement::holds_with(checker.checked, UNIT, without),
+        (Some(witness), _) => Judgement::violated(checker.checked, witness),
+        (None, Err(reason)) => Judgement::undecided(checker.checked, reason),
+        (None, Ok(DrainProof { skipped_nodes: without, .. })) => Judgement::holds_with(checker.checked, without),
     }
 }
 
 /// Runs only the liveness checks that also apply during faults. Used on a prefix of the history.
 pub(crate) fn check_during_faults(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let DuringFaults { checked, violation, .. } = DuringFaults::check(ledger, nanos(config.liveness_bound));
-    Judgement::from_witness(checked, UNIT, violation)
+    Judgement::from_witness(checked, violation)
 }
 
 /// Runs the liveness checks for a run in progress: the checks that apply during faults, and the checks on messages that
@@ -159,7 +132,7 @@ pub(crate) fn check_in_progress(ledger: &Ledger<'_>, config: &CheckConfig) -> Ju
     let bound = nanos(config.liveness_bound);
     let DuringFaults { checked, violation, .. } = DuringFaults::check(ledger, bound);
     let (served, client_violation) = check_client_progress(ledger, bound);
-    Judgement::from_witness(checked + served, UNIT, violation.or(client_violation))
+    Judgement::from_witness(checked + served, violation.or(client_violation))
 }
 
 /// Checks deliveries, settles, disconnects and the consumer timeout. Returns the number of cases checked and the first
@@ -170,7 +143,12 @@ fn check_client_progress(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
     let (settled, lost) = check_settle_deadlines(ledger, bound);
     let (channels, disconnect) = check_disconnects(ledger);
     let (taken, kept) = check_consumer_timeout(ledger);
-    (assignment + settled + channels + taken, stuck.or(lost).or(disconnect).or(kept))
+    let violation = LivenessCheck::UnsentDelivery
+        .found(stuck)
+        .or(LivenessCheck::IgnoredSettle.found(lost))
+        .or(LivenessCheck::UnexplainedDisconnect.found(disconnect))
+        .or(LivenessCheck::ConsumerTimeout.found(kept));
+    (assignment + settled + channels + taken, violation)
 }
 
 /// The results of the liveness checks that also apply during faults, regardless of how the run ends.
@@ -189,7 +167,12 @@ impl DuringFaults {
         let (moved, stalled_queue) = check_stalled_queue(ledger, bound);
         let (led, no_leader) = check_leaderless(ledger, bound);
         let (stopped, slow_shutdown) = check_shutdown_time(ledger);
-        let violation = starved.or(stalled).or(kept).or(stalled_queue).or(no_leader).or(slow_shutdown);
+        let violation = starved
+            .or(LivenessCheck::StalledLeader.found(stalled))
+            .or(LivenessCheck::OrphanedMessage.found(kept))
+            .or(LivenessCheck::StalledQueue.found(stalled_queue))
+            .or(LivenessCheck::Leaderless.found(no_leader))
+            .or(LivenessCheck::SlowShutdown.found(slow_shutdown));
         Self { checked: checked + synced + gone + moved + led + stopped, held, attached, violation }
     }
 }
@@ -216,330 +199,4 @@ fn unrecoverable_reason(
         return Some(format!("at least half of the voters of {group} are down or missing data at the end"));
     }
     ledger.majority_lost().map(|loss| loss.reason.clone())
-}
-
-struct RecoveryChecker<'a, 'h> {
-    ledger: &'a Ledger<'h>,
-    /// The position of each node's last start, or `None` if the node is down at the end.
-    running: BTreeMap<NodeId, Option<Position>>,
-    healed: Position,
-    /// The time by which the cluster must have recovered, in virtual nanoseconds.
-    deadline: u64,
-    /// The time allowed for a single operation, in virtual nanoseconds.
-    timeout: u64,
-    end: u64,
-    checked: u64,
-}
-
-impl RecoveryChecker<'_, '_> {
-    /// Checks that every member is running, unless a fault explains its exit.
-    fn check_members(&mut self, exits: &BTreeMap<NodeId, NodeExit<'_>>) -> Option<Witness> {
-        self.checked += self.running.len() as u64;
-        let (node, exit) = exits.first_key_value()?;
-        let reason = exit.reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
-        let explanation = format!(
-            "{node} exited at {}{reason} and was down at the end, although no fault had destroyed its fsynced data",
-            self.ledger.clock(exit.at)
-        );
-        Some(Witness { explanation, events: vec![exit.at, self.healed] })
-    }
-
-    /// Checks that every blocked publisher was unblocked in time.
-    fn check_blocked(&mut self) -> Option<Witness> {
-        let (checked, violation) = check_unblocked(self.ledger, self.deadline, self.timeout);
-        self.checked += checked;
-        violation
-    }
-
-    /// Runs the client-facing checks that apply whenever no fault is active. `bound` is in virtual nanoseconds.
-    fn check_clients(&mut self, bound: u64) -> Option<Witness> {
-        let ledger = self.ledger;
-        let (probed, refused) = check_admission(ledger, &self.running, self.deadline);
-        let (served, client_violation) = check_client_progress(ledger, bound);
-        let (dead_letters, stuck) = check_dead_letters_forwarded(ledger, bound);
-        self.checked += probed + served + dead_letters;
-        client_violation.or(refused).or(stuck)
-    }
-
-    fn check_publish_outcomes(&mut self) -> Option<Witness> {
-        let ledger = self.ledger;
-        for attempt in &ledger.attempts {
-            let deadline = self.deadline.max(ledger.time(attempt.published).0.saturating_add(self.timeout));
-            let lost = ledger.channels.get(&attempt.channel).and_then(|channel| channel.lost);
-            if deadline > self.end || lost.is_some_and(|at| ledger.time(at).0 <= deadline) {
-                continue;
-            }
-            let answered = match attempt.outcome {
-                None => false,
-                // The publisher stopped waiting before the deadline, so this publish cannot be checked.
-                Some((PublishOutcome::Unknown, at)) if ledger.time(at).0 < deadline => continue,
-                Some((_, at)) => ledger.time(at).0 <= deadline,
-            };
-            self.checked += 1;
-            if !answered {
-                let explanation = format!(
-                    "{} was published at {} on a channel that stayed open; {} after the heal it had no outcome",
-                    ledger.message(attempt.id),
-                    ledger.clock(attempt.published),
-                    seconds(deadline.saturating_sub(ledger.time(self.healed).0))
-                );
-                let mut events = vec![attempt.published, self.healed];
-                events.extend(attempt.outcome.map(|(_, at)| at));
-                return Some(Witness { explanation, events });
-            }
-        }
-        None
-    }
-
-    /// Checks that every group has a leader at some time after the recovery deadline.
-    fn check_leaders(&mut self) -> Option<Witness> {
-        let ledger = self.ledger;
-        let mut groups: BTreeMap<GroupId, Leadership> = BTreeMap::new();
-        for (at, event) in ledger.history.events.iter().enumerate() {
-            let late = event.at.0 > self.deadline;
-            match &event.kind {
-                EventKind::NodeUp { node } | EventKind::NodeDown { node, .. } => {
-                    groups.values_mut().for_each(|group| group.remove_leader(*node, late, at));
-                }
-                EventKind::Observed { node, observation } => match *observation {
-                    Observation::GroupOpened { group, .. } => {
-                        groups.entry(group).or_default();
-                    }
-                    Observation::Recovered(ref state) => {
-                        groups.entry(state.group).or_default();
-                    }
-                    Observation::BecameLeader { group, .. } => {
-                        let group = groups.entry(group).or_default();
-                        group.leaders.insert(*node);
-                        group.led_after_deadline |= late;
-                    }
-                    Observation::SteppedDown { group, .. } | Observation::GroupClosed { group } => {
-                        groups.entry(group).or_default().remove_leader(*node, late, at);
-                    }
-                    _ => {}
-                },
-                _ => {}
-            }
-        }
-        groups.retain(|group, _| !ledger.is_deleted(*group));
-        self.checked += groups.len() as u64;
-        let (group, state) =
-            groups.into_iter().find(|(_, group)| !group.led_after_deadline && group.leaders.is_empty())?;
-        let since = state.lost_at.map_or("ever".to_owned(), |at| format!("since {}", ledger.clock(at)));
-        let explanation = format!(
-            "{} had no leader {since}, although the faults were healed at {} and a majority is running",
-            ledger.group(group),
-            ledger.clock(self.healed)
-        );
-        Some(Witness { explanation, events: state.lost_at.into_iter().chain([self.healed]).collect() })
-    }
-
-    /// Checks that every running replica has applied the entries that any replica had applied one liveness bound before
-    /// the end.
-    fn check_convergence(&mut self) -> Option<Witness> {
-        let ledger = self.ledger;
-        let settled = self.end - self.timeout;
-        let mut goal: BTreeMap<GroupId, (u64, Position)> = BTreeMap::new();
-        let mut reached: BTreeMap<(NodeId, GroupId), u64> = BTreeMap::new();
-        for (at, node, observation) in ledger.observations() {
-            let (group, index) = match *observation {
-                Observation::Applied { group, index, .. } | Observation::SnapshotInstalled { group, index, .. } => {
-                    (group, index)
-                }
-                Observation::Recovered(ref state) => (state.group, state.snapshot.0),
-                Observation::GroupClosed { group } => {
-                    reached.remove(&(node, group));
-                    continue;
-                }
-                _ => continue,
-            };
-            reached.insert((node, group), index.0);
-            let goal = goal.entry(group).or_insert((0, at));
-            if ledger.time(at).0 <= settled && goal.0 < index.0 {
-                *goal = (index.0, at);
-            }
-        }
-        goal.retain(|group, _| !ledger.is_deleted(*group));
-        for (&group, &(goal, at)) in &goal {
-            for (&node, since) in &self.running {
-                if since.is_none_or(|since| since != 0 && ledger.time(since).0 > settled) {
-                    continue;
-                }
-                self.checked += 1;
-                let reached = reached.get(&(node, group)).copied().unwrap_or(0);
-                if reached < goal {
-                    let explanation = format!(
-                        "entry {goal} of {} was applied at {}, but {node}, which is running, had applied only up to \
-                         {reached} at the end, {} later",
-                        ledger.group(group),
-                        ledger.clock(at),
-                        seconds(self.end.saturating_sub(ledger.time(at).0))
-                    );
-                    return Some(Witness { explanation, events: vec![self.healed, at] });
-                }
-            }
-        }
-        None
-    }
-
-    /// Checks that no message is still assigned to a node process that exited more than the timeout ago.
-    fn check_orphans(&mut self) -> Option<Witness> {
-        let ledger = self.ledger;
-        // The assigned messages according to each replica's events since its last restart or snapshot.
-        let mut held: BTreeMap<(NodeId, GroupId), BTreeMap<u64, (NodeId, Position)>> = BTreeMap::new();
-        for (at, event) in ledger.history.events.iter().enumerate() {
-            let (node, observation) = match &event.kind {
-                EventKind::Observed { node, observation } => (*node, observation),
-                EventKind::NodeUp { node } | EventKind::NodeDown { node, .. } => {
-                    held.retain(|(of, _), _| of != node);
-                    continue;
-                }
-                _ => continue,
-            };
-            match *observation {
-                Observation::Assigned { group, message, owner, .. } => {
-                    held.entry((node, group)).or_default().insert(message, (owner, at));
-                }
-                Observation::Settled { group, message }
-                | Observation::Requeued { group, message }
-                | Observation::GivenUp { group, message, .. } => {
-                    if let Some(held) = held.get_mut(&(node, group)) {
-                        held.remove(&message);
-                    }
-                }
-                Observation::SnapshotInstalled { group, .. } | Observation::GroupClosed { group } => {
-                    held.remove(&(node, group));
-                }
-                Observation::Recovered(ref state) => {
-                    held.remove(&(node, state.group));
-                }
-                _ => {}
-            }
-        }
-        let mut ended: BTreeMap<NodeId, Position> = BTreeMap::new();
-        for crash in &ledger.crashes {
-            let requeue_by = self.deadline.max(ledger.time(crash.at).0.saturating_add(self.timeout));
-            if requeue_by <= self.end {
-                ended.insert(crash.node, crash.at);
-            }
-        }
-        for ((node, group), held) in held {
-            self.checked += held.len() as u64;
-            let orphan = held.into_iter().find_map(|(message, (owner, assigned))| {
-                let ended = *ended.get(&owner)?;
-                (assigned < ended).then_some((message, owner, assigned, ended))
-            });
-            if let Some((message, owner, assigned, ended)) = orphan {
-                let explanation = format!(
-                    "message {message} of {} is still assigned to a channel of {owner}, whose process ended at {} \
-                     (according to {node})",
-                    ledger.group(group),
-                    ledger.clock(ended)
-                );
-                return Some(Witness { explanation, events: vec![assigned, ended, self.healed] });
-            }
-        }
-        None
-    }
-}
-
-impl RecoveryChecker<'_, '_> {
-    /// Checks that queues serve every consumer that has had enough time to be attached.
-    fn check_consumers(&mut self) -> Option<Witness> {
-        let (checked, witness) =
-            check_consumers_attached(self.ledger, self.deadline, self.timeout / ATTACH_BOUND_DIVISOR);
-        self.checked += checked;
-        witness
-    }
-
-    /// Checks that a node whose clients have all disconnected has no assigned messages and no consumers.
-    ///
-    /// The broker has the full bound to detect a channel lost before the heal. A channel that ended later was closed
-    /// explicitly, so it needs no detection time.
-    fn check_closed_channels(
-        &mut self,
-        held: &BTreeMap<(GroupId, u64), Holder>,
-        attached: &BTreeMap<(GroupId, ConsumerKey), Position>,
-    ) -> Option<Witness> {
-        let ledger = self.ledger;
-        let mut left: BTreeMap<NodeId, Option<Position>> = BTreeMap::new();
-        for channel in ledger.channels.values() {
-            let last = left.entry(channel.node).or_insert(channel.lost);
-            *last = last.zip(channel.lost).map(|(last, lost)| last.max(lost));
-        }
-        let messages = held.iter().map(|(&(group, message), holder)| {
-            let what = format!("message {message} of {} still belongs to", ledger.group(group));
-            (what, holder.node, holder.channel, holder.since)
-        });
-        let consumers = attached.iter().map(|(&(group, (node, channel, _)), &since)| {
-            (format!("{} still serves a consumer of", ledger.group(group)), node, channel, since)
-        });
-        let grace = self.timeout / CLOSE_BOUND_DIVISOR;
-        for (what, node, channel, since) in messages.chain(consumers) {
-            let Some(&Some(last)) = left.get(&node) else { continue };
-            if self.deadline.max(ledger.time(last).0.saturating_add(grace)) > self.end {
-                continue;
-            }
-            self.checked += 1;
-            if since < last {
-                return Some(match self.client_disconnect(node, channel, since) {
-                    Some((client, lost)) => Witness {
-                        explanation: format!(
-                            "{what} channel {channel} of {node} at the end, although {client} left it at {}",
-                            ledger.clock(lost)
-                        ),
-                        events: vec![lost],
-                    },
-                    None => Witness {
-                        explanation: format!(
-                            "{what} channel {channel} of {node}, whose last client left at {}",
-                            ledger.clock(last)
-                        ),
-                        events: vec![since, last, self.healed],
-                    },
-                });
-            }
-        }
-        None
-    }
-
-    /// Returns the name of the client that had channel `number` on `node` at `at`, and the position at which it lost
-    /// the channel.
-    fn client_disconnect(&self, node: NodeId, number: u64, at: Position) -> Option<(String, Position)> {
-        let (channel, _) = pairing::at(&pairing::broker_channels(self.ledger), node, number, at)?;
-        Some((self.ledger.client(channel), self.ledger.channels.get(&channel)?.lost?))
-    }
-}
-
-/// Returns the time, in virtual nanoseconds, by which all faults were healed and the nodes that were down had
-/// restarted. A node that exited while an operator was removing it restarts later than the heal.
-fn recovery_start(ledger: &Ledger<'_>, healed: Position) -> u64 {
-    let mut down: BTreeSet<NodeId> = BTreeSet::new();
-    let mut last = healed;
-    for (at, event) in ledger.external_events() {
-        match event.kind {
-            EventKind::NodeDown { node, .. } if at < healed => drop(down.insert(node)),
-            EventKind::NodeUp { node } if down.remove(&node) => last = last.max(at),
-            _ => {}
-        }
-    }
-    ledger.time(last).0
-}
-
-#[derive(Default)]
-struct Leadership {
-    leaders: BTreeSet<NodeId>,
-    /// Whether the group had a leader after the recovery deadline.
-    led_after_deadline: bool,
-    /// The position at which the group last lost a leader.
-    lost_at: Option<Position>,
-}
-
-impl Leadership {
-    fn remove_leader(&mut self, node: NodeId, late: bool, at: Position) {
-        if self.leaders.remove(&node) {
-            self.led_after_deadline |= late;
-            self.lost_at = Some(at);
-        }
-    }
 }

@@ -311,6 +311,10 @@ fn evaluate_with(
     if raw.stopped || failure.is_some() || record.panicked() {
         (record.verdict, record.reasons) = verdict::partial_verdict(&scenario.expect, &record.invariants);
     }
+    if let Some(result) = verdict::unexpected_liveness_check(&scenario.expected_liveness_checks(), &record.invariants) {
+        record.verdict = record.verdict.max(Verdict::Violated);
+        record.reasons.insert(0, result.reason());
+    }
     if raw.stopped {
         record.verdict = record.verdict.max(Verdict::Incomplete);
         record.reasons.push("the run was stopped before its end".into());

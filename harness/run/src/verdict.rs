@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use ferret_check::LivenessCheck;
 use ferret_reports::{
     FaultRecord, Growth, InvariantResult, InvariantVerdict, Latency, Quantiles, RunRecord, SometimesResult, Standstill,
     ThresholdResult, Verdict, grouped, size, violated,
@@ -221,4 +222,28 @@ pub fn time(metric: Metric, latency: &Latency) -> Option<u64> {
 pub fn required(expect: &Expect, name: &str) -> bool {
     Invariant::from_name(name)
         .is_some_and(|invariant| expect.invariants.contains(&invariant) || expect.violated.contains(&invariant))
+}
+
+/// Returns the result of `liveness` if the scenario expects certain checks to fail, and another one failed.
+pub(super) fn unexpected_liveness_check<'a>(
+    expected: &[LivenessCheck],
+    invariants: &'a [InvariantResult],
+) -> Option<&'a InvariantResult> {
+    let is_unexpected = |check| !expected.is_empty() && !expected.contains(&check);
+    violated(invariants).find(|result| LivenessCheck::violated_in(result).is_some_and(is_unexpected))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expected_liveness_check_does_not_excuse_another() {
+        let mut results = ferret_check::check(&Default::default(), &Default::default(), &[Invariant::Liveness]);
+        results[0].verdict = InvariantVerdict::Violated;
+        results[0].explanation = Some(LivenessCheck::Leaderless.tag("orders had no leader"));
+        assert!(unexpected_liveness_check(&[LivenessCheck::UnsentDelivery], &results).is_some());
+        assert!(unexpected_liveness_check(&[LivenessCheck::Leaderless], &results).is_none());
+        assert!(unexpected_liveness_check(&[], &results).is_none());
+    }
 }

@@ -382,17 +382,17 @@ impl Checker<'_> {
     }
 
     fn expect(&mut self, table: &ExpectTable, scenario: &Scenario) -> Expect {
-        let violated = table.violated.iter().filter_map(|at| Invariant::from_name(&at.value.text)).collect();
+        let violated = table.violated.iter().filter_map(|at| crate::expect::invariant_of(&at.value.text)).collect();
         let all = |at: &At<Vec<At<Name<_>>>>| at.value.iter().any(|item| item.value.text == "all");
         let listed = table.invariants.0.iter().flat_map(|list| &list.value);
-        let named: BTreeSet<Invariant> = listed.filter_map(|at| Invariant::from_name(&at.value.text)).collect();
+        let named: BTreeSet<Invariant> = listed.filter_map(|at| crate::expect::invariant_of(&at.value.text)).collect();
         let invariants = match &table.invariants {
             Field(Some(list)) if !all(list) => named,
             // An invariant listed next to `all` is required even if the scenario does not exercise it.
             _ => &(&required::exercised_invariants(scenario) - &violated) | &named,
         };
         for at in &table.violated {
-            if Invariant::from_name(&at.value.text).is_some_and(|violated| invariants.contains(&violated)) {
+            if crate::expect::invariant_of(&at.value.text).is_some_and(|violated| invariants.contains(&violated)) {
                 let message = format!("`{}` is expected both to hold and to be violated", at.value.text);
                 self.problems.add(
                     &at.span,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use ferret_check::Invariant;
+use ferret_check::{Invariant, LivenessCheck};
 
 /// The pass criteria of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -204,6 +204,11 @@ impl Comparison {
             Self::GreaterOrEqual => measured >= limit,
         }
     }
+}
+
+/// Returns the invariant that a name in `[expect]` selects. The name of a liveness check selects `liveness`.
+pub(crate) fn invariant_of(name: &str) -> Option<Invariant> {
+    Invariant::from_name(name).or_else(|| LivenessCheck::from_name(name).map(|_| Invariant::Liveness))
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! The names of findings, and the keys of `[expect]` about them: `findings` and the threshold `standstill.max`.
 //!
 //! The fields of [`Scenario`] and the variants of [`Metric`] are a stable API, so these two keys are read from
-//! [`Scenario::text`] when they are needed.
+//! [`Scenario::text`] when they are needed. So are the liveness checks that `violated` names.
 
 use std::collections::BTreeMap;
 
+use ferret_check::{Invariant, LivenessCheck};
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
@@ -77,6 +78,7 @@ struct PartialFile {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct PartialExpect {
+    violated: Vec<String>,
     findings: BTreeMap<String, Severity>,
     thresholds: BTreeMap<String, At<String>>,
 }
@@ -85,6 +87,18 @@ impl Scenario {
     /// The severities that the scenario sets, by the name of the finding.
     pub fn severities(&self) -> BTreeMap<String, Severity> {
         self.partial_expect().findings
+    }
+
+    /// The checks to which `violated` narrows an expected violation of `liveness`. Empty if it does not narrow it.
+    pub fn expected_liveness_checks(&self) -> Vec<LivenessCheck> {
+        if !self.expect.violated.contains(&Invariant::Liveness) {
+            return Vec::new();
+        }
+        let names = self.partial_expect().violated;
+        if names.iter().any(|name| name == Invariant::Liveness.name()) {
+            return Vec::new();
+        }
+        names.iter().filter_map(|name| LivenessCheck::from_name(name)).collect()
     }
 
     /// The limit on [`STANDSTILL_MAX`], as written and as parsed.
@@ -158,6 +172,14 @@ mod tests {
             drawn.expect = crate::Expect::default();
             assert_eq!(Scenario::parse("s", &drawn.to_toml()).unwrap().severities(), expected, "{swarm}");
         }
+    }
+
+    #[test]
+    fn a_liveness_check_selects_liveness_and_survives_rewriting() {
+        let parse = |expect| Scenario::parse("s", &Scenario::parse("s", &text(expect)).unwrap().to_toml()).unwrap();
+        assert_eq!(parse("invariants = ['liveness/leaderless']").expect.invariants, [Invariant::Liveness].into());
+        assert_eq!(parse("violated = ['liveness/leaderless']").expected_liveness_checks(), [LivenessCheck::Leaderless]);
+        assert!(parse("violated = ['liveness', 'liveness/leaderless']").expected_liveness_checks().is_empty());
     }
 
     #[test]

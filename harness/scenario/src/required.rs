@@ -67,8 +67,6 @@ pub(super) fn exercised_invariants(scenario: &Scenario) -> BTreeSet<Invariant> {
                     && used.contains(&group.queue)
                     && !scenario.queues[group.queue].rules.single_active
             }),
-            // Checked whenever something is removed, but never required: the broker may refuse every admin request.
-            Invariant::ChangeApplied => false,
             Invariant::TemporaryQueue => !scenario.subscribers.is_empty(),
             Invariant::ReplicaAgreement | Invariant::LogMatching => replicas,
             Invariant::Durability => restarts,
@@ -77,6 +75,9 @@ pub(super) fn exercised_invariants(scenario: &Scenario) -> BTreeSet<Invariant> {
             | Invariant::Quorum
             | Invariant::Monotonic
             | Invariant::Liveness => true,
+            // The others are checked where they apply, but never required. For example, `change-applied` has nothing to
+            // check if the broker refuses every admin request.
+            _ => false,
         })
         .collect()
 }

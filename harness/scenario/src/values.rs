@@ -220,6 +220,7 @@ impl<K: Names> JsonSchema for Name<K> {
 pub mod names {
     //! The allowed values of each enum-like key in a scenario file.
 
+    use ferret_check::LivenessCheck;
     use ferret_history::temporary;
     use warren_platform::Sabotage;
 
@@ -266,7 +267,9 @@ pub mod names {
         FreezeName, "kind of freeze", vec!["both", "wall"];
         SwarmKindName, "fault", SwarmKind::ALL.into_iter().map(SwarmKind::name).collect();
         InvariantName, "invariant", Invariant::names().collect();
-        InvariantOrAll, "invariant", std::iter::once("all").chain(Invariant::names()).collect();
+        InvariantOrCheck, "invariant",
+            Invariant::names().chain(LivenessCheck::all().map(LivenessCheck::name)).collect();
+        InvariantOrAll, "invariant", std::iter::once("all").chain(InvariantOrCheck::all()).collect();
         InvariantOrPanic, "invariant",
             std::iter::once(PANIC).chain(Invariant::ALL.into_iter().map(Invariant::name)).collect();
         SometimesName, "coverage condition", Sometimes::ALL.into_iter().map(Sometimes::name).collect();

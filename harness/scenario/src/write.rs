@@ -335,11 +335,14 @@ impl Scenario {
         let expect = &self.expect;
         out.push_str("\n[expect]\n");
         let names = |set: &std::collections::BTreeSet<super::Invariant>| {
-            list(&set.iter().map(|invariant| invariant.name()).collect::<Vec<_>>())
+            set.iter().map(|invariant| invariant.name()).collect::<Vec<_>>()
         };
-        line(out, "invariants", names(&expect.invariants));
+        line(out, "invariants", list(&names(&expect.invariants)));
         if !expect.violated.is_empty() {
-            line(out, "violated", names(&expect.violated));
+            let (mut violated, checks) = (names(&expect.violated), self.expected_liveness_checks());
+            violated.retain(|name| checks.is_empty() || *name != super::Invariant::Liveness.name());
+            violated.extend(checks.iter().map(|check| check.name()));
+            line(out, "violated", list(&violated));
         }
         if !expect.sometimes.is_empty() {
             line(out, "sometimes", list(&expect.sometimes.iter().map(|what| what.name()).collect::<Vec<_>>()));

@@ -24,7 +24,6 @@ const WITNESS_EVENTS_MAX: usize = 40;
 /// The result of checking one invariant.
 pub(crate) struct Judgement {
     checked: u64,
-    unit: &'static str,
     outcome: Outcome,
     /// The number of violations found, or 0 if the checker does not count them.
     cases: u64,
@@ -46,32 +45,32 @@ pub(crate) struct Witness {
 
 impl Judgement {
     /// Creates a passing result. It is reported as vacuous if no cases were checked.
-    pub(crate) fn holds(checked: u64, unit: &'static str) -> Self {
-        Self { checked, unit, outcome: Outcome::Holds(None), cases: 0 }
+    pub(crate) fn holds(checked: u64) -> Self {
+        Self { checked, outcome: Outcome::Holds(None), cases: 0 }
     }
 
-    pub(crate) fn holds_with(checked: u64, unit: &'static str, remark: Option<String>) -> Self {
-        Self { checked, unit, outcome: Outcome::Holds(remark), cases: 0 }
+    pub(crate) fn holds_with(checked: u64, remark: Option<String>) -> Self {
+        Self { checked, outcome: Outcome::Holds(remark), cases: 0 }
     }
 
-    pub(crate) fn violated(checked: u64, unit: &'static str, witness: Witness) -> Self {
-        Self { checked: checked.max(1), unit, outcome: Outcome::Violated(witness), cases: 0 }
+    pub(crate) fn violated(checked: u64, witness: Witness) -> Self {
+        Self { checked: checked.max(1), outcome: Outcome::Violated(witness), cases: 0 }
     }
 
     /// Creates a violated result if there is a witness, and a passing result otherwise.
-    pub(crate) fn from_witness(checked: u64, unit: &'static str, witness: Option<Witness>) -> Self {
+    pub(crate) fn from_witness(checked: u64, witness: Option<Witness>) -> Self {
         match witness {
-            Some(witness) => Self::violated(checked, unit, witness),
-            None => Self::holds(checked, unit),
+            Some(witness) => Self::violated(checked, witness),
+            None => Self::holds(checked),
         }
     }
 
-    pub(crate) fn undecided(checked: u64, unit: &'static str, reason: String) -> Self {
-        Self { checked, unit, outcome: Outcome::Undecided(reason), cases: 0 }
+    pub(crate) fn undecided(checked: u64, reason: String) -> Self {
+        Self { checked, outcome: Outcome::Undecided(reason), cases: 0 }
     }
 
-    pub(crate) fn not_recoverable(checked: u64, unit: &'static str, reason: String) -> Self {
-        Self { checked, unit, outcome: Outcome::NotRecoverable(reason), cases: 0 }
+    pub(crate) fn not_recoverable(checked: u64, reason: String) -> Self {
+        Self { checked, outcome: Outcome::NotRecoverable(reason), cases: 0 }
     }
 
     /// Sets the number of violations found.
@@ -94,7 +93,7 @@ impl Judgement {
     /// Turns a passing result into an undecided one with the given reason. Other results are unchanged.
     pub(crate) fn downgrade_to_undecided(self, why: String) -> Self {
         match self.outcome {
-            Outcome::Holds(_) => Self::undecided(self.checked, self.unit, why),
+            Outcome::Holds(_) => Self::undecided(self.checked, why),
             _ => self,
         }
     }
@@ -103,7 +102,7 @@ impl Judgement {
     pub(crate) fn into_not_recoverable(self, why: &str) -> Self {
         match self.outcome {
             Outcome::Violated(Witness { explanation: what, .. }) | Outcome::Undecided(what) => {
-                Self::not_recoverable(self.checked, self.unit, format!("{what}; but {why}"))
+                Self::not_recoverable(self.checked, format!("{what}; but {why}"))
             }
             _ => self,
         }
@@ -128,7 +127,7 @@ impl Judgement {
             verdict,
             required: true,
             checked,
-            unit: self.unit.to_owned(),
+            unit: name.descriptor().unit.to_owned(),
             lost: (verdict == InvariantVerdict::Violated).then(|| name.impact(self.cases)),
             explanation,
             witness,

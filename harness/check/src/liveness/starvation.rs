@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_platform::{GroupId, NodeId, Observation};
 
+use super::checks::LivenessCheck;
 use crate::evidence::{
     applied_log::LogEffect,
     ledger::{Ledger, Position},
@@ -91,9 +92,10 @@ pub(crate) fn replay_queues(ledger: &Ledger<'_>) -> ReplayResult {
             {
                 result.checked += 1;
                 if result.starved.is_none() {
-                    result.starved = model
-                        .starved(ledger, group, effect.at)
-                        .or_else(|| model.unfair(ledger, group).filter(|_| round_robin));
+                    result.starved =
+                        LivenessCheck::StarvedConsumer.found(model.starved(ledger, group, effect.at)).or_else(|| {
+                            LivenessCheck::UnfairDispatch.found(model.unfair(ledger, group).filter(|_| round_robin))
+                        });
                 }
             }
         }
@@ -110,7 +112,6 @@ pub(crate) fn replay_queues(ledger: &Ledger<'_>) -> ReplayResult {
 }
 
 pub(crate) fn consumer_priority(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "messages handed to consumers";
     let (priorities, mut checked) = (Priorities::new(ledger), 0);
     let queues = ledger.applied_log().queues.iter();
     for (&group, log) in queues.filter(|(group, log)| log.from_start && !ledger.rules_of(**group).single_active) {
@@ -133,13 +134,13 @@ pub(crate) fn consumer_priority(ledger: &Ledger<'_>) -> Judgement {
                     );
                     let attached = model.consumers.get(&other).map(|consumer| consumer.attached);
                     let events = attached.into_iter().chain([effect.at]).collect();
-                    return Judgement::violated(checked, UNIT, Witness { explanation, events });
+                    return Judgement::violated(checked, Witness { explanation, events });
                 }
             }
             model.apply(ledger, effect, &priorities);
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }
 
 impl QueueModel {

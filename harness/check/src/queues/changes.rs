@@ -15,8 +15,6 @@ use crate::evidence::{
     verdict::{Judgement, Witness},
 };
 
-const UNIT: &str = "deletes, and deliveries after a removal";
-
 pub(crate) fn change_applied(ledger: &Ledger<'_>) -> Judgement {
     let mut checked = 0;
     let clears = purges_and_deletes(ledger);
@@ -35,12 +33,12 @@ pub(crate) fn change_applied(ledger: &Ledger<'_>) -> Judgement {
         let by = |deletes| find_survivor(ledger, attempt, receipt, clears.get(&(attempt.queue, deletes))?);
         let witness = find_routed_after_unbind(ledger, attempt, receipt).or_else(|| by(true));
         if let Some(witness) = witness.or_else(|| by(false).filter(|_| was_ready)) {
-            return Judgement::violated(checked, UNIT, witness);
+            return Judgement::violated(checked, witness);
         }
     }
     let mut logs = ledger.applied_log().queues.iter().filter(|(_, log)| log.from_start);
     let witness = logs.find_map(|(group, log)| find_ignored_delete_condition(ledger, *group, log, &mut checked));
-    Judgement::from_witness(checked, UNIT, witness)
+    Judgement::from_witness(checked, witness)
 }
 
 /// Returns a witness if the message reached its queue although no binding existed at any time when it could have been

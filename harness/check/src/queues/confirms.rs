@@ -20,8 +20,6 @@ use crate::{
     queues::nacks::find_unexplained_nack,
 };
 
-const UNIT: &str = "publishes";
-
 /// How long the outcome of a publish may lag behind the confirm of a later publish, in virtual nanoseconds. This is
 /// generous, because queues and channels both preserve order.
 const OUTCOME_LAG_MAX_NS: u64 = 1_000_000_000;
@@ -34,7 +32,7 @@ pub(crate) fn confirm_protocol(ledger: &Ledger<'_>) -> Judgement {
         .or_else(|| find_return_despite_route(ledger))
         .or_else(|| find_skipped_publish(ledger))
         .or_else(|| find_unexplained_nack(ledger));
-    Judgement::from_witness(checked, UNIT, witness)
+    Judgement::from_witness(checked, witness)
 }
 
 /// Finds a second outcome for one publish, or an outcome without an earlier publish.

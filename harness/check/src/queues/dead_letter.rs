@@ -24,8 +24,6 @@ use crate::{
     queues::loss::conclusive_drain,
 };
 
-const UNIT: &str = "dead letters";
-
 /// How long a queue delete waits for pending dead letters to be forwarded, in virtual nanoseconds.
 const DELETE_TIMEOUT_NS: u64 = 5_000_000_000;
 
@@ -47,7 +45,7 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
         (check_death_headers(ledger, &letters), check_reject_publish_dlx(ledger));
     let mut checked = headers + refused;
     if let Some(witness) = wrong_header.or(lost).or_else(|| find_settled_without_forward(ledger, &letters)) {
-        return Judgement::violated(checked, UNIT, witness);
+        return Judgement::violated(checked, witness);
     }
     let numbered = ledger.message_ids_by_number();
     let mut last_seen: BTreeMap<(MessageId, QueueId), Position> = BTreeMap::new();
@@ -104,9 +102,9 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
             missing.extend(cases);
         }
     }
-    let Some(&(letter, message, to)) = missing.first() else { return Judgement::holds(checked, UNIT) };
+    let Some(&(letter, message, to)) = missing.first() else { return Judgement::holds(checked) };
     if let Err(reason) = conclusive_drain(ledger) {
-        return Judgement::undecided(checked, UNIT, format!("{} were not seen, but {reason}", missing.len()));
+        return Judgement::undecided(checked, format!("{} were not seen, but {reason}", missing.len()));
     }
     let explanation = format!(
         "{} dead-lettered {} at {} because {}; it never reached the dead-letter queue {}, although the final drain \
@@ -117,8 +115,7 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
         describe_drop_reason(letter.reason),
         ledger.queue(to)
     );
-    Judgement::violated(checked, UNIT, Witness { explanation, events: vec![letter.at, last_round] })
-        .cases(missing.len())
+    Judgement::violated(checked, Witness { explanation, events: vec![letter.at, last_round] }).cases(missing.len())
 }
 
 /// Checks that a message nacked by a `reject-publish-dlx` queue is still delivered: as a dead letter, or from the queue

@@ -12,17 +12,16 @@ use crate::evidence::{
 /// Checks that every delivered message was previously published to that queue. Deliveries of refused publishes, or of
 /// publishes with an unknown outcome, are allowed and counted in the remark.
 pub(crate) fn no_phantom(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "deliveries";
     let checked = ledger.receipts.len() as u64;
     if let Some(witness) = ledger.receipts.iter().find_map(|receipt| find_phantom(ledger, receipt)) {
-        return Judgement::violated(checked, UNIT, witness);
+        return Judgement::violated(checked, witness);
     }
     let (here, before) = (count_unconfirmed_deliveries(ledger), ledger.history.forgotten.allowed);
     let (refused, unknown) = (here.refused + before.refused, here.unknown + before.unknown);
     let remark = (refused + unknown > 0).then(|| {
         format!("{unknown} deliveries of publishes with an unknown outcome, {refused} of refused ones: allowed")
     });
-    Judgement::holds_with(checked, UNIT, remark)
+    Judgement::holds_with(checked, remark)
 }
 
 /// Counts the deliveries of messages whose publish was refused or had an unknown outcome.
@@ -76,7 +75,6 @@ fn find_phantom(ledger: &Ledger<'_>, receipt: &Receipt) -> Option<Witness> {
 /// unflagged (fresh) delivery is therefore a duplicate only if there is another unflagged delivery, or a delivery
 /// received before this one can have been dispatched.
 pub(crate) fn no_fresh_duplicate(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "messages seen";
     let mut checked = 0;
     for attempt in ledger.attempts.iter().filter(|attempt| !attempt.receipts.is_empty()) {
         checked += 1;
@@ -103,7 +101,7 @@ pub(crate) fn no_fresh_duplicate(ledger: &Ledger<'_>) -> Judgement {
                         ledger.clock(receipt.received)
                     );
                     let events = vec![attempt.published, earlier.received, receipt.received];
-                    return Judgement::violated(checked, UNIT, Witness { explanation, events });
+                    return Judgement::violated(checked, Witness { explanation, events });
                 }
             }
             let entry = seen.entry(receipt.queue).or_insert((None, receipt));
@@ -115,7 +113,6 @@ pub(crate) fn no_fresh_duplicate(ledger: &Ledger<'_>) -> Judgement {
     }
     Judgement::from_witness(
         checked,
-        UNIT,
         ledger.receipts.iter().find_map(|receipt| find_duplicate_of_pruned(ledger, receipt)),
     )
 }
@@ -149,7 +146,6 @@ pub(crate) fn attempts_bound(ledger: &Ledger<'_>) -> Judgement {
         entries: u64,
         events: Vec<usize>,
     }
-    const UNIT: &str = "sequences";
     let mut counts: BTreeMap<(ClientId, u64, QueueId), Count> = BTreeMap::new();
     for attempt in ledger.attempts.iter().filter(|attempt| !attempt.via_dead_letter) {
         let count = counts.entry((attempt.id.publisher, attempt.id.sequence, attempt.queue)).or_default();
@@ -189,5 +185,5 @@ pub(crate) fn attempts_bound(ledger: &Ledger<'_>) -> Judgement {
         );
         Witness { explanation, events: count.events }
     });
-    Judgement::from_witness(checked, UNIT, witness)
+    Judgement::from_witness(checked, witness)
 }

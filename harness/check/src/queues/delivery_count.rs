@@ -20,21 +20,19 @@ use crate::{
     queues::ownership,
 };
 
-const UNIT: &str = "assignments and redeliveries";
-
 pub(crate) fn delivery_count(ledger: &Ledger<'_>) -> Judgement {
     let (inside, witness, broken) = ownership::check_counts(ledger);
     if let Some(witness) = witness {
-        return Judgement::violated(inside, UNIT, witness);
+        return Judgement::violated(inside, witness);
     }
     if let Some(witness) = find_limit_violation(ledger) {
-        return Judgement::violated(inside, UNIT, witness);
+        return Judgement::violated(inside, witness);
     }
     let (outside, witness) = check_received_counts(ledger);
     match (witness, broken) {
-        (Some(witness), _) => Judgement::violated(inside + outside, UNIT, witness),
-        (None, Some(reason)) => Judgement::undecided(inside + outside, UNIT, reason),
-        (None, None) => Judgement::holds(inside + outside, UNIT),
+        (Some(witness), _) => Judgement::violated(inside + outside, witness),
+        (None, Some(reason)) => Judgement::undecided(inside + outside, reason),
+        (None, None) => Judgement::holds(inside + outside),
     }
 }
 

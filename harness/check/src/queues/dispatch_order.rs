@@ -17,7 +17,6 @@ use crate::evidence::{
 };
 
 pub(crate) fn priority(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "messages delivered by priority";
     let mut checked = 0;
     let whole = |log: &&QueueLog<'_>| log.from_start && log.incomplete.is_none();
     for (&group, log) in ledger.applied_log().queues.iter().filter(|(_, log)| whole(log)) {
@@ -37,11 +36,11 @@ pub(crate) fn priority(ledger: &Ledger<'_>) -> Judgement {
                     ledger.clock(effect.at),
                     ledger.clock(since)
                 );
-                return Judgement::violated(checked, UNIT, Witness { explanation, events: vec![since, effect.at] });
+                return Judgement::violated(checked, Witness { explanation, events: vec![since, effect.at] });
             }
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }
 
 /// The ready messages of one queue.
@@ -106,7 +105,6 @@ impl ReadyMessages {
 }
 
 pub(crate) fn single_active_consumer(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "messages delivered to the active consumer";
     let mut checked = 0;
     for (&group, log) in
         ledger.applied_log().queues.iter().filter(|(_, log)| log.from_start && log.incomplete.is_none())
@@ -134,12 +132,12 @@ pub(crate) fn single_active_consumer(ledger: &Ledger<'_>) -> Judgement {
                             ledger.clock(effect.at)
                         );
                         let witness = Witness { explanation, events: vec![since, effect.at] };
-                        return Judgement::violated(checked, UNIT, witness);
+                        return Judgement::violated(checked, witness);
                     }
                 }
                 _ => {}
             }
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }

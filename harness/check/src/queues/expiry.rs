@@ -15,8 +15,6 @@ use crate::evidence::{
     verdict::{Judgement, Witness, seconds},
 };
 
-const UNIT: &str = "messages delivered or expired";
-
 /// A millisecond in nanoseconds.
 const MS: u64 = 1_000_000;
 
@@ -31,7 +29,7 @@ const EXPIRY_DELAY_MAX_NS: u64 = 5_000_000_000;
 pub(crate) fn ttl(ledger: &Ledger<'_>) -> Judgement {
     let mut checked = 0;
     if ledger.history.skewed_clocks {
-        return Judgement::holds(checked, UNIT);
+        return Judgement::holds(checked);
     }
     // A per-message TTL can be shorter than the queue's TTL.
     let shortest = ledger.history.publishing.iter().filter_map(|options| options.ttl_ms).min();
@@ -41,11 +39,11 @@ pub(crate) fn ttl(ledger: &Ledger<'_>) -> Judgement {
         let Some(least) = queue_ttl.into_iter().chain(shortest).min().filter(|_| known) else { continue };
         let ttls = TtlRange { min: least.saturating_mul(MS), max: queue_ttl.map(|ttl| ttl.saturating_mul(MS)) };
         if let Some(witness) = replay(ledger, group, log, ttls, &mut checked) {
-            return Judgement::violated(checked, UNIT, witness);
+            return Judgement::violated(checked, witness);
         }
     }
     let witness = ledger.receipts.iter().find_map(|receipt| find_expired_delivery(ledger, receipt, &mut checked));
-    Judgement::from_witness(checked, UNIT, witness)
+    Judgement::from_witness(checked, witness)
 }
 
 /// The shortest and longest TTL of a queue's messages, in virtual nanoseconds. `max` is `None` if the queue has no TTL.
@@ -79,10 +77,9 @@ fn find_expired_delivery(ledger: &Ledger<'_>, receipt: &Receipt, checked: &mut u
 }
 
 pub(crate) fn delay(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "delayed messages";
     let mut checked = 0;
     if ledger.history.skewed_clocks {
-        return Judgement::holds(checked, UNIT);
+        return Judgement::holds(checked);
     }
     for receipt in ledger.receipts.iter().filter(|receipt| receipt.delayed) {
         let Some(attempt) = receipt.attempt.map(|index| &ledger.attempts[index as usize]) else { continue };
@@ -98,10 +95,10 @@ pub(crate) fn delay(ledger: &Ledger<'_>) -> Judgement {
                 ledger.clock(receipt.received)
             );
             let witness = Witness { explanation, events: vec![attempt.published, receipt.received] };
-            return Judgement::violated(checked, UNIT, witness);
+            return Judgement::violated(checked, witness);
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }
 
 fn replay(

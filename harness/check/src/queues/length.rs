@@ -15,8 +15,6 @@ use crate::evidence::{
     verdict::{Judgement, Witness},
 };
 
-const UNIT: &str = "lengths of limited queues";
-
 /// Lower and upper bounds on a queue's capacity, in messages.
 #[derive(Clone, Copy)]
 struct Limit {
@@ -69,10 +67,10 @@ pub(crate) fn max_length(ledger: &Ledger<'_>) -> Judgement {
             let (queue, when) = (ledger.group(group), ledger.clock(entry.at));
             let explanation =
                 format!("{queue} {what} at {when}, although {}", declared.collect::<Vec<_>>().join(" and "));
-            return Judgement::violated(checked, UNIT, Witness { explanation, events: vec![entry.at] });
+            return Judgement::violated(checked, Witness { explanation, events: vec![entry.at] });
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }
 
 /// Returns, by queue name, the sorted positions of the entries at which each `reject-publish` queue may have been full.

@@ -24,8 +24,6 @@ use crate::{
     fifo::{Interval, Operation, Pattern},
 };
 
-const UNIT: &str = "operations";
-
 pub(crate) fn queue_linearizable(ledger: &Ledger<'_>) -> Judgement {
     let mut partitions: Vec<Partition> = Vec::new();
     // Priority queues are not FIFO.
@@ -48,10 +46,10 @@ pub(crate) fn queue_linearizable(ledger: &Ledger<'_>) -> Judgement {
         }
         checked += partition.intervals.len() as u64;
         if let fifo::Verdict::Violated(pattern) = fifo::check(&partition.intervals) {
-            return Judgement::violated(checked, UNIT, build_witness(ledger, &partition, &pattern));
+            return Judgement::violated(checked, build_witness(ledger, &partition, &pattern));
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }
 
 struct Partition<'l> {

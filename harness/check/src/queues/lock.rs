@@ -25,8 +25,6 @@ use crate::{
     raft::logs::Entry,
 };
 
-const UNIT: &str = "lock acquisitions";
-
 pub(crate) fn lock(ledger: &Ledger<'_>) -> Judgement {
     let mut taken = 0;
     let mut broken = None;
@@ -35,12 +33,12 @@ pub(crate) fn lock(ledger: &Ledger<'_>) -> Judgement {
         taken += here;
         let witness = shared.or_else(|| log.incomplete.is_some().then(|| find_split_brain(ledger, group)).flatten());
         if let Some(witness) = witness {
-            return Judgement::violated(taken, UNIT, witness);
+            return Judgement::violated(taken, witness);
         }
         broken = broken.or_else(|| log.incomplete.as_ref().map(|reason| format!("{}: {reason}", ledger.group(group))));
     }
     if let Some(reason) = broken {
-        return Judgement::undecided(taken, UNIT, reason);
+        return Judgement::undecided(taken, reason);
     }
     let Overlap { times, total } = overlap(ledger.history);
     let remark = (times > 0).then(|| {
@@ -50,7 +48,7 @@ pub(crate) fn lock(ledger: &Ledger<'_>) -> Judgement {
                  total): allowed"
         )
     });
-    Judgement::holds_with(taken, UNIT, remark)
+    Judgement::holds_with(taken, remark)
 }
 
 fn is_lock(ledger: &Ledger<'_>, group: GroupId) -> bool {

@@ -26,8 +26,6 @@ use crate::{
     },
 };
 
-const UNIT: &str = "confirmed messages";
-
 pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
     let mut checked = 0;
     let (mut dropped, mut taken) = (0, Vec::new());
@@ -68,7 +66,7 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
             && let Some(witness) = find_excess_missing(ledger, &taken)
             && !taken.iter().any(|attempt| may_be_settled_unseen(ledger, attempt))
         {
-            return Judgement::violated(checked, UNIT, witness);
+            return Judgement::violated(checked, witness);
         }
         let mut remarks = Vec::new();
         if dropped + taken.len() > 0 {
@@ -83,32 +81,28 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
                 waiting.len()
             ));
         }
-        return Judgement::holds_with(checked, UNIT, (!remarks.is_empty()).then(|| remarks.join("; ")));
+        return Judgement::holds_with(checked, (!remarks.is_empty()).then(|| remarks.join("; ")));
     }
     let count = missing.len();
     if let Some(loss) = ledger.unrecoverable_loss() {
         let reason = format!("{count} confirmed messages were not seen; {}", loss.reason);
-        return Judgement::not_recoverable(checked, UNIT, reason);
+        return Judgement::not_recoverable(checked, reason);
     }
     let drained = match conclusive_drain(ledger) {
         Ok(drained) => drained,
         Err(reason) => {
-            return Judgement::undecided(
-                checked,
-                UNIT,
-                format!("{count} confirmed messages were not seen, but {reason}"),
-            );
+            return Judgement::undecided(checked, format!("{count} confirmed messages were not seen, but {reason}"));
         }
     };
     let may_wait = |attempt: &Attempt| attempt.delay.is_some() && pending.is_none();
     let is_undecided = |attempt: &&Attempt| may_be_acked_unseen(ledger, attempt) || may_wait(attempt);
     let (open, rest): (Vec<_>, Vec<_>) = missing.into_iter().partition(is_undecided);
     if let Some(lost) = find_unexplained_by_gets(ledger, &rest) {
-        return Judgement::violated(checked, UNIT, build_witness(ledger, lost, &drained)).cases(count);
+        return Judgement::violated(checked, build_witness(ledger, lost, &drained)).cases(count);
     }
     if open.is_empty() {
         let remark = format!("{count} were in `basic.get` replies that never arrived: allowed without acks");
-        return Judgement::holds_with(checked, UNIT, Some(remark));
+        return Judgement::holds_with(checked, Some(remark));
     }
     let queues: BTreeSet<String> = open.iter().map(|attempt| ledger.queue(attempt.queue)).collect();
     let reason = format!(
@@ -118,7 +112,7 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
         queues.into_iter().collect::<Vec<_>>().join(", "),
         if open.iter().any(|attempt| may_wait(attempt)) { ", or may still be delayed by clock skew" } else { "" }
     );
-    Judgement::undecided(checked, UNIT, reason)
+    Judgement::undecided(checked, reason)
 }
 
 /// Returns a missing message that unanswered no-ack gets cannot account for. Each such get may have removed one

@@ -12,7 +12,6 @@ pub(crate) mod dispatch_order;
 pub(crate) mod drained;
 pub(crate) mod expiry;
 pub(crate) mod ignored_settles;
-pub(crate) mod impact;
 pub(crate) mod length;
 pub mod linearizability;
 pub(crate) mod lock;

@@ -15,8 +15,6 @@ use crate::evidence::{
     verdict::{Judgement, Witness},
 };
 
-const UNIT: &str = "pairs of fresh deliveries";
-
 pub(crate) fn publisher_order(ledger: &Ledger<'_>) -> Judgement {
     let mut latest: BTreeMap<(ChannelId, QueueId, ChannelId), (Position, Position)> = BTreeMap::new();
     let mut checked = 0;
@@ -49,11 +47,11 @@ pub(crate) fn publisher_order(ledger: &Ledger<'_>) -> Judgement {
                         ledger.clock(receipt.received)
                     );
                     let events = vec![here.0, before.0, before.1, here.1];
-                    return Judgement::violated(checked, UNIT, Witness { explanation, events });
+                    return Judgement::violated(checked, Witness { explanation, events });
                 }
                 entry.insert(here);
             }
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }

@@ -27,7 +27,7 @@ use crate::{
 /// Checks that no message is assigned, requeued or delivered again after its settle has committed.
 pub(crate) fn no_ack_resurrection(ledger: &Ledger<'_>) -> Judgement {
     let found = ledger.memoize(OwnershipReplay::new);
-    found.judge(ledger, found.settled, "settled messages", found.resurrected.as_ref(), None)
+    found.judge(ledger, found.settled, found.resurrected.as_ref(), None)
 }
 
 /// Checks that no message is assigned to two channels at once, and that a client is sent only messages assigned to its
@@ -37,7 +37,7 @@ pub(crate) fn single_owner(ledger: &Ledger<'_>) -> Judgement {
     let overlaps = overlaps(ledger) + ledger.history.forgotten.allowed.overlaps;
     let remark =
         (overlaps > 0).then(|| format!("{overlaps} times a client had a message that another still held: allowed"));
-    found.judge(ledger, found.assigned, "assignments", found.shared.as_ref(), remark)
+    found.judge(ledger, found.assigned, found.shared.as_ref(), remark)
 }
 
 /// Checks that each requeue increments the delivery count and that each count is delivered once. Returns the number of
@@ -109,14 +109,13 @@ impl OwnershipReplay {
         &self,
         ledger: &Ledger<'_>,
         checked: u64,
-        unit: &'static str,
         violation: Option<&Violation>,
         remark: Option<String>,
     ) -> Judgement {
         match (violation, ledger.applied_log().incomplete(ledger)) {
-            (Some(violation), _) => Judgement::violated(checked, unit, violation.witness()),
-            (None, Some(reason)) => Judgement::undecided(checked, unit, reason),
-            (None, None) => Judgement::holds_with(checked, unit, remark),
+            (Some(violation), _) => Judgement::violated(checked, violation.witness()),
+            (None, Some(reason)) => Judgement::undecided(checked, reason),
+            (None, None) => Judgement::holds_with(checked, remark),
         }
     }
 

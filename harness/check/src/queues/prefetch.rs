@@ -16,8 +16,6 @@ use crate::evidence::{
     verdict::{Judgement, Witness},
 };
 
-const UNIT: &str = "limited deliveries";
-
 pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
     let mut limits: BTreeMap<(ChannelId, QueueId), u64> = BTreeMap::new();
     let mut without_acks: BTreeSet<(ChannelId, QueueId)> = BTreeSet::new();
@@ -46,7 +44,7 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
             EventKind::Deliver { channel, queue, delivery } => {
                 let receipt = advance(ledger, &mut next, at);
                 if let Some(&ended) = cancelled.get(&(channel, queue)).filter(|_| !ledger.groups.is_empty()) {
-                    return Judgement::violated(checked, UNIT, delivery_after_cancel(ledger, receipt, ended));
+                    return Judgement::violated(checked, delivery_after_cancel(ledger, receipt, ended));
                 }
                 let consumer_limit = limits.get(&(channel, queue)).copied().unwrap_or(u64::MAX);
                 let shared_limit = shared.get(&channel).copied().unwrap_or(u64::MAX);
@@ -77,7 +75,7 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
                         ledger.clock(at)
                     );
                     let events = holding.iter().map(|receipt| receipt.received).collect();
-                    return Judgement::violated(checked, UNIT, Witness { explanation, events });
+                    return Judgement::violated(checked, Witness { explanation, events });
                 }
             }
             EventKind::GetReply { delivery: Some(_), .. } => {
@@ -106,7 +104,7 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
             _ => {}
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }
 
 fn delivery_after_cancel(ledger: &Ledger<'_>, receipt: usize, ended: Position) -> Witness {

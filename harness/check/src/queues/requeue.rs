@@ -21,15 +21,13 @@ use crate::{
     queues::prefetch::take_settled,
 };
 
-const UNIT: &str = "assignments";
-
 pub(crate) fn requeue_order(ledger: &Ledger<'_>) -> Judgement {
     let (inside, witness) = replay(ledger);
     if let Some(witness) = witness {
-        return Judgement::violated(inside, UNIT, witness);
+        return Judgement::violated(inside, witness);
     }
     let (outside, witness) = check_sole_consumers(ledger);
-    Judgement::from_witness(inside + outside, UNIT, witness)
+    Judgement::from_witness(inside + outside, witness)
 }
 
 /// One node's view of one queue, built from its events since its last restart or snapshot.

@@ -33,8 +33,6 @@ use crate::{
     },
 };
 
-const UNIT: &str = "settles";
-
 /// How the assignment of a message to a channel ended: by a settle or a requeue.
 #[derive(Clone, Copy)]
 pub(crate) struct AssignmentEnd {
@@ -61,18 +59,14 @@ pub(crate) fn settle_applied(ledger: &Ledger<'_>) -> Judgement {
     let (commits, early) = check_tx_commits(ledger, &ends);
     checked += commits;
     if let Some(witness) = forgotten.or(early) {
-        return Judgement::violated(checked, UNIT, witness);
+        return Judgement::violated(checked, witness);
     }
     for (&channel, broker_channel) in pairing::all_broker_channels(ledger).iter() {
         if let Some(reused) = &broker_channel.reused {
-            return Judgement::violated(
-                checked,
-                UNIT,
-                reused_tag_witness(ledger, channel, broker_channel.node, reused),
-            );
+            return Judgement::violated(checked, reused_tag_witness(ledger, channel, broker_channel.node, reused));
         }
         if let Some(witness) = find_reused_pruned_tag(ledger, channel, broker_channel) {
-            return Judgement::violated(checked, UNIT, witness);
+            return Judgement::violated(checked, witness);
         }
         let settles = settles.get(&channel).map_or(&[][..], Vec::as_slice);
         let witness = find_lost_settle(ledger, channel, broker_channel, settles, &ends, &mut checked).or_else(|| {
@@ -87,12 +81,12 @@ pub(crate) fn settle_applied(ledger: &Ledger<'_>) -> Judgement {
             .or_else(|| find_unrequested_requeue(ledger, channel, broker_channel, settles, &ends))
             .or_else(|| find_requeue_after_clean_close(ledger, channel, broker_channel, settles, &ends, &mut checked));
         if let Some(witness) = witness {
-            return Judgement::violated(checked, UNIT, witness);
+            return Judgement::violated(checked, witness);
         }
     }
     match ledger.applied_log().incomplete(ledger) {
-        Some(reason) => Judgement::undecided(checked, UNIT, reason),
-        None => Judgement::holds(checked, UNIT),
+        Some(reason) => Judgement::undecided(checked, reason),
+        None => Judgement::holds(checked),
     }
 }
 

@@ -23,8 +23,6 @@ use crate::{
     },
 };
 
-const UNIT: &str = "events of temporary queues";
-
 /// How long the effects of a fault may take to appear or to end, in nanoseconds. Covers two missed heartbeats plus
 /// retransmissions.
 const FAULT_GRACE_NS: u64 = 15_000_000_000;
@@ -47,7 +45,7 @@ pub(crate) fn temporary_queue(ledger: &Ledger<'_>, config: &CheckConfig) -> Judg
                 if let Err(witness) =
                     tracker.check_deadline(at, timeout).and_then(|()| tracker.apply(at, step, sent_last))
                 {
-                    return Judgement::violated(checked, UNIT, witness);
+                    return Judgement::violated(checked, witness);
                 }
                 if *step == Step::Over {
                     trackers.remove(&client);
@@ -63,11 +61,7 @@ pub(crate) fn temporary_queue(ledger: &Ledger<'_>, config: &CheckConfig) -> Judg
         }
     }
     let end = ledger.history.events.len().saturating_sub(1);
-    Judgement::from_witness(
-        checked,
-        UNIT,
-        trackers.values().find_map(|tracker| tracker.check_deadline(end, timeout).err()),
-    )
+    Judgement::from_witness(checked, trackers.values().find_map(|tracker| tracker.check_deadline(end, timeout).err()))
 }
 
 /// Tracks one temporary queue from its declaration onwards.

@@ -18,8 +18,6 @@ use crate::{
     raft::logs::Logs,
 };
 
-const UNIT: &str = "acknowledgements of restarted nodes";
-
 /// The state that one node has acknowledged for one group and must recover after a restart. Each value includes the
 /// position of the acknowledgement.
 #[derive(Default)]
@@ -114,7 +112,7 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
             _ => None,
         };
         if let Some(witness) = witness.filter(|_| !ledger.in_pruned_prefix(at)) {
-            return Judgement::violated(checked, UNIT, witness);
+            return Judgement::violated(checked, witness);
         }
         if let Some(group) = affected_group(observation) {
             let before = logs.of(node, group);
@@ -130,7 +128,7 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
             logs.observe(node, observation);
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }
 
 /// Returns whether the group commits an entry or elects a leader after `at`.

@@ -20,7 +20,6 @@ use crate::{
 /// By induction, it is enough to compare each entry and the term of the previous entry. An entry is ignored if the node
 /// lost it in a crash before fsyncing or acknowledging it.
 pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "comparisons of entries";
     let mut logs = Logs::default();
     let mut known = Entries::new();
     let mut unsynced = Unsynced::default();
@@ -54,7 +53,7 @@ pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
                             known.node,
                             ledger.clock(known.at)
                         );
-                        return Judgement::violated(checked, UNIT, Witness { explanation, events: vec![known.at, at] });
+                        return Judgement::violated(checked, Witness { explanation, events: vec![known.at, at] });
                     }
                     match (known.before, before) {
                         (Some((expected, other, since)), Some((found, ..))) if expected != found => {
@@ -65,11 +64,7 @@ pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
                                 ledger.clock(since),
                                 ledger.clock(at)
                             );
-                            return Judgement::violated(
-                                checked,
-                                UNIT,
-                                Witness { explanation, events: vec![since, at] },
-                            );
+                            return Judgement::violated(checked, Witness { explanation, events: vec![since, at] });
                         }
                         (None, _) => known.before = before,
                         _ => {}
@@ -80,7 +75,7 @@ pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
         logs.observe(node, observation);
     }
     let (stale_checked, witness) = check_stale_appends(ledger);
-    Judgement::from_witness(checked + stale_checked, UNIT, witness)
+    Judgement::from_witness(checked + stale_checked, witness)
 }
 
 /// An entry that has appeared in some node's log.
@@ -160,7 +155,6 @@ struct Progress {
 ///
 /// After a restart, the term and commit index must not be below their durable values. Entries may be applied again.
 pub(crate) fn monotonic(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "steps";
     let mut all = Nodes::new();
     let mut checked = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
@@ -190,10 +184,10 @@ pub(crate) fn monotonic(ledger: &Ledger<'_>) -> Judgement {
             );
             let crashes = ledger.crashes.iter().filter(|crash| crash.node == node && crash.at > since && crash.at < at);
             let events = [since, at].into_iter().chain(crashes.map(|crash| crash.at)).collect();
-            return Judgement::violated(checked, UNIT, Witness { explanation, events });
+            return Judgement::violated(checked, Witness { explanation, events });
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }
 
 type Nodes = BTreeMap<(NodeId, GroupId), Progress>;

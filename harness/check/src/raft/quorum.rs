@@ -21,8 +21,6 @@ use crate::{
     raft::logs::Logs,
 };
 
-const UNIT: &str = "commits and membership changes";
-
 /// The voters and the learners, as reported by one node.
 type Members<'h> = [&'h [NodeId]; 2];
 
@@ -73,7 +71,7 @@ pub(crate) fn quorum(ledger: &Ledger<'_>) -> Judgement {
             }
             &EventKind::VoterChanged { queue, node, votes } => {
                 match quorum.check_voter_change(ledger, &ledger.queue(queue), (node, votes), at) {
-                    Some(witness) => return Judgement::violated(quorum.checked, UNIT, witness),
+                    Some(witness) => return Judgement::violated(quorum.checked, witness),
                     None => continue,
                 }
             }
@@ -81,10 +79,10 @@ pub(crate) fn quorum(ledger: &Ledger<'_>) -> Judgement {
         };
         quorum.logs.observe(node, observation);
         if let Some(witness) = quorum.observe(ledger, node, observation, at) {
-            return Judgement::violated(quorum.checked, UNIT, witness);
+            return Judgement::violated(quorum.checked, witness);
         }
     }
-    Judgement::holds(quorum.checked, UNIT)
+    Judgement::holds(quorum.checked)
 }
 
 /// Returns the start of the operator action whose reply is at `at`. The action is identified by its `FaultEnded` event,

@@ -22,7 +22,6 @@ use crate::{
 /// Terms restart if all initial voters lose their disks and bootstrap a new cluster. [`super::rebootstrap`] checks
 /// whether that was allowed.
 pub(crate) fn one_leader_per_term(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "terms with a leader";
     let mut leaders: BTreeMap<(usize, GroupId, u64), (NodeId, Position)> = BTreeMap::new();
     for (at, node, observation) in ledger.observations() {
         let &Observation::BecameLeader { group, term } = observation else { continue };
@@ -42,12 +41,12 @@ pub(crate) fn one_leader_per_term(ledger: &Ledger<'_>) -> Judgement {
                 );
                 let mut events = votes(ledger, group, term.0, at);
                 events.extend([since, at]);
-                return Judgement::violated(leaders.len() as u64, UNIT, Witness { explanation, events });
+                return Judgement::violated(leaders.len() as u64, Witness { explanation, events });
             }
             Slot::Occupied(_) => {}
         }
     }
-    Judgement::holds(leaders.len() as u64, UNIT)
+    Judgement::holds(leaders.len() as u64)
 }
 
 /// Returns the positions of the votes in a term, and of the voters' crashes between the first vote and `until`.
@@ -88,7 +87,6 @@ struct CommitTracker {
 /// "Later" refers to terms, not time, because a node may learn late that it won an old term. A new leader therefore
 /// needs only the entries committed before any leader had reached its term.
 pub(crate) fn committed_stays(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "committed entries";
     let mut logs = Logs::default();
     let mut tracker = CommitTracker::default();
     let mut commit_indexes: BTreeMap<(NodeId, GroupId), u64> = BTreeMap::new();
@@ -124,10 +122,10 @@ pub(crate) fn committed_stays(ledger: &Ledger<'_>) -> Judgement {
             _ => None,
         };
         if let Some(witness) = witness {
-            return Judgement::violated(tracker.checked, UNIT, witness);
+            return Judgement::violated(tracker.checked, witness);
         }
     }
-    Judgement::holds(tracker.checked, UNIT)
+    Judgement::holds(tracker.checked)
 }
 
 impl CommitTracker {
@@ -225,7 +223,6 @@ fn deletion_positions(ledger: &Ledger<'_>) -> BTreeMap<(NodeId, GroupId), Positi
 
 /// Checks that replicas that have applied the log up to the same index have the same state.
 pub(crate) fn replica_agreement(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "comparisons of replicas";
     let mut states: BTreeMap<(GroupId, u64), (u64, NodeId, Position)> = BTreeMap::new();
     let deleted_at = deletion_positions(ledger);
     let mut checked = 0;
@@ -254,10 +251,10 @@ pub(crate) fn replica_agreement(ledger: &Ledger<'_>) -> Judgement {
                         ledger.clock(since),
                         ledger.clock(at)
                     );
-                    return Judgement::violated(checked, UNIT, Witness { explanation, events: vec![since, at] });
+                    return Judgement::violated(checked, Witness { explanation, events: vec![since, at] });
                 }
             }
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }

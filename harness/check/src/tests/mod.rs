@@ -35,7 +35,7 @@ use ferret_history::{
 use ferret_reports::{InvariantResult, InvariantVerdict};
 use warren_platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState, Term};
 
-use super::{CheckConfig, Invariant, check};
+use super::{CheckConfig, Invariant, LivenessCheck, check};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
@@ -243,7 +243,10 @@ impl Story {
 
     fn result(&self, invariant: Invariant) -> InvariantResult {
         let config = CheckConfig { liveness_bound: self.bound };
-        check(&self.history, &config, &[invariant]).remove(0)
+        let result = check(&self.history, &config, &[invariant]).remove(0);
+        let names_check = invariant == Invariant::Liveness && result.verdict == InvariantVerdict::Violated;
+        assert_eq!(LivenessCheck::violated_in(&result).is_some(), names_check, "{:?}", result.explanation);
+        result
     }
 
     #[track_caller]
@@ -347,6 +350,13 @@ fn every_invariant_is_found_by_its_name_and_an_empty_history_decides_nothing() {
         assert_eq!(result.checked, 0);
     }
     assert_eq!(Invariant::from_name("no-such"), None);
+}
+
+#[test]
+fn a_liveness_violation_names_its_check_and_keeps_the_name_of_the_result() {
+    let story = story().lost_with(PUB, "end of stream").healed().wait(20).drained();
+    let result = story.rejected(Invariant::Liveness, " [liveness/unexplained-disconnect]");
+    assert!(ferret_reports::is_reason(&result.reason(), "liveness"));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_check::Invariant;
+use ferret_check::{Invariant, LivenessCheck};
 use ferret_reports::InvariantResult;
 
 use super::{
@@ -116,11 +116,15 @@ fn liveness(Evidence { recording, disturbances, .. }: &Evidence<'_>, ending: End
     });
     let awaited = recording.publishes.iter().filter(|publish| publish.awaited.is_some()).count();
     let summary = |count| format!("{} not confirmed within {}", were(count), seconds(ending.liveness));
-    violated_by(
+    let result = violated_by(
         invariant(Invariant::Liveness, awaited, "publishes with confirms"),
         recording,
         cases.collect::<Vec<_>>(),
         summary,
         "",
-    )
+    );
+    InvariantResult {
+        explanation: result.explanation.map(|text| LivenessCheck::UnansweredPublish.tag(&text)),
+        ..result
+    }
 }
