@@ -1,5 +1,7 @@
 //! The descriptor of an invariant: its names, its checker and its exceptions. [`table`] has one for each invariant.
 
+#[cfg(test)]
+mod manual;
 mod table;
 
 use ferret_history::History;
