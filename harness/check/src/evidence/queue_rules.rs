@@ -75,9 +75,12 @@ impl Ledger<'_> {
         if self.history.rules.is_empty() {
             return &DEFAULT_RULES;
         }
-        let name = self.groups.get(&group);
-        let queue = name.and_then(|name| self.history.queues.iter().position(|queue| queue == name));
-        queue.map_or(&DEFAULT_RULES, |queue| self.rules(QueueId(queue as u32)))
+        self.queue_of_group(group).map_or(&DEFAULT_RULES, |queue| self.rules(queue))
+    }
+
+    pub(crate) fn queue_of_group(&self, group: GroupId) -> Option<QueueId> {
+        let name = self.groups.get(&group)?;
+        self.history.queues.iter().position(|queue| queue == name).map(|queue| QueueId(queue as u32))
     }
 
     /// Returns where an undelivered message of `queue` may have been dropped.
@@ -113,7 +116,7 @@ impl Ledger<'_> {
         let rules = self.rules(queue);
         let is_dead_letter_target = self.history.rules.iter().any(|other| other.letter_queues().any(|to| to == queue));
         rules.drop_unseen()
-            || rules.priorities > 0
+            || self.is_ordered_by_priority(queue)
             || rules.delivery_limit.is_some()
             || is_dead_letter_target
             || self.timed_queues.contains(&queue)

@@ -45,7 +45,7 @@ pub(crate) fn priority(ledger: &Ledger<'_>) -> Judgement {
 
 /// The ready messages of one queue.
 #[derive(Default)]
-struct ReadyMessages {
+pub(super) struct ReadyMessages {
     last: u64,
     priorities: BTreeMap<u64, u8>,
     /// The ready messages in dispatch order: (priority, message number, position at which it became ready).
@@ -55,7 +55,7 @@ struct ReadyMessages {
 
 impl ReadyMessages {
     /// Applies a log effect. If it is an assignment, returns the message number and its priority.
-    fn apply(&mut self, ledger: &Ledger<'_>, effect: &LogEffect<'_>) -> Option<(u64, u8)> {
+    pub(super) fn apply(&mut self, ledger: &Ledger<'_>, effect: &LogEffect<'_>) -> Option<(u64, u8)> {
         match *effect.observation {
             Observation::Ranked { message, priority, .. } => {
                 let since = self.remove(message);
@@ -86,6 +86,12 @@ impl ReadyMessages {
             }
             _ => None,
         }
+    }
+
+    /// Returns the number of the oldest ready message of this priority, and the position at which it became ready.
+    pub(super) fn oldest(&self, priority: u8) -> Option<(u64, Position)> {
+        let &(Reverse(found), message, since) = self.order.range((Reverse(priority), 0, 0)..).next()?;
+        (found == priority).then_some((message, since))
     }
 
     fn priority_of(&self, message: u64) -> u8 {

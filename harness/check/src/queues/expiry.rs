@@ -113,7 +113,7 @@ fn replay(
     let mut requeued_at: BTreeMap<u64, u64> = BTreeMap::new();
     let mut last = 0;
     // In a priority queue, a message may expire late because it waits behind a newer message of higher priority.
-    let in_order = ledger.rules_of(group).priorities == 0;
+    let in_order = !ledger.has_priorities(group);
     // The effects of each log entry end with `Applied`.
     let is_end = |effect: &LogEffect<'_>| matches!(effect.observation, Observation::Applied { .. });
     for effects in log.effects.split_inclusive(is_end) {

@@ -54,7 +54,7 @@ pub(crate) fn max_length(ledger: &Ledger<'_>) -> Judgement {
                 true => limit.max.max(entry.ready_before).saturating_add(entry.requeued),
                 false => limit.max,
             };
-            let what = match entry.dropped_out_of_order.filter(|_| !rules.refuses && rules.priorities == 0) {
+            let what = match entry.dropped_out_of_order.filter(|_| !rules.refuses && !ledger.has_priorities(group)) {
                 _ if entry.ready_after > allowed => format!("had {} ready messages", entry.ready_after),
                 _ if entry.overflowed && entry.peak() <= limit.min => {
                     format!("overflowed with a length of {}", entry.peak())

@@ -27,7 +27,7 @@ use crate::{
 pub(crate) fn queue_linearizable(ledger: &Ledger<'_>) -> Judgement {
     let mut partitions: Vec<Partition> = Vec::new();
     // Priority queues are not FIFO.
-    let is_fifo = |queue| ledger.rules(queue).priorities == 0;
+    let is_fifo = |queue| !ledger.is_ordered_by_priority(queue);
     // Skip delayed messages, because the time at which they are enqueued is unknown.
     let attempts = ledger.attempts.iter().filter(|attempt| attempt.delay.is_none());
     for attempt in attempts.filter(|attempt| is_fifo(attempt.queue)) {

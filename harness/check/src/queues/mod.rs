@@ -23,3 +23,4 @@ pub(crate) mod prefetch;
 pub(crate) mod requeue;
 pub(crate) mod settles;
 pub(crate) mod temporary;
+pub(crate) mod two_priorities;

@@ -44,7 +44,9 @@ struct Replay {
 fn replay(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     let mut replays: BTreeMap<(NodeId, GroupId), Replay> = BTreeMap::new();
     let groups = ledger.groups.keys().copied();
-    let by_priority: BTreeSet<GroupId> = groups.filter(|group| ledger.rules_of(*group).priorities > 0).collect();
+    let by_priority: BTreeSet<GroupId> = groups
+        .filter(|group| ledger.queue_of_group(*group).is_some_and(|queue| ledger.is_ordered_by_priority(queue)))
+        .collect();
     let mut checked = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
         let (node, observation) = match &event.kind {

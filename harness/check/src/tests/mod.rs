@@ -23,6 +23,7 @@ mod stalled_disk;
 mod stuck_dead_letters;
 mod temporary;
 mod topology;
+mod two_priorities;
 mod unreclaimed_space;
 mod voter_data_loss;
 
