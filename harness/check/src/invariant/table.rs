@@ -44,6 +44,7 @@ pub enum Invariant {
     TemporaryQueue,
     ChangeApplied,
     Liveness,
+    QuorumPriority,
 }
 
 /// One descriptor for each variant of [`Invariant`], in the same order.
@@ -354,5 +355,17 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         excuses: "Faults left the cluster or a group without a majority at the end.",
         from_outside: FromOutside::Partly("only the checks marked below"),
         ..Descriptor::new(Invariant::Liveness, liveness::liveness)
+    },
+    Descriptor {
+        name: "quorum-priority",
+        guarantee: "a quorum queue serves two high-priority messages for each older normal one, each level in order",
+        unit: "messages delivered by priority level",
+        impact: "a quorum queue served its two priority levels in the wrong order",
+        applies: Some((
+            "a quorum queue without `priorities` receives a priority above 4",
+            queues::two_priorities::applies,
+        )),
+        excuses: "While a requeued message is ready, only the order within each level is checked.",
+        ..Descriptor::new(Invariant::QuorumPriority, |ledger, _| queues::two_priorities::quorum_priority(ledger))
     },
 ];

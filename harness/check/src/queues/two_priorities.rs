@@ -1,18 +1,106 @@
 //! The two priority levels of a quorum queue without `x-max-priority`: 0 to 4 are normal, and the rest are high.
 //!
 //! Such a queue is FIFO until it holds both levels. Only its log shows the level of a message.
+//!
+//! `quorum-priority` checks the order of assignments. Each level is FIFO, and a normal message never overtakes a high
+//! one. While high messages wait behind an older normal one, exactly two of any three assignments are high. Requeues
+//! and drops shift the broker's cycle, so counting restarts after them.
 
 use std::collections::BTreeSet;
 
-use ferret_history::QueueId;
+use ferret_history::{EventKind, History, QueueId};
 use warren_platform::{GroupId, Observation};
 
 use super::dispatch_order::ReadyMessages;
-use crate::evidence::ledger::Ledger;
+use crate::{
+    Invariant,
+    evidence::{
+        applied_log::QueueLog,
+        ledger::{Ledger, Position},
+        verdict::{Judgement, Witness},
+    },
+};
 
 /// The levels as [`Observation::Ranked`] reports them.
 const NORMAL: u8 = 0;
 const HIGH: u8 = 1;
+
+pub(crate) fn quorum_priority(ledger: &Ledger<'_>) -> Judgement {
+    let mut checked = 0;
+    let witness = ledger.memoize(two_level_groups).iter().find_map(|group| {
+        let log = ledger.applied_log().queues.get(group).filter(|log| log.from_start && log.incomplete.is_none())?;
+        replay(ledger, *group, log, &mut checked)
+    });
+    Judgement::from_witness(checked, witness)
+}
+
+/// Returns whether a queue has received a message of the high level, possibly among the pruned events.
+pub(crate) fn applies(history: &History) -> bool {
+    let name = Invariant::QuorumPriority.name();
+    let is_ranked =
+        |kind: &EventKind| matches!(kind, EventKind::Observed { observation: Observation::Ranked { .. }, .. });
+    history.forgotten.checked.get(name).is_some_and(|checked| *checked > 0)
+        || history.forgotten.violated.iter().any(|result| result.name == name)
+        || history.events.iter().any(|event| is_ranked(&event.kind))
+            && !two_level_groups(&Ledger::new(history)).is_empty()
+}
+
+fn replay(ledger: &Ledger<'_>, group: GroupId, log: &QueueLog<'_>, checked: &mut u64) -> Option<Witness> {
+    let mut ready = ReadyMessages::default();
+    let (mut held, mut requeued) = (BTreeSet::new(), BTreeSet::new());
+    // The latest consecutive assignments that chose between a high message and an older normal one.
+    let mut turns: Vec<(u8, Position)> = Vec::new();
+    for effect in &log.effects {
+        let (normal, high, has_requeued) = (ready.oldest(NORMAL), ready.oldest(HIGH), !requeued.is_empty());
+        match *effect.observation {
+            Observation::Assigned { message, .. } => {
+                held.insert(message);
+                requeued.remove(&message);
+            }
+            Observation::Requeued { message, .. } => {
+                held.remove(&message);
+                requeued.insert(message);
+            }
+            Observation::Settled { message, .. } | Observation::GivenUp { message, .. } => {
+                requeued.remove(&message);
+                if !held.remove(&message) {
+                    turns.clear();
+                }
+            }
+            _ => {}
+        }
+        let assigned = ready.apply(ledger, effect).filter(|_| !ledger.in_pruned_prefix(effect.at));
+        let Some((message, level)) = assigned else { continue };
+        *checked += 1;
+        let rivals = [ready.oldest(level), high.filter(|_| !has_requeued)];
+        if let Some((older, since)) = rivals.into_iter().flatten().find(|(other, _)| *other < message) {
+            let explanation = format!(
+                "{} delivered message {message} at {}, although the older message {older}, of the same or a higher \
+                 level, was ready",
+                ledger.group(group),
+                ledger.clock(effect.at)
+            );
+            return Some(Witness { explanation, events: vec![since, effect.at] });
+        }
+        if has_requeued || normal.zip(high).is_none_or(|(normal, high)| high < normal) {
+            turns.clear();
+            continue;
+        }
+        turns.push((level, effect.at));
+        let Some(cycle) = turns.last_chunk::<3>() else { continue };
+        let high_turns = cycle.iter().filter(|(level, _)| *level == HIGH).count();
+        if high_turns != 2 {
+            let explanation = format!(
+                "{} gave {high_turns} of 3 consecutive deliveries to high-priority messages instead of 2, up to {}, \
+                 while both levels were ready",
+                ledger.group(group),
+                ledger.clock(effect.at)
+            );
+            return Some(Witness { explanation, events: cycle.iter().map(|(_, at)| *at).collect() });
+        }
+    }
+    None
+}
 
 impl Ledger<'_> {
     /// Returns whether the queue has `x-max-priority`, or has received a message of the high level.
