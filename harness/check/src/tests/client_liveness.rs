@@ -112,7 +112,7 @@ fn a_connection_that_is_lost_without_a_fault_is_reported() {
     let leaderless = |story: Story| end(story.lost_with(CHANNEL, "541 - a queue has no leader within reach"));
     leaderless(consuming(&[]).begin_fault(&[Victim::Node(N2), Victim::Node(N3)]).end_fault().wait(3))
         .accepted(Liveness);
-    leaderless(consuming(&[])).rejected(Liveness, "touched anybody");
+    leaderless(consuming(&[])).rejected(Liveness, "no fault had affected any node or client");
     // The crash of the client's node explains the disconnect.
     end(lost(consuming(&[]).down(N1, NodeDown::Killed).up(N1).observe(N1, leader(2)))).accepted(Liveness);
 }

@@ -137,7 +137,7 @@ fn sole_consumer() -> Story {
 #[test]
 fn a_sole_consumers_requeues_are_redelivered_in_order() {
     let back = || sole_consumer().requeue(CON, 1).requeue(CON, 2);
-    back().redeliver(CON, m(2)).redeliver(CON, m(1)).rejected(RequeueOrder, "gave pub-1/1 back");
+    back().redeliver(CON, m(2)).redeliver(CON, m(1)).rejected(RequeueOrder, "it received pub-1/2 first");
     back().redeliver(CON, m(1)).redeliver(CON, m(2)).accepted(RequeueOrder);
     // If message 2 is requeued first, it may be redelivered before message 1 is requeued.
     sole_consumer().requeue(CON, 2).requeue(CON, 1).redeliver(CON, m(2)).redeliver(CON, m(1)).accepted(RequeueOrder);
