@@ -17,7 +17,6 @@ use crate::evidence::{
 };
 
 pub(crate) fn priority(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "messages delivered by priority";
     let mut checked = 0;
     let whole = |log: &&QueueLog<'_>| log.from_start && log.incomplete.is_none();
     for (&group, log) in ledger.applied_log().queues.iter().filter(|(_, log)| whole(log)) {
@@ -37,16 +36,16 @@ pub(crate) fn priority(ledger: &Ledger<'_>) -> Judgement {
                     ledger.clock(effect.at),
                     ledger.clock(since)
                 );
-                return Judgement::violated(checked, UNIT, Witness { explanation, events: vec![since, effect.at] });
+                return Judgement::violated(checked, Witness { explanation, events: vec![since, effect.at] });
             }
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }
 
 /// The ready messages of one queue.
 #[derive(Default)]
-struct ReadyMessages {
+pub(super) struct ReadyMessages {
     last: u64,
     priorities: BTreeMap<u64, u8>,
     /// The ready messages in dispatch order: (priority, message number, position at which it became ready).
@@ -56,7 +55,7 @@ struct ReadyMessages {
 
 impl ReadyMessages {
     /// Applies a log effect. If it is an assignment, returns the message number and its priority.
-    fn apply(&mut self, ledger: &Ledger<'_>, effect: &LogEffect<'_>) -> Option<(u64, u8)> {
+    pub(super) fn apply(&mut self, ledger: &Ledger<'_>, effect: &LogEffect<'_>) -> Option<(u64, u8)> {
         match *effect.observation {
             Observation::Ranked { message, priority, .. } => {
                 let since = self.remove(message);
@@ -89,6 +88,12 @@ impl ReadyMessages {
         }
     }
 
+    /// Returns the number of the oldest ready message of this priority, and the position at which it became ready.
+    pub(super) fn oldest(&self, priority: u8) -> Option<(u64, Position)> {
+        let &(Reverse(found), message, since) = self.order.range((Reverse(priority), 0, 0)..).next()?;
+        (found == priority).then_some((message, since))
+    }
+
     fn priority_of(&self, message: u64) -> u8 {
         self.priorities.get(&message).copied().unwrap_or(0)
     }
@@ -106,7 +111,6 @@ impl ReadyMessages {
 }
 
 pub(crate) fn single_active_consumer(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "messages delivered to the active consumer";
     let mut checked = 0;
     for (&group, log) in
         ledger.applied_log().queues.iter().filter(|(_, log)| log.from_start && log.incomplete.is_none())
@@ -134,12 +138,12 @@ pub(crate) fn single_active_consumer(ledger: &Ledger<'_>) -> Judgement {
                             ledger.clock(effect.at)
                         );
                         let witness = Witness { explanation, events: vec![since, effect.at] };
-                        return Judgement::violated(checked, UNIT, witness);
+                        return Judgement::violated(checked, witness);
                     }
                 }
                 _ => {}
             }
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }

@@ -24,12 +24,10 @@ use crate::{
     fifo::{Interval, Operation, Pattern},
 };
 
-const UNIT: &str = "operations";
-
 pub(crate) fn queue_linearizable(ledger: &Ledger<'_>) -> Judgement {
     let mut partitions: Vec<Partition> = Vec::new();
     // Priority queues are not FIFO.
-    let is_fifo = |queue| ledger.rules(queue).priorities == 0;
+    let is_fifo = |queue| !ledger.is_ordered_by_priority(queue);
     // Skip delayed messages, because the time at which they are enqueued is unknown.
     let attempts = ledger.attempts.iter().filter(|attempt| attempt.delay.is_none());
     for attempt in attempts.filter(|attempt| is_fifo(attempt.queue)) {
@@ -48,10 +46,10 @@ pub(crate) fn queue_linearizable(ledger: &Ledger<'_>) -> Judgement {
         }
         checked += partition.intervals.len() as u64;
         if let fifo::Verdict::Violated(pattern) = fifo::check(&partition.intervals) {
-            return Judgement::violated(checked, UNIT, build_witness(ledger, &partition, &pattern));
+            return Judgement::violated(checked, build_witness(ledger, &partition, &pattern));
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::holds(checked)
 }
 
 struct Partition<'l> {
