@@ -9,7 +9,8 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value as Json, json};
 
 use super::{
-    api::{ApiClient, encoded, path},
+    api::{ApiClient, path},
+    connections,
     import::import,
     status::{members, nodes, problem_report},
     table::{ListFormat, format_list, select_columns, unknown_column_warning},
@@ -334,13 +335,11 @@ impl ApiCommand {
                 api.call("PUT", &named("vhosts", &name), Some(&body)).await.and_then(done)
             }
             Self::DeleteVhost { name } => api.call("DELETE", &named("vhosts", &name), None).await.and_then(done),
-            Self::CloseConnection { name, reason } => close(api, &name, reason.as_deref()).await.and_then(done),
+            Self::CloseConnection { name, reason } => {
+                connections::close(api, &name, reason.as_deref()).await.and_then(done)
+            }
             Self::CloseAllConnections { reason } => {
-                let all = api.get(&path(&["vhosts", vhost, "connections"])).await?;
-                for connection in all.as_array().into_iter().flatten().filter_map(|it| it["name"].as_str()) {
-                    // Ignore errors: the client may have disconnected meanwhile.
-                    close(api, connection, reason.as_deref()).await.ok();
-                }
+                connections::close_all(api, vhost, reason.as_deref()).await?;
                 done(Json::Null)
             }
             Self::ExportDefinitions { file } => {
@@ -416,9 +415,4 @@ impl Login {
         };
         if password.is_empty() { Err("the password must not be empty".to_owned()) } else { Ok((self.user, password)) }
     }
-}
-
-async fn close(api: &ApiClient<'_>, connection: &str, reason: Option<&str>) -> Result<Json, String> {
-    let reason = reason.map_or_else(String::new, |reason| format!("?reason={}", encoded(reason)));
-    api.call("DELETE", &(path(&["connections", connection]) + &reason), None).await
 }

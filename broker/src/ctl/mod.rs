@@ -2,6 +2,7 @@
 
 mod api;
 mod commands;
+mod connections;
 mod import;
 mod queues;
 mod status;
