@@ -3,6 +3,10 @@
 //! Only [`platform::real`] uses sockets, files, clocks, threads or randomness directly. All other code goes through
 //! [`platform::Platform`], so the same broker runs on a real machine and inside a simulation.
 
+// Declared first, so that its macro is in scope in all other modules.
+#[macro_use]
+mod planted;
+
 pub mod amqp;
 mod budget;
 pub mod cluster;

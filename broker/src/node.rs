@@ -16,7 +16,8 @@ use crate::{
     connection_limits::Limits,
     management::Management,
     operator::{AdminServer, ApiHandler},
-    platform::{GroupId, NodeId, Observation, Platform, Sabotage},
+    planted::EnabledBug,
+    platform::{GroupId, NodeId, Observation, Platform},
     replication::{Compaction, Driver, DriverError, DriverHandle, Links, LogError, OpenGroup, ReplicationConfig},
     routing::MetaState,
     session::Session,
@@ -199,7 +200,6 @@ pub async fn run_until<P: Platform, T>(
 }
 
 async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Future<Output = T>) -> Result<T, NodeError> {
-    let early = platform.sabotaged(Sabotage::StaleRoutes);
     let mut stop = std::pin::pin!(stop);
     let (cluster, driver, admin) = tokio::select! {
         biased;
@@ -230,10 +230,9 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
     };
     // Accept clients only after catching up, because until then the node does not know which queues exist.
     let caught_up = async {
-        if !early {
-            tracing::info!("clients are accepted once this node has caught up with its cluster");
-            cluster.caught_up().await;
-        }
+        planted!(cluster.platform(), {}, StaleRoutes => return);
+        tracing::info!("clients are accepted once this node has caught up with its cluster");
+        cluster.caught_up().await;
     };
     let clients = async {
         caught_up.await;
@@ -301,25 +300,25 @@ async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Re
     if let Err(error) = storage::reserve::release_if_full(platform.disk()).await {
         tracing::warn!(%error, "cannot release the reserved disk space");
     }
-    if platform.sabotaged(Sabotage::MissingSegmentIgnored) {
-        storage::forget_missing_segments(platform.disk()).await?;
-    }
+    planted!(
+        platform,
+        {},
+        MissingSegmentIgnored => storage::planted_bugs::forget_missing_segments(platform.disk()).await?
+    );
     storage::check_folder(platform.disk(), config.node).await?;
     let start = storage::next_start(platform.disk(), config.node, platform.wall(), platform.random()).await?;
-    let incarnation = match start.incarnation {
-        _ if platform.sabotaged(Sabotage::ReuseIncarnation) => 1,
-        _ if platform.sabotaged(Sabotage::IncarnationFromClock) => platform.wall().as_secs() / 60,
-        incarnation => incarnation,
-    };
-    let bugs = [Sabotage::CopyUnsynced, Sabotage::DamageCut, Sabotage::OldTailStays, Sabotage::SnapshotTakesTail];
-    let planted = bugs.into_iter().find(|bug| platform.sabotaged(*bug));
-    let (mut wal, recovered) = match Wal::open_with(platform.disk().clone(), config.wal, planted).await {
-        Err(StorageError::Corrupt { .. }) if platform.sabotaged(Sabotage::CorruptStartsEmpty) => {
-            storage::discard(platform.disk()).await?;
-            Wal::open(platform.disk().clone(), config.wal).await?
-        }
-        opened => opened?,
-    };
+    let incarnation = planted!(
+        platform,
+        start.incarnation,
+        ReuseIncarnation => 1,
+        IncarnationFromClock => platform.wall().as_secs() / 60
+    );
+    let opened = Wal::open_with(platform.disk().clone(), config.wal, EnabledBug::of(&platform)).await;
+    let (mut wal, recovered) = planted!(
+        platform,
+        opened?,
+        CorruptStartsEmpty => storage::planted_bugs::discard_if_corrupt(platform.disk(), config.wal, opened).await?
+    );
     wal.record_incarnation(start.incarnation).await?;
     let is_established = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
     let named: BTreeSet<NodeId> = config.founders.iter().copied().collect();
@@ -335,9 +334,7 @@ async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Re
         tracing::info!("the data folder is empty: with --rejoin this node waits for a member of its cluster");
     }
     let pages = Pages::recover(platform.disk().clone(), &recovered).await?.with_files_of(config.page_file_bytes);
-    if platform.sabotaged(Sabotage::PageFileTwice) {
-        pages.repeat_last_number();
-    }
+    planted!(platform, {}, PageFileTwice => pages.repeat_last_number());
     let address = config.cluster_address.clone();
     let listener = platform.listen(&address).await.map_err(|source| NodeError::Listen { address, source })?;
 
@@ -347,10 +344,11 @@ async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Re
     let (handle, inputs) = DriverHandle::channel();
     let links = Links::new(config.node, &config.peers[&config.node], fingerprint(&founders));
     // Peers would stop a node with one of these bugs before a checker sees it.
-    let drops_data = [Sabotage::MissingSegmentIgnored, Sabotage::CorruptStartsEmpty, Sabotage::DamageCut];
-    if !drops_data.into_iter().any(|bug| platform.sabotaged(bug)) {
-        links.track_positions(&platform, start.disk, (wal.recovered_position(), wal.synced_position())).await;
-    }
+    planted!(
+        platform,
+        links.track_positions(&platform, start.disk, (wal.recovered_position(), wal.synced_position())).await,
+        MissingSegmentIgnored | CorruptStartsEmpty | DamageCut => {}
+    );
     let cluster_config = ClusterConfig {
         resend_after: config.resend_after,
         node_lost_after: config.node_lost_after,

@@ -69,6 +69,7 @@ impl Sessions {
     }
 
     /// Sets the last applied operation of `session`, even to a lower number. Used only by a planted bug.
+    #[cfg(feature = "planted-bugs")]
     pub(crate) fn rewind(&mut self, session: Session, applied: u64) {
         self.current.insert(session.node, Progress { incarnation: session.incarnation, applied });
     }

@@ -1,12 +1,11 @@
 //! Planted bugs, which Ferret enables to prove that its checkers can fail.
 //!
-//! Each bug is a one-line hook at which the broker queries its platform. The real platform returns a constant `false`
-//! from an inlined method, so the compiler removes the hook and the bug from a production build.
+//! Each bug is a `planted!` hook in the broker, which is compiled only with its Cargo feature `planted-bugs`.
 
 use super::Platform;
 
 /// Generates the `Sabotage` enum and its accessors from one table.
-macro_rules! planted {
+macro_rules! bug_table {
     ($($variant:ident, $name:literal, $sentence:literal, [$($catcher:literal),+];)+) => {
         /// A deliberate bug that a simulation can enable in the broker.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +41,7 @@ macro_rules! planted {
     };
 }
 
-planted! {
+bug_table! {
     // Confirm.
     ConfirmBeforeSync, "confirm-before-sync", "a node acknowledges log entries before its disk has synced them", ["no-confirmed-loss", "durability", "committed-stays", "replica-agreement"];
     ConfirmBeforeMajority, "confirm-before-majority", "the leader's node confirms a publish before a majority has it", ["no-confirmed-loss", "queue-linearizable"];
@@ -315,12 +314,6 @@ impl Sabotage {
 
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|sabotage| sabotage.name() == name)
-    }
-
-    /// Returns whether the bug is enabled and affects occurrence `number`. One occurrence in every `period` is
-    /// affected. The first comes early, so that short runs trigger the bug.
-    pub fn triggers<P: Platform>(self, platform: &P, number: u64, period: u64) -> bool {
-        platform.sabotaged(self) && number % period == period / 10
     }
 }
 

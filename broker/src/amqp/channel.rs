@@ -26,14 +26,13 @@ use super::{
     inbox::Inbox,
     outgoing::Outgoing,
     shared_prefetch::SharedPrefetch,
-    tamper,
     transaction::Transaction,
     unacked::Unacked,
 };
 use crate::{
     cluster::{ChannelEvent, ChannelStatus, Cluster, Events},
     connection_limits::ConnectionPermit,
-    platform::{Chaos, GroupId, Platform, Sabotage},
+    platform::{Chaos, GroupId, Platform},
     queue::{ChannelKey, ConsumerKey, Delivery, Operation, Outcome},
     routing::{FullName, MetaOperation, MetaOutcome},
 };
@@ -80,7 +79,8 @@ pub(super) struct ChannelContext<P: Platform> {
     pub(super) blocked_notifier: Rc<BlockedNotifier>,
     /// The last confirm tag of each closed channel of the connection, by channel number. Filled only by the planted bug
     /// `TagsGoOn`.
-    pub(super) tags: Rc<RefCell<BTreeMap<u16, u64>>>,
+    #[cfg(feature = "planted-bugs")]
+    pub(super) tags: super::planted_bugs::ConfirmTags,
     pub(super) inbox: Rc<Inbox>,
     pub(super) events: Events<P>,
     /// The channel's state, shared with the connection's reader.
@@ -191,15 +191,11 @@ impl<P: Platform> Channel<P> {
             self.await_confirms().await;
         }
         self.send_confirms();
-        if result.is_ok() && !self.cluster().platform().sabotaged(Sabotage::CloseBeforeAcks) {
-            result = self.await_settles().await.and(result);
+        if result.is_ok() {
+            result = planted!(self, self.await_settles().await.and(result), CloseBeforeAcks => result);
         }
         debug_assert!(self.backlogged.is_none(), "a backlogged channel cannot be closed by a request");
-        if let Some(confirms) = &self.confirms
-            && self.cluster().platform().sabotaged(Sabotage::TagsGoOn)
-        {
-            self.context.tags.borrow_mut().insert(self.context.number, confirms.latest());
-        }
+        planted!(self, {}, TagsGoOn => self.save_confirm_tag());
         // Parked deliveries never reached the client, so they must not count as failed deliveries.
         self.release_parked(|_| true);
         let ChannelContext { number, id, label, outgoing, inbox, state, endings, server, status, .. } = &self.context;
@@ -314,7 +310,7 @@ impl<P: Platform> Channel<P> {
             biased;
             Some(event) = events.recv() => self.on_event(event),
             () = request_allowed => {
-                self.maybe_drop_blocked_publishes();
+                planted!(self, {}, BlockedDropped if self.backlogged.is_some() => self.drop_blocked_publishes());
                 self.resume();
             }
         }
@@ -362,8 +358,11 @@ impl<P: Platform> Channel<P> {
                     self.awaited = None;
                     self.awaited_outcome = Some(outcome);
                 } else if let Some(confirms) = &mut self.confirms {
-                    confirms.last_decides =
-                        self.context.server.cluster.platform().sabotaged(Sabotage::LastQueueDecides);
+                    planted!(
+                        self.context.server.cluster.platform(),
+                        {},
+                        LastQueueDecides => confirms.plant(self.context.server.cluster.platform())
+                    );
                     match outcome {
                         Outcome::Ended | Outcome::Full => confirms.refused(group, sequence),
                         // Any other outcome means that the operation was applied. Outcomes of settles are ignored.
@@ -416,11 +415,8 @@ impl<P: Platform> Channel<P> {
     fn send_confirms(&mut self) {
         let Some(confirms) = self.confirms.as_mut().filter(|_| !self.committing) else { return };
         self.context.server.counters.add(ClientCounter::Confirmed, confirms.acked());
-        let (mut ready, latest) = (confirms.take_ready(), confirms.latest());
-        let platform = self.context.server.cluster.platform();
-        if platform.sabotaged(Sabotage::NackComesLast) {
-            ready.sort_by_key(|confirm| matches!(confirm, Confirm::Nack { .. }));
-        }
+        let ready = confirms.take_ready();
+        let ready = planted!(self, ready, NackComesLast => super::planted_bugs::nacks_last(ready));
         for confirm in ready {
             let method = match confirm {
                 Confirm::Ack { tag, multiple } => basic::AMQPMethod::Ack(basic::Ack { delivery_tag: tag, multiple }),
@@ -428,9 +424,11 @@ impl<P: Platform> Channel<P> {
                     basic::AMQPMethod::Nack(basic::Nack { delivery_tag: tag, multiple: false, requeue: false })
                 }
             };
-            if let Some((method, channel_offset)) = tamper::alter_confirm(platform, &confirm, latest, method) {
-                self.context.outgoing.method(self.context.number + channel_offset, &AMQPClass::Basic(method));
-            }
+            planted!(
+                self,
+                self.reply(AMQPClass::Basic(method)),
+                ConfirmSwallowed | ConfirmAhead | ConfirmNextChannel => self.send_wrong_confirm(confirm, method)
+            );
         }
     }
 

@@ -111,6 +111,7 @@ pub fn decode(buffer: &mut BytesMut, frame_max: u32) -> Result<Option<Frame>, Fr
 }
 
 /// Planted bug: appends the end octet to a frame that lacks only its last byte.
+#[cfg(feature = "planted-bugs")]
 pub(super) fn put_missing_end(buffer: &mut BytesMut) {
     if let [_, _, _, a, b, c, d, payload @ ..] = &buffer[..]
         && payload.len() == u32::from_be_bytes([*a, *b, *c, *d]) as usize

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::platform::GroupId;
+use crate::{planted::EnabledBug, platform::GroupId};
 
 /// The confirm state of a channel's publishes since `confirm.select`.
 #[derive(Debug, Default)]
@@ -18,8 +18,7 @@ pub(super) struct Confirms {
     operations: BTreeMap<(GroupId, u64), u64>,
     acked: BTreeSet<u64>,
     nacked: BTreeSet<u64>,
-    /// Planted bug: only the last queue's outcome decides between ack and nack.
-    pub(super) last_decides: bool,
+    bug: EnabledBug,
 }
 
 #[derive(Debug)]
@@ -37,7 +36,14 @@ pub(super) enum Confirm {
 }
 
 impl Confirms {
-    /// Creates a tracker whose first publish gets the tag `last + 1`. `last` is 0 except under a planted bug.
+    /// Enables the platform's planted bug in this tracker.
+    #[cfg(feature = "planted-bugs")]
+    pub(super) fn plant(&mut self, platform: &impl crate::platform::Platform) {
+        self.bug = EnabledBug::of(platform);
+    }
+
+    /// Creates a tracker whose first publish gets the tag `last + 1`.
+    #[cfg(feature = "planted-bugs")]
     pub(super) fn starting_after(last: u64) -> Self {
         Self { last, ..Self::default() }
     }
@@ -88,6 +94,7 @@ impl Confirms {
     }
 
     /// Returns the tag of the latest publish, or 0 before the first.
+    #[cfg(feature = "planted-bugs")]
     pub(super) fn latest(&self) -> u64 {
         self.last
     }
@@ -120,7 +127,7 @@ impl Confirms {
     fn record_outcome(&mut self, tag: u64, lost: bool) {
         let open = self.pending.get_mut(&tag).expect("an operation's publish is open until all its queues answered");
         open.queues -= 1;
-        open.lost = lost || (open.lost && !self.last_decides);
+        open.lost = planted!(self.bug, lost || open.lost, LastQueueDecides => lost);
         if open.queues == 0 {
             let lost = open.lost;
             self.pending.remove(&tag);

@@ -35,7 +35,7 @@ use super::{
 use crate::{
     budget::Charge,
     cluster::{ChannelStatus, Client, ConnectionStatus},
-    platform::{Observation, Platform, Sabotage},
+    platform::{Observation, Platform},
 };
 
 /// How long a client may take to answer `connection.close`.
@@ -126,7 +126,7 @@ pub(super) async fn serve<P: Platform>(
         let _ = broken.send(CloseEvent::Broken);
     }));
     let blocked_notifier = Rc::new(BlockedNotifier::new(outgoing.clone(), negotiated.blocked_notify));
-    let (channels, tags) = (BTreeMap::new(), Rc::default());
+    let channels = BTreeMap::new();
     let id = server.next_connection();
     let client = client(&negotiated, &peer, incoming.last_received().get(), &blocked_notifier, &endings);
     if let Peer::Remote { .. } = peer {
@@ -150,7 +150,8 @@ pub(super) async fn serve<P: Platform>(
         endings,
         channels,
         intake,
-        tags,
+        #[cfg(feature = "planted-bugs")]
+        tags: Rc::default(),
     };
     connection.run(incoming, endings_in).await;
 }
@@ -252,8 +253,8 @@ struct Connection<P: Platform> {
     endings: mpsc::UnboundedSender<CloseEvent>,
     channels: BTreeMap<u16, ChannelSlot>,
     intake: Intake,
-    /// Confirm tags kept for a planted bug. See [`channel::ChannelContext::tags`].
-    tags: Rc<RefCell<BTreeMap<u16, u64>>>,
+    #[cfg(feature = "planted-bugs")]
+    tags: super::planted_bugs::ConfirmTags,
 }
 
 /// The state that the connection's reader keeps for one channel.
@@ -303,9 +304,11 @@ impl<P: Platform> Connection<P> {
             slot.unfinished.resize(0);
         }
         let settled = self.drain_channels(&mut endings).await;
-        if matches!(end, End::ByClient) || !self.server.cluster.platform().sabotaged(Sabotage::ExclusiveOutlives) {
-            self.delete_exclusive_queues().await;
-        }
+        planted!(
+            self.server.cluster.platform(),
+            self.delete_exclusive_queues().await,
+            ExclusiveOutlives if !matches!(end, End::ByClient) => {}
+        );
         self.server.cluster.clients().remove(self.id);
         // Send `close-ok` only if all settles were applied. Its absence warns the client that its last acks may be
         // lost.
@@ -541,9 +544,7 @@ impl<P: Platform> Connection<P> {
         }
         let cluster = &self.server.cluster;
         let (id, events) = cluster.open_channel();
-        if cluster.platform().sabotaged(Sabotage::DoorShut) && id > 12 {
-            return Ok(());
-        }
+        planted!(cluster.platform(), {}, DoorShut if id > 12 => return Ok(()));
         cluster.platform().observe(Observation::ChannelOpened { channel: id, client: self.peer.to_string() });
         let state = Rc::new(Cell::new(channel::State::Open));
         let inbox = Rc::new(Inbox::default());
@@ -560,6 +561,7 @@ impl<P: Platform> Connection<P> {
             cancel_notify: self.negotiated.consumer_cancel_notify,
             outgoing: self.outgoing.clone(),
             blocked_notifier: Rc::clone(&self.blocked_notifier),
+            #[cfg(feature = "planted-bugs")]
             tags: Rc::clone(&self.tags),
             inbox: Rc::clone(&inbox),
             events: events.limited_by(self.outgoing.budget()),
@@ -589,9 +591,8 @@ impl<P: Platform> Connection<P> {
     /// Lets all channels finish their queued requests, and aborts them after `DRAIN_TIMEOUT`. Returns whether all
     /// requests completed.
     async fn drain_channels(&mut self, endings: &mut mpsc::UnboundedReceiver<CloseEvent>) -> bool {
-        let drops_requests = self.server.cluster.platform().sabotaged(Sabotage::GoodbyeForgets);
         for slot in self.channels.values() {
-            while drops_requests && slot.inbox.pop().is_some() {}
+            planted!(self.server.cluster.platform(), {}, GoodbyeForgets => while slot.inbox.pop().is_some() {});
             slot.inbox.push(0, Request::ConnectionEnds);
         }
         let mut timeout = pin!(self.server.cluster.platform().sleep(DRAIN_TIMEOUT));

@@ -2,7 +2,7 @@
 
 use amq_protocol::{
     protocol::{
-        AMQPClass, BasicProperties,
+        AMQPClass,
         basic::{self, AMQPMethod as Basic},
     },
     types::{AMQPValue, FieldTable, ShortString},
@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     cluster::{Cluster, ConsumerStatus, REPLY_TO_PREFIX},
-    platform::{GroupId, Observation, Platform, Sabotage},
+    platform::{GroupId, Observation, Platform},
     queue::{Acks, ConsumerKey, Delivery, Operation, Outcome, Settle},
     routing::{Named, QueueSpec, Refusal, Right},
 };
@@ -124,9 +124,9 @@ impl<P: Platform> Channel<P> {
                 format!("invalid arg '{STREAM_OFFSET_ARGUMENT}' for queue {}: Warren has no streams", Named(&name));
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
         }
-        let priority = match consume.arguments.inner().get(PRIORITY_ARGUMENT) {
+        let priority = planted!(self, consume.arguments.inner().get(PRIORITY_ARGUMENT), ConsumerRankIgnored => None);
+        let priority = match priority {
             None => 0,
-            Some(_) if self.cluster().platform().sabotaged(Sabotage::ConsumerRankIgnored) => 0,
             Some(value) => integer(value)
                 .map(|priority| priority.clamp(i32::MIN.into(), i32::MAX.into()) as i32)
                 .ok_or_else(|| {
@@ -153,12 +153,8 @@ impl<P: Platform> Channel<P> {
             Acks::Manual => effective_prefetch(consumer.prefetch, self.prefetch_shared),
             Acks::Automatic => None,
         };
-        let mut attach = attach_operation(self.context.id, id, &consumer, prefetch);
-        if let Operation::Attach { acks, .. } | Operation::AttachFirst { acks, .. } = &mut attach
-            && self.cluster().platform().sabotaged(Sabotage::AckOnDelivery)
-        {
-            *acks = Acks::Automatic;
-        }
+        let attach = attach_operation(self.context.id, id, &consumer, prefetch);
+        let attach = planted!(self, attach, AckOnDelivery => super::planted_bugs::with_automatic_acks(attach));
         self.consumers.insert(id, consumer);
         match self.execute(queue.group, attach).await {
             Err(QueueGone) => {
@@ -211,11 +207,8 @@ impl<P: Platform> Channel<P> {
         self.track_timeout(&name, &queue);
         let platform = self.cluster().platform();
         let acks = acks(get.no_ack);
-        let held = if platform.sabotaged(Sabotage::GetSettles) { Acks::Automatic } else { acks };
-        if platform.sabotaged(Sabotage::StaleEmptyGet) && self.cluster().looks_empty(queue.group) {
-            self.reply_basic(Basic::GetEmpty(basic::GetEmpty {}));
-            return Ok(());
-        }
+        let held = planted!(platform, acks, GetSettles => Acks::Automatic);
+        planted!(platform, {}, StaleEmptyGet if self.cluster().looks_empty(queue.group) => return self.reply_empty());
         if self.expects_dead_letters_in(queue.group) {
             self.await_dead_letters().await;
         }
@@ -263,9 +256,12 @@ impl<P: Platform> Channel<P> {
 
     pub(super) fn on_delivery(&mut self, group: GroupId, id: u64, delivery: Delivery) {
         let parked = self.parked.iter().any(|(of, _, waiting)| (*of, waiting.number) == (group, delivery.number));
-        let false_duplicate =
-            self.cluster().platform().sabotaged(Sabotage::RepeatByNumber) && self.unacked.holds_any(delivery.number);
-        if parked || false_duplicate || self.unacked.holds(group, delivery.number) {
+        let held = planted!(
+            self,
+            self.unacked.holds(group, delivery.number),
+            RepeatByNumber => self.unacked.holds_any(delivery.number)
+        );
+        if parked || held {
             // A duplicate: the cluster repeats unacked deliveries after this node loses contact.
             return;
         }
@@ -325,16 +321,12 @@ impl<P: Platform> Channel<P> {
 
     /// Reattaches the channel's consumers after the cluster revoked them and their deliveries from this queue.
     pub(super) fn on_revoked(&mut self, group: GroupId) {
-        if self.cluster().platform().sabotaged(Sabotage::RevokeUnheard) {
-            return;
-        }
-        self.unacked.keeps_revoked = self.cluster().platform().sabotaged(Sabotage::RevokedSeemsHeld);
+        planted!(self, {}, RevokeUnheard => return);
+        planted!(self, {}, RevokedSeemsHeld => self.unacked.plant(self.context.server.cluster.platform()));
         self.unacked.revoke(group, false);
         self.parked.retain(|(of, ..)| *of != group);
         self.sharing.forget(group);
-        if self.cluster().platform().sabotaged(Sabotage::TagsBeginAnew) {
-            self.unacked = Unacked::default();
-        }
+        planted!(self, {}, TagsBeginAnew => self.unacked = Unacked::default());
         let affected = self.consumers.extract_if(.., |_, consumer| consumer.group == group).collect::<Vec<_>>();
         for (mut id, mut consumer) in affected {
             if let Some(early) = &mut consumer.early_deliveries {
@@ -400,8 +392,7 @@ impl<P: Platform> Channel<P> {
     fn new_consumer_prefetch(&self) -> Option<u32> {
         let platform = self.cluster().platform();
         let wanted = (self.prefetch > 0).then_some(u32::from(self.prefetch))?;
-        let wanted = wanted + u32::from(platform.sabotaged(Sabotage::PrefetchPlusOne));
-        (!platform.sabotaged(Sabotage::PrefetchIgnored)).then_some(wanted)
+        planted!(platform, Some(wanted), PrefetchPlusOne => Some(wanted + 1), PrefetchIgnored => None)
     }
 
     /// Returns the consumer tag that the client chose, or generates a tag if it is empty. Fails if the tag is in use.
@@ -438,17 +429,13 @@ impl<P: Platform> Channel<P> {
     }
 
     fn is_redelivered(&self, delivery: &Delivery) -> bool {
-        delivery.redelivered && !self.cluster().platform().sabotaged(Sabotage::RedeliverWithoutFlag)
+        planted!(self, delivery.redelivered, RedeliverWithoutFlag => false)
     }
 
     fn send_content(&self, method: Basic, delivery: &Delivery) {
-        if Sabotage::DeliveryUnwritten.triggers(self.cluster().platform(), delivery.number.0, 100) {
-            return;
-        }
-        let mut properties = properties_of(delivery, self.cluster().platform().sabotaged(Sabotage::RedeliveredBare));
-        if !self.cluster().platform().sabotaged(Sabotage::BccShown) {
-            properties = without_hidden_headers(properties);
-        }
+        planted!(self, {}, DeliveryUnwritten if delivery.number.0 % 100 == 10 => return);
+        let properties = properties_of(self.cluster().platform(), delivery);
+        let properties = planted!(self, without_hidden_headers(properties), BccShown => properties);
         let method = AMQPClass::Basic(method);
         self.context.outgoing.content(self.context.number, &method, &properties, &delivery.message.body);
     }
@@ -475,8 +462,7 @@ fn restore_credit<P: Platform>(
     shared: u16,
     unacked: &Unacked,
 ) {
-    let ignores_revoked = cluster.platform().sabotaged(Sabotage::RevokedCredit);
-    let revoked = if ignores_revoked { 0 } else { unacked.revoked_of(id) };
+    let revoked = planted!(cluster.platform(), unacked.revoked_of(id), RevokedCredit => 0);
     let left = consumer.prefetch.map(|prefetch| prefetch.saturating_sub(revoked));
     let credit = match left {
         Some(0) => Credit::Withheld,
@@ -504,9 +490,8 @@ fn acks(no_ack: bool) -> Acks {
     if no_ack { Acks::Automatic } else { Acks::Manual }
 }
 
-/// Returns the published properties, with delivery count headers added on a redelivery. `bare` enables a planted bug
-/// that drops all other properties from redeliveries.
-fn properties_of(delivery: &Delivery, bare: bool) -> Bytes {
+/// Returns the published properties, with delivery count headers added on a redelivery.
+fn properties_of<P: Platform>(platform: &P, delivery: &Delivery) -> Bytes {
     let properties = &delivery.message.properties;
     if delivery.delivery_count == 0 {
         return properties.clone();
@@ -515,7 +500,7 @@ fn properties_of(delivery: &Delivery, bare: bool) -> Bytes {
         // The properties were validated on publish. If parsing fails anyway, send them unchanged.
         return properties.clone();
     };
-    let parsed = if bare { BasicProperties::default() } else { parsed };
+    let parsed = planted!(platform, parsed, RedeliveredBare => amq_protocol::protocol::BasicProperties::default());
     let mut headers = parsed.headers().clone().unwrap_or_else(FieldTable::default);
     headers.insert(ACQUIRED_COUNT_HEADER.into(), AMQPValue::LongLongInt(delivery.delivery_count.into()));
     headers.insert(DELIVERY_COUNT_HEADER.into(), AMQPValue::LongLongInt(delivery.failures.into()));

@@ -14,7 +14,7 @@ use super::{
     error::{AmqpError, ReplyCode},
 };
 use crate::{
-    platform::{GroupId, Platform, Sabotage},
+    platform::{GroupId, Platform},
     routing::{Arguments, Policies, QueueRecord, split},
 };
 
@@ -86,8 +86,7 @@ impl<P: Platform> Channel<P> {
         let exceeded = ages
             .iter()
             .find_map(|(group, age)| self.timeout_of(self.timeouts.queues.get(group)).filter(|timeout| age >= timeout));
-        let ignores_timeout = self.cluster().platform().sabotaged(Sabotage::HungWorkerStays);
-        let Some(timeout) = exceeded.filter(|_| !ignores_timeout) else { return Ok(()) };
+        let Some(timeout) = planted!(self, exceeded, HungWorkerStays => None) else { return Ok(()) };
         let text = format!(
             "delivery acknowledgement on channel {} timed out. Timeout value used: {} ms. The queue's \
              x-consumer-timeout, a policy or the node's --consumer-timeout sets it",

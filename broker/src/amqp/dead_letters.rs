@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     cluster::{ChannelEvent, Cluster, GENERATED_PREFIX},
-    platform::{GroupId, Platform, Sabotage},
+    platform::{GroupId, Platform},
     queue::{MessageNumber, Operation, Outcome, Overflow, Reason},
     routing::{Named, Value, full_name, split},
 };
@@ -135,9 +135,7 @@ impl<P: Platform> Forwarder<'_, P> {
         let _charge = cluster.backlog().charge(bytes as usize);
         cluster.load_dead_letters(&mut letters).await;
         // Catch up with the metadata, so that routing uses the current bindings.
-        if !cluster.platform().sabotaged(Sabotage::LettersRoutedEarly) {
-            cluster.catch_up().await;
-        }
+        planted!(cluster.platform(), cluster.catch_up().await, LettersRoutedEarly => {});
         let seconds = cluster.platform().wall().as_secs();
         let (vhost, queue) = split(&name);
         cluster.confine_channel(channel, vhost);
@@ -178,7 +176,7 @@ impl<P: Platform> Forwarder<'_, P> {
                     let sequence = cluster.submit_copy(&fanout, target, operation);
                     self.dead_lettered_if_refused
                         .extend(dead_letters_on_overflow(cluster, target).then_some((target, sequence)));
-                    (sequence > 0 && !cluster.platform().sabotaged(Sabotage::LettersUnsent)).then_some(sequence)
+                    planted!(cluster.platform(), (sequence > 0).then_some(sequence), LettersUnsent => None)
                 });
             }
         }
@@ -202,7 +200,7 @@ impl<P: Platform> Forwarder<'_, P> {
             ChannelEvent::Outcome { group, sequence, ref outcome } => {
                 let passed_on = self.dead_lettered_if_refused.remove(&(group, sequence))
                     && dead_letters_on_overflow(self.cluster, group);
-                if *outcome != Outcome::Full || passed_on || platform.sabotaged(Sabotage::RefusedLetterDropped) {
+                if planted!(platform, *outcome != Outcome::Full || passed_on, RefusedLetterDropped => true) {
                     self.progress.arrived(group, sequence);
                 } else if self.progress.refused(group, sequence, platform.now()) {
                     let meta = self.cluster.meta();

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     cluster::GENERATED_PREFIX,
-    platform::{GroupId, Platform, Sabotage},
+    platform::{GroupId, Platform},
     queue::{Operation, Outcome},
     routing::{
         Binding, DEFAULT_GROUP_SIZE, Destination, FullName, Home, MetaOperation, MetaOutcome, Named, QueueRecord,
@@ -27,9 +27,9 @@ use crate::{
 const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A queue's numbers of ready messages and attached consumers.
-struct Counts {
-    ready: u64,
-    consumers: u64,
+pub(super) struct Counts {
+    pub(super) ready: u64,
+    pub(super) consumers: u64,
 }
 
 impl<P: Platform> Channel<P> {
@@ -176,9 +176,11 @@ impl<P: Platform> Channel<P> {
                 }
                 continue;
             };
-            if self.cluster().platform().sabotaged(Sabotage::RedeclarePurges) {
-                self.cluster().submit(group, Operation::Purge { channel: self.context.id });
-            }
+            planted!(
+                self,
+                {},
+                RedeclarePurges => _ = self.cluster().submit(group, Operation::Purge { channel: self.context.id })
+            );
             match self.counts(group).await {
                 Ok(counts) => return Ok(counts),
                 // The queue was deleted, possibly by a node that failed before updating the metadata. Remove the record
@@ -299,14 +301,7 @@ impl<P: Platform> Channel<P> {
     /// unconditional delete times out.
     async fn submit_delete(&mut self, group: GroupId, delete: &queue::Delete) -> Option<Outcome> {
         let (if_empty, if_unused) = (delete.if_empty, delete.if_unused);
-        if self.cluster().platform().sabotaged(Sabotage::DeleteDecidedEarly) {
-            let counts = self.counts(group).await.ok()?;
-            return match counts {
-                Counts { consumers: 1.., .. } if if_unused => Some(Outcome::InUse),
-                Counts { ready: 1.., .. } if if_empty => Some(Outcome::NotEmpty),
-                Counts { ready, .. } => Some(Outcome::Deleted { ready }),
-            };
-        }
+        planted!(self, {}, DeleteDecidedEarly => return self.decide_delete_early(group, delete).await);
         let timeout = self.cluster().platform().sleep(DELETE_TIMEOUT);
         let answer = async {
             loop {
@@ -340,9 +335,7 @@ impl<P: Platform> Channel<P> {
                 () = timeout => tracing::warn!("queue {} is deleted while dead letters still wait in it", Named(name)),
             }
         };
-        if !self.cluster().platform().sabotaged(Sabotage::DeleteTakesLetters) {
-            self.await_handling_events(sent).await;
-        }
+        planted!(self, self.await_handling_events(sent).await, DeleteTakesLetters => {});
         if self.cluster().meta().queue_of(group).is_none() && group.is_transient() {
             return Ok(());
         }
@@ -367,7 +360,7 @@ impl<P: Platform> Channel<P> {
         Ok(())
     }
 
-    async fn counts(&mut self, group: GroupId) -> Result<Counts, QueueGone> {
+    pub(super) async fn counts(&mut self, group: GroupId) -> Result<Counts, QueueGone> {
         loop {
             let outcome = self.execute(group, Operation::Count { channel: self.context.id }).await?;
             if let Outcome::Counted { ready, consumers } = outcome {

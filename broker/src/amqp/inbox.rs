@@ -43,6 +43,7 @@ impl Inbox {
     }
 
     /// Undoes a [`Self::pop`].
+    #[cfg(feature = "planted-bugs")]
     pub(super) fn put_back(&self, barrier: u64, request: Request) {
         self.bytes.set(self.bytes.get() + request.memory_bytes());
         self.requests.borrow_mut().push_front((barrier, request));

@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::codec::{self, Frame, FrameError};
-use crate::platform::{Chaos, Platform, Sabotage};
+use crate::platform::{Chaos, Platform};
 
 /// The maximum number of bytes per read.
 const READ_SIZE: usize = 64 * 1024;
@@ -65,9 +65,7 @@ impl<P: Platform, R: AsyncRead + Unpin> Incoming<P, R> {
     /// Reads the next frame. Returns `None` at the end of the stream. Cancel-safe.
     pub(super) async fn frame(&mut self) -> Result<Option<Frame>, IncomingError> {
         loop {
-            if self.platform.sabotaged(Sabotage::FrameEndLost) {
-                codec::put_missing_end(&mut self.buffer);
-            }
+            planted!(self.platform, {}, FrameEndLost => codec::put_missing_end(&mut self.buffer));
             if let Some(frame) = codec::decode(&mut self.buffer, self.frame_max)? {
                 return Ok(Some(frame));
             }
@@ -87,9 +85,11 @@ impl<P: Platform, R: AsyncRead + Unpin> Incoming<P, R> {
         let short = self.platform.chance(Chaos::ReadShort);
         let limit = if short { 1 + self.platform.random() % SHORT_READ_MAX } else { READ_SIZE as u64 };
         let read = (&mut self.stream).take(limit).read_buf(&mut self.buffer).await?;
-        if read > codec::FRAME_OVERHEAD || !self.platform.sabotaged(Sabotage::HeartbeatUnheard) {
-            self.last_received.set(self.platform.now());
-        }
+        planted!(
+            self.platform,
+            self.last_received.set(self.platform.now()),
+            HeartbeatUnheard if read <= codec::FRAME_OVERHEAD => {}
+        );
         Ok(read)
     }
 }

@@ -5,7 +5,7 @@ use super::{
     error::{AmqpError, ReplyCode},
 };
 use crate::{
-    platform::{GroupId, Platform, Sabotage},
+    platform::{GroupId, Platform},
     queue::Operation,
     routing::{FullName, MetaOperation, QueueRecord, Refusal},
 };
@@ -68,10 +68,11 @@ impl<P: Platform> Channel<P> {
     /// # Errors
     /// 405 if the queue is exclusive to another connection.
     pub(super) fn check_access(&self, name: &FullName, queue: &QueueRecord) -> Result<(), AmqpError> {
-        if self.cluster().platform().sabotaged(Sabotage::ExclusiveShared) {
-            return Ok(());
-        }
-        Ok(queue.check_access(name, self.cluster().session(), self.context.connection)?)
+        planted!(
+            self,
+            Ok(queue.check_access(name, self.cluster().session(), self.context.connection)?),
+            ExclusiveShared => Ok(())
+        )
     }
 
     /// Resolves a name in the client's virtual host.

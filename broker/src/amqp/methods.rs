@@ -65,9 +65,8 @@ impl<P: Platform> Channel<P> {
                     let text = "cannot switch from tx to confirm mode";
                     return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
                 }
-                // The map is empty except under the planted bug `TagsGoOn`.
-                let before = self.context.tags.borrow().get(&self.context.number).copied();
-                self.confirms.get_or_insert_with(|| Confirms::starting_after(before.unwrap_or(0)));
+                let confirms = planted!(self, Confirms::default(), TagsGoOn => self.confirms_after_saved_tag());
+                self.confirms.get_or_insert(confirms);
                 if !select.nowait {
                     self.reply(AMQPClass::Confirm(confirm::AMQPMethod::SelectOk(confirm::SelectOk {})));
                 }

@@ -39,11 +39,12 @@ mod names;
 mod nesting;
 mod outgoing;
 mod passwords;
+#[cfg(feature = "planted-bugs")]
+mod planted_bugs;
 mod publish;
 mod settle;
 mod shared_prefetch;
 mod shutdown;
-mod tamper;
 mod transaction;
 mod unacked;
 mod x_death;

@@ -22,7 +22,7 @@ use tokio::{
 use super::codec;
 use crate::{
     budget::{Budget, Charge, GUARANTEED_BYTES},
-    platform::{Platform, Sabotage},
+    platform::Platform,
 };
 
 /// A connection's channels pause when this many bytes are waiting to be written.
@@ -160,9 +160,13 @@ impl Outgoing {
                     tokio::select! {
                         biased;
                         () = shared.filled.notified() => {}
-                        () = platform.sleep(heartbeat / 2) => if !platform.sabotaged(Sabotage::HeartbeatUnsent) {
-                            codec::put_heartbeat(&mut shared.buffer.borrow_mut());
-                        },
+                        () = platform.sleep(heartbeat / 2) => {
+                            planted!(
+                                platform,
+                                codec::put_heartbeat(&mut shared.buffer.borrow_mut()),
+                                HeartbeatUnsent => {}
+                            );
+                        }
                     }
                 }
                 continue;

@@ -17,13 +17,12 @@ use super::{
     content::{Content, Request},
     counters::ClientCounter,
     error::{AmqpError, ReplyCode},
-    tamper,
     x_death::mark_republished,
 };
 use crate::{
     cluster::{ResourceAlarm, is_private},
     level,
-    platform::{GroupId, Platform, Sabotage},
+    platform::{GroupId, Platform},
     queue::{Message, Operation, Settle},
     routing::{Exchange, Named, Refusal, Right},
 };
@@ -66,13 +65,9 @@ impl<P: Platform> Channel<P> {
         let (exchange, routing_key) = (publish.exchange.as_str(), publish.routing_key.as_str());
         self.authorize(Right::Write, Kind::Exchange, exchange).await?;
         self.authorize_topic(Right::Write, exchange, routing_key).await?;
-        let mut addressing = Addressing::extract(&mut content)?;
-        if self.cluster().platform().sabotaged(Sabotage::BccIgnored) {
-            addressing.copies.clear();
-        }
-        if self.cluster().platform().sabotaged(Sabotage::BccShown) {
-            content.properties = addressing.restore_bcc(&content.properties);
-        }
+        let addressing = Addressing::extract(&mut content)?;
+        let addressing = planted!(self, addressing, BccIgnored => addressing.without_copies());
+        planted!(self, {}, BccShown => content.properties = addressing.restore_bcc(&content.properties));
         addressing.rewrite_reply_to(&mut content, self.replies.as_ref().map(|(queue, _)| queue.as_str()))?;
         self.wait_for_resources().await;
         let Some(mut groups) = self.route(publish, &addressing, barrier).await? else {
@@ -140,8 +135,16 @@ impl<P: Platform> Channel<P> {
     pub(super) fn submit_routed(&mut self, publish: &Publish, Routed { mut content, addressing, mut groups }: Routed) {
         let (exchange, routing_key) = (publish.exchange.as_str(), publish.routing_key.as_str());
         self.count_publish(&groups, publish.mandatory);
-        tamper::alter_routing(self.cluster(), || self.full_name(exchange), routing_key, &addressing, &mut groups);
-        tamper::alter_publish(self.cluster(), self.context.server.config.frame_max, &mut groups, &mut content);
+        planted!(
+            self,
+            {},
+            HashNeedsWord | AnyHeaderWillDo => self.misroute(publish, &addressing, &mut groups),
+            AlternateAlways | NextExchangeTakesAll => self.misroute(publish, &addressing, &mut groups),
+            RouteAroundLeaderless => groups.retain(|group| self.cluster().has_leader(*group)),
+            PublishToAll => self.sometimes_route_to_all(&mut groups),
+            TruncateBody => content.body.truncate(1000),
+            FramesSwapped => self.swap_frames(&mut content)
+        );
         if groups.is_empty() && publish.mandatory {
             // Clients expect `basic.return` before the confirm.
             self.return_unroutable(publish, &content);
@@ -167,7 +170,7 @@ impl<P: Platform> Channel<P> {
         for (group, mut message) in groups.into_iter().zip(copies) {
             let channel = self.context.id;
             let delay = addressing.delay.filter(|_| self.cluster().is_waiting_queue(group));
-            let delay = delay.map(|delay| tamper::alter_delay(self.cluster().platform(), delay));
+            let delay = planted!(self, delay, DelayIgnored => delay.map(|_| 0));
             if delay.is_some() || !addressing.copies.is_empty() && self.dead_letters_by_original_keys(group) {
                 let properties = || addressing.restore_bcc(&message.properties);
                 message.properties = with_bcc.get_or_insert_with(properties).clone();
@@ -186,9 +189,7 @@ impl<P: Platform> Channel<P> {
                 self.pause_for_backlog(group);
             }
         }
-        if self.cluster().platform().sabotaged(Sabotage::FirstQueueConfirms) {
-            operations.truncate(1);
-        }
+        planted!(self, {}, FirstQueueConfirms => operations.truncate(1));
         if let Some(confirms) = &mut self.confirms {
             confirms.published(operations);
             if refused {
@@ -235,7 +236,7 @@ impl<P: Platform> Channel<P> {
         let copies = addressing.copies.iter().map(String::as_str);
         let keys = || std::iter::once(publish.routing_key.as_str()).chain(copies.clone());
         let known = exchange.is_empty() && keys().all(|key| self.can_skip_barrier(key));
-        if !known && !self.cluster().platform().sabotaged(Sabotage::StaleRoutes) {
+        if planted!(self, !known, StaleRoutes => false) {
             let cluster = self.cluster().clone();
             self.await_handling_events(async move { cluster.wait_for_barrier(barrier).await }).await;
         }
@@ -350,15 +351,15 @@ impl<P: Platform> Channel<P> {
     /// Resumes handling requests if the channel was paused by a backlog.
     pub(super) fn resume(&mut self) {
         let stopped = self.backlogged.take().is_some();
-        if stopped && !self.cluster().platform().sabotaged(Sabotage::UnblockedSwallowed) {
+        if planted!(self, stopped, UnblockedSwallowed => false) {
             self.context.blocked_notifier.unblock();
         }
     }
 
     /// Takes the next request from the inbox.
     pub(super) fn next_request(&self) -> Option<(u64, Request)> {
-        let inbox = &self.context.inbox;
-        inbox.pop().map(|first| tamper::reorder_requests(self.cluster().platform(), inbox, first))
+        let first = self.context.inbox.pop()?;
+        Some(planted!(self, first, RequestsSwapped => self.sometimes_swap_with_next(first)))
     }
 
     fn return_unroutable(&self, publish: &Publish, content: &Content) {

@@ -11,7 +11,7 @@ use super::{
     unacked::Taken,
 };
 use crate::{
-    platform::{GroupId, Platform, Sabotage},
+    platform::{GroupId, Platform},
     queue::{Operation, Settle},
 };
 
@@ -23,8 +23,7 @@ const DEAD_LETTER_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<P: Platform> Channel<P> {
     pub(super) fn ack(&mut self, ack: &basic::Ack) -> Result<(), AmqpError> {
-        let ignores_multiple = self.cluster().platform().sabotaged(Sabotage::AckNamesOne);
-        self.settle(ack.delivery_tag, ack.multiple && !ignores_multiple, Settle::Ack)
+        self.settle(ack.delivery_tag, planted!(self, ack.multiple, AckNamesOne => false), Settle::Ack)
     }
 
     pub(super) fn nack(&mut self, nack: &basic::Nack) -> Result<(), AmqpError> {
@@ -32,11 +31,7 @@ impl<P: Platform> Channel<P> {
             nack.delivery_tag,
             nack.multiple,
             // A nack requeues the message without counting a failed delivery.
-            if nack.requeue && !self.cluster().platform().sabotaged(Sabotage::NackDrops) {
-                Settle::Release
-            } else {
-                Settle::Drop
-            },
+            if nack.requeue { planted!(self, Settle::Release, NackDrops => Settle::Drop) } else { Settle::Drop },
         )
     }
 
@@ -65,10 +60,7 @@ impl<P: Platform> Channel<P> {
         let Ok(tags) = tags else {
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, format!("unknown delivery tag {tag}")));
         };
-        if settle == Settle::Ack && Sabotage::DropAck.triggers(self.cluster().platform(), tag, 20) {
-            self.unacked.take_tags(&tags);
-            return Ok(());
-        }
+        planted!(self, {}, DropAck if settle == Settle::Ack && tag % 20 == 2 => return self.drop_ack(&tags));
         if settle == Settle::Ack {
             self.context.server.counters.add(ClientCounter::Acked, tags.len());
         }
@@ -87,9 +79,9 @@ impl<P: Platform> Channel<P> {
     /// Submits settle operations for deliveries that were removed from the unacked set.
     pub(super) fn settle_taken(&mut self, taken: Taken, settle: Settle) {
         self.end_turns(taken.consumers());
-        let next = Sabotage::SettleNextChannel.triggers(self.cluster().platform(), taken.last(), 20);
+        let channel =
+            planted!(self, self.context.id, SettleNextChannel if taken.last() % 20 == 2 => self.context.id + 1);
         for (group, messages) in taken.by_queue() {
-            let channel = self.context.id + u64::from(next);
             let sequence = self.cluster().submit(group, Operation::Settle { channel, messages, settle });
             self.settling.insert(group, sequence);
             // A requeue can also dead-letter a message, through the length limit or the delivery limit.
@@ -97,9 +89,7 @@ impl<P: Platform> Channel<P> {
                 self.dead_lettering.insert(group, sequence);
             }
         }
-        if !self.cluster().platform().sabotaged(Sabotage::CreditStaysWithheld) {
-            self.restore_credits();
-        }
+        planted!(self, self.restore_credits(), CreditStaysWithheld => {});
         self.distribute_credit();
     }
 
@@ -116,9 +106,7 @@ impl<P: Platform> Channel<P> {
             biased;
             () = all => Ok(()),
             () = cluster.platform().sleep(SETTLE_TIMEOUT) => {
-                if cluster.platform().sabotaged(Sabotage::PatienceSettles) {
-                    return Ok(());
-                }
+                planted!(self, {}, PatienceSettles => return Ok(()));
                 let text = "the last acks may be lost: a queue has no leader within reach";
                 Err(AmqpError::new(ReplyCode::InternalError, text))
             }

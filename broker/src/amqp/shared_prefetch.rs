@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     level,
-    platform::{GroupId, Platform, Sabotage},
+    platform::{GroupId, Platform},
     queue::{Delivery, MessageNumber, Operation, Settle},
 };
 
@@ -130,9 +130,11 @@ impl<P: Platform> Channel<P> {
             self.pause_consumer(id);
         }
         let sequence = self.requeue_undelivered(group, delivery.number);
-        if !self.cluster().platform().sabotaged(Sabotage::DeclinedOvertaken) {
-            self.sharing.declined.entry(group).or_default().insert(sequence, delivery.number);
-        }
+        planted!(
+            self,
+            self.sharing.declined.entry(group).or_default().insert(sequence, delivery.number),
+            DeclinedOvertaken => {}
+        );
     }
 
     /// Returns whether operations of feature `level` may be sent to the queue. Stays true while messages are being
@@ -179,9 +181,7 @@ impl<P: Platform> Channel<P> {
         {
             self.on_delivery(group, id, delivery);
         }
-        if self.cluster().platform().sabotaged(Sabotage::RoomUnshared) {
-            return;
-        }
+        planted!(self, {}, RoomUnshared => return);
         let now = self.cluster().platform().now();
         self.sharing.offers.retain(|offer| offer.until > now);
         let reserved = self.sharing.offers.iter().map(|offer| offer.credit).sum();

@@ -14,11 +14,7 @@ use super::{
     error::{AmqpError, ReplyCode},
     publish::Routed,
 };
-use crate::{
-    platform::{Platform, Sabotage},
-    queue::Settle,
-    routing::MetaState,
-};
+use crate::{platform::Platform, queue::Settle, routing::MetaState};
 
 /// The publishes and settles buffered in an open transaction.
 #[derive(Debug, Default)]
@@ -69,14 +65,9 @@ impl<P: Platform> Channel<P> {
                 self.commit().await?;
                 Tx::CommitOk(tx::CommitOk {})
             }
-            Tx::Rollback(_) if self.cluster().platform().sabotaged(Sabotage::RollbackKeeps) => {
-                Tx::RollbackOk(tx::RollbackOk {})
-            }
             Tx::Rollback(_) => {
-                self.transaction = Some(Transaction::default());
-                if !self.cluster().platform().sabotaged(Sabotage::RollbackLosesTags) {
-                    self.unacked.roll_back();
-                }
+                planted!(self, self.transaction = Some(Transaction::default()), RollbackKeeps => {});
+                planted!(self, self.unacked.roll_back(), RollbackKeeps | RollbackLosesTags => {});
                 Tx::RollbackOk(tx::RollbackOk {})
             }
             _ => {
@@ -128,8 +119,7 @@ impl<P: Platform> Channel<P> {
             self.reserve(&publish, &routed).await;
             self.submit_routed(&publish, routed);
         }
-        let waits = !self.cluster().platform().sabotaged(Sabotage::CommitUnawaited);
-        while waits && self.confirms.as_ref().is_some_and(Confirms::is_waiting) {
+        while planted!(self, self.confirms.as_ref().is_some_and(Confirms::is_waiting), CommitUnawaited => false) {
             let event = self.next_event().await;
             self.on_event(event);
         }

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{platform::GroupId, queue::MessageNumber};
+use crate::{planted::EnabledBug, platform::GroupId, queue::MessageNumber};
 
 /// A channel's unacked deliveries, by delivery tag. Tags start at 1 and follow delivery order.
 #[derive(Debug, Default)]
@@ -28,8 +28,7 @@ pub(super) struct Unacked {
     /// The time of the last consumer timeout check, as the sum of all check intervals.
     last_check: Duration,
     next_check: Duration,
-    /// Planted bug: revoked deliveries stay in `messages`, so their redeliveries look like duplicates.
-    pub(super) keeps_revoked: bool,
+    bug: EnabledBug,
 }
 
 /// Deliveries removed from the unacked set to be settled, by tag.
@@ -38,6 +37,7 @@ pub(super) struct Taken(BTreeMap<u64, Held>);
 
 impl Taken {
     /// Returns the highest delivery tag, or 0 if there is none.
+    #[cfg(feature = "planted-bugs")]
     pub(super) fn last(&self) -> u64 {
         self.0.last_key_value().map_or(0, |(tag, _)| *tag)
     }
@@ -131,7 +131,14 @@ impl Unacked {
         self.messages.contains(&(group, number))
     }
 
+    /// Enables the platform's planted bug in this set.
+    #[cfg(feature = "planted-bugs")]
+    pub(super) fn plant(&mut self, platform: &impl crate::platform::Platform) {
+        self.bug = EnabledBug::of(platform);
+    }
+
     /// Returns whether a message with this number is unacked in any queue. Used only by a planted bug.
+    #[cfg(feature = "planted-bugs")]
     pub(super) fn holds_any(&self, number: MessageNumber) -> bool {
         self.messages.iter().any(|(_, held)| *held == number)
     }
@@ -198,14 +205,12 @@ impl Unacked {
     /// Requeued deliveries count against the prefetch limit until the client settles them. Deliveries from a deleted
     /// queue do not, because the client may never settle them.
     pub(super) fn revoke(&mut self, group: GroupId, is_gone: bool) {
-        let keeps_revoked = self.keeps_revoked;
+        let bug = self.bug;
         let Self { held, messages, revoked, revoked_consumed, consumed, by_consumer, .. } = self;
         held.retain(|tag, message| {
             let keep = message.group != group;
             if !keep {
-                if !keeps_revoked {
-                    messages.remove(&(group, message.number));
-                }
+                planted!(bug, messages.remove(&(group, message.number)), RevokedSeemsHeld => false);
                 if let Some(consumer) = message.consumer {
                     *consumed -= 1;
                     decrement_count(by_consumer, consumer);

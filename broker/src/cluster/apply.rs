@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ChannelEvent, Inner, Queue, Traffic, channel_of, pending::Pending, planted_bugs};
+use super::{ChannelEvent, Inner, Queue, Traffic, channel_of, pending::Pending};
 use crate::{
     format, level,
-    platform::{Chaos, GroupId, NodeId, Observation, Platform, Sabotage},
+    planted::EnabledBug,
+    platform::{Chaos, GroupId, NodeId, Observation, Platform},
     queue::{
         ChannelKey, Command, ConsumerKey, Effect, MessageNumber, Operation, Outcome, PAGE_BYTES, QueueState, Settle,
     },
@@ -23,9 +24,7 @@ const READY_BYTES_MAX: u64 = 1 << 20;
 
 impl<P: Platform> Inner<P> {
     pub(super) fn apply_meta(&self, command: &MetaCommand) {
-        let bugs = [Sabotage::UnbindsNeighbours, Sabotage::DeleteByName, Sabotage::BoundTwice];
-        let planted = bugs.into_iter().find(|bug| self.platform.sabotaged(*bug));
-        let effects = self.meta.borrow_mut().state.apply_with(planted, command);
+        let effects = self.meta.borrow_mut().state.apply_with(EnabledBug::of(&self.platform), command);
         for effect in effects {
             match effect {
                 MetaEffect::Outcome { session, sequence, outcome } if session == self.session => {
@@ -97,7 +96,7 @@ impl<P: Platform> Inner<P> {
         }
         self.require_metadata_level();
         self.notify_if_removed();
-        let gone = if self.platform.sabotaged(Sabotage::DeletedStaysOpen) { Vec::new() } else { gone };
+        let gone = planted!(self.platform, gone, DeletedStaysOpen => Vec::new());
         for group in gone.into_iter().chain(transient) {
             self.close_queue(group, group.is_transient());
         }
@@ -140,6 +139,7 @@ impl<P: Platform> Inner<P> {
             state,
             traffic: Traffic::default(),
             pending,
+            #[cfg(feature = "planted-bugs")]
             suppressed_outcomes: BTreeSet::new(),
             policy_hash: None,
         };
@@ -171,15 +171,15 @@ impl<P: Platform> Inner<P> {
             }
         }
         let ended = |state: &QueueState| state.has_ended() && state.rules().may_delete_itself();
-        let (before, mut effects, last, unused) = match self.queues.borrow_mut().get_mut(&group) {
+        let (before, effects, last, unused) = match self.queues.borrow_mut().get_mut(&group) {
             Some(Queue { state, traffic, policy_hash: ruled_by, .. }) => {
                 if command.operations.iter().any(|operation| matches!(operation, Operation::Rule { .. })) {
                     // The proposer may not have seen the latest policies.
                     *ruled_by = None;
                 }
-                let planted = Sabotage::enabled_queue_bug(&self.platform);
+                let bug = EnabledBug::in_queues(&self.platform);
                 let (before, bytes, had_ended) = (state.number_last(), state.bytes_in_memory(), ended(state));
-                let effects = state.apply_at(now, planted, command);
+                let effects = state.apply_at(now, bug, command);
                 traffic.count(state.number_last() - before, &effects);
                 if let Some(pages) = self.pages.get() {
                     let early = self.platform.chance(Chaos::PagedOneByOne);
@@ -197,9 +197,7 @@ impl<P: Platform> Inner<P> {
         if last > before {
             self.platform.observe(Observation::Enqueued { group, last });
         }
-        if self.platform.sabotaged(Sabotage::DeliverInReverse) {
-            effects.reverse();
-        }
+        let effects = planted!(self.platform, effects, DeliverInReverse => effects.into_iter().rev().collect());
         for effect in effects {
             self.handle_effect(group, effect);
         }
@@ -216,9 +214,7 @@ impl<P: Platform> Inner<P> {
     /// Replaces a queue's state with a snapshot. The effects that this session missed are derived from the old and new
     /// states.
     pub(super) fn restore_queue(&self, group: GroupId, state: QueueState) {
-        if self.platform.sabotaged(Sabotage::RestoreIgnored) {
-            return;
-        }
+        planted!(self.platform, {}, RestoreIgnored => return);
         let (missed, effects, revoked) = {
             let mut queues = self.queues.borrow_mut();
             let Some(queue) = queues.get_mut(&group) else { return };
@@ -226,31 +222,36 @@ impl<P: Platform> Inner<P> {
             let applied = state.applied(self.session).unwrap_or(0);
             let missed: BTreeMap<u64, Operation> =
                 queue.pending.take_applied(applied, self.platform.now()).into_iter().collect();
-            let forgotten = BTreeMap::new();
-            let stays = self.platform.sabotaged(Sabotage::ReturnedStaysKnown);
-            let known = known_deliveries(self.session, &queue.state, if stays { &forgotten } else { &missed });
+            let known = planted!(
+                self.platform,
+                known_deliveries(self.session, &queue.state, &missed),
+                ReturnedStaysKnown => known_deliveries(self.session, &queue.state, &BTreeMap::new())
+            );
             let mut effects = state.reconcile(self.session, before);
-            let rejects_missed = !self.platform.sabotaged(Sabotage::SnapshotConfirmsRefused);
-            if rejects_missed && (queue.state.rules().may_reject_publish() || state.was_changed_by_policy()) {
-                reject_missed_publishes(&mut effects, &missed);
+            if queue.state.rules().may_reject_publish() || state.was_changed_by_policy() {
+                planted!(self.platform, reject_missed_publishes(&mut effects, &missed), SnapshotConfirmsRefused => {});
             }
             effects.retain(|effect| delivery_key(effect).is_none_or(|delivery| !known.contains(&delivery)));
             let revoked = revoked_channels(self.session, &queue.state, &state, &missed);
             self.resources.update_memory(queue.state.bytes_in_memory(), state.bytes_in_memory());
             queue.state.replace(state);
-            planted_bugs::after_restore(&self.platform, &mut queue.state);
+            planted!(
+                self.platform,
+                {},
+                SnapshotServesAll => queue.state.forget_single_active(),
+                SnapshotForgetsRules => queue.state.forget_rules()
+            );
             (missed, effects, revoked)
         };
         self.applied.notify_waiters();
-        for channel in revoked.into_iter().filter(|_| !self.platform.sabotaged(Sabotage::SnapshotHidesLoss)) {
+        for channel in planted!(self.platform, revoked, SnapshotHidesLoss => Default::default()) {
             self.channels.borrow().send(channel, ChannelEvent::Revoked { group });
         }
+        let finds_channels = planted!(self.platform, true, SnapshotAnswersNobody => false);
         for effect in effects {
             match effect {
                 // The snapshot does not record the channel of a missed outcome, so take it from the pending operation.
-                Effect::Outcome { sequence, outcome, .. }
-                    if !self.platform.sabotaged(Sabotage::SnapshotAnswersNobody) =>
-                {
+                Effect::Outcome { sequence, outcome, .. } if finds_channels => {
                     let channel = missed.get(&sequence).and_then(channel_of).unwrap_or(0);
                     self.send_outcome(group, channel, sequence, outcome);
                 }
@@ -271,18 +272,20 @@ impl<P: Platform> Inner<P> {
                 self.applied.notify_waiters();
                 self.send_outcome(group, channel, sequence, outcome);
             }
-            Effect::Deliver { to, delivery }
-                if to.channel.session == self.session
-                    && !Sabotage::DeliveryLost.triggers(&self.platform, delivery.number.0, 100) =>
-            {
-                self.queue_delivery(group, to, delivery);
+            Effect::Deliver { to, delivery } if to.channel.session == self.session => {
+                planted!(
+                    self.platform,
+                    self.queue_delivery(group, to, delivery),
+                    DeliveryLost if delivery.number.0 % 100 == 10 => {}
+                );
             }
-            Effect::Revoked { channel }
-                if channel.session == self.session || self.platform.sabotaged(Sabotage::RevokedEverywhere) =>
-            {
-                self.channels.borrow().send(channel.channel, ChannelEvent::Revoked { group });
+            Effect::Revoked { channel } => {
+                let is_local = planted!(self.platform, channel.session == self.session, RevokedEverywhere => true);
+                if is_local {
+                    self.channels.borrow().send(channel.channel, ChannelEvent::Revoked { group });
+                }
             }
-            Effect::Outcome { .. } | Effect::Deliver { .. } | Effect::Revoked { .. } => {}
+            Effect::Outcome { .. } | Effect::Deliver { .. } => {}
             Effect::Attached { consumer: ConsumerKey { channel, consumer }, prefetch } => {
                 let (owner, channel) = (channel.session.node, channel.channel);
                 self.platform.observe(Observation::ConsumerAttached { group, owner, channel, consumer, prefetch });
@@ -322,14 +325,13 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// Sends an operation's outcome to its channel, unless a planted bug has already sent it.
+    /// Sends an operation's outcome to its channel.
     fn send_outcome(&self, group: GroupId, channel: u64, sequence: u64, outcome: Outcome) {
-        if let Some(queue) = self.queues.borrow_mut().get_mut(&group)
-            && queue.suppressed_outcomes.remove(&sequence)
-        {
-            return;
-        }
-        self.channels.borrow().send(channel, ChannelEvent::Outcome { group, sequence, outcome });
+        planted!(
+            self.platform,
+            self.channels.borrow().send(channel, ChannelEvent::Outcome { group, sequence, outcome }),
+            ConfirmBeforeMajority | ConfirmLostWithLeader if self.take_suppressed(group, sequence) => {}
+        );
     }
 }
 

@@ -9,10 +9,7 @@ use std::cell::Cell;
 use tokio::sync::Notify;
 
 use super::Cluster;
-use crate::{
-    platform::{Platform, Sabotage},
-    routing::MetaOperation,
-};
+use crate::{platform::Platform, routing::MetaOperation};
 
 #[derive(Default)]
 pub(super) struct Barriers {
@@ -26,10 +23,8 @@ pub(super) struct Barriers {
 impl<P: Platform> Cluster<P> {
     /// Returns the number of the next barrier to start. That barrier covers every entry committed so far.
     pub(crate) fn next_barrier(&self) -> u64 {
-        if self.platform().sabotaged(Sabotage::BarrierUnderWay) {
-            return self.inner.barriers.passed.get() + 1;
-        }
-        self.inner.barriers.begun.get() + 1
+        let barriers = &self.inner.barriers;
+        planted!(self.platform(), barriers.begun.get() + 1, BarrierUnderWay => barriers.passed.get() + 1)
     }
 
     /// Waits until `barrier` is applied on this node, starting it if necessary. Cancel-safe.
@@ -75,10 +70,11 @@ impl<P: Platform> Cluster<P> {
             cluster.change_meta(MetaOperation::Barrier).await;
             let barriers = &cluster.inner.barriers;
             barriers.passed.set(number);
-            if cluster.platform().sabotaged(Sabotage::BarrierWakesOne) {
-                return barriers.advanced.notify_one();
-            }
-            barriers.advanced.notify_waiters();
+            planted!(
+                cluster.platform(),
+                barriers.advanced.notify_waiters(),
+                BarrierWakesOne => barriers.advanced.notify_one()
+            );
         });
     }
 }

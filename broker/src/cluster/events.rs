@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use super::{ChannelEvent, Cluster, Inner};
 use crate::{
     budget::{Budget, Charge},
-    platform::{GroupId, Platform, Sabotage},
+    platform::{GroupId, Platform},
     queue::{ConsumerKey, DeadLetter, Delivery, Message, MessageLocation, Outcome},
     storage::Pages,
 };
@@ -79,7 +79,7 @@ impl<P: Platform> Events<P> {
     /// # Errors
     /// Fails if no event is ready.
     pub fn try_recv(&mut self) -> Result<ChannelEvent, mpsc::error::TryRecvError> {
-        if self.next.is_some() && !self.cluster.platform().sabotaged(Sabotage::ReadOvertaken) {
+        if planted!(self.cluster.platform(), self.next.is_some(), ReadOvertaken => false) {
             return Err(mpsc::error::TryRecvError::Empty);
         }
         let queued = self.receiver.try_recv()?;

@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, rc::Rc};
 
 use bytes::Bytes;
 
-use super::{ChannelEvent, Inner, pending::OperationBatch, planted_bugs};
+use super::{ChannelEvent, Inner, pending::OperationBatch};
 use crate::{
-    platform::{Chaos, GroupId, NodeId, Platform, Sabotage, Term},
+    platform::{Chaos, GroupId, NodeId, Platform, Term},
     queue::{Command, QueueState},
     replication::Host,
     routing::{MetaCommand, MetaState},
@@ -63,11 +63,10 @@ impl<P: Platform> Host for ClusterHost<P> {
         if group == GroupId::META {
             self.inner.apply_meta(&postcard::from_bytes::<MetaCommand>(command).map_err(unknown)?);
         } else {
-            let (mut command, time) = postcard::take_from_bytes::<Command>(command).map_err(unknown)?;
+            let (command, time) = postcard::take_from_bytes::<Command>(command).map_err(unknown)?;
             let now = time.try_into().ok().map(u64::from_le_bytes);
-            let own = self.inner.platform.sabotaged(Sabotage::OwnClock);
-            let now = if own { Some(self.inner.wall_millis()) } else { now };
-            planted_bugs::before_apply(&self.inner.platform, &mut command.operations);
+            let now = planted!(self.inner.platform, now, OwnClock => Some(self.inner.wall_millis()));
+            let command = planted!(self.inner.platform, command, OwnOrder => self.inner.reorder_on_even_nodes(command));
             self.inner.apply_queue(group, now, command);
         }
         Ok(())
@@ -84,19 +83,20 @@ impl<P: Platform> Host for ClusterHost<P> {
         if group == GroupId::META {
             return self.inner.meta.borrow().state.snapshot();
         }
-        if let Some(corrupted) = self.inner.sabotaged_snapshot(group) {
-            return corrupted;
-        }
+        planted!(
+            self.inner.platform,
+            {},
+            SnapshotEmpty => return QueueState::default().snapshot(),
+            SnapshotForgetsCounts => return self.inner.snapshot_without_counts(group)
+        );
         self.inner.page_out(group);
         self.inner.queues.borrow().get(&group).map(|queue| queue.state.snapshot()).unwrap_or_default()
     }
 
     fn restore(&self, group: GroupId, snapshot: &Bytes) -> Result<(), String> {
         if group == GroupId::META {
-            let mut state = MetaState::restore(snapshot).map_err(|error| error.to_string())?;
-            if self.inner.platform.sabotaged(Sabotage::GroupsCountedAnew) {
-                state.recompute_next_group();
-            }
+            let state = MetaState::restore(snapshot).map_err(|error| error.to_string())?;
+            let state = planted!(self.inner.platform, state, GroupsCountedAnew => state.with_recomputed_next_group());
             self.inner.restore_meta(state);
         } else {
             let recall = |place: &PagePlace| self.inner.pages.get().and_then(|pages| pages.recall(place));
@@ -136,9 +136,7 @@ impl<P: Platform> Host for ClusterHost<P> {
         if group == GroupId::META && leader == Some(inner.session.node) {
             inner.propose_cluster_id();
         }
-        if !inner.platform.sabotaged(Sabotage::HeirUnwoken) {
-            inner.dead_letters_ready.notify_waiters();
-        }
+        planted!(inner.platform, inner.dead_letters_ready.notify_waiters(), HeirUnwoken => {});
         // A new leader checks the queue's policies and expiries at its next tick.
         inner.queues.borrow_mut().activate(group);
         // The previous leader may have lost this node's proposals.
@@ -183,8 +181,9 @@ impl<P: Platform> Host for ClusterHost<P> {
                 true => queue.pending.next_batches_of(1 + (inner.platform.random() % SHORT_COMMAND_MAX) as usize, now),
                 false => queue.pending.next_batches(now),
             };
-            for mut batch in batch {
-                planted_bugs::before_propose(&inner.platform, &mut batch.operations);
+            for batch in batch {
+                let batch =
+                    planted!(inner.platform, batch, ReorderBatch => super::planted_bugs::reverse_publishes(batch));
                 commands.push((group, encode(session, &batch)));
             }
         }
@@ -223,14 +222,10 @@ impl<P: Platform> Host for ClusterHost<P> {
         let inner = &self.inner;
         let now = inner.platform.now();
         inner.resend_peer_messages(|_, outgoing| outgoing.rewind_if_stuck(now));
-        if inner.platform.sabotaged(Sabotage::NoResend) {
-            return;
-        }
+        planted!(inner.platform, {}, NoResend => return);
         let mut stuck = inner.meta.borrow_mut().pending.rewind_if_stuck(now);
         for (_, queue) in inner.queues.borrow_mut().active_mut() {
-            if planted_bugs::first_batch_lost(&inner.platform, queue) {
-                continue;
-            }
+            planted!(inner.platform, {}, FirstBatchLost if queue.pending.is_first_batch_in_flight() => continue);
             stuck |= queue.pending.rewind_if_stuck(now);
             if queue.pending.bytes() > 0 && inner.platform.chance(Chaos::ResendEarly) {
                 queue.pending.rewind();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Cluster;
 use crate::{
     level,
-    platform::{NodeId, Platform, Sabotage},
+    platform::{NodeId, Platform},
     replication::is_responsive,
     routing::{Hashing, MetaOperation, Refusal, User},
 };
@@ -17,7 +17,7 @@ impl<P: Platform> Cluster<P> {
     /// Returns the members not known to support `level`. This includes members that have not connected since this node
     /// started.
     fn older_than(&self, level: u32) -> Vec<NodeId> {
-        if level == 0 || self.platform().sabotaged(Sabotage::NewTooSoon) {
+        if planted!(self.platform(), level == 0, NewTooSoon => true) {
             return Vec::new();
         }
         let own = self.platform().node();

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::{Inner, OPERATION_BYTES};
 use crate::{
-    platform::{Chaos, GroupId, NodeId, Platform, Sabotage},
+    platform::{Chaos, GroupId, NodeId, Platform},
     queue::{Operation, QueueState},
     routing::MetaOperation,
     session::Session,
@@ -24,17 +24,20 @@ impl<P: Platform> Inner<P> {
             return;
         }
         let limit = self.config.node_lost_after;
-        let kept = |node| {
-            self.platform.sabotaged(Sabotage::RemovedKeepsHeld) && self.meta.borrow().state.removed().contains(&node)
-        };
         self.expire_transient_sessions(limit);
         let suspected = self.falsely_suspected_node();
-        let silent = |node| (self.links.silence(node) >= limit || suspected == Some(node)) && !kept(node);
+        let silent = |node| {
+            planted!(
+                self.platform,
+                self.links.silence(node) >= limit || suspected == Some(node),
+                RemovedKeepsHeld if self.meta.borrow().state.removed().contains(&node) => false
+            )
+        };
         let any_silent = {
             let state = &self.meta.borrow().state;
             state.members().chain(state.removed().iter().copied()).any(silent)
         };
-        if !any_silent || self.platform.sabotaged(Sabotage::NodeNeverLost) {
+        if planted!(self.platform, !any_silent, NodeNeverLost => true) {
             return;
         }
         let (mut found, mut logged) = (false, BTreeSet::new());
@@ -47,13 +50,12 @@ impl<P: Platform> Inner<P> {
             let queue = queues.get_mut(&group).expect("listed a moment ago");
             for (lost, _) in queue.state.sessions().iter() {
                 let is_give_up = |operation: &Operation| *operation == Operation::GiveUp { lost };
-                let overlooked = self.platform.sabotaged(Sabotage::OnlyConsumersLost)
-                    && !queue.state.consumers().any(|key| key.channel.session == lost);
-                if silent(lost.node)
-                    && queue.state.holds_for(lost)
-                    && !overlooked
-                    && !queue.pending.contains(is_give_up)
-                {
+                planted!(
+                    self.platform,
+                    {},
+                    OnlyConsumersLost if !queue.state.consumers().any(|key| key.channel.session == lost) => continue
+                );
+                if silent(lost.node) && queue.state.holds_for(lost) && !queue.pending.contains(is_give_up) {
                     if logged.insert(lost.node) {
                         tracing::info!("{} is unreachable: requeuing the unacked messages of its clients", lost.node);
                     }

@@ -23,6 +23,7 @@ mod lost_nodes;
 mod memory_alarms;
 mod peer_messages;
 mod pending;
+#[cfg(feature = "planted-bugs")]
 mod planted_bugs;
 mod policies;
 mod private;
@@ -38,7 +39,7 @@ mod transient;
 
 use std::{
     cell::{Cell, OnceCell, Ref, RefCell},
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     rc::Rc,
     time::Duration,
 };
@@ -61,7 +62,7 @@ use tokio::sync::{Notify, oneshot};
 use transient::TransientQueues;
 
 use crate::{
-    platform::{GroupId, NodeId, Platform, Sabotage},
+    platform::{GroupId, NodeId, Platform},
     queue::{Delivery, Operation, Outcome, QueueState},
     replication::{DriverHandle, Links},
     routing::{MetaOperation, MetaOutcome, MetaState, QueueSpec},
@@ -172,7 +173,8 @@ struct Queue {
     traffic: Traffic,
     pending: Pending<Operation>,
     /// Sequences of operations whose outcome a planted bug has sent early or suppresses.
-    suppressed_outcomes: BTreeSet<u64>,
+    #[cfg(feature = "planted-bugs")]
+    suppressed_outcomes: std::collections::BTreeSet<u64>,
     /// The hash of the policy set that the queue's rules were last found to match.
     policy_hash: Option<u64>,
 }
@@ -303,9 +305,13 @@ impl<P: Platform> Cluster<P> {
         if let Some(channel) = channel {
             inner.channels.borrow_mut().record_use(channel, group);
         }
-        let (bytes, copy) = (bytes_of(&operation), inner.copy_for_sabotage(&operation));
-        let sequence = queue.pending.push(operation, bytes);
-        inner.sabotage_submit(group, queue, (sequence, copy), channel.unwrap_or_default());
+        let bytes = bytes_of(&operation);
+        let sequence = planted!(
+            inner.platform,
+            queue.pending.push(operation, bytes),
+            PublishTwice => queue.sometimes_push_twice(operation, bytes),
+            ConfirmBeforeMajority => inner.push_and_confirm(group, queue, operation, channel)
+        );
         drop(queues);
         if !self.has_leader(group) {
             inner.driver.wake(group);
@@ -348,15 +354,14 @@ impl<P: Platform> Cluster<P> {
 
     /// Closes a client channel. Every queue that it used requeues the channel's unacked messages.
     pub fn close_channel(&self, channel: u64) {
-        let mut groups = self.inner.channels.borrow_mut().close(channel);
-        if self.platform().sabotaged(Sabotage::CloseForgetsHeld) {
-            groups.clear();
-        }
-        if self.platform().sabotaged(Sabotage::CloseWithoutLeader) {
-            groups.retain(|group| self.has_leader(*group));
-        }
+        let groups = self.inner.channels.borrow_mut().close(channel);
         for group in groups {
-            self.submit(group, Operation::CloseChannel { channel });
+            planted!(
+                self.platform(),
+                self.submit(group, Operation::CloseChannel { channel }),
+                CloseForgetsHeld => continue,
+                CloseWithoutLeader if !self.has_leader(group) => continue
+            );
         }
     }
 
@@ -371,6 +376,7 @@ impl<P: Platform> Cluster<P> {
     }
 
     /// Returns whether the local replica of the queue has no ready messages. The replica may be stale.
+    #[cfg(feature = "planted-bugs")]
     pub(crate) fn looks_empty(&self, group: GroupId) -> bool {
         self.inner.queues.borrow().get(&group).is_some_and(|queue| queue.state.ready_count() == 0)
     }
@@ -419,15 +425,17 @@ impl<P: Platform> Inner<P> {
 
     /// Resends all operations submitted to the group and not yet applied.
     fn propose_again(&self, group: GroupId) {
-        if self.platform.sabotaged(Sabotage::NoResend) {
-            return;
-        }
+        planted!(self.platform, {}, NoResend => return);
         if group == GroupId::META {
             self.meta.borrow_mut().pending.rewind();
         } else if let Some(queue) = self.queues.borrow_mut().get_mut(&group) {
-            if !planted_bugs::before_resend(&self.platform, queue) {
-                return;
-            }
+            planted!(
+                self.platform,
+                {},
+                ResendRenumbered => queue.pending.renumber(),
+                ConfirmLostWithLeader => queue.suppress_proposed_confirms(),
+                FirstBatchLost if queue.pending.is_first_batch_in_flight() => return
+            );
             queue.pending.rewind();
         }
         self.flush();

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     level,
-    platform::{GroupId, NodeId, Platform, Sabotage},
+    platform::{GroupId, NodeId, Platform},
     queue::Operation,
     replication::Frame,
     session::{Admission, Session, Sessions},
@@ -125,8 +125,7 @@ impl<P: Platform> Inner<P> {
             Ok(PeerBatch::Letters { from: session, first, letters, .. }) if session.node == from => {
                 let admission = self.mailbox.borrow_mut().incoming.admit(session, first, letters.len());
                 let skip = match admission {
-                    Admission::Apply { .. } if self.platform.sabotaged(Sabotage::MailTwice) => 0,
-                    Admission::Apply { skip, .. } => skip,
+                    Admission::Apply { skip, .. } => planted!(self.platform, skip, MailTwice => 0),
                     // The sender will resend from the first missing message.
                     Admission::Gap { .. } => letters.len(),
                     Admission::Outdated => return,

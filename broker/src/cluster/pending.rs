@@ -196,17 +196,20 @@ impl<T: Clone> Pending<T> {
     }
 
     /// Returns the sequences of the proposed operations that match `wanted`. Used by planted bugs.
+    #[cfg(feature = "planted-bugs")]
     pub(super) fn proposed(&self, wanted: impl Fn(&T) -> bool) -> Vec<u64> {
         let proposed = (self.first..).zip(self.operations.range(..self.proposed));
         proposed.filter(|(_, (operation, _))| wanted(operation)).map(|(sequence, _)| sequence).collect()
     }
 
     /// Returns whether operations are in flight and none has ever been applied. Used by planted bugs.
+    #[cfg(feature = "planted-bugs")]
     pub(super) fn is_first_batch_in_flight(&self) -> bool {
         self.first == 1 && self.proposed > 0
     }
 
     /// Planted bug: resubmits the proposed operations with new sequence numbers.
+    #[cfg(feature = "planted-bugs")]
     pub(super) fn renumber(&mut self) {
         let proposed: Vec<(T, usize)> = self.operations.range(..self.proposed).cloned().collect();
         for (operation, bytes) in proposed {

@@ -4,7 +4,7 @@
 
 use super::{Inner, OPERATION_BYTES};
 use crate::{
-    platform::{GroupId, Platform, Sabotage},
+    platform::{GroupId, Platform},
     queue::{Operation, QueueState},
     routing::{Arguments, MatchBudget, split},
 };
@@ -31,10 +31,7 @@ impl<P: Platform> Inner<P> {
                 }
                 let Some((name, record)) = meta.queue_of(group) else { continue };
                 let (vhost, name) = split(name);
-                let declared = match self.platform.sabotaged(Sabotage::PolicyReplaces) {
-                    true => &Arguments::new(),
-                    false => &record.spec.arguments,
-                };
+                let declared = planted!(self.platform, &record.spec.arguments, PolicyReplaces => &Arguments::new());
                 let arguments = policies.in_force(vhost, name, declared);
                 if rules_match(&queue.state, &arguments) {
                     queue.policy_hash = Some(policy_hash);

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use super::{Cluster, Inner, fanout::Fanouts, reservations::Reservations};
 use crate::{
     budget::Budget,
-    platform::{Chaos, Disk, GroupId, NodeId, Platform, Sabotage},
+    platform::{Chaos, Disk, GroupId, NodeId, Platform},
     queue::QueueState,
     storage::Pages,
 };
@@ -268,18 +268,16 @@ impl<P: Platform> Cluster<P> {
         self.inner.resources.queued_deliveries.set_limit(memory / QUEUED_DELIVERIES_DIVISOR);
         self.inner.resources.disk_min.set(disk_min);
         let inner = Rc::clone(&self.inner);
-        let late = self.platform().sabotaged(Sabotage::DiskSeenLate);
         self.platform().spawn("room", async move {
-            if !late {
-                inner.check_disk(disk_min).await;
-            }
+            planted!(inner.platform, inner.check_disk(disk_min).await, DiskSeenLate => {});
+            let on_demand = planted!(inner.platform, true, DiskSeenLate => false);
             loop {
                 let mut timer = std::pin::pin!(inner.platform.sleep(DISK_INTERVAL));
                 loop {
                     tokio::select! {
                         biased;
                         () = &mut timer => break,
-                        () = inner.resources.check_due.notified(), if !late => inner.check_disk(disk_min).await,
+                        () = inner.resources.check_due.notified(), if on_demand => inner.check_disk(disk_min).await,
                         () = inner.links.disks_changed() => inner.check_peer_disks(),
                     }
                 }
@@ -323,7 +321,7 @@ impl<P: Platform> Inner<P> {
         // A message is written twice: to the log and to a page. The margin lets small messages reach the limit, so that
         // the alarm is raised.
         let margin = pages.file_bytes() / RECHECK_FILE_DIVISOR;
-        let is_unlimited = disk_min == 0 || free == u64::MAX || self.platform.sabotaged(Sabotage::DiskSeenLate);
+        let is_unlimited = planted!(self.platform, disk_min == 0 || free == u64::MAX, DiskSeenLate => true);
         let storable = if is_unlimited { u64::MAX } else { spare / 2 + margin };
         let (submitted, now) = (self.submitted_bytes(), self.platform.now());
         let report = self.resources.reservations.borrow_mut().record_measurement(storable, submitted, disk_min, now);

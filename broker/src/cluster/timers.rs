@@ -7,7 +7,7 @@ use std::{future::Future, time::Duration};
 
 use super::{Cluster, Inner, OPERATION_BYTES};
 use crate::{
-    platform::{GroupId, Platform, Sabotage},
+    platform::{GroupId, Platform},
     queue::{DeadLetters, MessageNumber, Operation, QueueState, Rules},
     routing::{full_name, split},
 };
@@ -22,16 +22,13 @@ impl<P: Platform> Inner<P> {
         let now = self.wall_millis();
         let due = |state: &QueueState| state.due_at().is_some_and(|at| at <= now);
         let here = self.transient.borrow().local_matching(due);
-        for group in here.into_iter().filter(|_| !self.platform.sabotaged(Sabotage::TransientUnwatched)) {
+        for group in planted!(self.platform, here, TransientUnwatched => Vec::new()) {
             self.apply_local(group, self.session, Operation::Tick);
         }
         let mut found = false;
-        let unwatched = self.platform.sabotaged(Sabotage::DueUnwatched);
         self.queues.borrow_mut().activate_due(now);
         for (&group, queue) in self.queues.borrow_mut().active_mut() {
-            if unwatched && queue.state.rules().is_delay_queue() {
-                continue;
-            }
+            planted!(self.platform, {}, DueUnwatched if queue.state.rules().is_delay_queue() => continue);
             if due(&queue.state) && self.leads(group) && !queue.pending.contains(|it| *it == Operation::Tick) {
                 queue.pending.push(Operation::Tick, OPERATION_BYTES);
                 found = true;

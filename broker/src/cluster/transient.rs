@@ -14,7 +14,8 @@ use super::{
     policies::rules_match, queue_numbers::QueueNumbers,
 };
 use crate::{
-    platform::{GroupId, Platform, Sabotage},
+    planted::EnabledBug,
+    platform::{GroupId, Platform},
     queue::{Command, Effect, Operation, QueueState, Rules},
     routing::{Arguments, MatchBudget, MetaOperation, Policies, QueueSpec, split},
     session::Session,
@@ -219,8 +220,8 @@ impl<P: Platform> Inner<P> {
             let (before, bytes) = (state.number_last(), state.bytes_in_memory());
             let first = state.applied(session).unwrap_or(0) + 1;
             let now = Some(self.wall_millis());
-            let planted = Sabotage::enabled_queue_bug(&self.platform);
-            let effects = state.apply_at(now, planted, Command { session, first, operations: vec![operation] });
+            let bug = EnabledBug::in_queues(&self.platform);
+            let effects = state.apply_at(now, bug, Command { session, first, operations: vec![operation] });
             traffic.count(state.number_last() - before, &effects);
             if self.resources.update_memory(bytes, state.bytes_in_memory()) {
                 self.applied.notify_waiters();
@@ -307,9 +308,7 @@ impl<P: Platform> Inner<P> {
     pub(super) fn close_transient(&self, group: GroupId, lost: bool) {
         let here = self.transient.borrow().local.get(&group).map(|queue| queue.connection);
         if let Some(owner) = here.filter(|_| lost) {
-            if self.platform.sabotaged(Sabotage::OwnerUntold) {
-                return;
-            }
+            planted!(self.platform, {}, OwnerUntold => return);
             // Close the connections, or the clients would wait indefinitely. Few handle `basic.cancel`, but most
             // reconnect and redeclare the queue.
             self.clients.close_users(owner, group, QUEUES_LOST_REASON);
@@ -340,8 +339,8 @@ impl<P: Platform> Inner<P> {
     fn apply_to_deleted(&self, group: GroupId, mut queue: HostedQueue, operation: Operation) -> u64 {
         let (session, before) = (self.session, queue.state.bytes_in_memory());
         let first = queue.state.applied(session).unwrap_or(0) + 1;
-        let planted = Sabotage::enabled_queue_bug(&self.platform);
-        queue.state.apply_at(None, planted, Command { session, first, operations: vec![operation] });
+        let bug = EnabledBug::in_queues(&self.platform);
+        queue.state.apply_at(None, bug, Command { session, first, operations: vec![operation] });
         let kept = Some(queue).filter(|queue| queue.state.has_dead_letters());
         self.resources.update_memory(before, kept.as_ref().map_or(0, |queue| queue.state.bytes_in_memory()));
         self.transient.borrow_mut().deleted.extend(kept.map(|queue| (group, queue)));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{Change, GroupMembers, NodeReport, Reply, Request, describe_queue, request_once};
 use crate::{
     cluster::Cluster,
-    platform::{GroupId, NodeId, Platform, Sabotage},
+    platform::{GroupId, NodeId, Platform},
     replication::{DriverHandle, GroupStatus, MemberChange, Refusal, write_operator_frame},
     routing::MetaOperation,
 };
@@ -240,8 +240,7 @@ impl<P: Platform> AdminServer<P> {
         for &to in before.members.voters.iter().filter(|voter| **voter != own) {
             last = self.transfer(group, queue, to).await;
             if let Reply::Done(_) = last {
-                let skips_demotion = self.cluster.platform().sabotaged(Sabotage::ShrinkHalfDone);
-                return if skips_demotion { last } else { self.redirect_to(to) };
+                return planted!(self.cluster.platform(), self.redirect_to(to), ShrinkHalfDone => last);
             }
         }
         last

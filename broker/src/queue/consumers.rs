@@ -17,7 +17,7 @@ use super::{
     Acks, ChannelKey, ConsumerKey,
     hash::{self, Kind, StateHash},
 };
-use crate::session::Session;
+use crate::{planted::EnabledBug, session::Session};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Consumers {
@@ -185,6 +185,7 @@ impl Consumers {
     }
 
     /// Returns whether any consumer has credit, ignoring single-active mode. Used only by a planted bug.
+    #[cfg(feature = "planted-bugs")]
     pub(super) fn any_in_rotation(&self) -> bool {
         !self.rotation.is_empty()
     }
@@ -202,12 +203,11 @@ impl Consumers {
     }
 
     /// Selects the next consumer, and moves it to the back of the rotation if it still has credit. With manual acks,
-    /// increments its unacked count. `last_first` enables a planted bug.
-    pub(super) fn serve_next(&mut self, last_first: bool) -> Option<(ConsumerKey, Acks)> {
+    /// increments its unacked count.
+    pub(super) fn serve_next(&mut self, bug: EnabledBug) -> Option<(ConsumerKey, Acks)> {
         let next = match self.active().filter(|_| self.single_active) {
             Some(place) => self.rotation.get_key_value(&place),
-            None if last_first => self.rotation.last_key_value(),
-            None => self.rotation.first_key_value(),
+            None => planted!(bug, self.rotation.first_key_value(), TurnForgotten => self.rotation.last_key_value()),
         };
         let (&(_, ticket), &key) = next?;
         let acks = self.all[&key].acks;

@@ -123,6 +123,7 @@ impl Item {
         Self { count: self.count.saturating_add(1), failures, ..self }
     }
 
+    #[cfg(feature = "planted-bugs")]
     pub(super) fn with_terms(self, terms: MessageAttributes) -> Self {
         Self { terms, ..self }
     }
@@ -300,12 +301,9 @@ impl Messages {
         Some((number, item))
     }
 
-    /// Removes and returns the next message to deliver. `new_first` enables a planted bug that prefers messages that
-    /// were never requeued.
-    pub(super) fn take_next(&mut self, turn: Turn, new_first: bool) -> Option<(MessageNumber, Item)> {
-        if !new_first {
-            return self.take_ready(turn);
-        }
+    /// Like [`Self::take_ready`], but prefers messages that were never requeued.
+    #[cfg(feature = "planted-bugs")]
+    pub(super) fn take_new_first(&mut self, turn: Turn) -> Option<(MessageNumber, Item)> {
         let new = self.ready.iter().find(|(_, item)| item.count == 0).map(|(key, _)| (*key, false));
         let paged = self.runs.first_key_value().map(|(key, _)| (*key, true));
         match new.into_iter().chain(paged).min() {
@@ -454,6 +452,7 @@ impl Messages {
     }
 
     /// Resets the requeue and failure counts of all messages. Used only by a planted bug.
+    #[cfg(feature = "planted-bugs")]
     pub(super) fn without_counts(self) -> Self {
         let forgotten = |item: Item| Item { count: 0, failures: 0, ..item };
         let mut messages = Self::default();

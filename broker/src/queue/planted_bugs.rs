@@ -1,21 +1,46 @@
-//! Planted bugs in requeueing. They have no effect unless they are enabled.
+//! The wrong code of planted bugs in the queue state machine.
 
-use super::{MessageAttributes, QueueState, messages::Item};
-use crate::platform::Sabotage;
+use super::{
+    Command, MessageAttributes, MessageNumber, QueueState, Rules,
+    messages::{Item, Recipient},
+};
 
 impl QueueState {
-    /// Returns the requeued message as altered by the enabled planted bug, or `None` if no such bug affects requeueing.
-    pub(super) fn sabotaged_requeue(&self, item: &Item, failed: bool) -> Option<Item> {
-        let terms = item.terms;
-        let requeued = || item.clone().requeued(failed);
-        match self.planted? {
-            Sabotage::CountStandsStill => Some(item.clone()),
-            Sabotage::PriorityForgotten => Some(requeued().with_terms(MessageAttributes { priority: 0, ..terms })),
-            Sabotage::LifeBeginsAnew => {
-                let expires_at = self.rules.ttl.map(|ttl| self.now.saturating_add(ttl));
-                Some(requeued().with_terms(MessageAttributes { expires_at, ..terms }))
-            }
-            _ => None,
-        }
+    pub(crate) fn forget_single_active(&mut self) {
+        self.consumers.set_single_active(false);
     }
+
+    /// Clears the queue's limits and dead-letter settings.
+    pub(crate) fn forget_rules(&mut self) {
+        let Rules { auto_delete, priority_max, single_active, .. } = self.rules;
+        self.rules = Rules { auto_delete, priority_max, single_active, ..Rules::default() };
+    }
+
+    /// Resets the requeue and failure counts of all messages.
+    pub(crate) fn without_counts(mut self) -> Self {
+        self.messages = self.messages.without_counts();
+        self
+    }
+
+    /// Returns whether exactly one operation of the session is missing before `command`.
+    pub(super) fn lacks_one_before(&self, command: &Command) -> bool {
+        self.applied(command.session).is_some_and(|applied| applied + 2 == command.first)
+    }
+
+    /// Removes the messages that were fetched with `basic.get` from `held`.
+    pub(super) fn held_by_consumers(&self, mut held: Vec<MessageNumber>) -> Vec<MessageNumber> {
+        held.retain(|message| matches!(self.messages.held()[message].taker, Recipient::Consumer(_)));
+        held
+    }
+
+    pub(super) fn with_restarted_ttl(&self, item: Item) -> Item {
+        let expires_at = self.rules.ttl.map(|ttl| self.now.saturating_add(ttl));
+        let terms = MessageAttributes { expires_at, ..item.terms };
+        item.with_terms(terms)
+    }
+}
+
+pub(super) fn without_priority(item: Item) -> Item {
+    let terms = MessageAttributes { priority: 0, ..item.terms };
+    item.with_terms(terms)
 }

@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     format,
+    planted::EnabledBug,
     routing::Arguments,
     session::Sessions,
     storage::{Page, PagePlace, encode_page_list, split_page_list},
@@ -297,7 +298,7 @@ impl<M> Saved<M> {
             rules: Rules::default(),
             policy_arguments: self.ruled,
             two_priorities: false,
-            planted: None,
+            bug: EnabledBug::NONE,
         })
     }
 }

@@ -13,7 +13,7 @@ use super::{
     paging::Write,
 };
 use crate::{
-    platform::Sabotage,
+    planted::EnabledBug,
     routing::Arguments,
     session::{Admission, Session, Sessions},
 };
@@ -47,7 +47,7 @@ pub struct QueueState {
     /// command carries it.
     pub(super) now: u64,
     /// The planted bug that is enabled for the command being applied. Not part of the replicated state.
-    pub(super) planted: Option<Sabotage>,
+    pub(super) bug: EnabledBug,
 }
 
 impl QueueState {
@@ -68,42 +68,31 @@ impl QueueState {
         self.messages.order_by_time(self.rules.is_delay_queue());
     }
 
-    /// Disables single-active-consumer mode. Used only by a planted bug.
-    pub(crate) fn forget_single_active(&mut self) {
-        self.consumers.set_single_active(false);
-    }
-
-    /// Clears the queue's limits and dead-letter settings. Used only by a planted bug.
-    pub(crate) fn forget_rules(&mut self) {
-        let Rules { auto_delete, priority_max, single_active, .. } = self.rules;
-        self.rules = Rules { auto_delete, priority_max, single_active, ..Rules::default() };
-    }
-
     /// Applies the operations of one log entry that are next in their session's sequence, dispatching messages after
     /// each. Returns the effects in order.
     pub fn apply(&mut self, command: &Command) -> Vec<Effect> {
-        self.apply_at(None, self.planted, command.clone())
+        self.apply_at(None, self.bug, command.clone())
     }
 
     /// Like [`Self::apply`], with an optional timestamp `now` in milliseconds and an optional planted bug.
-    pub(crate) fn apply_at(&mut self, now: Option<u64>, planted: Option<Sabotage>, command: Command) -> Vec<Effect> {
-        self.planted = planted;
+    pub(crate) fn apply_at(&mut self, now: Option<u64>, bug: EnabledBug, command: Command) -> Vec<Effect> {
+        self.bug = bug;
         self.now = now.unwrap_or(self.now);
         let mut effects = Vec::with_capacity(EFFECTS_PER_OPERATION * command.operations.len());
-        let lacks_one = |applied: u64| applied + 2 == command.first;
-        let gap = usize::from(self.has_bug(Sabotage::GapOfOne) && self.applied(command.session).is_some_and(lacks_one));
-        let admission =
-            self.sessions.admit(command.session, command.first - gap as u64, command.operations.len() + gap);
+        let (session, first, count) = (command.session, command.first, command.operations.len());
+        let admission = planted!(
+            self.bug,
+            self.sessions.admit(session, first, count),
+            GapOfOne if self.lacks_one_before(&command) => self.sessions.admit(session, first - 1, count + 1)
+        );
         let Admission::Apply { skip, superseded } = admission else { return effects };
-        if self.has_bug(Sabotage::RepeatRewinds) {
-            self.sessions.rewind(command.session, command.first + command.operations.len() as u64 - 1);
-        }
+        planted!(self.bug, {}, RepeatRewinds => self.sessions.rewind(session, first + count as u64 - 1));
         if self.used_at == 0 {
             self.mark_used();
         }
-        let skip = skip.saturating_sub(usize::from(self.has_bug(Sabotage::SeamTwice)));
+        let skip = planted!(self.bug, skip, SeamTwice => skip.saturating_sub(1));
         let had_consumers = self.consumer_count() > 0;
-        if let Some(old) = superseded.filter(|_| !self.has_bug(Sabotage::RestartKeepsHeld)) {
+        if let Some(old) = planted!(self.bug, superseded, RestartKeepsHeld => None) {
             let failed = command.operations.first() == Some(&Operation::Start);
             for channel in self.channels_of(old) {
                 self.close(channel, failed, &mut effects);
@@ -125,10 +114,6 @@ impl QueueState {
             self.enforce_length_limit(&mut effects);
         }
         effects
-    }
-
-    fn has_bug(&self, planted: Sabotage) -> bool {
-        self.planted == Some(planted)
     }
 
     /// Returns a hash of the whole state, which is equal on replicas that applied the same entries. The cost does not
@@ -197,12 +182,6 @@ impl QueueState {
     /// `max_bytes` plus one page.
     pub fn page_out_last(&mut self, max_bytes: u64, page: u64, write: Write<'_>) {
         self.messages.page_out_last(max_bytes, page, write);
-    }
-
-    /// Resets the requeue and failure counts of all messages. Used only by a planted bug.
-    pub(crate) fn without_counts(mut self) -> Self {
-        self.messages = self.messages.without_counts();
-        self
     }
 
     pub fn consumer_count(&self) -> u64 {
@@ -301,8 +280,11 @@ impl QueueState {
         effects: &mut Vec<Effect>,
     ) -> (u64, Outcome) {
         let key = |channel| ChannelKey { session, channel };
-        let publishes = matches!(operation, Operation::Publish { .. } | Operation::PublishOn { .. });
-        let bypasses_deletion = publishes && self.has_bug(Sabotage::EndedTakesMore);
+        let ended = planted!(
+            self.bug,
+            self.ended,
+            EndedTakesMore if matches!(operation, Operation::Publish { .. } | Operation::PublishOn { .. }) => false
+        );
         match operation {
             Operation::Publish { channel, .. }
             | Operation::PublishOn { channel, .. }
@@ -313,7 +295,7 @@ impl QueueState {
             | Operation::Purge { channel }
             | Operation::Count { channel }
             | Operation::Delete { channel, .. }
-                if self.ended && !bypasses_deletion =>
+                if ended =>
             {
                 (channel, Outcome::Ended)
             }
@@ -361,8 +343,7 @@ impl QueueState {
                 (0, Outcome::Done)
             }
             Operation::Bury { messages } => {
-                let all: Option<Vec<_>> = self.has_bug(Sabotage::BuriesAll).then(|| self.dead_numbers().collect());
-                for message in all.unwrap_or(messages) {
+                for message in planted!(self.bug, messages, BuriesAll => self.dead_numbers().collect()) {
                     if self.messages.remove_dead(message) {
                         effects.push(Effect::Settled { message });
                     }
@@ -379,9 +360,7 @@ impl QueueState {
                 if self.consumers.remove(consumer) {
                     effects.push(Effect::Detached { consumer });
                 }
-                if self.has_bug(Sabotage::CancelCloses) {
-                    self.close(consumer.channel, false, effects);
-                }
+                planted!(self.bug, {}, CancelCloses => self.close(consumer.channel, false, effects));
                 (channel, Outcome::Done)
             }
             Operation::Get { channel, acks } => (channel, self.get(key(channel), sequence, acks, effects)),
@@ -420,7 +399,7 @@ impl QueueState {
         let priority = self.effective_priority(priority);
         let terms = MessageAttributes { expires_at: ttl.map(|ttl| self.now.saturating_add(ttl)), priority };
         let refused = self.rules.overflow != Overflow::DropHead && self.is_full(message.body.len() as u64);
-        if refused && (self.rules.overflow == Overflow::Reject || self.has_bug(Sabotage::OverflowUnlettered)) {
+        if refused && planted!(self.bug, self.rules.overflow == Overflow::Reject, OverflowUnlettered => true) {
             return Outcome::Full;
         }
         self.number_last += 1;
@@ -443,7 +422,7 @@ impl QueueState {
         self.mark_used();
         // A reused consumer id inherits the unacked messages of the cancelled consumer.
         let held = self.messages.held_through(consumer.channel, Recipient::Consumer(consumer.consumer));
-        let held = if self.has_bug(Sabotage::AttachForgetsHeld) { 0 } else { held };
+        let held = planted!(self.bug, held, AttachForgetsHeld => 0);
         if let Some(prefetch) = self.consumers.attach(consumer, options, held) {
             effects.push(Effect::Attached { consumer, prefetch });
         }
@@ -461,8 +440,7 @@ impl QueueState {
     }
 
     fn settle(&mut self, channel: ChannelKey, message: MessageNumber, settle: Settle, effects: &mut Vec<Effect>) {
-        let channel =
-            if self.has_bug(Sabotage::AnyoneSettles) { self.holder(message).unwrap_or(channel) } else { channel };
+        let channel = planted!(self.bug, channel, AnyoneSettles => self.holder(message).unwrap_or(channel));
         let Some(held) = self.messages.take_held(message, channel) else { return };
         match settle {
             Settle::Ack => effects.push(Effect::Settled { message }),
@@ -473,9 +451,15 @@ impl QueueState {
             }
             Settle::Requeue | Settle::Release => {
                 let failed = settle == Settle::Requeue;
-                let item = self.sabotaged_requeue(&held.item, failed).unwrap_or_else(|| held.item.requeued(failed));
-                let extra = u32::from(self.has_bug(Sabotage::OneMoreTry));
-                if self.rules.delivery_limit.is_some_and(|limit| item.count > limit.saturating_add(extra)) {
+                let item = planted!(
+                    self.bug,
+                    held.item.requeued(failed),
+                    CountStandsStill => held.item,
+                    PriorityForgotten => super::planted_bugs::without_priority(held.item.requeued(failed)),
+                    LifeBeginsAnew => self.with_restarted_ttl(held.item.requeued(failed))
+                );
+                let count = planted!(self.bug, item.count, OneMoreTry => item.count.saturating_sub(1));
+                if self.rules.delivery_limit.is_some_and(|limit| count > limit) {
                     self.discard(message, item, Reason::DeliveryLimit, effects);
                 } else {
                     self.messages.add_ready(message, item);
@@ -483,9 +467,12 @@ impl QueueState {
                 }
             }
         }
-        let leaks = self.has_bug(Sabotage::CreditLeaks) && message.0.is_multiple_of(20);
-        if let (Recipient::Consumer(consumer), false) = (held.taker, leaks) {
-            self.consumers.return_credit(ConsumerKey { channel, consumer });
+        if let Recipient::Consumer(consumer) = held.taker {
+            planted!(
+                self.bug,
+                self.consumers.return_credit(ConsumerKey { channel, consumer }),
+                CreditLeaks if message.0.is_multiple_of(20) => {}
+            );
         }
     }
 
@@ -510,10 +497,8 @@ impl QueueState {
     /// If the last consumer has just left, restarts the `x-expires` timer and deletes an auto-delete queue.
     fn end_if_unused(&mut self, had_consumers: bool, effects: &mut Vec<Effect>) {
         if had_consumers && self.consumer_count() == 0 {
-            if !self.has_bug(Sabotage::ExpiresFromAttach) {
-                self.mark_used();
-            }
-            if self.rules.auto_delete && !self.ended && !self.has_bug(Sabotage::AutoDeleteStays) {
+            planted!(self.bug, self.mark_used(), ExpiresFromAttach => {});
+            if planted!(self.bug, self.rules.auto_delete && !self.ended, AutoDeleteStays => false) {
                 self.ended = true;
                 effects.push(Effect::Ended);
             }
@@ -526,8 +511,7 @@ impl QueueState {
         }
         // Unacked messages make the queue non-empty, because they may be in flight and are requeued if they do not
         // arrive. Transient queues ignore them, as RabbitMQ does. Pending dead letters also count.
-        let held =
-            if self.rules.transient || self.has_bug(Sabotage::HeldSeemsEmpty) { 0 } else { self.unacked_count() };
+        let held = if self.rules.transient { 0 } else { planted!(self.bug, self.unacked_count(), HeldSeemsEmpty => 0) };
         if if_empty && (self.ready_count() + held > 0 || self.has_dead_letters()) {
             return Outcome::NotEmpty;
         }
@@ -539,14 +523,10 @@ impl QueueState {
     /// Removes the channel's consumers and requeues its unacked messages, as failed deliveries if `failed` is set. Does
     /// not dispatch, so the caller can close several channels first.
     fn close(&mut self, channel: ChannelKey, failed: bool, effects: &mut Vec<Effect>) {
-        if !self.has_bug(Sabotage::ClosedStillServed) {
-            let detached = self.consumers.remove_channel(channel).into_iter();
-            effects.extend(detached.map(|consumer| Effect::Detached { consumer }));
-        }
-        let mut held: Vec<MessageNumber> = self.messages.held_by(channel).collect();
-        if self.has_bug(Sabotage::GotNotReturned) {
-            held.retain(|message| matches!(self.messages.held()[message].taker, Recipient::Consumer(_)));
-        }
+        let detached = planted!(self.bug, self.consumers.remove_channel(channel), ClosedStillServed => Vec::new());
+        effects.extend(detached.into_iter().map(|consumer| Effect::Detached { consumer }));
+        let held: Vec<MessageNumber> = self.messages.held_by(channel).collect();
+        let held = planted!(self.bug, held, GotNotReturned => self.held_by_consumers(held));
         let settle = if failed { Settle::Requeue } else { Settle::Release };
         for message in held {
             self.settle(channel, message, settle, effects);
@@ -561,24 +541,25 @@ impl QueueState {
     /// Delivers ready messages in order until messages or consumer credit run out. Discards expired messages, except
     /// for the just published message `fresh`.
     fn dispatch(&mut self, fresh: Option<MessageNumber>, effects: &mut Vec<Effect>) {
-        let ignore_single_active = self.has_bug(Sabotage::ActivePassedOver);
-        while !self.ended && (self.consumers.any_credit() || (ignore_single_active && self.consumers.any_in_rotation()))
+        while !self.ended
+            && planted!(
+                self.bug,
+                self.consumers.any_credit(),
+                ActivePassedOver if self.consumers.any_in_rotation() => true
+            )
         {
-            if !self.has_bug(Sabotage::ExpiredServed) {
-                self.drop_expired(fresh, effects);
-            }
-            let Some((number, item)) = self.messages.take_next(self.turn(), self.has_bug(Sabotage::RequeueAtEnd))
-            else {
-                return;
-            };
-            let next = self.consumers.serve_next(self.has_bug(Sabotage::TurnForgotten));
-            let (to, acks) = next.expect("a consumer has credit");
+            planted!(self.bug, self.drop_expired(fresh, effects), ExpiredServed => {});
+            let next = planted!(
+                self.bug,
+                self.messages.take_ready(self.turn()),
+                RequeueAtEnd => self.messages.take_new_first(self.turn())
+            );
+            let Some((number, item)) = next else { return };
+            let (to, acks) = self.consumers.serve_next(self.bug).expect("a consumer has credit");
             let delivery = item.delivery(number);
             self.assign(number, item, to.channel, Recipient::Consumer(to.consumer), acks, effects);
             effects.push(Effect::Deliver { to, delivery });
-            if self.has_bug(Sabotage::ServeOnce) {
-                return;
-            }
+            planted!(self.bug, {}, ServeOnce => return);
         }
     }
 

@@ -8,7 +8,7 @@ use raft::{INVALID_ID, ProgressState};
 use tokio::sync::oneshot;
 
 use crate::{
-    platform::{GroupId, LogIndex, NodeId, Observation, Platform, Sabotage, Term},
+    platform::{GroupId, LogIndex, NodeId, Observation, Platform, Term},
     replication::{
         driver::Driver,
         group::Group,
@@ -94,14 +94,12 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Applies a committed membership change, which takes effect at `index`.
     pub(super) fn apply_change(&mut self, id: GroupId, index: u64, change: MemberChange) {
         let group = self.groups.get_mut(&id).expect("a group is closed between rounds only");
-        if self.platform.sabotaged(Sabotage::ForgetMembership) && index <= group.recovered_last {
-            return;
-        }
+        planted!(self.platform, {}, ForgetMembership if index <= group.recovered_last => return);
         let Members { voters, learners } = group.members();
         let joins = !voters.contains(&change.node()) && !learners.contains(&change.node());
         group.apply_change(change);
         tracing::info!(group = %id, ?change, "changed the members");
-        if joins && !self.platform.sabotaged(Sabotage::NewcomerUnnamed) {
+        if planted!(self.platform, joins, NewcomerUnnamed => false) {
             // Take a new snapshot, because a new member rejects any snapshot that does not list it.
             self.outdated.insert(id);
         }
@@ -109,7 +107,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let group = self.groups.get_mut(&id).expect("it was there a moment ago");
         if group.leads() && !group.members().voters.contains(&self.config.node) {
             group.hand_over();
-        } else if !self.platform.sabotaged(Sabotage::ChangeUnconfirmed) {
+        } else {
+            planted!(self.platform, {}, ChangeUnconfirmed => return);
             group.confirm_change();
             self.after_step(id);
         }
@@ -186,27 +185,24 @@ impl Group {
         if !self.leads() {
             return Err(Refusal::NotLeader);
         }
-        if platform.sabotaged(Sabotage::ChangesOverlap) {
-            self.node.raft.pending_conf_index = 0;
-        } else if self.node.raft.has_pending_conf() || self.node.raft.lead_transferee.is_some() {
+        let is_busy = self.node.raft.has_pending_conf() || self.node.raft.lead_transferee.is_some();
+        planted!(platform, {}, ChangesOverlap => self.node.raft.pending_conf_index = 0);
+        if planted!(platform, is_busy, ChangesOverlap => false) {
             return Err(Refusal::Busy);
         }
         if !self.node.raft.commit_to_current_term() {
             return Err(Refusal::Unsettled);
         }
         match change {
-            MemberChange::Voter(_) if platform.sabotaged(Sabotage::GrowBlindly) => {}
-            MemberChange::Learner(_) | MemberChange::Gone(_) if platform.sabotaged(Sabotage::ShrinkBlindly) => {}
             MemberChange::Voter(node) => {
-                self.check_caught_up(node, is_reachable)?;
-                if !self.is_past_probation(platform, node) {
+                planted!(platform, self.check_caught_up(node, is_reachable)?, GrowBlindly => {});
+                if planted!(platform, !self.is_past_probation(platform, node), GrowBlindly => false) {
                     return Err(Refusal::OnProbation(node));
                 }
             }
             MemberChange::Learner(node) | MemberChange::Gone(node) => {
-                self.check_majority_without(node, |voter| {
-                    is_reachable(voter) && self.is_past_probation(platform, voter)
-                })?;
+                let can_vote = |voter| is_reachable(voter) && self.is_past_probation(platform, voter);
+                planted!(platform, self.check_majority_without(node, can_vote)?, ShrinkBlindly => {});
             }
         }
         self.node.propose_conf_change(Vec::new(), change.to_raft()).map_err(|_| Refusal::Busy)?;

@@ -3,7 +3,7 @@
 use raft::eraftpb::Entry;
 
 use crate::{
-    platform::{Chaos, GroupId, LogIndex, Observation, Platform, Sabotage, Term},
+    platform::{Chaos, GroupId, LogIndex, Observation, Platform, Term},
     replication::{
         driver::Driver,
         error::DriverError,
@@ -56,13 +56,18 @@ impl<P: Platform, H: Host> Driver<P, H> {
 
     fn apply_entries(&mut self, id: GroupId, entries: &[Entry]) -> Result<(), DriverError> {
         let Some(last) = entries.last() else { return Ok(()) };
+        #[cfg(feature = "planted-bugs")]
         let leads = self.groups.get(&id).is_some_and(Group::leads);
         for entry in entries {
             // A new leader's first entry is empty.
-            let skipped = !leads && Sabotage::SkipEntry.triggers(&self.platform, entry.index, 100);
+            let has_command = planted!(
+                self.platform,
+                !entry.data.is_empty(),
+                SkipEntry if !leads && entry.index % 100 == 10 => false
+            );
             if let Some(change) = MemberChange::of_entry(entry) {
                 self.apply_change(id, entry.index, change);
-            } else if !entry.data.is_empty() && !skipped {
+            } else if has_command {
                 let result = self.host.apply(id, &entry.data);
                 let index = LogIndex(entry.index);
                 result.map_err(|reason| DriverError::Command { group: id, index, reason })?;
@@ -102,7 +107,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let tail = if self.platform.chance(Chaos::TailForgotten) { 0 } else { self.config.compaction.tail };
         // Free the old snapshot first. It can be as large as the queue, and this avoids a third copy in memory.
         group.drop_snapshot();
-        let snapshot = group.compact(self.host.snapshot(id), tail, self.platform.sabotaged(Sabotage::SnapshotAtCommit));
+        let snapshot = group.compact(&self.platform, self.host.snapshot(id), tail);
         let (index, term) = (snapshot.index, snapshot.term);
         self.platform.observe(Observation::Compacted { group: id, index, term });
         self.write_snapshot(id, snapshot);

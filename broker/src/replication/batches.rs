@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft::{Ready, eraftpb::Message};
 
 use crate::{
-    platform::{GroupId, LogIndex, NodeId, Observation, Platform, Sabotage},
+    platform::{GroupId, LogIndex, NodeId, Observation, Platform},
     replication::{
         driver::Driver, error::DriverError, group, host::Host, inputs::Persisted, large_messages,
         wire::snapshot_from_raft,
@@ -94,8 +94,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// committed. Otherwise a restored majority could overwrite the declaration and give that log to another queue.
     fn add_metadata_commit(&mut self) {
         if let Some(meta) = self.groups.get_mut(&GroupId::META)
-            && !self.platform.sabotaged(Sabotage::HardStateUnwritten)
-            && std::mem::take(&mut meta.commit_unwritten)
+            && planted!(self.platform, std::mem::take(&mut meta.commit_unwritten), HardStateUnwritten => false)
         {
             self.next_batch.records.push(Record::HardState(GroupId::META, meta.hard_state()));
         }
@@ -112,12 +111,10 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let number = ready.number();
         let mut immediate = ready.take_messages();
         let mut messages = ready.take_persisted_messages();
-        if group.leads_unsynced_term() && !self.platform.sabotaged(Sabotage::LeadsUnwritten) {
+        if planted!(self.platform, group.leads_unsynced_term(), LeadsUnwritten => false) {
             messages.splice(0..0, immediate.drain(..));
         }
-        if self.platform.sabotaged(Sabotage::PromiseBeforeWrite) {
-            immediate.append(&mut messages);
-        }
+        planted!(self.platform, {}, PromiseBeforeWrite => immediate.append(&mut messages));
         let committed = ready.take_committed_entries();
         let records = &mut self.next_batch.records;
 
@@ -130,9 +127,12 @@ impl<P: Platform, H: Host> Driver<P, H> {
             group.commit_unwritten = false;
             let hard_state = group.hard_state();
             written = Some(hard_state);
-            let forgotten = self.platform.sabotaged(Sabotage::HardStateUnwritten);
-            let empty = HardState { whole: hard_state.whole, ..HardState::default() };
-            records.push(Record::HardState(id, if forgotten { empty } else { hard_state }));
+            let stored = planted!(
+                self.platform,
+                hard_state,
+                HardStateUnwritten => HardState { whole: hard_state.whole, ..HardState::default() }
+            );
+            records.push(Record::HardState(id, stored));
         }
         let snapshot = (!ready.snapshot().is_empty()).then(|| snapshot_from_raft(ready.snapshot()));
         if let Some(snapshot) = &snapshot {
@@ -140,9 +140,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             group.on_snapshot_installed(snapshot);
             group.installing += 1;
             self.pages.name(id, snapshot.index, &split_page_list(&snapshot.data).0);
-            if !self.platform.sabotaged(Sabotage::SnapshotUnwritten) {
-                records.push(Record::Snapshot(id, snapshot.clone()));
-            }
+            planted!(self.platform, records.push(Record::Snapshot(id, snapshot.clone())), SnapshotUnwritten => {});
         }
         let entries = ready.take_entries();
         let last = entries.last().map(|entry| LogIndex(entry.index));
@@ -151,6 +149,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
             records.push(Record::Append(id, group::report_appended(&self.platform, id, &entries)));
         }
         let must_sync = ready.must_sync();
+        assert!(must_sync || last.is_none(), "new entries are acknowledged only after an fsync");
+        assert!(must_sync || snapshot.is_none(), "a snapshot is installed only after an fsync");
         group.node.advance_append_async(ready);
         group.report_commit(&self.platform);
 
@@ -162,7 +162,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             // This `Ready` needs no write, but must not overtake earlier ones that are waiting for an fsync.
             group.unsynced += 1;
             let gathered = self.next_batch.waiting.iter().any(|earlier| earlier.group == id);
-            let gathered = gathered && !self.platform.sabotaged(Sabotage::ReadyOvertakes);
+            let gathered = planted!(self.platform, gathered, ReadyOvertakes => false);
             let busy = self.in_flight.back_mut().filter(|_| !gathered);
             busy.map_or(&mut self.next_batch.waiting, |busy| &mut busy.waiting).push(waiting);
         } else {
@@ -180,14 +180,17 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Completes the oldest batch after its fsync: advances Raft and sends the messages that depended on it.
     pub(super) fn on_persisted(&mut self, persisted: Persisted) -> Result<(), DriverError> {
         let batch = self.in_flight.pop_front().expect("the log reports each batch once");
+        assert!(self.in_flight.is_empty(), "one batch is written at a time");
         self.pages.free_space().spend(batch.bytes);
         for PendingReady { group: id, number, last, hard_state, snapshot, messages } in batch.waiting {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             group.unsynced -= 1;
             group.node.on_persist_ready(number);
-            if self.platform.sabotaged(Sabotage::CommitAlone) && group.leads() {
-                group.node.raft.raft_log.commit_to(last.map_or(0, |last| last.0));
-            }
+            planted!(
+                self.platform,
+                {},
+                CommitAlone if group.leads() => group.node.raft.raft_log.commit_to(last.map_or(0, |last| last.0))
+            );
             if let Some(last) = last.or(snapshot.as_ref().map(|snapshot| snapshot.index)) {
                 self.platform.observe(Observation::Persisted { group: id, last });
             }
@@ -196,7 +199,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 self.platform.observe(Observation::HardStatePersisted { group: id, term, commit });
             }
             if let Some(snapshot) = snapshot {
-                group.installing -= usize::from(!self.platform.sabotaged(Sabotage::InstallingForEver));
+                group.installing -= planted!(self.platform, 1, InstallingForEver => 0);
                 group.node.advance_apply_to(snapshot.index.0);
                 self.restore(id, &snapshot)?;
                 // Report this snapshot's members, because the log may already have those of a later snapshot.

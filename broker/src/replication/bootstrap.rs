@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    planted::EnabledBug,
     platform::NodeId,
     storage::{DiskId, Home},
 };
@@ -68,8 +69,7 @@ pub(crate) struct Bootstrap {
     /// Ticks spent on probation.
     ticks: u64,
     enabled: bool,
-    /// Whether peers' reports of an existing cluster are used. False only with a planted bug.
-    trusts_peers: bool,
+    bug: EnabledBug,
 }
 
 impl Bootstrap {
@@ -89,7 +89,7 @@ impl Bootstrap {
             home,
             ticks: 0,
             enabled: true,
-            trusts_peers: true,
+            bug: EnabledBug::NONE,
         }
     }
 
@@ -110,8 +110,9 @@ impl Bootstrap {
     }
 
     /// Planted bug: skips the discovery wait and ignores peers' reports of an existing cluster.
-    pub(crate) fn skip_discovery(&mut self) {
-        (self.ticks, self.trusts_peers) = (DISCOVERY_TICKS, false);
+    #[cfg(feature = "planted-bugs")]
+    pub(crate) fn without_discovery(self, bug: EnabledBug) -> Self {
+        Self { ticks: DISCOVERY_TICKS, bug, ..self }
     }
 
     /// Returns this node's disk id.
@@ -154,8 +155,8 @@ impl Bootstrap {
 
     /// Compares the cluster that a peer reports with this node's cluster.
     pub(crate) fn compare_cluster(&self, theirs: ClusterAffiliation) -> ClusterMatch {
+        planted!(self.bug, {}, FounderBeginsAnew => return ClusterMatch::Compatible);
         match (self.home, theirs) {
-            _ if !self.trusts_peers => ClusterMatch::Compatible,
             (_, ClusterAffiliation::Nowhere) | (Some(_), ClusterAffiliation::Unnamed) => ClusterMatch::Compatible,
             (None, _) => ClusterMatch::Discovered,
             (Some(Home { cluster: Some(own), .. }), ClusterAffiliation::To(name)) if own != name => {

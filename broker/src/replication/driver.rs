@@ -18,7 +18,8 @@ use tokio::sync::mpsc;
 
 use crate::{
     format,
-    platform::{Chaos, GroupId, LogIndex, NodeId, Observation, Platform, Sabotage},
+    planted::EnabledBug,
+    platform::{Chaos, GroupId, LogIndex, NodeId, Observation, Platform},
     replication::{
         batches::{Batch, InFlight},
         bootstrap::Bootstrap,
@@ -34,7 +35,6 @@ use crate::{
         messages::{EarlyMessages, report_vote_or_ack},
         paging::Transfers,
         partial_partition::BetterConnected,
-        planted_bugs,
         wire::{Frame, WireMessage},
         writer,
     },
@@ -101,28 +101,14 @@ impl<P: Platform, H: Host> Driver<P, H> {
         for (&group, recovered) in &mut recovered {
             group::recover(&platform, group, recovered);
         }
-        if platform.sabotaged(Sabotage::LogPacked) {
-            wal.pack();
-        }
-        if platform.sabotaged(Sabotage::LogKept) {
-            wal.keep_all();
-        }
-        let bugs = [
-            Sabotage::TermsLeftBehind,
-            Sabotage::NameUnsynced,
-            Sabotage::CutUnsynced,
-            Sabotage::SnapshotLetGo,
-            Sabotage::SpareUncut,
-        ];
-        wal.plant(bugs.into_iter().find(|bug| platform.sabotaged(*bug)));
+        let bug = EnabledBug::of(&platform);
+        wal.plant(bug);
         // Format 1 has no `Home` record. Such a disk belongs to a cluster if its probation in the metadata group has
         // ended.
         let is_member = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
         let home = wal.home().or_else(|| is_member.then_some(Home { cluster: None, original: false }));
-        let mut known = Bootstrap::new(config.node, config.disk, &config.founders, wal.known(), home);
-        if platform.sabotaged(Sabotage::FounderBeginsAnew) {
-            known.skip_discovery();
-        }
+        let known = Bootstrap::new(config.node, config.disk, &config.founders, wal.known(), home);
+        let known = planted!(platform, known, FounderBeginsAnew => known.without_discovery(bug));
         let bootstrap = links.bootstrap();
         bootstrap.replace(known);
         let (batches, log) = mpsc::unbounded_channel();
@@ -230,9 +216,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             Input::Open(open) => self.open_if_exists(open)?,
             Input::CaughtUp => {
                 self.caught_up = true;
-                if self.platform.sabotaged(Sabotage::MissedStaysShut) {
-                    self.deferred_opens.clear();
-                }
+                planted!(self.platform, {}, MissedStaysShut => self.deferred_opens.clear());
                 for open in mem::take(&mut self.deferred_opens) {
                     self.open_if_exists(open)?;
                 }
@@ -276,7 +260,16 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Passes a message to Raft. The caller has already reserved disk space and fetched any snapshot pages.
     pub(super) fn step(&mut self, from: NodeId, id: GroupId, mut message: WireMessage) {
         let Some(group) = self.groups.get_mut(&id) else { return };
-        planted_bugs::before_step(&self.platform, &mut group.node, &mut message);
+        planted!(
+            self.platform,
+            {},
+            ElectBehind => super::planted_bugs::exaggerate_candidate_log(&mut message),
+            VoteTwice => super::planted_bugs::forget_vote(&mut group.node, &message),
+            AcceptOldTerm => super::planted_bugs::raise_append_term(&group.node, &mut message),
+            HeartbeatCommits => super::planted_bugs::cap_heartbeat_commit(&group.node, &mut message),
+            SnapshotWithoutLearners => super::planted_bugs::drop_learners(&mut message),
+            RestampEntries => super::planted_bugs::restamp_entries(&mut message)
+        );
         if group.probation.as_ref().is_some_and(|probation| !probation.allows(&message)) {
             return;
         }
@@ -289,7 +282,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if let Err(error) = group.node.step(message.into_raft()) {
             tracing::debug!(%from, group = %id, %error, "refused a message");
         }
-        planted_bugs::after_step(&self.platform, &mut group.node);
+        planted!(self.platform, {}, LearnersCount => super::planted_bugs::commit_with_learners(&mut group.node));
         self.after_step(id);
     }
 
@@ -323,9 +316,11 @@ impl<P: Platform, H: Host> Driver<P, H> {
             group.node.report_unreachable(peer.0);
             // The peer may return with an empty disk.
             group.trusted_followers.remove(&peer);
-            if !self.platform.sabotaged(Sabotage::SnapshotNeverAgain) {
-                group.node.report_snapshot(peer.0, SnapshotStatus::Failure);
-            }
+            planted!(
+                self.platform,
+                group.node.report_snapshot(peer.0, SnapshotStatus::Failure),
+                SnapshotNeverAgain => {}
+            );
             self.touched.insert(id);
         }
     }
@@ -354,10 +349,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
         self.platform.observe(Observation::GroupOpened { group: id, queue: open.name.clone() });
         let recovered = self.unopened.remove(&id);
-        if let Some(snapshot) = recovered.as_ref().and_then(|group| group.snapshot.as_ref())
-            && !self.platform.sabotaged(Sabotage::ForgetSnapshot)
-        {
-            self.restore(id, snapshot)?;
+        if let Some(snapshot) = recovered.as_ref().and_then(|group| group.snapshot.as_ref()) {
+            planted!(self.platform, self.restore(id, snapshot)?, ForgetSnapshot => {});
         }
         let on_probation = self.begins_on_probation(id, recovered.as_ref().map(|group| group.hard_state.whole));
         let is_recovered = recovered.is_some();
@@ -402,8 +395,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.tick_contacts();
         let now = self.platform.now();
         if let Some(oldest) = self.in_flight.front_mut()
-            && now.saturating_sub(oldest.since) > oldest.limit
-            && !self.platform.sabotaged(Sabotage::StalledLeaderStays)
+            && planted!(self.platform, now.saturating_sub(oldest.since) > oldest.limit, StalledLeaderStays => false)
         {
             // A hibernating leader steps down only if it wakes during the stall.
             let is_new = !mem::replace(&mut oldest.stalled, true);
@@ -425,7 +417,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 self.touched.insert(id);
             }
             // Do not tick between a snapshot's arrival and its fsync: an election would read a gap in Raft's log.
-            if group.installing == 0 && group.probation.is_none() && planted_bugs::tick(&self.platform, &mut group.node)
+            if group.installing == 0
+                && group.probation.is_none()
+                && planted!(self.platform, group.node.tick(), HandOverSticks => group.tick_keeping_transfer())
             {
                 self.after_step(id);
             }
@@ -473,7 +467,11 @@ impl<P: Platform, H: Host> Driver<P, H> {
             if let Some(group) = self.groups.get_mut(&id) {
                 report_vote_or_ack(&self.platform, group, &message);
                 group.mark_probation(&mut message);
-                planted_bugs::before_send(&self.platform, &group.node, &mut message);
+                planted!(
+                    self.platform,
+                    {},
+                    HeartbeatCommits => super::planted_bugs::send_full_commit(&group.node, &mut message)
+                );
             }
             let snapshot = message.msg_type == MessageType::MsgSnapshot;
             if snapshot {
@@ -487,8 +485,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             }
             let sent = self.links.send(to, &frame);
             if snapshot
-                && !sent
-                && !self.platform.sabotaged(Sabotage::SnapshotNeverAgain)
+                && planted!(self.platform, !sent, SnapshotNeverAgain => false)
                 && let Some(group) = self.groups.get_mut(&id)
             {
                 group.node.report_snapshot(to.0, SnapshotStatus::Failure);

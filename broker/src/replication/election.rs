@@ -7,7 +7,7 @@
 use raft::{RawNode, StateRole};
 
 use crate::{
-    platform::{Chaos, GroupId, NodeId, Observation, Platform, Sabotage, Term},
+    platform::{Chaos, GroupId, NodeId, Observation, Platform, Term},
     replication::log::GroupLog,
 };
 
@@ -48,9 +48,7 @@ impl Election {
             self.timeout = random_timeout(platform, raft.election_timeout());
         }
         // Overwrite the timeout that `raft` drew from system entropy.
-        if !platform.sabotaged(Sabotage::UnseededElection) {
-            raft.set_randomized_election_timeout(self.timeout);
-        }
+        planted!(platform, raft.set_randomized_election_timeout(self.timeout), UnseededElection => {});
         if term != self.term {
             platform.observe(Observation::EnteredTerm { group, term: Term(term) });
         }

@@ -14,7 +14,6 @@ use crate::{
         hibernation::Activity,
         host::{Compaction, OpenGroup, ReplicationConfig},
         log::GroupLog,
-        planted_bugs,
         wire::{MessageKind, WireMessage, entry_from_raft},
     },
     storage::{DiskId, EntryKind, HardState, LogEntry, RecoveredGroup, Snapshot, count_pages},
@@ -60,6 +59,7 @@ pub(crate) struct Group {
     /// The fence entries that this leader has appended for followers with new disks.
     pub(crate) fences: BTreeMap<NodeId, IssuedFence>,
     /// The last log index found by recovery.
+    #[cfg(feature = "planted-bugs")]
     pub(crate) recovered_last: u64,
     pub(super) activity: Activity,
     /// The earliest tick for another attempt to transfer leadership because of a partial partition.
@@ -95,16 +95,24 @@ impl Group {
         platform: &P,
         config: &ReplicationConfig,
         open: OpenGroup,
-        mut recovered: Option<RecoveredGroup>,
+        recovered: Option<RecoveredGroup>,
         on_probation: bool,
     ) -> raft::Result<Self> {
-        planted_bugs::before_open(platform, &open, recovered.as_mut());
+        let recovered = planted!(
+            platform,
+            recovered,
+            MembersFromDeclaration => super::planted_bugs::with_declared_members(recovered, &open)
+        );
         let snapshot = recovered.as_ref().and_then(|group| group.snapshot.as_ref());
         let applied = snapshot.map_or(0, |snapshot| snapshot.index.0);
         let growth = snapshot.map(|snapshot| LogGrowth::after_snapshot(&snapshot.data)).unwrap_or_default();
         let commit = recovered.as_ref().map_or(0, |group| group.hard_state.commit.0);
         let raft_config = raft::Config {
-            id: planted_bugs::raft_id(platform, config.node, open.group, recovered.is_some()),
+            id: planted!(
+                platform,
+                config.node.0,
+                NewIdentity if recovered.is_some() && open.group != GroupId::META => config.node.0 + 1_000_000
+            ),
             election_tick: config.election_ticks,
             heartbeat_tick: config.heartbeat_ticks,
             min_election_tick: config.election_ticks,
@@ -118,6 +126,7 @@ impl Group {
             ..Default::default()
         };
         let log = GroupLog::new(open.members, recovered);
+        #[cfg(feature = "planted-bugs")]
         let recovered_last = log.last().0;
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut node = RawNode::new(&raft_config, log, &logger)?;
@@ -136,6 +145,7 @@ impl Group {
             trusted_followers: BTreeMap::new(),
             fences: BTreeMap::new(),
             commit_reported: commit,
+            #[cfg(feature = "planted-bugs")]
             recovered_last,
             activity: Activity::default(),
             next_transfer_tick: 0,
@@ -230,9 +240,10 @@ impl Group {
     }
 
     /// Creates a snapshot from `state` at the applied index and trims the log, keeping up to `tail` covered entries.
-    /// `ahead` is a planted bug that uses the commit index instead.
-    pub(crate) fn compact(&mut self, state: Bytes, tail: u64, ahead: bool) -> Snapshot {
-        let index = if ahead { self.node.raft.raft_log.committed } else { self.node.raft.raft_log.applied };
+    pub(crate) fn compact<P: Platform>(&mut self, platform: &P, state: Bytes, tail: u64) -> Snapshot {
+        assert_eq!(self.installing, 0, "the state is outdated until the leader's snapshot is installed");
+        let log = &self.node.raft.raft_log;
+        let index = planted!(platform, log.applied, SnapshotAtCommit => log.committed);
         let term = self.node.raft.raft_log.term(index).expect("the applied entry is in the log");
         let members = self.node.store().members().clone();
         let snapshot = Snapshot { index: LogIndex(index), term: Term(term), members, data: state };
@@ -258,9 +269,16 @@ impl Group {
     }
 }
 
-/// Applies planted recovery bugs, corrects the commit index and reports the recovered state to observers.
+/// Corrects the commit index and reports the recovered state to observers.
 pub(crate) fn recover<P: Platform>(platform: &P, group: GroupId, recovered: &mut RecoveredGroup) {
-    planted_bugs::after_recovery(platform, group, recovered);
+    planted!(
+        platform,
+        {},
+        ForgetVote => recovered.hard_state.vote = None,
+        RecoverNothing if group != GroupId::META => super::planted_bugs::forget_all(recovered),
+        ForgetTail => super::planted_bugs::forget_tail(recovered),
+        RecoverCommitAhead => recovered.hard_state.commit = super::planted_bugs::last_index(recovered)
+    );
     let snapshot = recovered.snapshot.as_ref().map(|snapshot| (snapshot.index, snapshot.term)).unwrap_or_default();
     let last = recovered.entries.last().map_or(snapshot, |entry| (entry.index, entry.term));
     // The stored commit index may be below the snapshot's index, which Raft rejects at startup.

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     level,
-    platform::{Chaos, GroupId, NodeId, Platform, Sabotage},
+    platform::{Chaos, GroupId, NodeId, Platform},
     replication::{
         contacts::NodeHeartbeat,
         driver::Driver,
@@ -181,9 +181,11 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Schedules the groups that `peer` leads, and the groups that this node leads, in which `peer` may have to catch
     /// up.
     pub(super) fn schedule_dependents(&mut self, peer: NodeId) {
-        let forgets = self.platform.sabotaged(Sabotage::ReturnedNodeUnwoken);
-        let sleeps_on = self.platform.sabotaged(Sabotage::LostLeaderUnnoticed);
-        self.schedule_wake(|group| group.election.leader() == Some(peer) && !sleeps_on || group.leads() && !forgets);
+        let platform = self.platform.clone();
+        self.schedule_wake(|group| {
+            planted!(platform, group.election.leader() == Some(peer), LostLeaderUnnoticed => false)
+                || planted!(platform, group.leads(), ReturnedNodeUnwoken => false)
+        });
     }
 
     /// Wakes the hibernating groups that `wanted` selects, at a limited rate.
@@ -205,9 +207,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Resumes ticking a hibernating group, and updates its timers and leader from the node heartbeats.
     pub(super) fn wake(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id).filter(|group| group.hibernates()) else { return };
-        if self.platform.sabotaged(Sabotage::FollowerNeverWakes) && group.activity.leader_process.is_some() {
-            return;
-        }
+        planted!(self.platform, {}, FollowerNeverWakes if group.activity.leader_process.is_some() => return);
         (group.activity.hibernating, group.activity.idle_ticks) = (false, 0);
         let leader_process = group.activity.leader_process.take();
         self.hibernation.scheduled.remove(&id);

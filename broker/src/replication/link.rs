@@ -12,6 +12,7 @@ mod disk_reports;
 mod non_members;
 mod rollback;
 mod sending;
+mod warnings;
 
 use std::{
     cell::{Cell, RefCell},
@@ -34,7 +35,7 @@ use tokio::{
 use crate::{
     connection_limits::{ConnectionLimiter, ConnectionPermit, Limits},
     level,
-    platform::{Chaos, GroupId, Listener, NodeId, Platform, Sabotage},
+    platform::{Chaos, GroupId, Listener, NodeId, Platform},
     replication::{
         bootstrap::{Bootstrap, ClusterAffiliation, ClusterMatch},
         inputs::{DriverHandle, Input},
@@ -58,9 +59,6 @@ const SILENT_INTERVALS_EXITED: u32 = u32::MAX;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// The maximum number of distinct connection warnings that are logged.
-const WARNINGS_MAX: usize = 1000;
-
 /// All links of a node.
 #[derive(Clone)]
 pub struct Links {
@@ -72,7 +70,7 @@ pub struct Links {
     /// Nodes that were removed from the cluster and may not reconnect.
     removed: Rc<RefCell<BTreeSet<NodeId>>>,
     /// Warnings already logged, so that repeated connection attempts do not flood the log.
-    logged_warnings: Rc<RefCell<BTreeSet<String>>>,
+    logged_warnings: Rc<RefCell<warnings::LoggedWarnings>>,
     /// Nodes that belong to a different cluster with the same founders.
     other_cluster_nodes: Rc<RefCell<BTreeSet<NodeId>>>,
     /// See [`Self::take_older_cluster_member`].
@@ -228,6 +226,7 @@ impl Links {
             let mut silent = BTreeSet::new();
             loop {
                 platform_.sleep(PING_INTERVAL).await;
+                links.logged_warnings.borrow_mut().advance(PING_INTERVAL);
                 for (&node, peer) in links.peers.borrow().iter() {
                     peer.silent_intervals.set(peer.silent_intervals.get().saturating_add(1));
                     if peer.silent_intervals.get() > SILENT_INTERVALS_MAX {
@@ -313,9 +312,7 @@ impl Links {
                     let error = self.run_outgoing(platform, to, peer, stream, driver).await;
                     tracing::debug!(peer = %to, %error, "disconnected");
                     driver.input(Input::Disconnected(to));
-                    if platform.sabotaged(Sabotage::LinkNotRedialled) {
-                        return;
-                    }
+                    planted!(platform, {}, LinkNotRedialled => return);
                     // Reconnect immediately to find out whether the peer has exited. Back off if the connection was
                     // short-lived.
                     was_connected = platform.now().saturating_sub(since) > BACKOFF_MIN;
@@ -450,10 +447,9 @@ impl Links {
         Err(io::Error::new(io::ErrorKind::InvalidData, refusal))
     }
 
-    /// Logs a warning, unless the same text was logged before.
+    /// Logs a warning, unless it is a repeat or too many warnings were logged recently.
     fn warn_once(&self, text: String) {
-        let mut logged = self.logged_warnings.borrow_mut();
-        if logged.len() < WARNINGS_MAX && logged.insert(text.clone()) {
+        if self.logged_warnings.borrow_mut().admit(&text) {
             tracing::warn!("{text}");
         }
     }

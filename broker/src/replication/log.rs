@@ -117,6 +117,7 @@ impl GroupLog {
             self.before = (entry.index, entry.term);
             self.bytes -= entry.data.len() as u64;
         }
+        assert!(!self.entries.is_empty() || self.bytes == 0, "an empty log counts {} bytes", self.bytes);
     }
 
     /// Returns the total data size of the entries in memory.

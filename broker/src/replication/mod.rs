@@ -31,6 +31,7 @@ mod message_chaos;
 mod messages;
 mod paging;
 mod partial_partition;
+#[cfg(feature = "planted-bugs")]
 mod planted_bugs;
 mod probation;
 mod reconcile;

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use raft::{ProgressState, SnapshotStatus, eraftpb::Message};
 
 use crate::{
-    platform::{GroupId, LogIndex, NodeId, Platform, Sabotage},
+    platform::{GroupId, LogIndex, NodeId, Platform},
     replication::{
         disk_budget::COPIES,
         driver::Driver,
@@ -133,7 +133,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn write_snapshot(&mut self, id: GroupId, snapshot: Snapshot) {
         let (places, _) = split_page_list(&snapshot.data);
         self.pages.name(id, snapshot.index, &places);
-        if self.pages.have_written(&places) || self.platform.sabotaged(Sabotage::SnapshotBeforePages) {
+        if planted!(self.platform, self.pages.have_written(&places), SnapshotBeforePages => true) {
             self.next_batch.records.push(Record::Snapshot(id, snapshot));
         } else {
             self.transfers.awaiting_flush.push((id, snapshot));
@@ -152,7 +152,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
         self.transfers.writing = true;
         let (pages, driver) = (self.pages.clone(), self.handle.clone());
-        let unsynced = self.platform.sabotaged(Sabotage::PagesUnsynced);
+        let unsynced = planted!(self.platform, false, PagesUnsynced => true);
         self.platform.spawn("pages", async move {
             match pages.flush(unsynced).await {
                 Ok(()) => driver.input(Input::PagesWritten),
@@ -162,6 +162,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 
     pub(super) fn pages_written(&mut self) {
+        assert!(self.transfers.writing, "each page flush is reported once");
         self.transfers.writing = false;
         let pages = &self.pages;
         let ready = |(_, snapshot): &mut (GroupId, Snapshot)| pages.have_written(&split_page_list(&snapshot.data).0);

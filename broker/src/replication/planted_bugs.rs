@@ -1,41 +1,57 @@
-//! Planted bugs in recovery and Raft message handling. Each hook does nothing unless its bug is enabled.
+//! The wrong code of planted bugs in recovery, log writes and Raft message handling.
 
 use raft::{
     RawNode, StateRole,
     eraftpb::{Message, MessageType},
 };
+use tokio::sync::mpsc;
 
 use crate::{
-    platform::{GroupId, LogIndex, NodeId, Platform, Sabotage, Term},
+    platform::{Disk, LogIndex, Term},
     replication::{
+        group::Group,
         host::OpenGroup,
+        inputs::{Input, Persisted},
         log::GroupLog,
         wire::{MessageKind, WireMessage},
     },
-    storage::{HardState, RecoveredGroup},
+    storage::{HardState, RecoveredGroup, Wal},
 };
 
-/// Planted bug: replaces the members in a recovered snapshot with those from the queue's declaration.
-pub(super) fn before_open<P: Platform>(platform: &P, open: &OpenGroup, recovered: Option<&mut RecoveredGroup>) {
-    if platform.sabotaged(Sabotage::MembersFromDeclaration)
-        && let Some(snapshot) = recovered.and_then(|group| group.snapshot.as_mut())
-    {
+/// The number of entries that [`forget_tail`] drops.
+const FORGOTTEN_ENTRIES: usize = 3;
+
+/// Replaces the members in a recovered snapshot with those from the queue's declaration.
+pub(super) fn with_declared_members(mut recovered: Option<RecoveredGroup>, open: &OpenGroup) -> Option<RecoveredGroup> {
+    if let Some(snapshot) = recovered.as_mut().and_then(|group| group.snapshot.as_mut()) {
         snapshot.members = open.members.clone();
     }
+    recovered
 }
 
-/// Returns the node's Raft id. A planted bug changes the id after a restart.
-pub(super) fn raft_id<P: Platform>(platform: &P, node: NodeId, group: GroupId, restarted: bool) -> u64 {
-    let new = restarted && group != GroupId::META && platform.sabotaged(Sabotage::NewIdentity);
-    if new { node.0 + UNKNOWN_ID_OFFSET } else { node.0 }
+pub(super) fn forget_all(recovered: &mut RecoveredGroup) {
+    let hard_state = HardState { whole: recovered.hard_state.whole, ..HardState::default() };
+    *recovered = RecoveredGroup { hard_state, snapshot: None, entries: Vec::new() };
 }
 
-/// An offset larger than any real node id.
-const UNKNOWN_ID_OFFSET: u64 = 1_000_000;
+pub(super) fn forget_tail(recovered: &mut RecoveredGroup) {
+    recovered.entries.truncate(recovered.entries.len().saturating_sub(FORGOTTEN_ENTRIES));
+    recovered.hard_state.commit = recovered.hard_state.commit.min(last_index(recovered));
+}
 
-/// Planted bug: the leader counts learners towards the commit quorum.
-pub(super) fn after_step<P: Platform>(platform: &P, node: &mut RawNode<GroupLog>) {
-    if !platform.sabotaged(Sabotage::LearnersCount) || node.raft.state != StateRole::Leader {
+pub(super) fn last_index(recovered: &RecoveredGroup) -> LogIndex {
+    let snapshot = recovered.snapshot.as_ref().map_or(LogIndex(0), |snapshot| snapshot.index);
+    recovered.entries.last().map_or(snapshot, |entry| entry.index)
+}
+
+/// Reports the current batch to the driver as durable, before its fsync.
+pub(super) fn report_persisted<D: Disk>(inputs: &mpsc::UnboundedSender<Input>, wal: &Wal<D>) {
+    inputs.send(Input::Persisted(Persisted { pinning: wal.pinning_groups() })).ok();
+}
+
+/// Makes a leader count learners towards the commit quorum.
+pub(super) fn commit_with_learners(node: &mut RawNode<GroupLog>) {
+    if node.raft.state != StateRole::Leader {
         return;
     }
     let quorum = node.store().members().voters.len() / 2 + 1;
@@ -45,70 +61,61 @@ pub(super) fn after_step<P: Platform>(platform: &P, node: &mut RawNode<GroupLog>
     node.raft.raft_log.maybe_commit(index, term);
 }
 
-/// Ticks Raft. A planted bug keeps a leadership transfer from timing out.
-pub(super) fn tick<P: Platform>(platform: &P, node: &mut RawNode<GroupLog>) -> bool {
-    let transferee = node.raft.lead_transferee;
-    let ready = node.tick();
-    if node.raft.state == StateRole::Leader && platform.sabotaged(Sabotage::HandOverSticks) {
-        node.raft.lead_transferee = transferee;
-    }
-    ready
-}
-
-/// Entries that a recovery with [`Sabotage::ForgetTail`] loses.
-const FORGOTTEN_ENTRIES: usize = 3;
-
-/// Applies the planted bugs that corrupt a group's recovered state.
-pub(super) fn after_recovery<P: Platform>(platform: &P, group: GroupId, recovered: &mut RecoveredGroup) {
-    if platform.sabotaged(Sabotage::ForgetVote) {
-        recovered.hard_state.vote = None;
-    }
-    if platform.sabotaged(Sabotage::RecoverNothing) && group != GroupId::META {
-        let hard_state = HardState { whole: recovered.hard_state.whole, ..HardState::default() };
-        *recovered = RecoveredGroup { hard_state, snapshot: None, entries: Vec::new() };
-    }
-    if platform.sabotaged(Sabotage::ForgetTail) {
-        recovered.entries.truncate(recovered.entries.len().saturating_sub(FORGOTTEN_ENTRIES));
-        recovered.hard_state.commit = recovered.hard_state.commit.min(last_index(recovered));
-    }
-    if platform.sabotaged(Sabotage::RecoverCommitAhead) {
-        recovered.hard_state.commit = last_index(recovered);
+impl Group {
+    /// Ticks Raft, but keeps a leadership transfer from timing out.
+    pub(super) fn tick_keeping_transfer(&mut self) -> bool {
+        let transferee = self.node.raft.lead_transferee;
+        let ready = self.node.tick();
+        if self.node.raft.state == StateRole::Leader {
+            self.node.raft.lead_transferee = transferee;
+        }
+        ready
     }
 }
 
-fn last_index(recovered: &RecoveredGroup) -> LogIndex {
-    let snapshot = recovered.snapshot.as_ref().map_or(LogIndex(0), |snapshot| snapshot.index);
-    recovered.entries.last().map_or(snapshot, |entry| entry.index)
-}
-
-/// Planted bug: heartbeats carry the leader's commit index, regardless of the follower's progress.
-pub(super) fn before_send<P: Platform>(platform: &P, node: &RawNode<GroupLog>, message: &mut Message) {
-    if message.msg_type == MessageType::MsgHeartbeat && platform.sabotaged(Sabotage::HeartbeatCommits) {
+/// Puts the leader's commit index into a heartbeat, regardless of the follower's progress.
+pub(super) fn send_full_commit(node: &RawNode<GroupLog>, message: &mut Message) {
+    if message.msg_type == MessageType::MsgHeartbeat {
         message.commit = node.raft.raft_log.committed;
     }
 }
 
-/// Applies planted bugs to an incoming message before Raft processes it.
-pub(super) fn before_step<P: Platform>(platform: &P, node: &mut RawNode<GroupLog>, message: &mut WireMessage) {
-    let is_vote_request = matches!(message.kind, MessageKind::RequestVote | MessageKind::RequestPreVote);
-    if is_vote_request && platform.sabotaged(Sabotage::ElectBehind) {
-        (message.log_term, message.index) = (u64::MAX, u64::MAX);
-    }
-    if is_vote_request && platform.sabotaged(Sabotage::VoteTwice) {
-        node.raft.vote = raft::INVALID_ID;
-    }
-    if message.kind == MessageKind::Append && platform.sabotaged(Sabotage::AcceptOldTerm) {
-        message.term = message.term.max(node.raft.term);
-    }
-    if message.kind == MessageKind::Heartbeat && platform.sabotaged(Sabotage::HeartbeatCommits) {
+/// Limits the index from [`send_full_commit`] to the follower's log. Raft panics on a larger one.
+pub(super) fn cap_heartbeat_commit(node: &RawNode<GroupLog>, message: &mut WireMessage) {
+    if message.kind == MessageKind::Heartbeat {
         message.commit = message.commit.min(node.raft.raft_log.last_index());
     }
-    if let Some(snapshot) = &mut message.snapshot
-        && platform.sabotaged(Sabotage::SnapshotWithoutLearners)
-    {
+}
+
+pub(super) fn exaggerate_candidate_log(message: &mut WireMessage) {
+    if is_vote_request(message) {
+        (message.log_term, message.index) = (u64::MAX, u64::MAX);
+    }
+}
+
+pub(super) fn forget_vote(node: &mut RawNode<GroupLog>, message: &WireMessage) {
+    if is_vote_request(message) {
+        node.raft.vote = raft::INVALID_ID;
+    }
+}
+
+pub(super) fn raise_append_term(node: &RawNode<GroupLog>, message: &mut WireMessage) {
+    if message.kind == MessageKind::Append {
+        message.term = message.term.max(node.raft.term);
+    }
+}
+
+pub(super) fn drop_learners(message: &mut WireMessage) {
+    if let Some(snapshot) = &mut message.snapshot {
         snapshot.members.learners.clear();
     }
-    if platform.sabotaged(Sabotage::RestampEntries) {
-        message.entries.iter_mut().for_each(|entry| entry.term = Term(message.term));
-    }
+}
+
+/// Gives all entries the term of the message that carries them.
+pub(super) fn restamp_entries(message: &mut WireMessage) {
+    message.entries.iter_mut().for_each(|entry| entry.term = Term(message.term));
+}
+
+fn is_vote_request(message: &WireMessage) -> bool {
+    matches!(message.kind, MessageKind::RequestVote | MessageKind::RequestPreVote)
 }

@@ -41,7 +41,7 @@ use raft::{
 };
 
 use crate::{
-    platform::{GroupId, LogIndex, NodeId, Observation, Platform, Sabotage, Term},
+    platform::{GroupId, LogIndex, NodeId, Observation, Platform, Term},
     replication::{
         bootstrap::{AnnouncedDisk, ClusterAffiliation},
         driver::Driver,
@@ -116,7 +116,7 @@ impl Group {
             self.fences.insert(node, IssuedFence { disk, term, index });
             index
         };
-        if self.node.raft.raft_log.committed < index && !platform.sabotaged(Sabotage::FenceUncommitted) {
+        if planted!(platform, self.node.raft.raft_log.committed < index, FenceUncommitted => false) {
             return None;
         }
         // The follower ignored any snapshot sent before the fence.
@@ -137,8 +137,8 @@ impl Group {
     }
 
     /// Records that `voter` has an empty log. Returns true once all other voters do, which proves that no commit relied
-    /// on this node. `hasty` is a planted bug that accepts a single report.
-    fn record_empty_voter(&mut self, own: NodeId, voter: NodeId, term: u64, hasty: bool) -> bool {
+    /// on this node.
+    fn record_empty_voter<P: Platform>(&mut self, platform: &P, own: NodeId, voter: NodeId, term: u64) -> bool {
         let others: Vec<NodeId> = self.members().voters.iter().copied().filter(|node| *node != own).collect();
         let Some(probation) = self.probation.as_mut().filter(|probation| probation.fence.is_none()) else {
             return false;
@@ -146,7 +146,7 @@ impl Group {
         probation.empty_voters.insert(voter, term);
         let terms: Option<Vec<u64>> = others.iter().map(|node| probation.empty_voters.get(node).copied()).collect();
         let latest = terms.and_then(|terms| terms.into_iter().max());
-        let Some(latest) = latest.or(hasty.then_some(term)) else { return false };
+        let Some(latest) = planted!(platform, latest, OneWitnessWillDo => latest.or(Some(term))) else { return false };
         let raft = &mut self.node.raft;
         raft.become_follower(latest.max(raft.term) + 1, raft::INVALID_ID);
         true
@@ -189,11 +189,11 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn begins_on_probation(&self, id: GroupId, whole: Option<bool>) -> bool {
         let is_new = |probation: &Probation| probation.last_group_at_fence.is_some_and(|old| old < id);
         let whole = match (whole, self.groups.get(&GroupId::META)) {
-            (Some(whole), _) => whole || self.platform.sabotaged(Sabotage::RestartEndsProbation),
+            (Some(whole), _) => planted!(self.platform, whole, RestartEndsProbation => true),
             (None, Some(meta)) => meta.probation.as_ref().is_none_or(is_new),
             (None, None) => id == GroupId::META && self.bootstrap.borrow().may_vote(),
         };
-        !whole && !self.platform.sabotaged(Sabotage::WipedNodeVotes)
+        planted!(self.platform, !whole, WipedNodeVotes => false)
     }
 
     /// Records the newest existing group when the metadata's applied `index` reaches the fence.
@@ -229,8 +229,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 group.accept_fence(from, (term.0, index.0))
             }
             ProbationMessage::Untouched { disk, term } if disk == self.config.disk => {
-                let hasty = self.platform.sabotaged(Sabotage::OneWitnessWillDo);
-                if group.record_empty_voter(self.config.node, from, term.0, hasty) {
+                if group.record_empty_voter(&self.platform, self.config.node, from, term.0) {
                     self.end_probation(id);
                 }
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use crate::{
-    platform::{Chaos, Disk, Platform, Sabotage},
+    platform::{Chaos, Disk, Platform},
     replication::{
         Links,
         inputs::{Input, LogError, Persisted},
@@ -39,18 +39,25 @@ pub(crate) async fn run<P: Platform>(
             }
             records = rest;
         }
-        let early = platform.sabotaged(Sabotage::ConfirmBeforeSync);
+        let durable_before = wal.synced_position();
         let late = platform.chance(Chaos::FlushLate);
-        let synced = if early || late || platform.sabotaged(Sabotage::SkipSync) {
-            write_then_sync(&platform, &mut wal, &records, late, early.then_some(&inputs)).await
+        let synced = if planted!(platform, late, ConfirmBeforeSync | SkipSync => true) {
+            let written = wal.write(&records).await;
+            planted!(
+                platform,
+                {},
+                ConfirmBeforeSync if written.is_ok() => super::planted_bugs::report_persisted(&inputs, &wal)
+            );
+            if written.is_ok() { sync(&platform, &wal, late).await } else { written }
         } else {
             wal.write_and_sync(&records).await
         };
         let released = if synced.is_ok() { release_pages(&platform, &pages, &records).await } else { Ok(()) };
         let reclaimed = if synced.is_ok() { reclaim_space(&mut wal, &pages).await } else { Ok(()) };
         match synced.and(released).and(reclaimed).inspect(|()| links.set_synced(wal.synced_position())) {
-            Ok(()) if early => {}
             Ok(()) => {
+                assert!(wal.synced_position() >= durable_before, "the durable position never moves back");
+                planted!(platform, {}, ConfirmBeforeSync => continue);
                 let short = pages.free_space().is_short();
                 scan_credit += GROUPS_SCANNED_PER_BATCH
                     + records.iter().map(Record::bytes).sum::<usize>() / BYTES_PER_SCANNED_GROUP;
@@ -70,23 +77,12 @@ pub(crate) async fn run<P: Platform>(
     }
 }
 
-/// Writes and syncs in separate steps, with a delay if `late` is set. Planted bugs skip the fsync, or report completion
-/// to `early` before it.
-async fn write_then_sync<P: Platform>(
-    platform: &P,
-    wal: &mut Wal<P::Disk>,
-    records: &[Record],
-    late: bool,
-    early: Option<&mpsc::UnboundedSender<Input>>,
-) -> Result<(), StorageError> {
-    wal.write(records).await?;
-    if let Some(inputs) = early {
-        report(inputs, Input::Persisted(Persisted { pinning: wal.pinning_groups() }));
-    }
+/// Syncs the log, after a random delay if `late` is set.
+async fn sync<P: Platform>(platform: &P, wal: &Wal<P::Disk>, late: bool) -> Result<(), StorageError> {
     if late {
         platform.sleep(Chaos::random_delay(platform, FLUSH_DELAY_MAX)).await;
     }
-    if platform.sabotaged(Sabotage::SkipSync) { Ok(()) } else { wal.sync().await }
+    planted!(platform, wal.sync().await, SkipSync => Ok(()))
 }
 
 /// Releases the pages of superseded snapshots and deleted groups once `records` are durable, and frees unused page
@@ -99,8 +95,9 @@ async fn release_pages<P: Platform>(
     let mut changed = false;
     for record in records {
         match record {
-            Record::Snapshot(group, _) if platform.sabotaged(Sabotage::PagesRemovedEarly) => pages.forget(*group),
-            Record::Snapshot(group, snapshot) => pages.named(*group, snapshot.index),
+            Record::Snapshot(group, snapshot) => {
+                planted!(platform, pages.named(*group, snapshot.index), PagesRemovedEarly => pages.forget(*group))
+            }
             Record::Forget(group) => pages.forget(*group),
             _ => continue,
         }

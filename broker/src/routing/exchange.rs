@@ -203,6 +203,7 @@ impl Exchange {
     }
 
     /// Returns all bindings that share a routing key with a binding to `to`. Used only by a planted bug.
+    #[cfg(feature = "planted-bugs")]
     pub(super) fn bindings_sharing_keys_with(&self, to: &Destination) -> Vec<Binding> {
         let keys: BTreeSet<String> = self.bindings_to(to).into_iter().map(|binding| binding.routing_key).collect();
         self.bindings.iter().filter(|binding| keys.contains(&binding.routing_key)).cloned().collect()

@@ -17,7 +17,8 @@ use super::{
     split,
 };
 use crate::{
-    platform::{GroupId, NodeId, Sabotage},
+    planted::EnabledBug,
+    platform::{GroupId, NodeId},
     session::{Admission, Session, Sessions},
 };
 
@@ -63,7 +64,7 @@ pub struct MetaState {
     /// Delay queues that the current operation deleted together with their exchanges. Not part of the replicated state.
     deleted_delay_queues: Vec<GroupId>,
     /// The planted bug that is enabled for the command being applied. Not part of the replicated state.
-    planted: Option<Sabotage>,
+    bug: EnabledBug,
 }
 
 impl Default for MetaState {
@@ -100,7 +101,7 @@ impl MetaState {
             queues_with_quorum_defaults: 0,
             hash: 0,
             deleted_delay_queues: Vec::new(),
-            planted: None,
+            bug: EnabledBug::NONE,
         };
         for (name, (spec, bindings)) in exchanges {
             state.insert_exchange(&name, spec);
@@ -193,16 +194,18 @@ impl MetaState {
     }
 
     /// Like [`Self::apply`], with an optional planted bug.
-    pub(crate) fn apply_with(&mut self, planted: Option<Sabotage>, command: &MetaCommand) -> Vec<MetaEffect> {
-        self.planted = planted;
+    pub(crate) fn apply_with(&mut self, bug: EnabledBug, command: &MetaCommand) -> Vec<MetaEffect> {
+        self.bug = bug;
         self.apply(command)
     }
 
     /// Recomputes the next group id from the existing queues, which reuses the ids of deleted queues. Used only by a
     /// planted bug.
-    pub(crate) fn recompute_next_group(&mut self) {
+    #[cfg(feature = "planted-bugs")]
+    pub(crate) fn with_recomputed_next_group(mut self) -> Self {
         let highest = self.names.keys().copied().filter(|group| !group.is_transient()).max();
         self.next_group = highest.map_or(FIRST_QUEUE_GROUP, |group| group.0 + 1);
+        self
     }
 
     pub fn queue(&self, name: &str) -> Option<&QueueRecord> {
@@ -315,8 +318,8 @@ impl MetaState {
                 Ok(MetaOutcome::Queue { group, created: true })
             }
             MetaOperation::DeleteQueue { name, group } => {
-                let any = self.planted == Some(Sabotage::DeleteByName);
-                if self.queues.get(name).is_some_and(|queue| queue.group == *group || any) {
+                let is_same = |queue: &QueueRecord| planted!(self.bug, queue.group == *group, DeleteByName => true);
+                if self.queues.get(name).is_some_and(is_same) {
                     self.remove_queue(name);
                     effects.push(MetaEffect::QueueDeleted { group: *group });
                 }

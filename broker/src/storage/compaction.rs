@@ -141,6 +141,7 @@ pub(super) fn oldest_needed(groups: &BTreeMap<GroupId, Extent>) -> Option<u64> {
 }
 
 /// Planted bug: like [`oldest_needed`], but ignores snapshots and hard states.
+#[cfg(feature = "planted-bugs")]
 pub(super) fn oldest_with_entries(groups: &BTreeMap<GroupId, Extent>) -> Option<u64> {
     groups.values().filter_map(|extent| extent.runs.front().map(|run| run.segment)).min()
 }

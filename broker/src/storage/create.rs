@@ -1,20 +1,23 @@
 //! Creates files durably, optionally by recycling an unused file.
 
 use super::StorageError;
-use crate::platform::{Disk, OpenMode};
+use crate::{
+    planted::EnabledBug,
+    platform::{Disk, OpenMode},
+};
 
 /// Creates the file `name` and syncs the directory, so that synced contents cannot be lost with the directory entry. If
 /// `spare` is given, that file is renamed instead and keeps its old contents.
 pub(super) async fn create<D: Disk>(disk: &D, name: &str, spare: Option<String>) -> Result<D::File, StorageError> {
-    create_with(disk, name, spare, false).await
+    create_with(disk, name, spare, EnabledBug::NONE).await
 }
 
-/// Like [`create`]. `unsynced` is a planted bug that skips the directory fsync.
+/// Like [`create`], with an optional planted bug.
 pub(super) async fn create_with<D: Disk>(
     disk: &D,
     name: &str,
     spare: Option<String>,
-    unsynced: bool,
+    bug: EnabledBug,
 ) -> Result<D::File, StorageError> {
     let mode = match spare {
         Some(spare) => {
@@ -24,8 +27,6 @@ pub(super) async fn create_with<D: Disk>(
         None => OpenMode::New,
     };
     let file = disk.open(name, mode).await.map_err(StorageError::io("create", name))?;
-    if !unsynced {
-        disk.sync_names().await.map_err(StorageError::io("sync the folder of", name))?;
-    }
+    planted!(bug, disk.sync_names().await.map_err(StorageError::io("sync the folder of", name))?, NameUnsynced => {});
     Ok(file)
 }

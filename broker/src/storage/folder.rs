@@ -42,14 +42,6 @@ pub(crate) async fn check_folder<D: Disk>(disk: &D, node: NodeId) -> Result<(), 
     Ok(())
 }
 
-/// A planted bug: the manifest is made to list only the segments that exist.
-pub(crate) async fn forget_missing_segments<D: Disk>(disk: &D) -> Result<(), StorageError> {
-    let segments = segment::list(disk).await?;
-    Manifest::create(disk, segments.first().copied().unwrap_or(1), segments.last().copied().unwrap_or(0))
-        .await
-        .map(drop)
-}
-
 /// Marks the folder as an older copy, and returns the error with which the node stops.
 pub(crate) async fn mark_rolled_back<D: Disk>(disk: &D) -> StorageError {
     if let Err(error) = create(disk, ROLLED_BACK, None).await {

@@ -21,7 +21,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{DiskId, HardState, Home, LogEntry, Record, Snapshot, StorageError};
-use crate::platform::{GroupId, NodeId};
+use crate::{
+    planted::EnabledBug,
+    platform::{GroupId, NodeId},
+};
 
 pub(super) const HEADER_LEN: usize = 40;
 /// The largest sector size of current disks. A torn write can destroy a whole sector.
@@ -104,11 +107,11 @@ impl FrameWriter {
         self.bytes = postcard::to_io(record, bytes).expect("records always encode: they hold no unsized sequence");
     }
 
-    /// Fills in the header, pads the frame to a sector boundary and returns its checksum. `packed` is a planted bug
-    /// that omits the padding.
-    pub(super) fn seal(&mut self, place: FrameHeader, packed: bool) -> u32 {
+    /// Fills in the header, pads the frame to a sector boundary and returns its checksum.
+    pub(super) fn seal(&mut self, place: FrameHeader, bug: EnabledBug) -> u32 {
+        assert!(place.synced <= place.offset, "a frame never overwrites synced data");
         let length = u32::try_from(self.bytes.len() - HEADER_LEN).expect("a batch stays below 4 GiB");
-        self.bytes[..4].copy_from_slice(if packed { &MAGIC_PACKED } else { &MAGIC });
+        self.bytes[..4].copy_from_slice(planted!(bug, &MAGIC, LogPacked => &MAGIC_PACKED));
         self.bytes[4..8].copy_from_slice(&length.to_le_bytes());
         self.bytes[12..16].copy_from_slice(&place.previous.to_le_bytes());
         self.bytes[16..24].copy_from_slice(&place.segment.to_le_bytes());
@@ -116,9 +119,7 @@ impl FrameWriter {
         self.bytes[32..40].copy_from_slice(&place.synced.to_le_bytes());
         let crc = checksum(&self.bytes);
         self.bytes[8..12].copy_from_slice(&crc.to_le_bytes());
-        if !packed {
-            self.bytes.resize(self.bytes.len().next_multiple_of(SECTOR_BYTES), 0);
-        }
+        planted!(bug, self.bytes.resize(self.bytes.len().next_multiple_of(SECTOR_BYTES), 0), LogPacked => {});
         crc
     }
 

@@ -13,7 +13,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{StorageError, replace::replace, segment};
-use crate::platform::{Disk, File, NodeId, OpenMode};
+use crate::{
+    planted::EnabledBug,
+    platform::{Disk, File, NodeId, OpenMode},
+};
 
 pub(super) const NAME: &str = "incarnation";
 /// The file size: counter, node id and disk id (8 bytes each, little-endian), then their CRC32C (4 bytes).
@@ -54,7 +57,7 @@ pub async fn next_start<D: Disk>(
     } else {
         Start { incarnation: initial_incarnation(time_of_day), disk: DiskId(random) }
     };
-    replace(disk, NAME, &encode(next, node), LEN as u64, false).await?;
+    replace(disk, NAME, &encode(next, node), LEN as u64, EnabledBug::NONE).await?;
     Ok(next)
 }
 
@@ -75,7 +78,7 @@ pub(crate) async fn raise_incarnation<D: Disk>(disk: &D, node: NodeId, start: St
     // The earlier disk may have had further starts that the metadata has not recorded.
     const MARGIN: u64 = 1000;
     let raised = Start { incarnation: used + MARGIN, ..start };
-    if let Err(error) = replace(disk, NAME, &encode(raised, node), LEN as u64, false).await {
+    if let Err(error) = replace(disk, NAME, &encode(raised, node), LEN as u64, EnabledBug::NONE).await {
         return error;
     }
     StorageError::Io {

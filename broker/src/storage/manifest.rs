@@ -9,7 +9,10 @@
 //! them.
 
 use super::{StorageError, frame::SECTOR_BYTES, replace::replace, segment};
-use crate::platform::{Disk, File, OpenMode};
+use crate::{
+    planted::EnabledBug,
+    platform::{Disk, File, OpenMode},
+};
 
 pub(super) const NAME: &str = "manifest";
 
@@ -53,7 +56,7 @@ impl Manifest {
     /// cache only, and an update would overwrite the only durable one.
     pub(super) async fn recreate<D: Disk>(self, disk: &D, last: u64) -> Result<Self, StorageError> {
         let manifest = Self { last, ..self };
-        replace(disk, NAME, &manifest.encode().repeat(2), 2 * SECTOR_BYTES as u64, false).await?;
+        replace(disk, NAME, &manifest.encode().repeat(2), 2 * SECTOR_BYTES as u64, EnabledBug::NONE).await?;
         Ok(manifest)
     }
 

@@ -18,6 +18,8 @@ mod incarnation;
 mod manifest;
 mod page_cache;
 mod pages;
+#[cfg(feature = "planted-bugs")]
+pub(crate) mod planted_bugs;
 mod recovery;
 mod replace;
 pub(crate) mod reserve;
@@ -26,7 +28,7 @@ mod wal;
 
 use bytes::Bytes;
 pub use error::StorageError;
-pub(crate) use folder::{PEERS_FILE, check_folder, forget_missing_segments, mark_rolled_back};
+pub(crate) use folder::{PEERS_FILE, check_folder, mark_rolled_back};
 pub use incarnation::{DiskId, Start, next_start};
 pub(crate) use incarnation::{SessionTooLow, raise_incarnation};
 pub use pages::{PAGE_FILE_BYTES, PAGE_FILE_PREFIX, Page, PagePlace, Pages};
@@ -36,18 +38,7 @@ use serde::{Deserialize, Serialize};
 pub use wal::{Wal, WalConfig};
 pub use warren_platform::Members;
 
-use crate::platform::{Disk, GroupId, LogIndex, NodeId, Term};
-
-/// Planted bug: deletes the whole log, including all votes and acknowledged entries.
-///
-/// # Errors
-/// [`StorageError::Io`].
-pub(crate) async fn discard<D: Disk>(disk: &D) -> Result<(), StorageError> {
-    for number in segment::list(disk).await? {
-        segment::remove(disk, number).await?;
-    }
-    manifest::Manifest::create(disk, 1, 0).await.map(drop)
-}
+use crate::platform::{GroupId, LogIndex, NodeId, Term};
 
 /// A position in a node's write-ahead log. Positions only increase, also across restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

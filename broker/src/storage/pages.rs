@@ -212,6 +212,7 @@ impl<D: Disk> Pages<D> {
     }
 
     /// Planted bug: reuses the number of the last recovered file for the next file. Call right after recovery.
+    #[cfg(feature = "planted-bugs")]
     pub(crate) fn repeat_last_number(&self) {
         let mut table = self.table.borrow_mut();
         table.file = table.file.saturating_sub(1).max(1);
@@ -319,7 +320,7 @@ impl<D: Disk> Pages<D> {
         !self.table.borrow().unwritten.is_empty()
     }
 
-    /// Writes and syncs all pages added so far. `unsynced` is a planted bug that skips the fsync.
+    /// Writes and syncs all pages added so far. With `unsynced`, skips the fsync, so the pages are not durable.
     ///
     /// # Errors
     /// [`StorageError::Io`], after which the node must stop.

@@ -28,7 +28,8 @@ use super::{
 };
 use crate::{
     format,
-    platform::{Disk, File, GroupId, LogIndex, NodeId, OpenMode, Sabotage},
+    planted::EnabledBug,
+    platform::{Disk, File, GroupId, LogIndex, NodeId, OpenMode},
 };
 
 /// The recovered log, all of which is durable.
@@ -45,17 +46,15 @@ pub(super) struct Recovered {
     pub(super) home: Option<Home>,
 }
 
-/// Replays and validates the log, and discards any torn tail. `planted` optionally enables a recovery bug.
-pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Result<Recovered, StorageError> {
-    let unsynced = planted == Some(Sabotage::CopyUnsynced);
+/// Replays and validates the log, and discards any torn tail.
+pub(super) async fn recover<D: Disk>(disk: &D, bug: EnabledBug) -> Result<Recovered, StorageError> {
     let numbers = segment::list(disk).await?;
     let listed = Manifest::read(disk).await?;
     if let Some(manifest) = &listed {
         manifest.check(&numbers)?;
     }
     let mut tail = None;
-    let mut replay = Replay { keeps_tails: planted == Some(Sabotage::OldTailStays), ..Replay::default() };
-    replay.always_replaces = planted == Some(Sabotage::SnapshotTakesTail);
+    let mut replay = Replay { bug, ..Replay::default() };
     let mut segments = Vec::with_capacity(numbers.len());
     let mut previous = None;
     for &number in &numbers {
@@ -65,7 +64,7 @@ pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Res
         let lost = scanned.end == 0 && (!last || listed.is_some_and(|manifest| number <= manifest.last));
         let empty = lost.then_some("the file is empty");
         if let Some(detail) = scanned.damage.or(empty) {
-            if !last || lost || (planted != Some(Sabotage::DamageCut) && was_synced(&bytes, scanned.end, number)) {
+            if !last || lost || planted!(bug, was_synced(&bytes, scanned.end, number), DamageCut => false) {
                 let (file, offset) = (segment::name(number), scanned.end as u64);
                 return Err(StorageError::Corrupt { file, offset, detail: detail.to_owned() });
             }
@@ -97,7 +96,7 @@ pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Res
     match tail {
         // No frame of this segment was durable, so its number can be reused.
         Some((number, _, Scan { end: 0, .. })) => segment::remove(disk, number).await?,
-        Some((number, bytes, scanned)) => rewrite_last_segment(disk, number, &bytes, &scanned, unsynced).await?,
+        Some((number, bytes, scanned)) => rewrite_last_segment(disk, number, &bytes, &scanned, bug).await?,
         None => {}
     }
     let last = segments.last().map_or(number_first - 1, |last| last.number);
@@ -112,18 +111,17 @@ pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Res
 /// Replaces the last segment with a durable copy of its valid frames.
 ///
 /// This is needed even without a torn tail. After a failed fsync in the previous process, the kernel may mark pages as
-/// clean that never reached the disk. The copy's pages are dirty, so its fsync writes them. `unsynced` is a planted bug
-/// that skips the fsync.
+/// clean that never reached the disk. The copy's pages are dirty, so its fsync writes them.
 async fn rewrite_last_segment<D: Disk>(
     disk: &D,
     number: u64,
     bytes: &[u8],
     scanned: &Scan,
-    unsynced: bool,
+    bug: EnabledBug,
 ) -> Result<(), StorageError> {
     let valid = &bytes[..scanned.end.min(bytes.len())];
     let name = segment::name(number);
-    match replace(disk, &name, valid, scanned.end as u64, unsynced).await {
+    match replace(disk, &name, valid, scanned.end as u64, bug).await {
         // Without space for a copy, truncate the file in place.
         Err(error) if error.is_disk_full() => {
             let file = disk.open(&name, OpenMode::Existing).await.map_err(StorageError::io("open", &name))?;
@@ -169,6 +167,7 @@ fn scan(bytes: &[u8], number: u64, previous: Option<u32>, replay: &mut Replay) -
             }
             replay.apply(record, number);
         }
+        assert!(frame.end > scan.end, "the scan advances with each frame");
         scan.previous = Some(frame.crc);
         scan.end = frame.end;
     }
@@ -183,10 +182,7 @@ struct Replay {
     home: Option<Home>,
     /// The log was written by a version that keeps a manifest.
     has_manifest: bool,
-    /// Planted bug: an append keeps the conflicting entries after its last index.
-    keeps_tails: bool,
-    /// Planted bug: every snapshot discards its group's entire log.
-    always_replaces: bool,
+    bug: EnabledBug,
 }
 
 #[derive(Default)]
@@ -201,7 +197,13 @@ impl Replay {
     fn apply(&mut self, record: Stored, segment: u64) {
         match record {
             Stored::Append(group, entries) => {
-                self.groups.entry(group).or_default().append(entries, segment, self.keeps_tails);
+                let replayed = self.groups.entry(group).or_default();
+                let entries = planted!(
+                    self.bug,
+                    entries,
+                    OldTailStays => super::planted_bugs::with_old_tail(entries, &mut replayed.entries)
+                );
+                replayed.append(entries, segment);
             }
             Stored::HardState(group, hard_state) => {
                 let replayed = self.groups.entry(group).or_default();
@@ -209,7 +211,8 @@ impl Replay {
                 replayed.extent.hard_state = Some((hard_state, segment));
             }
             Stored::Snapshot { group, snapshot, replaces_log } => {
-                self.groups.entry(group).or_default().install(snapshot, replaces_log || self.always_replaces, segment);
+                let replaces_log = planted!(self.bug, replaces_log, SnapshotTakesTail => true);
+                self.groups.entry(group).or_default().install(snapshot, replaces_log, segment);
             }
             Stored::Forget(group) => {
                 self.groups.remove(&group);
@@ -240,10 +243,7 @@ impl Replay {
 }
 
 impl Replayed {
-    fn append(&mut self, mut entries: Vec<LogEntry>, segment: u64, keeps_tail: bool) {
-        if keeps_tail && let Some(last) = entries.last().map(|entry| entry.index) {
-            entries.extend(self.entries.split_off(self.entries.partition_point(|entry| entry.index <= last)));
-        }
+    fn append(&mut self, entries: Vec<LogEntry>, segment: u64) {
         let Some(first) = entries.first().map(|entry| entry.index) else { return };
         if self.extent.next().is_some_and(|next| first > next) {
             // The gap was in deleted segments. A later snapshot covers it and all earlier entries.

@@ -3,17 +3,20 @@
 use std::io;
 
 use super::StorageError;
-use crate::platform::{Disk, File, OpenMode};
+use crate::{
+    planted::EnabledBug,
+    platform::{Disk, File, OpenMode},
+};
 
-/// Atomically and durably replaces the file `name` with `bytes`, padded with zeros to `len`. `unsynced` is a planted
-/// bug that skips the fsync of the contents.
+/// Atomically and durably replaces the file `name` with `bytes`, padded with zeros to `len`.
 pub(super) async fn replace<D: Disk>(
     disk: &D,
     name: &str,
     bytes: &[u8],
     len: u64,
-    unsynced: bool,
+    bug: EnabledBug,
 ) -> Result<(), StorageError> {
+    assert!(len >= bytes.len() as u64, "the contents of {name} exceed its length");
     let copy = format!("{name}.new");
     // After a power loss during a rename, both names may refer to the same file. So remove an old copy first:
     // overwriting it could destroy the original.
@@ -31,9 +34,7 @@ pub(super) async fn replace<D: Disk>(
     if len > bytes.len() as u64 {
         file.set_len(len).await.map_err(StorageError::io("extend", &copy))?;
     }
-    if !unsynced {
-        file.sync().await.map_err(StorageError::io("sync", &copy))?;
-    }
+    planted!(bug, file.sync().await.map_err(StorageError::io("sync", &copy))?, CopyUnsynced => {});
     disk.rename(&copy, name).await.map_err(StorageError::io("rename to", name))?;
     disk.sync_names().await.map_err(StorageError::io("sync the folder of", name))
 }

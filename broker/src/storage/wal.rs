@@ -26,7 +26,8 @@ use super::{
 };
 use crate::{
     format,
-    platform::{Disk, File, GroupId, LogIndex, NodeId, Sabotage},
+    planted::EnabledBug,
+    platform::{Disk, File, GroupId, LogIndex, NodeId},
 };
 
 /// Settings of the write-ahead log.
@@ -64,12 +65,7 @@ pub struct Wal<D: Disk> {
     known: BTreeMap<NodeId, DiskId>,
     home: Option<Home>,
     frame: FrameWriter,
-    /// For a planted bug: frames share sectors.
-    packed: bool,
-    /// Planted bug: unused segments are never freed.
-    keeps_all: bool,
-    /// A planted bug in segment rolling, if any.
-    planted: Option<Sabotage>,
+    bug: EnabledBug,
 }
 
 /// State shared between the log and an fsync in progress.
@@ -89,16 +85,16 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// [`StorageError::Corrupt`] if synced data is damaged or missing; [`StorageError::Io`].
     pub async fn open(disk: D, config: WalConfig) -> Result<(Self, BTreeMap<GroupId, RecoveredGroup>), StorageError> {
-        Self::open_with(disk, config, None).await
+        Self::open_with(disk, config, EnabledBug::NONE).await
     }
 
     /// Like [`Self::open`], with an optional planted recovery bug.
     pub(crate) async fn open_with(
         disk: D,
         config: WalConfig,
-        planted: Option<Sabotage>,
+        bug: EnabledBug,
     ) -> Result<(Self, BTreeMap<GroupId, RecoveredGroup>), StorageError> {
-        let recovered = recovery::recover(&disk, planted).await?;
+        let recovered = recovery::recover(&disk, bug).await?;
         let number = recovered.segments.last().map_or(recovered.number_first, |last| last.number + 1);
         let file = create(&disk, &segment::name(number), None).await?;
         let end = recovered.segments.last().map(|last| LogPosition { segment: last.number, offset: last.bytes });
@@ -117,11 +113,10 @@ impl<D: Disk> Wal<D> {
             known: recovered.founder_disks,
             home: recovered.home,
             frame: FrameWriter::default(),
-            packed: false,
-            keeps_all: false,
-            planted: None,
+            bug: EnabledBug::NONE,
         };
         wal.begin_segment(number).await?;
+        assert!(wal.synced_position() > wal.recovered, "log positions increase across restarts");
         Ok((wal, recovered.groups))
     }
 
@@ -163,6 +158,7 @@ impl<D: Disk> Wal<D> {
             }
         }
         self.write_frame(sync).await?;
+        assert!(!sync || self.is_synced(), "a synced write leaves the whole log durable");
         guard.disarm();
         Ok(())
     }
@@ -216,19 +212,9 @@ impl<D: Disk> Wal<D> {
         self.manifest.update(&self.disk, next).await
     }
 
-    /// Plants a bug: frames are not padded, so a write shares a sector with synced data.
-    pub(crate) fn pack(&mut self) {
-        self.packed = true;
-    }
-
-    /// Plants a bug: unused segments are never freed.
-    pub(crate) fn keep_all(&mut self) {
-        self.keeps_all = true;
-    }
-
-    /// Sets or clears a planted bug in segment rolling.
-    pub(crate) fn plant(&mut self, bug: Option<Sabotage>) {
-        self.planted = bug;
+    /// Sets the planted bug for all later writes.
+    pub(crate) fn plant(&mut self, bug: EnabledBug) {
+        self.bug = bug;
     }
 
     /// Returns whether all writes are durable.
@@ -310,9 +296,10 @@ impl<D: Disk> Wal<D> {
     /// Writes the frame in `self.frame`. With `sync`, also makes the log durable up to the end of the frame.
     async fn write_frame(&mut self, sync: bool) -> Result<(), StorageError> {
         let Segment { number, bytes } = self.current();
+        assert_eq!(self.state.segment.get(), number, "the synced offset refers to the current segment");
         let place =
             FrameHeader { segment: number, offset: bytes, synced: self.state.synced.get(), previous: self.previous };
-        let crc = self.frame.seal(place, self.packed);
+        let crc = self.frame.seal(place, self.bug);
         let end = bytes + self.frame.len();
         if end > self.allocated_bytes {
             let padding = self.preallocation_bytes(end);
@@ -364,21 +351,19 @@ impl<D: Disk> Wal<D> {
             self.file.set_len(bytes).await.map_err(StorageError::io("cut", &name))?;
         }
         // Sync first: recovery assumes that a segment is fully durable if a later one exists.
-        if self.planted != Some(Sabotage::CutUnsynced) {
-            self.file.sync().await.map_err(StorageError::io("sync", &name))?;
-        }
+        planted!(self.bug, self.file.sync().await.map_err(StorageError::io("sync", &name))?, CutUnsynced => {});
         let spare = self.spare.pop_front();
-        let uncut = self.planted == Some(Sabotage::SpareUncut);
-        self.allocated_bytes = spare.filter(|_| !uncut).map_or(0, |oldest| oldest.bytes);
+        assert!(spare.is_none_or(|spare| spare.number < number), "the current segment is never recycled");
+        self.allocated_bytes = planted!(self.bug, spare.map_or(0, |oldest| oldest.bytes), SpareUncut => 0);
         let spare = spare.map(|oldest| segment::name(oldest.number));
-        let unsynced = self.planted == Some(Sabotage::NameUnsynced);
-        self.file = Rc::new(create_with(&self.disk, &segment::name(number + 1), spare, unsynced).await?);
+        self.file = Rc::new(create_with(&self.disk, &segment::name(number + 1), spare, self.bug).await?);
         self.begin_segment(number + 1).await
     }
 
     /// Initializes the new segment `number`, which is open as `self.file`. Its first frame repeats all hard states and
     /// founder disk ids, so that they never pin an older segment.
     async fn begin_segment(&mut self, number: u64) -> Result<(), StorageError> {
+        assert!(self.segments.back().is_none_or(|last| last.number + 1 == number), "segment numbers have no gaps");
         self.segments.push_back(Segment { number, bytes: 0 });
         self.state.segment.set(number);
         self.state.synced.set(0);
@@ -387,9 +372,7 @@ impl<D: Disk> Wal<D> {
         for (&group, extent) in &mut self.groups {
             if let Some((hard_state, segment)) = &mut extent.hard_state {
                 *segment = number;
-                if self.planted != Some(Sabotage::TermsLeftBehind) {
-                    self.frame.push(&StoredRef::HardState(group, *hard_state));
-                }
+                planted!(self.bug, self.frame.push(&StoredRef::HardState(group, *hard_state)), TermsLeftBehind => {});
             }
         }
         for (&node, &disk) in &self.known {
@@ -416,12 +399,15 @@ impl<D: Disk> Wal<D> {
 
     /// Frees the segments that have no live records, keeping up to `spares` for recycling. All writes must be durable.
     async fn free_segments(&mut self, spares: usize) -> Result<(), StorageError> {
+        assert!(self.is_synced(), "segments are freed only after the records that replace them are durable");
         let current = self.current().number;
-        let needed = match self.planted {
-            Some(Sabotage::SnapshotLetGo) => compaction::oldest_with_entries(&self.groups),
-            _ => compaction::oldest_needed(&self.groups),
-        };
-        let needed = if self.keeps_all { 0 } else { needed.unwrap_or(current).min(current) };
+        let needed = planted!(
+            self.bug,
+            compaction::oldest_needed(&self.groups),
+            SnapshotLetGo => compaction::oldest_with_entries(&self.groups),
+            LogKept => Some(0)
+        );
+        let needed = needed.unwrap_or(current).min(current);
         let listed = Manifest { first: needed.max(self.manifest.first), last: current, ..self.manifest };
         if listed != self.manifest {
             let guard = FailGuard::arm(&self.state);

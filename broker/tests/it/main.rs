@@ -10,5 +10,6 @@ mod management;
 mod many_queues;
 mod memory;
 mod operator;
+mod planted_bugs;
 mod queue_model;
 mod wal_recovery;

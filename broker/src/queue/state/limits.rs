@@ -2,7 +2,6 @@
 
 use super::QueueState;
 use crate::{
-    platform::Sabotage,
     queue::{Effect, MessageNumber, Overflow, Reason, messages::Item},
     routing::Arguments,
 };
@@ -37,8 +36,7 @@ impl QueueState {
     /// accepts the message that crosses its byte limit.
     pub(super) fn is_full(&self, body: u64) -> bool {
         let needed = if self.rules.transient { body } else { 1 };
-        let spared = u64::from(self.has_bug(Sabotage::OneMoreFits));
-        self.rules.length_max.is_some_and(|max| self.ready_count() >= max + spared)
+        self.rules.length_max.is_some_and(|max| self.ready_count() >= planted!(self.bug, max, OneMoreFits => max + 1))
             || self.rules.bytes_max.is_some_and(|max| self.messages.ready_bytes() + needed > max)
     }
 
@@ -50,9 +48,7 @@ impl QueueState {
             && let Some((number, item)) = self.messages.take_ready(self.turn())
         {
             self.discard(number, item, Reason::Length, effects);
-            if self.has_bug(Sabotage::SurplusStays) {
-                return;
-            }
+            planted!(self.bug, {}, SurplusStays => return);
         }
     }
 

@@ -29,7 +29,7 @@ impl TestQueue {
     fn run(&mut self, now: u64, operations: Vec<Operation>) -> Vec<Effect> {
         let first = self.next;
         self.next += operations.len() as u64;
-        self.state.apply_at(Some(now), None, Command { session: SESSION, first, operations })
+        self.state.apply_at(Some(now), EnabledBug::NONE, Command { session: SESSION, first, operations })
     }
 
     fn outcome(&mut self, now: u64, operation: Operation) -> Outcome {
@@ -290,7 +290,7 @@ proptest! {
             let command = Command { session: SESSION, first: queue.next, operations: vec![operation.clone()] };
             let effects = queue.run(now, vec![operation]);
             let rules = queue.state.rules();
-            prop_assert_eq!(&other.apply_at(Some(now), None, command.clone()), &effects);
+            prop_assert_eq!(&other.apply_at(Some(now), EnabledBug::NONE, command.clone()), &effects);
             if queue.state.number_last() > before {
                 let ttl = ttl.into_iter().chain(rules.ttl).min();
                 expiries.extend(ttl.map(|ttl| (before + 1, now + ttl)));

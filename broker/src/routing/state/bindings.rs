@@ -1,10 +1,7 @@
 //! Adds and removes bindings, including the cleanup when a queue or an exchange is deleted.
 
 use super::{Kind, MetaState, hash_of, refuse_default_exchange};
-use crate::{
-    platform::Sabotage,
-    routing::{Binding, Destination, Exchange, MetaOutcome, Refusal, headers},
-};
+use crate::routing::{Binding, Destination, Exchange, MetaOutcome, Refusal, headers};
 
 impl MetaState {
     pub(super) fn bind(&mut self, exchange: &str, binding: &Binding) -> Result<MetaOutcome, Refusal> {
@@ -39,8 +36,8 @@ impl MetaState {
         if source.bind(binding) {
             self.hash = self.hash.wrapping_add(hash_of(&(Kind::Binding, exchange, binding)));
             self.binding_sources.entry(binding.to.clone()).or_default().insert(exchange.to_owned());
-        } else if self.planted == Some(Sabotage::BoundTwice) {
-            source.add_to_index(binding);
+        } else {
+            planted!(self.bug, {}, BoundTwice => source.add_to_index(binding));
         }
     }
 
@@ -62,10 +59,12 @@ impl MetaState {
 
     pub(super) fn remove_bindings_to(&mut self, to: &Destination) {
         for exchange in self.binding_sources.remove(to).unwrap_or_default() {
-            let planted = self.planted == Some(Sabotage::UnbindsNeighbours);
-            let bindings_of = |exchange: &Exchange| match planted {
-                true => exchange.bindings_sharing_keys_with(to),
-                false => exchange.bindings_to(to),
+            let bindings_of = |exchange: &Exchange| {
+                planted!(
+                    self.bug,
+                    exchange.bindings_to(to),
+                    UnbindsNeighbours => exchange.bindings_sharing_keys_with(to)
+                )
             };
             let bindings = self.exchanges.get(&exchange).map(bindings_of).unwrap_or_default();
             for binding in bindings {
