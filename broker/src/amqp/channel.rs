@@ -11,6 +11,7 @@ use std::{
 
 use amq_protocol::protocol::{AMQPClass, basic, channel, queue};
 use tokio::sync::mpsc;
+use warren_platform::reply::ReplyCause;
 
 use super::{
     Server,
@@ -383,8 +384,11 @@ impl<P: Platform> Channel<P> {
             // Close the connection: its consumers would hold messages that this node cannot deliver, and the queue
             // would never shrink.
             ChannelEvent::Behind { group } => {
-                let reason = "this node's disk has no room to catch up with a queue: connect to another node";
-                self.cluster().clients().close_users(Some(self.context.connection), group, reason);
+                let reason = format!(
+                    "this node's disk has {} with a queue: connect to another node",
+                    ReplyCause::ReplicaLagging
+                );
+                self.cluster().clients().close_users(Some(self.context.connection), group, &reason);
             }
             ChannelEvent::QueueDeleted { group } | ChannelEvent::QueueLost { group } => {
                 self.mark_deleted(group);

@@ -8,6 +8,7 @@ use amq_protocol::{
     types::{AMQPValue, FieldTable, ShortString},
 };
 use bytes::Bytes;
+use warren_platform::reply::ReplyCause;
 
 use super::{
     addressing::without_hidden_headers,
@@ -226,9 +227,9 @@ impl<P: Platform> Channel<P> {
                 Ok(_) if acks == Acks::Manual => {}
                 Ok(_) => {
                     let text = format!(
-                        "queue '{}' may have answered with a message that is lost by now, for it needed no ack: get \
-                         again",
-                        name.name()
+                        "queue '{}' {} that is lost by now, for it needed no ack: get again",
+                        name.name(),
+                        ReplyCause::GetResultUnknown
                     );
                     return Err(AmqpError::new(ReplyCode::ResourceLocked, text));
                 }

@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+use warren_platform::reply::ReplyCause;
+
 use super::{
     channel::Channel,
     error::{AmqpError, ReplyCode},
@@ -88,8 +90,9 @@ impl<P: Platform> Channel<P> {
             .find_map(|(group, age)| self.timeout_of(self.timeouts.queues.get(group)).filter(|timeout| age >= timeout));
         let Some(timeout) = planted!(self, exceeded, HungWorkerStays => None) else { return Ok(()) };
         let text = format!(
-            "delivery acknowledgement on channel {} timed out. Timeout value used: {} ms. The queue's \
+            "{} {} timed out. Timeout value used: {} ms. The queue's \
              x-consumer-timeout, a policy or the node's --consumer-timeout sets it",
+            ReplyCause::ConsumerTimeout,
             self.context.number,
             timeout.as_millis()
         );

@@ -3,6 +3,7 @@
 use std::{mem, time::Duration};
 
 use amq_protocol::protocol::basic;
+use warren_platform::reply::ReplyCause;
 
 use super::{
     channel::{Channel, SETTLE_TIMEOUT},
@@ -58,7 +59,7 @@ impl<P: Platform> Channel<P> {
             None => self.unacked.covered(tag, multiple),
         };
         let Ok(tags) = tags else {
-            return Err(AmqpError::new(ReplyCode::PreconditionFailed, format!("unknown delivery tag {tag}")));
+            return Err(AmqpError::new(ReplyCode::PreconditionFailed, format!("{} {tag}", ReplyCause::UnknownTag)));
         };
         planted!(self, {}, DropAck if settle == Settle::Ack && tag % 20 == 2 => return self.drop_ack(&tags));
         if settle == Settle::Ack {
@@ -107,7 +108,7 @@ impl<P: Platform> Channel<P> {
             () = all => Ok(()),
             () = cluster.platform().sleep(SETTLE_TIMEOUT) => {
                 planted!(self, {}, PatienceSettles => return Ok(()));
-                let text = "the last acks may be lost: a queue has no leader within reach";
+                let text = format!("the last acks may be lost: a queue has {}", ReplyCause::NoLeader);
                 Err(AmqpError::new(ReplyCode::InternalError, text))
             }
         }

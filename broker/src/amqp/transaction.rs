@@ -7,6 +7,7 @@
 //! before the transaction has any effect, and later binding changes do not affect routing.
 
 use amq_protocol::protocol::{AMQPClass, basic::Publish, tx};
+use warren_platform::reply::ReplyCause;
 
 use super::{
     channel::Channel,
@@ -124,7 +125,7 @@ impl<P: Platform> Channel<P> {
             self.on_event(event);
         }
         if self.confirms.as_ref().is_some_and(Confirms::any_refused) {
-            return Err(AmqpError::new(ReplyCode::PreconditionFailed, "partial tx completion"));
+            return Err(AmqpError::new(ReplyCode::PreconditionFailed, ReplyCause::CommitRefused.to_string()));
         }
         Ok(())
     }

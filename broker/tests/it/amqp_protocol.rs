@@ -11,7 +11,11 @@ mod shared_prefetch;
 use std::{collections::BTreeMap, future::Future, time::Duration};
 
 use amq_protocol::{
-    protocol::{AMQPClass, basic, basic::AMQPMethod as Basic, channel, connection, exchange, queue, tx},
+    protocol::{
+        AMQPClass,
+        basic::{self, AMQPMethod as Basic},
+        channel, connection, exchange, queue, tx,
+    },
     types::{AMQPValue, FieldTable},
 };
 use bytes::Bytes;

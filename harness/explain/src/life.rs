@@ -8,8 +8,7 @@ use std::{
 
 use ferret_check::evidence::{
     ledger::{Attempt, Position, Receipt},
-    pairing,
-    pairing::AssignmentId,
+    pairing::{self, AssignmentId},
 };
 use ferret_history::{EventKind, MessageId, Nanos, PublishOutcome, Settle};
 use ferret_reports::WitnessEvent;

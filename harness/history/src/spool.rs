@@ -2,8 +2,7 @@
 
 use std::{
     fs::File,
-    io,
-    io::{BufWriter, Seek, Write},
+    io::{self, BufWriter, Seek, Write},
     path::Path,
 };
 

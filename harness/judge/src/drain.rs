@@ -10,10 +10,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use ferret_check::{
-    fifo,
-    fifo::{Interval, Operation, Pattern, Verdict},
-};
+use ferret_check::fifo::{self, Interval, Operation, Pattern, Verdict};
 
 /// The interval indices of one drain, in step order: its removals, then a final step that found the queue empty.
 pub(super) type Drain = Range<usize>;

@@ -8,8 +8,7 @@ use serde_json::Value;
 
 use super::{
     history::{Names, value_to_name},
-    micro_operations,
-    micro_operations::{Kind, MicroOperation, SYNTAX_HELP},
+    micro_operations::{self, Kind, MicroOperation, SYNTAX_HELP},
     search::{Object, mix},
     truncate::shortened,
     values::Values,

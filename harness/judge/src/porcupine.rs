@@ -13,8 +13,7 @@
 use std::{collections::BTreeSet, ops::Range};
 
 use super::{
-    event_line,
-    event_line::{EventFields, looks_like_event},
+    event_line::{self, EventFields, looks_like_event},
     events::{Event, Events, Kind},
     history::{Format, History},
     jepsen,

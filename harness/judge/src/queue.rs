@@ -12,15 +12,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_check::{
-    fifo,
-    fifo::{Interval, Pattern},
-};
+use ferret_check::fifo::{self, Interval, Pattern};
 use serde_json::Value;
 
 use super::{
-    drain,
-    drain::Drain,
+    drain::{self, Drain},
     history::{Operation, Outcome},
     search::{Object, TimedAction, mix},
 };

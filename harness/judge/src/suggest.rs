@@ -6,8 +6,7 @@ use serde_json::Value;
 use super::{
     decide::{Checker, Decision},
     history::{History, Outcome},
-    micro_operations,
-    micro_operations::Kind,
+    micro_operations::{self, Kind},
     mistakes::Mistakes,
     model::{ModelKind, Verb},
     search::Limits,

@@ -22,8 +22,7 @@ use warren_types::ROOT;
 use super::{
     Broker, LiveError, READY_TIMEOUT, StartOptions, View,
     cluster::Cluster,
-    existing,
-    existing::NodeEndpoint,
+    existing::{self, NodeEndpoint},
     faults::FaultInjector,
     growth::UsageSampler,
     host_stalls::HostStalls,

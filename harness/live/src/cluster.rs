@@ -3,8 +3,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
-    fs::File,
+    fs::{self, File},
     io,
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
@@ -21,8 +20,7 @@ use super::{
     backend::POLL_INTERVAL,
     existing::{Commands, NodeAction},
     http_api::HttpApi,
-    machine,
-    machine::Machine,
+    machine::{self, Machine},
     management::Management,
     proxy::{CLIENTS, NetworkProxy},
     readiness::{Probe, log_tail},

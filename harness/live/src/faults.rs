@@ -20,7 +20,13 @@ use ferret_run::{
 use ferret_scenario::{Action, Scenario, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
-use super::{LiveError, clients::ClientGroups, cluster::Cluster, fault_ops, fault_ops::FaultOp, proxy::LinkDirection};
+use super::{
+    LiveError,
+    clients::ClientGroups,
+    cluster::Cluster,
+    fault_ops::{self, FaultOp},
+    proxy::LinkDirection,
+};
 
 /// How long a step waits for the scenario's queue before it falls back to a queue that the application declared.
 const QUEUE_FALLBACK_DELAY: Duration = Duration::from_secs(1);

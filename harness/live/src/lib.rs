@@ -39,8 +39,7 @@ mod warren;
 
 use std::{
     cell::RefCell,
-    io,
-    io::Write,
+    io::{self, Write},
     path::{Path, PathBuf},
     process::ExitStatus,
     rc::Rc,

@@ -5,8 +5,7 @@ use std::{io, time::Duration};
 use hyper::Method;
 use serde_json::{Value, json};
 use warren::{
-    operator,
-    operator::{Reply, Request},
+    operator::{self, Reply, Request},
     platform::real::RealAdminTransport,
 };
 

@@ -3,11 +3,9 @@
 #![expect(clippy::disallowed_methods, reason = "real processes live in real time")]
 
 use std::{
-    fs,
-    fs::File,
+    fs::{self, File},
     future::Future,
-    io,
-    io::Write,
+    io::{self, Write},
     path::Path,
     pin::Pin,
     sync::Arc,

@@ -11,8 +11,7 @@ use ferret_scenario::{CONSUMER_TIMEOUT, Scenario};
 use ferret_workload::policies;
 use warren::{
     node::{Config, Definitions},
-    operator,
-    operator::{Reply, Request},
+    operator::{self, Reply, Request},
     platform::real::RealAdminTransport,
     process, routing,
 };

@@ -5,10 +5,7 @@
 
 use std::{
     path::Path,
-    sync::{
-        mpsc,
-        mpsc::{Receiver, SyncSender},
-    },
+    sync::mpsc::{self, Receiver, SyncSender},
 };
 
 use ferret_check::{CheckConfig, IncrementalChecker};

@@ -14,22 +14,17 @@ use ferret_scenario::{
 };
 use ferret_sim::{MachineId, World};
 use ferret_workload::{
-    ClientConfig, WorkloadState, admin,
-    admin::{AdminPlan, TopologySetup},
-    consumer,
-    consumer::ConsumerPlan,
-    dead_letters, drain,
-    drain::DrainPlan,
-    getter,
-    getter::GetterPlan,
+    ClientConfig, WorkloadState,
+    admin::{self, AdminPlan, TopologySetup},
+    consumer::{self, ConsumerPlan},
+    dead_letters,
+    drain::{self, DrainPlan},
+    getter::{self, GetterPlan},
     link::{LinkSetup, Route},
-    lock,
-    lock::LockerPlan,
-    publisher,
-    publisher::PublisherPlan,
+    lock::{self, LockerPlan},
+    publisher::{self, PublisherPlan},
     publisher_faults::PublisherFaults,
-    subscriber,
-    subscriber::SubscriberPlan,
+    subscriber::{self, SubscriberPlan},
 };
 use warren_platform::NodeId;
 

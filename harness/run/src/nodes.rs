@@ -7,10 +7,7 @@ use ferret_scenario::{Cluster, DISK_UNLIMITED, Scenario};
 use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use ferret_workload::policies::definitions;
 use serde_json::{Value as Json, json};
-use warren::{
-    node,
-    node::{Config, Definitions},
-};
+use warren::node::{self, Config, Definitions};
 use warren_platform::NodeId;
 
 use super::client_host::CLIENT_PORT;

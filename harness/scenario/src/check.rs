@@ -18,8 +18,7 @@ use super::{
     required, schema, shape,
     steps::StepChecker,
     target::TargetScope,
-    text,
-    text::ValueError,
+    text::{self, ValueError},
     values::{At, Field, Name, SizeText},
 };
 use crate::BODY_BYTES_MIN;

@@ -9,8 +9,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
 use super::{
-    Metric, findings,
-    findings::STANDSTILL_MAX,
+    Metric,
+    findings::{self, STANDSTILL_MAX},
     step_table::StepTable,
     subscribers::SubscribersTable,
     values::{At, DurationRangeText, DurationText, Field, Name, SizeRangeText, SizeText, TargetText, names},

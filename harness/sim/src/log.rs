@@ -4,8 +4,7 @@
 
 use std::{
     cell::Cell,
-    fmt,
-    fmt::Write,
+    fmt::{self, Write},
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering},

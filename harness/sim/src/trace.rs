@@ -5,8 +5,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    fmt,
-    fmt::Write,
+    fmt::{self, Write},
 };
 
 use ferret_history::Nanos;

@@ -13,8 +13,7 @@ use std::{
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
-        mpsc,
-        mpsc::RecvTimeoutError,
+        mpsc::{self, RecvTimeoutError},
     },
     time::Duration,
 };

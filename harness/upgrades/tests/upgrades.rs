@@ -17,6 +17,7 @@ fn run_upgrades(options: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "second tier: the older broker"]
 fn a_mixed_version_cluster_works_unless_new_features_start_early() {
     let (code, stdout) = run_upgrades(&[]);
     assert_eq!(code, Some(0), "{stdout}");
@@ -26,6 +27,7 @@ fn a_mixed_version_cluster_works_unless_new_features_start_early() {
 
 /// Observations of older nodes are converted through their encoding, so both versions must encode them identically.
 #[test]
+#[ignore = "second tier: the older broker"]
 fn observations_encode_identically_in_both_versions() {
     fn encoded(observation: impl serde::Serialize + Debug) -> Vec<u8> {
         postcard::to_stdvec(&observation).expect("it has no map of unknown length")

@@ -20,8 +20,7 @@ use tokio::{sync::mpsc, task::AbortHandle};
 use warren_platform::Platform;
 
 use super::{
-    lapin,
-    lapin::{Connection, Options},
+    lapin::{self, Connection, Options},
     link::{Incoming, LinkEvent, LinkSetup, Route},
     native,
 };

@@ -22,8 +22,8 @@ use warren_platform::{NodeId, Platform};
 
 use self::stalled::StalledChannel;
 use super::{
-    BusyGuard, ClientConfig, OpenChannel, PHASE_POLL, Phase, RECONNECT_DELAY, REOPEN_TIMEOUT, WorkloadState, body,
-    body::BODY_BYTES_MIN,
+    BusyGuard, ClientConfig, OpenChannel, PHASE_POLL, Phase, RECONNECT_DELAY, REOPEN_TIMEOUT, WorkloadState,
+    body::{self, BODY_BYTES_MIN},
     link::{Link, LinkEvent, Route},
     publisher_faults::PublisherFaults,
     record_declare_outcome, spawn_joinable,

@@ -18,7 +18,11 @@ use ferret_history::{
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::evidence::{
-    applied_log::AppliedLog, declined, declined::Decliner, fault_intervals::FaultIntervals, memo::Memo, queue_rules,
+    applied_log::AppliedLog,
+    declined::{self, Decliner},
+    fault_intervals::FaultIntervals,
+    memo::Memo,
+    queue_rules,
     topology::Topology,
 };
 

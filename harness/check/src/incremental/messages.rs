@@ -16,8 +16,7 @@ use super::{PruneWindow, entries::RetainedEntries};
 use crate::{
     evidence::{
         ledger::{Attempt, Ledger, Position, Receipt},
-        pairing,
-        pairing::{AssignmentId, BrokerChannel},
+        pairing::{self, AssignmentId, BrokerChannel},
     },
     queues::{
         prefetch::take_settled,

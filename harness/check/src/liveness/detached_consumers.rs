@@ -12,8 +12,7 @@ use warren_platform::{GroupId, NodeId, Observation};
 use crate::{
     evidence::{
         ledger::{Ledger, Position},
-        pairing,
-        pairing::BrokerChannel,
+        pairing::{self, BrokerChannel},
         verdict::Witness,
     },
     queues::prefetch::take_settled,

@@ -21,8 +21,7 @@ use crate::{
     evidence::{
         applied_log::LogEffect,
         ledger::{Ledger, Position},
-        pairing,
-        pairing::{AssignmentId, BrokerChannel},
+        pairing::{self, AssignmentId, BrokerChannel},
         verdict::{Witness, seconds},
     },
     queues::settles::{AssignmentEnd, assignment_ends},

@@ -16,8 +16,7 @@ use warren_platform::{GroupId, LogIndex, NodeId, Observation};
 use crate::{
     evidence::{
         ledger::{Ledger, Position},
-        pairing,
-        pairing::AssignmentId,
+        pairing::{self, AssignmentId},
         verdict::Witness,
     },
     queues::settles::{AssignmentEnd, ClientSettle},

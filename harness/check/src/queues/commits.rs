@@ -5,7 +5,11 @@ use std::collections::BTreeMap;
 use ferret_history::EventKind;
 
 use crate::{
-    evidence::{ledger::Ledger, pairing, pairing::AssignmentId, verdict::Witness},
+    evidence::{
+        ledger::Ledger,
+        pairing::{self, AssignmentId},
+        verdict::Witness,
+    },
     queues::settles::AssignmentEnd,
 };
 

@@ -18,8 +18,7 @@ use warren_platform::{GroupId, NodeId, Observation};
 use crate::{
     evidence::{
         ledger::{Ledger, Position},
-        pairing,
-        pairing::{AssignmentId, BrokerChannel},
+        pairing::{self, AssignmentId, BrokerChannel},
         verdict::{Witness, seconds},
     },
     queues::settles::{AssignmentEnd, ClientSettle, assignment_ends, client_settles},

@@ -20,8 +20,7 @@ use crate::{
         topology::definitely_enqueued,
         verdict::{Judgement, Witness},
     },
-    fifo,
-    fifo::{Interval, Operation, Pattern},
+    fifo::{self, Interval, Operation, Pattern},
 };
 
 pub(crate) fn queue_linearizable(ledger: &Ledger<'_>) -> Judgement {

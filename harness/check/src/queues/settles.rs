@@ -21,8 +21,7 @@ use warren_platform::{GroupId, NodeId, Observation, Reason};
 use crate::{
     evidence::{
         ledger::{Ledger, Position},
-        pairing,
-        pairing::{AssignmentId, BrokerChannel, ReusedTag},
+        pairing::{self, AssignmentId, BrokerChannel, ReusedTag},
         verdict::{Judgement, Witness, seconds},
     },
     queues::{

@@ -2,7 +2,11 @@
 
 use proptest::prelude::*;
 
-use crate::fifo::{Interval, Operation, Operation::*, Pattern, Verdict, check};
+use crate::fifo::{
+    Interval,
+    Operation::{self, *},
+    Pattern, Verdict, check,
+};
 
 fn intervals(list: &[(u64, u64, Operation)]) -> Vec<Interval> {
     list.iter().map(|&(start, end, operation)| Interval { start, end, operation }).collect()

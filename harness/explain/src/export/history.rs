@@ -10,7 +10,7 @@
 //!
 //! Times are virtual nanoseconds. Events with equal times are spaced one nanosecond apart to preserve their order.
 
-use std::{io, io::Write};
+use std::io::{self, Write};
 
 use ferret_check::{
     evidence::ledger::{Attempt, Ledger, Position, Receipt},

@@ -3,7 +3,10 @@
 //! Each sample is labelled with the scenario and the seed. Values are exact for that run, never rates or estimates.
 //! Samples have no timestamp, because virtual time is meaningless in a database of wall-clock times.
 
-use std::{collections::BTreeMap, io, io::Write};
+use std::{
+    collections::BTreeMap,
+    io::{self, Write},
+};
 
 use ferret_history::History;
 use ferret_reports::{EventLog, InvariantVerdict, Outcome, RunRecord};

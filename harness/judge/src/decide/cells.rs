@@ -2,15 +2,13 @@
 
 use super::{Checker, Decision, Decisions, ObjectCheck};
 use crate::{
-    cell,
-    cell::{Action, Cell},
+    cell::{self, Action, Cell},
     mistakes::Mistakes,
     prefix,
     search::{Limits, TimedAction},
     text::{ObservedTexts, Text},
     values::Values,
-    zones,
-    zones::SweepResult,
+    zones::{self, SweepResult},
 };
 
 impl Checker<'_> {

@@ -22,8 +22,7 @@ use super::{
     history::{History, Operation, Outcome},
     mistakes::Mistakes,
     model::{ModelKind, Verb},
-    search,
-    search::{Limits, Object, TimedAction},
+    search::{self, Limits, Object, TimedAction},
     truncate::shortened,
 };
 

@@ -2,13 +2,11 @@
 
 use super::{Checker, Decisions, ObjectCheck};
 use crate::{
-    counter,
-    counter::Counter,
+    counter::{self, Counter},
     history::Operation,
     mistakes::Mistakes,
     model::{ModelKind, Verb},
-    mutex,
-    mutex::Mutex,
+    mutex::{self, Mutex},
     prefix,
     search::{Limits, TimedAction},
     set,

@@ -5,11 +5,9 @@ use crate::{
     history::Outcome,
     mistakes::Mistakes,
     model::{ModelKind, Verb},
-    queue,
-    queue::{Action, Queue, SweepResult},
+    queue::{self, Action, Queue, SweepResult},
     search::{Limits, TimedAction},
-    unordered,
-    unordered::Bag,
+    unordered::{self, Bag},
     values::Values,
 };
 

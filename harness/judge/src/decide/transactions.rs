@@ -6,11 +6,9 @@ use super::{Checker, Decision, Decisions, ObjectCheck};
 use crate::{
     cell::Action,
     history::{Names, Operation, Outcome},
-    list_append,
-    list_append::{ListVerdict, Transaction},
+    list_append::{self, ListVerdict, Transaction},
     mistakes::Mistakes,
-    multi,
-    multi::{Access, Registers},
+    multi::{self, Access, Registers},
     search::{Limits, TimedAction},
     values::Values,
 };

@@ -18,8 +18,7 @@ use serde_json::Value;
 use super::{
     finding::{Explainer, Finding},
     history::{Names, value_to_name},
-    micro_operations,
-    micro_operations::{Kind, SYNTAX_HELP},
+    micro_operations::{self, Kind, SYNTAX_HELP},
     values::Values,
 };
 

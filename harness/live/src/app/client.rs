@@ -10,7 +10,7 @@ use amq_protocol::{
 };
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use warren::amqp::{codec, codec::Frame};
+use warren::amqp::codec::{self, Frame};
 
 use crate::real::sleep;
 

@@ -2,8 +2,8 @@
 
 use std::{
     ffi::OsString,
-    fs, io,
-    io::Write,
+    fs,
+    io::{self, Write},
     os::unix::process::CommandExt,
     process::{Child, Command, ExitStatus, Stdio},
 };

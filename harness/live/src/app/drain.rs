@@ -5,7 +5,11 @@
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
-use amq_protocol::protocol::{AMQPClass, basic, basic::AMQPMethod as Basic, queue};
+use amq_protocol::protocol::{
+    AMQPClass,
+    basic::{self, AMQPMethod as Basic},
+    queue,
+};
 use ferret_history::{EventKind, QueueId};
 use warren_platform::NodeId;
 
@@ -13,8 +17,8 @@ use super::{
     client::{Client, Failure, Login},
     intervals::Disturbances,
     ledger::{Evidence, Ledger, Outcome},
-    mark, proxy,
-    proxy::Origin,
+    mark,
+    proxy::{self, Origin},
     recording::{DIRECT_REPLY, Recorder, Seen, Time},
     topology::{Exports, Topology},
     tracker::Tracker,

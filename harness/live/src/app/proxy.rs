@@ -4,14 +4,18 @@ use std::{cell::RefCell, pin::pin, rc::Rc, time::Duration};
 
 use bytes::{Buf, BytesMut};
 use tokio::{
-    io,
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},
 };
 use warren::amqp::codec::PROTOCOL_HEADER;
 use warren_platform::NodeId;
 
-use super::{process, process::Process, recording::Recorder, tls::Tls, tracker, tracker::Tracker};
+use super::{
+    process::{self, Process},
+    recording::Recorder,
+    tls::Tls,
+    tracker::{self, Tracker},
+};
 use crate::real::{sleep, spawn};
 
 const READ_BYTES: usize = 16 * 1024;

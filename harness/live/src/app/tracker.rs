@@ -11,8 +11,8 @@ mod publishing;
 use std::{collections::BTreeMap, rc::Rc};
 
 use amq_protocol::protocol::{AMQPClass, channel, connection};
-use warren::amqp::{codec, codec::FrequentMethod};
 use ferret_history::{ChannelId, ClientId, CloseReason, CloseScope, EventKind, Settle};
+use warren::amqp::codec::{self, FrequentMethod};
 use warren_platform::NodeId;
 
 use self::{consuming::Consuming, declaring::Declaring, publishing::Publishing};

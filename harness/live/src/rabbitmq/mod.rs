@@ -11,8 +11,8 @@ mod policies;
 
 use std::{
     collections::BTreeMap,
-    fs, io,
-    io::{Read, Write},
+    fs,
+    io::{self, Read, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, absolute},
 };

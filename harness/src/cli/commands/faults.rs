@@ -137,13 +137,15 @@ mod tests {
         let description = |kind| fields.describe_table(kind).expect("a table");
         let error = "`node`: target or list of targets; `what`: \"sync\" | \"read\" | \"no-space\" (";
         assert!(description("disk-error").starts_with(error), "{}", description("disk-error"));
-        assert!(description("bit-rot").ends_with("`bits`: integer from 1 to 1000 (The number of bits to flip. Default 1)"));
         assert!(
-            description("clock-jump").ends_with("Exactly one of `forward` and `back`"),
+            description("bit-rot").ends_with("`bits`: integer from 1 to 1000 (The number of bits to flip. Default 1)")
+        );
+        assert!(
+            description("clock-jump").ends_with("Set exactly one of `forward` and `back`"),
             "{}",
             description("clock-jump")
         );
-        assert!(description("after").contains("`confirmed`: integer from 1 (Publishes that were confirmed)"));
+        assert!(description("after").contains("`confirmed`: integer from 1 (The number of confirmed publishes)"));
         assert_eq!(fields.describe_table("when"), None);
         for listed in CATALOGUE.iter().filter(|listed| listed.kind != "heal") {
             assert!(!description(listed.kind).is_empty(), "{}", listed.kind);

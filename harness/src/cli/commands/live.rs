@@ -30,8 +30,7 @@ use crate::{
     cli::{
         exit,
         files::{
-            artifacts,
-            artifacts::{Artifacts, Summary},
+            artifacts::{self, Artifacts, Summary},
             build_id,
             layout::folder_names,
             paths::Selection,
@@ -45,8 +44,7 @@ use crate::{
             streams::{MessageFormat, Streams},
         },
     },
-    live,
-    live::{App, Broker, LiveError, LiveOutput},
+    live::{self, App, Broker, LiveError, LiveOutput},
     scenario::Scenario,
     search::results,
 };

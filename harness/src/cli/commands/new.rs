@@ -22,8 +22,8 @@ use crate::{
             streams::{MessageFormat, Streams},
         },
     },
-    gate, scenario,
-    scenario::Scenario,
+    gate,
+    scenario::{self, Scenario},
 };
 
 const EXAMPLES: &str = "\

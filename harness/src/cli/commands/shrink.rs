@@ -32,13 +32,9 @@ use crate::{
         terminal::{escape::Shown, invalid::report_invalid, outcome::verdict_name, streams::Streams, style::wrapped},
     },
     progress::Progress,
-    run,
-    run::{RunOptions, release_of},
+    run::{self, RunOptions, release_of},
     scenario::{ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds},
-    search::{
-        shrink,
-        shrink::{Goal, Reproduction, ShrinkHints},
-    },
+    search::shrink::{self, Goal, Reproduction, ShrinkHints},
 };
 
 const EXAMPLES: &str = "\

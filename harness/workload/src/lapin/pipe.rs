@@ -4,8 +4,7 @@
 //! `Sync`.
 
 use std::{
-    io,
-    io::ErrorKind,
+    io::{self, ErrorKind},
     sync::{Mutex, MutexGuard, PoisonError},
     task::{Context, Poll, Waker},
 };

@@ -2,17 +2,13 @@
 
 use std::{
     cell::RefCell,
-    io,
-    io::ErrorKind,
+    io::{self, ErrorKind},
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
 };
 
-use ferret_sim::{
-    entropy,
-    entropy::{EnterGuard, SimHandle},
-};
+use ferret_sim::entropy::{self, EnterGuard, SimHandle};
 use futures_io::{AsyncRead, AsyncWrite};
 
 use super::{pipe::Pipe, turn::TurnTaker};

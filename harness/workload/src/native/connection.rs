@@ -18,7 +18,10 @@ use tokio::{
 };
 use warren_platform::Platform;
 
-use super::{CHANNEL, ChannelReader, frames, frames::FrameReader};
+use super::{
+    CHANNEL, ChannelReader,
+    frames::{self, FrameReader},
+};
 use crate::link::LinkEvent;
 
 /// The maximum capacity in bytes that the write buffer keeps between writes.

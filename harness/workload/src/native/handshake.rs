@@ -13,8 +13,8 @@ use ferret_scenario::QueueKind;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::{
-    CHANNEL, frames,
-    frames::{FRAME_BYTES_MAX, FrameReader},
+    CHANNEL,
+    frames::{self, FRAME_BYTES_MAX, FrameReader},
 };
 use crate::link::LinkSetup;
 

@@ -3,7 +3,7 @@
 use warren_platform::{GroupId, NodeId};
 
 use super::{Ledger, Position, UnrecoverableLoss};
-use crate::raft::{amnesia, amnesia::AmnesiacElection};
+use crate::raft::amnesia::{self, AmnesiacElection};
 
 impl Ledger<'_> {
     /// Returns the first point at which data loss left no intact majority. No progress is required of the cluster after

@@ -9,7 +9,7 @@
 mod blocks;
 mod tcp;
 
-use std::{io, io::Write};
+use std::io::{self, Write};
 
 use ferret_sim::{MachineId, Packet, PacketOutcome};
 

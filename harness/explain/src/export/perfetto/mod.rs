@@ -11,7 +11,10 @@ mod disk;
 mod node;
 mod trace;
 
-use std::{collections::BTreeMap, io, io::Write};
+use std::{
+    collections::BTreeMap,
+    io::{self, Write},
+};
 
 use ferret_history::{ChannelId, EventKind, History};
 use ferret_reports::{Outcome, RunRecord, Settled};

@@ -5,7 +5,10 @@
 //! name, in as many rows as needed. Times are whole microseconds. Virtual time advances in steps of a millisecond, so
 //! no precision is lost and rounding cannot make adjacent slices overlap.
 
-use std::{collections::BTreeMap, io, io::Write};
+use std::{
+    collections::BTreeMap,
+    io::{self, Write},
+};
 
 use serde::Serialize;
 use serde_json::{Value, json};

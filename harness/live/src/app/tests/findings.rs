@@ -1,6 +1,10 @@
 //! Tests each finding with two similar AMQP scripts: one triggers the finding, and the other does not.
 
-use amq_protocol::protocol::{AMQPClass, basic, basic::AMQPMethod as Basic, channel};
+use amq_protocol::protocol::{
+    AMQPClass,
+    basic::{self, AMQPMethod as Basic},
+    channel,
+};
 use serde_json::{Value, json};
 
 use super::script::{Script, ack, bind, select_confirms};

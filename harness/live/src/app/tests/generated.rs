@@ -6,7 +6,10 @@
 use std::{cell::Cell, collections::BTreeMap, net::TcpListener, rc::Rc, time::Duration};
 
 use amq_protocol::protocol::{
-    AMQPClass, BasicProperties, basic, basic::AMQPMethod as Basic, exchange, queue, tx::AMQPMethod as Tx,
+    AMQPClass, BasicProperties,
+    basic::{self, AMQPMethod as Basic},
+    exchange, queue,
+    tx::AMQPMethod as Tx,
 };
 use bytes::Bytes;
 use ferret_reports::{Fate, InvariantVerdict};
@@ -24,8 +27,8 @@ use crate::{
         findings::{Ending, findings},
         intervals::Disturbances,
         ledger::{Evidence, Ledger},
-        mark, proxy,
-        proxy::Origin,
+        mark,
+        proxy::{self, Origin},
         recording::{Recorder, SECOND},
         topology::{Exports, Topology},
         tracker::Tracker,

@@ -4,7 +4,9 @@ use std::rc::Rc;
 
 use amq_protocol::{
     protocol::{
-        AMQPClass, BasicProperties, basic, basic::AMQPMethod as Basic, channel, confirm, connection, exchange, queue,
+        AMQPClass, BasicProperties,
+        basic::{self, AMQPMethod as Basic},
+        channel, confirm, connection, exchange, queue,
     },
     types::{AMQPValue, FieldTable},
 };

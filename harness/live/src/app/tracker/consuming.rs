@@ -5,7 +5,11 @@ use std::{
     mem,
 };
 
-use amq_protocol::protocol::{AMQPClass, basic, basic::AMQPMethod as Basic, tx::AMQPMethod as Tx};
+use amq_protocol::protocol::{
+    AMQPClass,
+    basic::{self, AMQPMethod as Basic},
+    tx::AMQPMethod as Tx,
+};
 use ferret_history::{EventKind, Nanos, QueueId, Settle};
 
 use super::{Context, declaring::Declaring, take_tags};

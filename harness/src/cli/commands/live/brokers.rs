@@ -7,8 +7,7 @@ use warren_types::text::quoted;
 use super::{arguments::LiveArgs, broker_arg::BrokerArg};
 use crate::{
     cli::terminal::escape::Shown,
-    live,
-    live::{Broker, Commands, Program},
+    live::{self, Broker, Commands, Program},
     scenario::{Action, Scenario, Step},
 };
 
