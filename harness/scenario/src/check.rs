@@ -134,7 +134,7 @@ impl Checker<'_> {
                 nodes,
                 spares,
                 compact_after: file.cluster.compact_after.or(4096),
-                backlog: file.cluster.backlog.size(&mut self.problems, Some(BACKLOG)).unwrap_or(BACKLOG),
+                backlog: file.cluster.backlog.size(self.problems, Some(BACKLOG)).unwrap_or(BACKLOG),
                 memory: self.memory(&file.cluster.memory),
                 consumer_timeout: self.duration(
                     &file.cluster.consumer_timeout,
@@ -200,7 +200,7 @@ impl Checker<'_> {
     }
 
     fn disk_size(&mut self, field: &Field<SizeText>) -> u64 {
-        let size = field.size(&mut self.problems, Some(DISK_UNLIMITED)).unwrap_or(DISK_UNLIMITED);
+        let size = field.size(self.problems, Some(DISK_UNLIMITED)).unwrap_or(DISK_UNLIMITED);
         if let Field(Some(at)) = field
             && size < DISK_MIN
         {
@@ -211,7 +211,7 @@ impl Checker<'_> {
     }
 
     fn memory(&mut self, field: &Field<SizeText>) -> Option<u64> {
-        let size = field.size(&mut self.problems, None)?;
+        let size = field.size(self.problems, None)?;
         if let Field(Some(at)) = field
             && size < warren_platform::defaults::CONTENTS_MAX_LEAST
         {
@@ -222,7 +222,7 @@ impl Checker<'_> {
     }
 
     fn sector(&mut self, field: &Field<SizeText>) -> u64 {
-        let size = field.size(&mut self.problems, Some(SECTOR)).unwrap_or(SECTOR);
+        let size = field.size(self.problems, Some(SECTOR)).unwrap_or(SECTOR);
         if let Field(Some(at)) = field
             && !(size.is_power_of_two() && (512..=SECTOR).contains(&size))
         {
