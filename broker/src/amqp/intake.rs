@@ -164,7 +164,8 @@ impl Intake {
         }
     }
 
-    /// Waits until the connection's turn has expired; forever if it has none. Cancel-safe.
+    /// Waits until this connection's turn to finish a message under memory pressure has expired. Waits forever if it
+    /// has no turn. Cancel-safe.
     pub(super) async fn turn_expired<P: Platform>(&self, platform: &P) {
         let Some((_, end)) = &self.turn else { return std::future::pending().await };
         if *end > platform.now() {

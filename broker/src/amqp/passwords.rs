@@ -80,6 +80,7 @@ mod tests {
     };
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn results_are_cached_until_the_password_changes() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let platform = RealPlatform::new(NodeId(1), folder.path()).expect("a platform");

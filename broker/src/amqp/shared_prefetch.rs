@@ -120,6 +120,7 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Returns a delivery to its queue because it exceeds the shared prefetch limit or would arrive out of order.
+    /// Parks it on this channel instead if a node is too old to pause consumers.
     pub(super) fn decline(&mut self, group: GroupId, id: u64, delivery: Delivery) {
         if !self.may_use_level(group, level::HELD) {
             // Older nodes cannot pause a consumer, so park the delivery on this channel instead.

@@ -1,4 +1,5 @@
-//! Data written by released versions must open without loss. `docs/upgrading.md` lists which version wrote which format.
+//! Data written by released versions must open without loss. `docs/upgrading.md` lists which version wrote which
+//! format.
 
 use std::{collections::BTreeSet, path::Path};
 

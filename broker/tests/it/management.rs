@@ -345,6 +345,7 @@ fn definitions_round_trip_and_unsupported_entries_are_named() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_import_keeps_the_permissions_of_a_configured_user() {
     with_cluster(async |cluster| {
         let definitions = json!({

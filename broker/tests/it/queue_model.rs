@@ -139,6 +139,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 250, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn the_queue_does_what_the_naive_model_does(sent in proptest::collection::vec(sent(), 0..60)) {
         let (mut model, mut state) = (Naive::default(), QueueState::default());
         for command in commands(&sent) {
@@ -172,6 +173,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn paging_does_not_change_behaviour(
         sent in proptest::collection::vec(sent(), 0..60),
     ) {
@@ -199,6 +201,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_command_that_is_sent_again_changes_nothing(sent in proptest::collection::vec(sent(), 0..40)) {
         let mut state = QueueState::default();
         for command in commands(&sent) {
@@ -212,6 +215,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn reconcile_returns_all_missed_outcomes_and_unacked_deliveries(
         sent in proptest::collection::vec(sent(), 0..60),
         missed in 0..20_u64,
@@ -270,6 +274,7 @@ fn long_queue(count: u64, bytes: usize, pages: &Pages<MemoryDisk>) -> (QueueStat
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_long_queue_switches_to_larger_pages() {
     let (_, sizes) = long_queue(2_400, 64 << 10, &empty_pages());
     let (first, later) = sizes.split_at(512);

@@ -23,6 +23,7 @@ fn count(output: &RunOutput, wanted: impl Fn(&EventKind) -> bool) -> usize {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_client_that_does_not_declare_uses_the_predeclared_queue() {
     let output = play(
         "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\ndeclare = false\nmandatory = false\nproperties = true\n\
@@ -37,6 +38,7 @@ fn a_client_that_does_not_declare_uses_the_predeclared_queue() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn consumers_cancel_and_consume_again_and_ack_many_at_once() {
     let output = play(
         "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\nrate = 100\n\
@@ -122,6 +124,7 @@ fn a_forwarded_message_is_published_on_the_channel_that_it_came_on_and_acked_onc
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn several_channels_of_one_connection_share_the_work() {
     let output = play(
         "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\nchannels = 3\nrate = 90\n\
@@ -143,6 +146,7 @@ fn several_channels_of_one_connection_share_the_work() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_consumer_that_stops_early_leaves_messages_queued() {
     let output = play(
         "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\nrate = 50\nuntil = \"3s\"\n\
@@ -161,6 +165,7 @@ fn a_consumer_that_stops_early_leaves_messages_queued() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn admins_change_the_queue_under_its_clients_and_leave_it_as_it_was() {
     let output = play(
         "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\ndeclare = false\nrate = 50\n\
@@ -178,6 +183,7 @@ fn admins_change_the_queue_under_its_clients_and_leave_it_as_it_was() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_consumer_timeout_closes_the_channel_and_is_reported() {
     let remarks_for = |work: &str| {
         let clients = "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\nrate = 5\n\

@@ -140,6 +140,7 @@ fn packet_loss_duplication_and_reordering_are_tolerated() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_bandwidth_limit_throttles_packets() {
     let step = r#"{ at = "1s", bandwidth = { from = "all", to = "all", rate = "20KiB" }, for = "2s" }"#;
     let output = TestScenario::with_steps(step).run();
@@ -148,6 +149,7 @@ fn a_bandwidth_limit_throttles_packets() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_in_a_black_hole_is_lost_to_clients_too() {
     let play = TestScenario {
         clients: "[[publishers]]\nname = \"alone\"\nqueue = \"orders\"\nrate = 40\nnode = \"n1\"\n\
@@ -161,6 +163,7 @@ fn a_node_in_a_black_hole_is_lost_to_clients_too() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_flapping_node_is_cut_half_of_the_time() {
     let output =
         TestScenario::with_steps(r#"{ at = "1s", flap = { isolate = "n1", period = "400ms" }, for = "2s" }"#).run();
@@ -253,6 +256,7 @@ fn a_majority_wipe_is_reported_as_expected_data_loss() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_disk_that_is_empty_already_is_not_wiped_again() {
     let steps =
         r#"{ at = "1s", wipe = { node = "n3" }, for = "2s" }, { at = "2s", wipe = { node = "n3" }, for = "500ms" }"#;
@@ -263,6 +267,7 @@ fn a_disk_that_is_empty_already_is_not_wiped_again() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_leader_with_a_slow_processor_delays_its_polls() {
     let output =
         TestScenario::with_steps(r#"{ at = "1s", slow-cpu = { node = "all", poll = "1ms" }, for = "2s" }"#).run();
@@ -331,6 +336,7 @@ fn a_node_that_has_lost_a_log_segment_does_not_start_again() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_lost_file_does_not_excuse_an_exit_for_another_reason() {
     let steps = r#"{ at = "1s", lose-file = { node = "n3", prefix = "peers" } },
         { at = "2s", disk-error = { node = "n3", what = "sync" }, for = "1s" }"#;
@@ -411,6 +417,7 @@ fn wall_clock_jumps_and_freezes_are_tolerated() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn slow_consumers_take_less_and_lose_nothing() {
     let output =
         TestScenario::with_steps(r#"{ at = "1s", slow-consumer = { client = "con", poll = "50ms" }, for = "2s" }"#)

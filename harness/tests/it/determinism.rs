@@ -167,6 +167,7 @@ fn the_same_seed_gives_the_same_trace_hash_and_another_seed_another() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn recording_changes_nothing_and_shows_the_first_event_that_differs() {
     let (hash, first) = run_with_faults(1, TraceMode::Record);
     assert_eq!(hash, run_with_faults(1, TraceMode::HashOnly).0);

@@ -93,6 +93,7 @@ fn a_stopped_run_is_incomplete_and_keeps_partial_results() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_drain_that_cannot_finish_leaves_the_run_undecided() {
     let play = TestScenario {
         run: "duration = \"2s\"",
@@ -110,6 +111,7 @@ fn a_drain_that_cannot_finish_leaves_the_run_undecided() {
 
 /// Delayed messages published while the clock was ahead are late by the size of the jump.
 #[test]
+#[ignore = "second tier: slow"]
 fn a_drain_continues_while_delayed_messages_arrive() {
     let play = TestScenario {
         run: "duration = \"8s\"\ndrain = \"8s\"",
@@ -137,6 +139,7 @@ fn a_drain_continues_while_delayed_messages_arrive() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_crossed_threshold_fails_the_run_with_its_measure() {
     let play = TestScenario {
         expect: "invariants = []\nthresholds = { \"confirm.p50\" = \"< 1ms\" }",
@@ -160,6 +163,7 @@ fn a_required_invariant_with_nothing_to_check_fails_the_run() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn times_in_the_history_are_finer_than_the_tick() {
     let play = TestScenario {
         run: "duration = \"2s\"\ntick = \"10ms\"",

@@ -32,6 +32,7 @@ fn an_isolated_leader_loses_the_queue_to_the_others() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_smaller_part_of_a_partition_confirms_nothing() {
     let play = TestScenario {
         clients: "[[publishers]]\nname = \"alone\"\nqueue = \"orders\"\nrate = 40\nnode = \"n1\"\n\
@@ -48,6 +49,7 @@ fn the_smaller_part_of_a_partition_confirms_nothing() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_leader_that_cannot_send_is_replaced() {
     let output =
         TestScenario::with_steps(r#"{ at = "1s", one-way = { from = "leader:orders", to = "all" }, for = "3s" }"#)
@@ -73,6 +75,7 @@ fn a_killed_node_stays_down_for_the_duration_and_its_clients_reconnect() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_power_loss_stops_the_node_and_drops_unsynced_data() {
     let output =
         TestScenario::with_steps(r#"{ at = "1s", power-loss = { node = "followers:orders" }, for = "1s" }"#).run();
@@ -87,6 +90,7 @@ fn a_power_loss_stops_the_node_and_drops_unsynced_data() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn nothing_is_confirmed_while_a_majority_of_disks_does_not_sync() {
     let output =
         TestScenario::with_steps(r#"{ at = "1s", disk-stall = { node = "majority", what = "sync" }, for = "2s" }"#)
@@ -281,6 +285,7 @@ fn a_stall_covered_by_another_has_no_effect() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_disk_stays_stalled_when_another_fault_on_it_ends() {
     let output = TestScenario::with_steps(
         r#"{ at = "1s", disk-stall = { node = "all" }, for = "2s" },
@@ -296,6 +301,7 @@ fn a_disk_stays_stalled_when_another_fault_on_it_ends() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_link_stays_cut_and_a_process_paused_until_the_last_fault_ends() {
     let output = TestScenario::with_steps(
         r#"{ at = "1s", partition = { isolate = "n1" }, for = "1500ms" },
@@ -359,6 +365,7 @@ fn a_step_waits_for_its_leader_and_does_not_hold_up_the_next() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_step_whose_leader_never_comes_had_no_effect() {
     let output = TestScenario::with_steps(
         r#"{ at = "1s", kill = { node = "all" } },

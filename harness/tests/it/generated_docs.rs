@@ -16,7 +16,7 @@ use serde_json::Value;
 
 const UPDATE: &str = "UPDATE_DOCS=1 cargo test -p ferret --test it generated_docs";
 
-const FAULTS_INTRO: &str = r#"A fault is the action of a step in a scenario's timeline. `ferret faults` prints a short form of this page.
+const FAULTS_INTRO: &str = r#"A fault is the action of a step in a scenario's timeline. `ferret faults` prints a short form of this reference.
 
 A step also has [keys for its start and duration](scenario-keys.md#timelinesteps). A step fails the run if it had no
 effect or its trigger never fired, unless it has `may-miss = true`.
@@ -36,6 +36,9 @@ them out. The tables below use two conditions:
 - *with commands*: you must supply shell commands that control the nodes, such as `--kill 'docker kill rabbit$NODE'`.
 - *built-in clients*: not available when [your application](applications.md) replaces the scenario's clients.
 "#;
+
+const GROUP_INTRO: &str = "[Faults](faults.md) lists all faults, and the backends that support them. Durations, sizes \
+                           and ranges are strings [with a unit](scenario-keys.md#value-types).\n";
 
 const KEYS_INTRO: &str = r#"This page lists every key of a scenario file. `ferret schema` prints the same keys as a JSON schema for editors.
 
@@ -66,7 +69,14 @@ const TARGETS: [(&str, &str); 10] = [
 #[test]
 #[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "the page assumes the preload library")]
 fn the_page_of_faults_is_current() {
-    assert_current("faults.md", "Faults", &faults_page(&Schema::new()));
+    assert_current("faults.md", "Faults", &faults_page());
+    let schema = Schema::new();
+    for (group, faults) in GROUPS {
+        let mut page = GROUP_INTRO.to_owned();
+        page.extend(faults.iter().map(|fault| fault_section(&schema, fault)));
+        let title = format!("{}{} faults", group[..1].to_uppercase(), &group[1..]);
+        assert_current(&format!("faults-{group}.md"), &title, &page);
+    }
 }
 
 #[test]
@@ -84,7 +94,7 @@ fn assert_current(file: &str, title: &str, body: &str) {
     assert!(fs::read_to_string(&path).is_ok_and(|found| found == page), "{file} is out of date: run `{UPDATE}`");
 }
 
-fn faults_page(schema: &Schema) -> String {
+fn faults_page() -> String {
     let head = |title: &str, columns: &str| {
         let names = backends(true, false).map(|(name, _)| name).join(" | ");
         format!("\n## {title} by backend\n\n| {columns} | {names} |\n|---|---|---|---|---|---|\n")
@@ -93,7 +103,7 @@ fn faults_page(schema: &Schema) -> String {
     for (group, faults) in GROUPS {
         for Fault { key, needs, option, .. } in *faults {
             let mut needs = Vec::from_iter(*needs);
-            page += &support_row(&format!("[`{key}`](#{key})"), group, &needs);
+            page += &support_row(&format!("[`{key}`](faults-{group}.md#{key})"), group, &needs);
             if let Some(option) = option {
                 needs.push(option.needs);
                 page += &support_row(&format!("`{key}` with `{}`", option.text), group, &needs);
@@ -114,11 +124,6 @@ fn faults_page(schema: &Schema) -> String {
     page += &head("Targets", "target | selects");
     for (target, what) in TARGETS {
         page += &support_row(&format!("`{target}`"), what, &needs_of("at = '1s'", target));
-    }
-    page += "\nDurations, sizes and ranges are strings [with a unit](scenario-keys.md#value-types).\n";
-    for (group, faults) in GROUPS {
-        page += &format!("\n## {}{}\n", group[..1].to_uppercase(), &group[1..]);
-        page.extend(faults.iter().map(|fault| fault_section(schema, fault)));
     }
     page
 }
@@ -164,7 +169,7 @@ fn support_row(name: &str, what: &str, needs: &[Capability]) -> String {
 
 fn fault_section(schema: &Schema, fault: &Fault) -> String {
     let property = &schema.0["$defs"]["StepTable"]["properties"][fault.key];
-    let mut text = format!("\n### {}\n", fault.key) + &paragraph(&format!("{} {}", description(property), fault.notes));
+    let mut text = format!("\n## {}\n", fault.key) + &paragraph(&format!("{} {}", description(property), fault.notes));
     if let Some(table) = schema.table(property) {
         text += &(paragraph(&description(table)) + &schema.keys(fault.key, table));
     }
@@ -250,7 +255,7 @@ impl Schema {
         let mut text = "\n| key | type | meaning |\n|---|---|---|\n".to_owned();
         for (key, property, is_required) in properties(path, table) {
             let kind = match self.table(property) {
-                _ if is_fault(path, key) => format!("[fault](faults.md#{key})"),
+                _ if is_fault(path, key) => "[fault](faults.md#faults-by-backend)".to_owned(),
                 Some(_) if property["type"] == "array" => format!("[list of tables](#{}{key})", path.replace('.', "")),
                 Some(_) => format!("[table](#{}{key})", path.replace('.', "")),
                 None => self.type_name(property),

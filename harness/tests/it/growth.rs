@@ -18,6 +18,7 @@ fn measure_growth(clients: &'static str) -> (RunOutput, Growth) {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn queued_messages_count_toward_memory_and_disk() {
     let (output, growth) = measure_growth(PUBLISHER);
     let held = 10_240 * growth.queue_depth_max;
@@ -30,6 +31,7 @@ fn queued_messages_count_toward_memory_and_disk() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn consumed_messages_leave_memory() {
     let (output, growth) = measure_growth(WITH_CONSUMER);
     assert!(growth.memory_max_bytes.is_some_and(|bytes| bytes < 400 << 10), "{growth:?}");

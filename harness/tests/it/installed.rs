@@ -112,6 +112,7 @@ fn a_new_scenario_replaces_nothing_and_needs_a_name() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_version_names_the_build() {
     let (status, out, _) = Installed::new().ferret(&["--version"]);
     assert_eq!(status, code(exit::PASS));

@@ -447,6 +447,7 @@ fn a_hundred_thousand_operations_are_judged_within_the_budget() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_hundred_thousand_operations_on_a_queue_are_judged_within_the_budget() {
     let mut history = String::new();
     for value in 0..50_000_u64 {

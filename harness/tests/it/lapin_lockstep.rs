@@ -43,6 +43,7 @@ fn messages_are_published_confirmed_consumed_and_acked() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_same_seed_is_the_same_run() {
     let same = |seed, poll_every| {
         run_isolated(seed, move || {
@@ -192,6 +193,7 @@ fn a_handshake_into_a_partition_fails_with_its_stream() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_handshake_without_an_answer_ends_when_it_is_cancelled() {
     let recorded = simulate(Script { silent: true, ..Script::default() }, async |client| {
         tokio::select! {

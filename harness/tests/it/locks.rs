@@ -90,6 +90,7 @@ fn with_isolated_leader(clients: &'static str) -> Scenario {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_stale_isolated_holder_is_not_a_violation() {
     let holds = (1..=8)
         .map(|seed| fixture::run(&with_isolated_leader(SLOW_HOLDERS), seed))

@@ -168,6 +168,7 @@ fn a_killed_reader_with_unread_data_resets_its_peer() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_power_loss_sends_nothing_not_even_from_destructors() {
     let world = world(WorldConfig::default());
     let b = machine(&world, "b", |platform| async move {
@@ -360,6 +361,7 @@ fn clock_drift_affects_timers() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_change_of_rate_reaches_a_timer_that_was_already_set() {
     for (gain, expected) in [(1_000_000, 5_500), (-500_000, 19_000)] {
         let world = world(WorldConfig::default());

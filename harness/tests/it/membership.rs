@@ -75,6 +75,7 @@ fn voters(output: &RunOutput, at: u64) -> BTreeSet<Vec<NodeId>> {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_transfer_makes_the_named_follower_the_leader() {
     let step = r#"{ at = "1s", transfer-leader = { queue = "orders", to = "one-follower:orders" } }"#;
     let output = play(3, step);
@@ -103,6 +104,7 @@ fn a_queue_grows_by_a_learner_on_every_replica() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn removing_the_leader_transfers_leadership_first() {
     let output = play(3, r#"{ at = "1s", shrink = { queue = "orders", node = "leader:orders" } }"#);
     let fault = assert_effect(&output, "shrink", "changed 1 group; ");
@@ -116,6 +118,7 @@ fn removing_the_leader_transfers_leadership_first() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn members_outlive_the_power_loss_of_all_nodes() {
     let steps = r#"{ at = "500ms", grow = { queue = "orders", node = "one-learner:orders" } },
                    { at = "1s", power-loss = { node = "all" }, for = "500ms" }"#;
@@ -167,6 +170,7 @@ fn cluster_members(output: &RunOutput) -> [Vec<NodeId>; 2] {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_spare_joins_the_metadata_as_a_voter_and_the_queue_as_a_learner() {
     let output = play(3, r#"{ at = "1s", add-member = { node = "spare" } }"#);
     let fault = assert_effect(&output, "add-member", "changed 1 cluster; ");
@@ -196,6 +200,7 @@ fn each_add_member_step_uses_a_different_spare() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_unused_spare_stays_idle() {
     let output = play(3, r#"{ at = "1s", transfer-leader = { queue = "orders", to = "one-follower:orders" } }"#);
     let observed =
@@ -227,6 +232,7 @@ fn a_removed_leader_exits_and_a_learner_is_promoted() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_admin_request_pending_when_the_load_stops_is_recorded() {
     // The reply takes several round trips, so it arrives after the load stops at 4 s.
     let output = play(3, r#"{ at = "3998ms", remove-member = { node = "n4" } }"#);

@@ -46,6 +46,7 @@ fn verdict(output: &RunOutput, invariant: Invariant) -> InvariantVerdict {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_client_reopens_a_closed_channel_on_the_same_connection() {
     let step = r#"{ at = "1s", channel-close = { client = "pub", every = "400ms" }, for = "2s" }"#;
     let output = TestScenario::with_steps(step).run();
@@ -60,6 +61,7 @@ fn a_client_reopens_a_closed_channel_on_the_same_connection() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_duplicate_channel_close_fault_has_no_effect() {
     let step = r#"{ at = "1s", channel-close = { client = "pub", every = "400ms" }, for = "2s" },
                   { at = "1s", channel-close = { client = "pub", every = "400ms" }, for = "2s" }"#;
@@ -102,6 +104,7 @@ fn a_channel_error_drops_later_publishes_and_the_channel_reopens() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_truncated_publish_closes_the_connection_and_is_not_delivered() {
     let step = r#"{ at = "1s", channel-close = { client = "pub", every = "400ms", how = "half" }, for = "2s" }"#;
     let output = TestScenario::with_steps(step).run();
@@ -116,6 +119,7 @@ fn a_truncated_publish_closes_the_connection_and_is_not_delivered() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn confirm_tags_carried_over_to_a_new_channel_are_detected() {
     let step = r#"{ at = "1s", channel-close = { client = "pub", every = "400ms" }, for = "2s" }"#;
     let output = run(&with_bug(TestScenario::with_steps(step).scenario(), Sabotage::TagsGoOn), 1);
@@ -183,6 +187,7 @@ fn ignore_flow_has_no_effect_without_backpressure() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_permanently_blocked_publisher_violates_liveness() {
     let output = run(&with_bug(backpressure_scenario(STALL, "100000"), Sabotage::UnblockedSwallowed), 1);
     assert_eq!(verdict(&output, Invariant::Liveness), InvariantVerdict::Violated);

@@ -136,6 +136,7 @@ fn a_failing_seed_is_shrunk_to_a_concrete_scenario_that_replays_to_the_byte() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_seed_that_does_not_fail_leaves_nothing_to_shrink_and_no_file() {
     let folder = Folder::new();
     let (file, repro) = (folder.path("greedy.toml"), folder.path("small.repro.toml"));

@@ -142,6 +142,7 @@ fn a_stream_with_a_longer_user_timeout_resumes_after_30_s_within_the_capped_back
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn with_acks_cut_data_arrives_until_both_sides_time_out() {
     let ticker = ticker(WorldConfig::default(), millis(10));
     run(&ticker.world, seconds(1));
@@ -158,6 +159,7 @@ fn with_acks_cut_data_arrives_until_both_sides_time_out() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_idle_side_detects_a_cut_by_keep_alive() {
     let ticker = ticker(WorldConfig::default(), Duration::ZERO);
     run(&ticker.world, seconds(60));
@@ -202,6 +204,7 @@ fn loss_works_in_one_direction_and_is_counted_apart_from_cuts() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn segments_from_before_a_restart_never_reach_a_new_stream() {
     // The latency is long enough for segments sent before a restart to arrive after it.
     let config = WorldConfig { latency: millis(50)..millis(400), ..WorldConfig::default() };
@@ -379,6 +382,7 @@ fn a_dial_to_a_dead_or_cut_machine_hangs_until_the_connect_timeout() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_slow_reader_stops_its_writer_with_bounded_memory_and_loses_nothing() {
     let world = world(WorldConfig::default());
     let (written, read) = (Recorded::new(), Recorded::new());

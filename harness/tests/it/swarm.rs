@@ -361,6 +361,7 @@ fn some_clusters_start_small_and_any_member_may_be_wiped() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn client_options_vary_by_seed_unless_set_explicitly() {
     let scenario =
         all_scenarios().into_iter().find(|scenario| scenario.name == "quorum-leader-loss").expect("the gate has it");
@@ -382,6 +383,7 @@ fn client_options_vary_by_seed_unless_set_explicitly() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn some_consumers_share_their_prefetch_over_two_queues() {
     let scenario =
         all_scenarios().into_iter().find(|scenario| scenario.name == "many-queues").expect("it is in the gate");
@@ -391,6 +393,7 @@ fn some_consumers_share_their_prefetch_over_two_queues() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn generated_clients_replay_without_the_swarm() {
     let mut scenario = parse(&TestScenario::with_steps("").text());
     scenario.enable_swarm();

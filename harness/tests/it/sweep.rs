@@ -336,6 +336,7 @@ fn an_undetected_matching_bug_decides_the_merged_verdict() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn an_unbounded_sweep_evaluates_sometimes_conditions_when_it_stops() {
     let workspace = two_scenarios();
     let options = ["--seeds", "1..", "--max-fail", "1", "--jobs", "1"];

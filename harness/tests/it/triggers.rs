@@ -39,6 +39,7 @@ fn a_step_begins_when_a_message_count_is_reached() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_step_begins_when_the_leader_has_changed_and_some_time_after() {
     let steps = r#"{ at = "1s", kill = { node = "leader:orders" }, for = "2s" },
                    { when = "leader-changed:orders", delay = "300ms", reset = { node = "leader:orders" } }"#;
@@ -57,6 +58,7 @@ fn a_step_begins_when_the_leader_has_changed_and_some_time_after() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_step_begins_when_a_node_goes_down_or_returns_or_a_client_comes_back() {
     let steps = r#"{ at = "500ms", kill = { node = "n3" }, for = "1s" },
                    { when = "down:n3", delay = "200ms", pause = { node = "n1" }, for = "100ms" },

@@ -60,6 +60,7 @@ fn a_setting_that_loses_messages_is_a_warning_unless_the_scenario_makes_it_fail(
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn messages_that_are_processed_or_kept_are_no_finding() {
     let strict = "findings = { app-durability = 'fail', app-acks = 'fail', app-poison = 'fail', app-drops = 'fail' }";
     for text in [
@@ -83,6 +84,7 @@ fn a_drop_that_cannot_be_proven_is_undecided_if_it_would_fail_the_run() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_terminal_shows_a_warning_once_for_all_seeds() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("s.toml"), scenario("type = 'classic'", "", None)).unwrap();

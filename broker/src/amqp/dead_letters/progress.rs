@@ -171,6 +171,7 @@ mod tests {
         /// Each round adds dead letters, and one target accepts them, refuses them or does not respond. If `short` is
         /// set, only part of each round is sent and that target may be paused.
         #[test]
+        #[ignore = "second tier: slow"]
         fn each_target_gets_each_letter_once_and_in_order_and_none_waits_for_another(
             rounds in vec((0..BATCH as u64, any::<Option<bool>>(), 1..2 * BATCH, any::<bool>()), 0..30),
             short: bool,

@@ -271,6 +271,7 @@ proptest! {
     /// For any rules: each message is in exactly one state and is settled at most once, no expired message is
     /// delivered, a full queue does not grow, and a replica restored from a snapshot behaves identically.
     #[test]
+    #[ignore = "second tier: slow"]
     fn every_message_is_accounted_for_and_replicas_agree(
         rules in rules(),
         steps in vec((0..30_u64, operation(), proptest::bool::weighted(0.2)), 0..80),

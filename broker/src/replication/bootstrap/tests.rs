@@ -231,6 +231,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 4000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn no_second_cluster_bootstraps_while_one_is_running(
         founders in 1_u64..=3,
         joining in 0_u64..=2,

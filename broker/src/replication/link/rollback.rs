@@ -132,7 +132,7 @@ impl Links {
         HelloRuns { sender: self.starts.own.borrow().clone(), receiver }
     }
 
-    /// Records the peer's run. Returns the node that has lost synced writes, if either has.
+    /// Returns this node or `peer` if it has lost synced writes. Otherwise records the peer's latest process run.
     pub(super) fn find_rollback(&self, peer: NodeId, hello: &HelloRuns) -> Option<NodeId> {
         if hello.receiver.is_some_and(|seen| lacks_writes(&self.starts.own.borrow(), seen)) {
             self.starts.rolled_back.notify_one();

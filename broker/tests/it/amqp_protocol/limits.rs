@@ -112,6 +112,7 @@ fn connections_take_turns_when_their_unfinished_bodies_exceed_the_memory() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_node_that_cannot_store_messages_stops_reading_from_new_connections_too() {
     with_settings(large_messages, |broker| async move {
         broker.client_with_channel().await.declare(1, "q").await;

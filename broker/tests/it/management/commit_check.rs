@@ -27,6 +27,7 @@ fn a_stalled_disk_on_any_node_fails_the_check() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_publish_that_waits_for_its_queue_fails_the_check_and_only_an_administrator_sees_the_name() {
     with_cluster(async |cluster| {
         let monitor = json!({"password": "guest", "tags": "monitoring"});

@@ -16,6 +16,7 @@ fn a_body_that_expands_beyond_the_memory_limit_is_refused_and_frees_its_share() 
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_get_returns_only_what_fits_in_memory_and_loses_nothing() {
     with_configured_cluster(with_little_memory, async |cluster| {
         assert_eq!(cluster.request_json(1, "PUT /api/queues/%2F/a", &json!({})).await.0, 201);

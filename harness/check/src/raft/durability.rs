@@ -18,8 +18,8 @@ use crate::{
     raft::logs::Logs,
 };
 
-/// The state that one node has acknowledged for one group and must recover after a restart. Each value includes the
-/// position of the acknowledgement.
+/// The state that one node has acknowledged for one group and must recover after a restart. The vote, log and term each
+/// include the history position of their acknowledgement.
 #[derive(Default)]
 struct AckedState {
     vote: Option<(Term, NodeId, Position)>,

@@ -119,6 +119,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn locks_mean_the_same_in_every_format(
         steps in steps(prop_oneof![Just((Verb::Acquire, Value::Null, false)), Just((Verb::Release, Value::Null, false))])
     ) {
@@ -126,6 +127,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn counters_mean_the_same_in_every_format(steps in steps(prop_oneof![additions(&[1, 2]), sums()])) {
         agree(steps, ModelKind::Counter, &Plain(vec![json!(0)]))?;
     }

@@ -383,6 +383,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_register_of_distinct_values_is_judged_as_by_trying_all_orders(history in distinct_registers()) {
         agrees(history, ModelKind::CasRegister, one())?;
     }
@@ -395,6 +396,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_counter_of_any_steps_is_judged_as_by_trying_all_orders(
         history in operations(prop_oneof![2 => additions(&[1, 2, -1]), 2 => sums()])
     ) {
@@ -416,16 +418,19 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn lists_are_judged_as_by_trying_all_orders(history in list_transactions()) {
         agrees(history, ModelKind::ListAppend, Plain(vec![json!([]); 2]))?;
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn lists_that_are_almost_right_are_judged_as_by_trying_all_orders(history in likely_lists()) {
         agrees(history, ModelKind::ListAppend, Plain(vec![json!([]); 2]))?;
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_register_is_judged_as_by_trying_all_orders(
         history in operations(prop_oneof![reads(Verb::Read), reads(Verb::Write)])
     ) {
@@ -433,6 +438,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_compare_and_set_register_is_judged_as_by_trying_all_orders(
         history in operations(prop_oneof![reads(Verb::Read), reads(Verb::Write), cas(), cas()])
     ) {
@@ -440,6 +446,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_key_value_store_is_judged_as_by_trying_all_orders(
         history in operations(prop_oneof![
             texts(Verb::Get, &["", "a", "b", "ab", "aa", "ba"]),
@@ -452,6 +459,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn several_registers_are_judged_as_by_trying_all_orders(history in operations(transactions())) {
         agrees(history, ModelKind::MultiRegister, Plain(vec![Value::Null; 3]))?;
     }
@@ -464,11 +472,13 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_queue_is_judged_as_by_trying_all_orders(history in operations(queue_operations())) {
         agrees(history, ModelKind::Queue, Plain(vec![]))?;
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn an_unordered_queue_is_judged_as_by_trying_all_orders(
         history in operations(prop_oneof![4 => queue_operations(), 1 => drains()])
     ) {
@@ -486,6 +496,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_queue_with_drains_is_judged_as_by_trying_all_orders(
         history in operations(prop_oneof![3 => queue_operations(), 1 => drains()])
     ) {
@@ -493,6 +504,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn a_queue_of_distinct_values_with_drains_is_judged_as_by_trying_all_orders(history in distinct_queues(2)) {
         agrees(history, ModelKind::Queue, Plain(vec![]))?;
     }
@@ -508,6 +520,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn no_history_made_of_its_words_makes_a_reader_panic(
         words in proptest::collection::vec(proptest::sample::select(vec![
             "{", "}", "[", "]", ":type", ":invoke", ":ok", ":process", "0", "nil", ":f", ":read", ":value", "\"x\"", "#_",

@@ -80,6 +80,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "second tier: slow"]
     fn large_samples_are_distinguished_after_downsampling() {
         let sample = |from: u32| (0..5000).map(|n| f64::from(from + n)).collect::<Vec<_>>();
         assert!(p_value_greater(&sample(0), &sample(0)) > 0.4);

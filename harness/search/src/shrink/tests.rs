@@ -137,6 +137,7 @@ fn one_fault_and_a_few_messages_are_found_among_many() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn two_faults_are_kept_if_the_failure_needs_both() {
     let (_, best) = shrunk(u64::MAX, |scenario, _| {
         let kinds = kinds(scenario);

@@ -139,7 +139,8 @@ pub(crate) struct GateArgs {
     #[arg(long, value_name = "A..B", value_parser = closed_range, conflicts_with = "from")]
     seeds: Option<SeedRange>,
 
-    /// Plant a bug from `ferret hunt --list` in every node, which must make the gate fail; skips the policy's own planted bugs
+    /// Plant a bug from `ferret hunt --list` in every node, which must make the gate fail; skips the policy's own
+    /// planted bugs
     #[arg(long, value_name = "NAME", value_parser = sabotage_parser(), hide_possible_values = true)]
     sabotage: Option<Sabotage>,
 

@@ -162,8 +162,8 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "WHICH", value_enum, default_value_t = Keep::All)]
     keep: Keep,
 
-    /// Plant a bug from `ferret hunt --list` in every node, overriding the scenario. If no run detects it, the last run is vacuous. `matching`
-    /// plants the bug that each scenario names, which every run must detect
+    /// Plant a bug from `ferret hunt --list` in every node, overriding the scenario. If no run detects it, the last run
+    /// is vacuous. `matching` plants the bug that each scenario names, which every run must detect
     #[arg(long, value_name = "NAME", value_parser = planted_parser(), hide_possible_values = true)]
     sabotage: Option<Planted>,
 

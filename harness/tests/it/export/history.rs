@@ -27,6 +27,7 @@ fn two_queue_scenario() -> String {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_history_of_a_run_that_passes_is_accepted() {
     let run = RunFixture::run(&two_queue_scenario(), &[]);
     let record = run.read_record();
@@ -74,6 +75,7 @@ fn an_exported_history_is_rejected_exactly_when_the_run_lost_messages() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_history_without_one_of_its_dequeues_is_refused() {
     let run = RunFixture::run(&two_queue_scenario(), &[]);
     let history = String::from_utf8(run.export("history", &[])).expect("it is text");
@@ -87,6 +89,7 @@ fn a_history_without_one_of_its_dequeues_is_refused() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn each_event_is_exported_with_a_description_and_all_fields() {
     let run = RunFixture::run(FAULTY_SCENARIO, &[]);
     let events = String::from_utf8(run.export("events", &[])).expect("it is text");

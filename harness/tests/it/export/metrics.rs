@@ -95,6 +95,7 @@ fn the_parser_rejects_invalid_openmetrics() {
 
 /// If no fault ended, recovery time must be omitted, because 0 s would look like a perfect result.
 #[test]
+#[ignore = "second tier: slow"]
 fn an_unmeasured_metric_is_omitted() {
     let quiet = FAULTY_SCENARIO.split("[timeline]").next().expect("it begins without a fault");
     let (measured, without) = (RunFixture::run(FAULTY_SCENARIO, &[]), RunFixture::run(quiet, &[]));
@@ -107,6 +108,7 @@ fn an_unmeasured_metric_is_omitted() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_metrics_match_the_run_record() {
     let run = RunFixture::run(FAULTY_SCENARIO, &[]);
     let record = run.read_record();

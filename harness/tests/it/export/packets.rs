@@ -157,6 +157,7 @@ fn reassemble(segments: &[Segment]) -> Result<BTreeMap<Endpoints, Vec<u8>>, Stri
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_capture_has_complete_streams_and_marks_lost_packets() {
     let run = RunFixture::run(FAULTY_SCENARIO, &[]);
     let segments = segments(&run.export("pcap", &[]));
@@ -178,6 +179,7 @@ fn a_capture_has_complete_streams_and_marks_lost_packets() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_stream_with_a_hole_is_refused_and_so_is_an_early_acknowledgement() {
     let run = RunFixture::run(FAULTY_SCENARIO, &[]);
     let whole = segments(&run.export("pcap", &[]));
@@ -196,6 +198,7 @@ fn a_stream_with_a_hole_is_refused_and_so_is_an_early_acknowledgement() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn capturing_changes_nothing_and_matches_the_trace() {
     let scenario = Scenario::parse("rough.toml", FAULTY_SCENARIO).expect("the scenario is valid");
     let play = |packets: bool| {
@@ -224,6 +227,7 @@ fn capturing_changes_nothing_and_matches_the_trace() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_run_that_does_not_reproduce_is_not_exported() {
     let run = RunFixture::run(FAULTY_SCENARIO, &[]);
     let record = fs::read_to_string(run.record_path()).expect("a record");
@@ -238,6 +242,7 @@ fn a_run_that_does_not_reproduce_is_not_exported() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_run_without_history_exports_packets_but_not_events() {
     let run = RunFixture::run(FAULTY_SCENARIO, &["--keep", "failed"]);
     assert_eq!(run.read_record().verdict, Verdict::Pass);
@@ -270,6 +275,7 @@ fn the_client_is_recognized_with_verify_determinism() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn a_scenario_is_run_and_exported_to_standard_output() {
     let run = RunFixture::run(FAULTY_SCENARIO, &["--seed", "4"]);
     let scenario = run.path("scenario.toml");

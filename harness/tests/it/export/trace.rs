@@ -162,6 +162,7 @@ fn events_that_viewers_cannot_display_are_rejected() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn the_exported_trace_is_valid_and_matches_the_run_record() {
     let run = RunFixture::run(FAULTY_SCENARIO, &[]);
     let record = run.read_record();
@@ -197,6 +198,7 @@ fn the_exported_trace_is_valid_and_matches_the_run_record() {
 }
 
 #[test]
+#[ignore = "second tier: slow"]
 fn syncs_end_when_the_simulated_disks_have_synced() {
     let scenario = Scenario::parse("rough.toml", FAULTY_SCENARIO).expect("the scenario is valid");
     let options = RunOptions { record_trace: true, ..RunOptions::default() };

@@ -5,10 +5,10 @@
 //!
 //! ```text
 //! simulation thread                                       lapin's I/O thread
-//! application ── lapin's API ──▶ (lapin's own queues) ──────▶ loop: write, read, handle frames
-//! runtime: lapin's tasks and timers on the platform           │ socket: waits for its turn
-//! pump: stream ◀──bytes──▶ pipe ◀───────────bytes─────────────┘
-//! (the pump grants a turn and blocks until it ends)
+//!   application ── lapin's API ──▶ (lapin's own queues) ──────▶ loop: write, read, handle frames
+//!   runtime: lapin's tasks and timers on the platform           │ socket: waits for its turn
+//!   pump: stream ◀──bytes──▶ pipe ◀───────────bytes─────────────┘
+//!   (the pump grants a turn and blocks until it ends)
 //! ```
 //!
 //! - The stream stays on the simulation thread. The `pump` task moves bytes between the stream and an in-memory `pipe`,
