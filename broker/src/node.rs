@@ -194,6 +194,7 @@ pub async fn run_until<P: Platform, T>(
 ) -> Result<T, NodeError> {
     let end = serve(platform.clone(), config, stop).await;
     if let Err(error) = &end {
+        // The text is part of the trace hash: rewording an error changes the traces of runs in which it occurs.
         platform.observe(Observation::Fatal { reason: error.to_string() });
     }
     end

@@ -38,7 +38,7 @@ fn preload(library: &Path) -> io::Result<()> {
     if let Ok(linker) = env::var("RUSTC_LINKER") {
         compiler.arg(format!("-Clinker={linker}"));
     }
-    let told = compiler.output()?;
-    let why = || io::Error::other(String::from_utf8_lossy(&told.stderr).into_owned());
-    if told.status.success() { Ok(()) } else { Err(why()) }
+    let output = compiler.output()?;
+    let why = || io::Error::other(String::from_utf8_lossy(&output.stderr).into_owned());
+    if output.status.success() { Ok(()) } else { Err(why()) }
 }

@@ -223,7 +223,7 @@ mod tests {
             order in vec((any::<usize>(), 0u8..8), 0..200),
         ) {
             let mut confirms = Confirms::default();
-            let (mut open, mut told) = (BTreeSet::new(), BTreeMap::new());
+            let (mut open, mut received) = (BTreeSet::new(), BTreeMap::new());
             let mut waiting: Vec<(GroupId, u64)> = Vec::new();
             let mut remaining: BTreeMap<u64, usize> = BTreeMap::new();
             let mut expected: BTreeMap<u64, bool> = BTreeMap::new();
@@ -254,17 +254,17 @@ mod tests {
                 }
                 if action % 2 == 0 {
                     for confirm in confirms.take_ready() {
-                        receive(&mut open, &mut told, confirm);
+                        receive(&mut open, &mut received, confirm);
                     }
                     let done: Vec<_> = remaining.iter().filter(|(_, left)| **left == 0).map(|(tag, _)| *tag).collect();
-                    prop_assert_eq!(told.keys().copied().collect::<Vec<_>>(), done);
+                    prop_assert_eq!(received.keys().copied().collect::<Vec<_>>(), done);
                 }
             }
             for confirm in confirms.take_ready() {
-                receive(&mut open, &mut told, confirm);
+                receive(&mut open, &mut received, confirm);
             }
             prop_assert!(open.is_empty());
-            prop_assert_eq!(told, expected);
+            prop_assert_eq!(received, expected);
         }
     }
 }

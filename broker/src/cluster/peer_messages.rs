@@ -26,7 +26,7 @@ pub(super) enum PeerMessage {
     /// An operation on a transient queue hosted by the receiver.
     Ask { group: GroupId, operation: Operation },
     /// An event for one of the receiver's channels.
-    Tell { channel: u64, event: ChannelEvent },
+    Event { channel: u64, event: ChannelEvent },
     /// The sender does not host the queue, or no longer does.
     Gone { group: GroupId },
     /// An operation that the receiver applies only if the queue belongs to `vhost`. Needs
@@ -72,10 +72,10 @@ impl PeerMessage {
     fn bytes(&self) -> usize {
         match self {
             Self::Ask { operation, .. } | Self::AskInVhost { operation, .. } => bytes_of(operation),
-            Self::Tell { event: ChannelEvent::Deliver { delivery, .. }, .. } => {
+            Self::Event { event: ChannelEvent::Deliver { delivery, .. }, .. } => {
                 OPERATION_BYTES + delivery.message.body.len() + delivery.message.properties.len()
             }
-            Self::Tell { .. } | Self::Gone { .. } => OPERATION_BYTES,
+            Self::Event { .. } | Self::Gone { .. } => OPERATION_BYTES,
         }
     }
 }
@@ -169,7 +169,7 @@ impl<P: Platform> Inner<P> {
                     self.queue_peer_message(from, PeerMessage::Gone { group });
                 }
             }
-            PeerMessage::Tell { channel, event } => self.on_remote_event(channel, event),
+            PeerMessage::Event { channel, event } => self.on_remote_event(channel, event),
             PeerMessage::Gone { group } => self.close_remote(group, false),
         }
     }

@@ -144,7 +144,7 @@ impl<P: Platform> Inner<P> {
         // Both nodes count the session's operations on the queue, so an operation without effect takes this number.
         self.apply_local(group, from, Operation::Settle { channel: 0, messages: Vec::new(), settle: Settle::Ack });
         if let Some(channel) = channel_of(operation) {
-            self.queue_peer_message(from, PeerMessage::Tell { channel, event: ChannelEvent::QueueDeleted { group } });
+            self.queue_peer_message(from, PeerMessage::Event { channel, event: ChannelEvent::QueueDeleted { group } });
         }
     }
 

@@ -271,7 +271,7 @@ impl<P: Platform> Inner<P> {
         if session == self.session {
             self.channels.borrow().send(channel, event);
         } else {
-            self.queue_peer_message(session, PeerMessage::Tell { channel, event });
+            self.queue_peer_message(session, PeerMessage::Event { channel, event });
         }
     }
 

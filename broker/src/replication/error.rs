@@ -16,8 +16,8 @@ pub enum DriverError {
     Command { group: GroupId, index: LogIndex, reason: String },
     #[error("group {group} cannot start: {source}")]
     Raft { group: GroupId, source: raft::Error },
-    #[error("this node was removed from its cluster (reported by {by}): it cannot rejoin with the same node id")]
+    #[error("this node was removed from its cluster, says {by}: it cannot come back under its number")]
     Removed { by: NodeId },
-    #[error("replication stopped because another task of the node has exited")]
+    #[error("the node's other parts are gone")]
     Abandoned,
 }

@@ -28,7 +28,7 @@ pub enum StorageError {
     #[error("the data folder is of format {0}, which a later version of Warren wrote: start that version")]
     Later(u8),
     /// An earlier write or fsync failed or was cancelled, so the state on disk is unknown.
-    #[error("the log rejects writes after an earlier failure: restart the node to recover it from disk")]
+    #[error("the log takes nothing more after an earlier failure: what the disk holds is unknown until a restart")]
     Failed,
     /// The caller's bug: the records do not continue the group's log.
     #[error("records of group {group} do not continue its log: {detail}")]

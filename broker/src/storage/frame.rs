@@ -35,7 +35,7 @@ const MAGIC_PACKED: [u8; 4] = *b"WRN1";
 
 /// The two read errors expected in unwritten space, which contains zeros or stale data from a recycled segment.
 const NO_RECORD: &str = "no record begins here";
-const WRONG_POSITION: &str = "a record belongs to a different segment or offset";
+const WRONG_POSITION: &str = "a record that was written for another place";
 
 /// The borrowed on-disk form of a [`Record`], used for writing.
 #[derive(Serialize)]

@@ -53,7 +53,7 @@ pub async fn next_start<D: Disk>(
         let last = read(disk, node).await?;
         Start { incarnation: last.incarnation + 1, ..last }
     } else if let Some(log) = names.iter().find(|name| segment::number_of(name).is_some()) {
-        return Err(corrupt(format!("the file is missing, although {log} exists")));
+        return Err(corrupt(format!("it is not there, though its node has written {log}")));
     } else {
         Start { incarnation: initial_incarnation(time_of_day), disk: DiskId(random) }
     };
@@ -101,7 +101,7 @@ pub(super) async fn read<D: Disk>(disk: &D, node: NodeId) -> Result<Start, Stora
     let [incarnation, owner, id] = if is_complete { [number(0), number(8), number(16)] } else { [0; 3] };
     let (start, owner) = (Start { incarnation, disk: DiskId(id) }, NodeId(owner));
     if bytes != encode(start, owner) {
-        return Err(corrupt("the incarnation counter does not match its checksum".to_owned()));
+        return Err(corrupt("the count of starts does not match its checksum".to_owned()));
     }
     if owner != node {
         return Err(StorageError::Foreign { node, owner });

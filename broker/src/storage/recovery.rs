@@ -158,7 +158,7 @@ fn scan(bytes: &[u8], number: u64, previous: Option<u32>, replay: &mut Replay) -
         // Both frames are valid, so data between them is missing. A power loss cannot cause that in an append-only
         // file.
         if scan.previous.is_some_and(|previous| frame.place.previous != previous) {
-            let detail = "the preceding record is missing".to_owned();
+            let detail = "what comes right before it is missing".to_owned();
             return Err(StorageError::Corrupt { file: name, offset: frame.place.offset, detail });
         }
         for record in frame.records(&name)? {

@@ -171,7 +171,10 @@ impl FaultInjector {
         if let Some(position) = self.active.iter().position(|active| active.fault == number) {
             let ActiveFault { action, effects, .. } = &self.active[position];
             let nodes = targets::target_nodes(action);
-            let acts_at_once = matches!(action, Action::Kill { .. } | Action::PowerLoss { .. } | Action::Heal);
+            let acts_at_once = matches!(
+                action,
+                Action::Kill { .. } | Action::PowerLoss { .. } | Action::Restart { .. } | Action::Heal
+            );
             let are_down = !nodes.is_empty() && nodes.iter().all(|node| self.is_down(*node));
             if !effects.is_empty() || !(acts_at_once || are_down) {
                 return Ok(None);

@@ -68,7 +68,7 @@ pub struct RawRun {
     pub failure: Option<SimError>,
 }
 
-/// Simulates `scenario` on the current thread, which [`crate::sim::run_isolated`] must have created.
+/// Simulates `scenario` on the current thread, which `ferret_sim::run_isolated` must have created.
 pub(super) fn execute(
     scenario: &Scenario,
     seed: u64,

@@ -64,11 +64,11 @@ pub fn verdict(
     }
     for threshold in thresholds.iter().filter(|threshold| !threshold.held) {
         let (name, limit) = (&threshold.name, &threshold.limit);
-        let told = match &threshold.measured {
+        let reason = match &threshold.measured {
             Some(measured) => format!("{name} is {measured}, not {limit}"),
             None => format!("{name} was not measured, so it is unknown whether it is {limit}"),
         };
-        report(Verdict::Threshold, told);
+        report(Verdict::Threshold, reason);
     }
     (worst, reasons)
 }

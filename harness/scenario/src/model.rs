@@ -25,7 +25,7 @@ pub struct Scenario {
     pub matching_sabotage: Option<Sabotage>,
     pub run: Run,
     pub cluster: Cluster,
-    /// The older Warren version that the nodes start with. See [`crate::run::Release`].
+    /// The older Warren version that the nodes start with. See `ferret_run::Release`.
     pub from: Option<String>,
     /// Lines for the `rabbitmq.conf` of nodes that run RabbitMQ.
     pub rabbitmq_conf: String,

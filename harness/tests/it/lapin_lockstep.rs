@@ -23,7 +23,7 @@ use lapin::{
 use warren::platform::Platform;
 
 use self::broker::Script;
-use crate::{machine, millis, run, seconds, world};
+use crate::worlds::{machine, millis, run, seconds, world};
 
 #[test]
 fn messages_are_published_confirmed_consumed_and_acked() {

@@ -183,12 +183,16 @@ fn the_http_api_injects_faults_and_returns_verdicts() {
     let address = format!("{}:{}", next("AMQP_HOST="), next("AMQP_PORT="));
     let ferret = next("FERRET_URL=http://");
     publish(&address, folder.path());
-    let kill = r#"{"kill": {"node": "leader:orders"}, "for": "1s"}"#;
+    let kill = r#"{"kill": {"node": "leader:orders"}, "for": "5s"}"#;
     let (status, killed) = http_request(&ferret, "POST /faults", kill, "");
     assert!(status == 200 && killed.contains("(leader of orders)"), "{status} {killed}");
     let node = killed.split(' ').nth(1).expect("it is named");
     let (status, body) = http_request(&ferret, "POST /faults", &format!(r#"{{"kill": {{"node": "{node}"}}}}"#), "");
     assert!(status == 422 && body.contains("is not running"), "{status} {body}");
+    let restart = format!(r#"{{"restart": {{"node": "{node}"}}}}"#);
+    let (status, body) = http_request(&ferret, "POST /faults", &restart, "");
+    assert!(status == 200 && body.contains(&format!("restart {node}")), "{status} {body}");
+    assert_eq!(http_request(&ferret, "POST /faults", &restart, "").0, 422, "the node is running");
     let (status, body) = http_request(&ferret, "POST /faults", r#"{"kil": {"node": "n1"}}"#, "");
     assert!(status == 422 && body.contains("unknown key `kil`"), "{status} {body}");
     assert_eq!(http_request(&ferret, "POST /faults", kill, "Origin: http://example.org\r\n").0, 403);

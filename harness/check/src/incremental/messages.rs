@@ -165,7 +165,7 @@ impl AssignmentOutcomes {
         let (settles, without_acks) = client_settles(ledger);
         let taken = ledger.receipts.iter().filter(|seen| without_acks.contains(&seen.channel));
         let taken = taken.map(|seen| ((seen.channel, seen.delivery.tag), true));
-        let said = settles.iter().flat_map(|(channel, settles)| {
+        let explicit = settles.iter().flat_map(|(channel, settles)| {
             settles
                 .iter()
                 .filter(|settle| window.covers(settle.at))
@@ -176,7 +176,7 @@ impl AssignmentOutcomes {
         Self {
             ends: assignment_ends(ledger),
             sent: sent.collect(),
-            client_settles: taken.chain(said).collect(),
+            client_settles: taken.chain(explicit).collect(),
             numbered: pairs.iter().map(|(id, pair)| ((pair.node, pair.number, pair.opened), *id)).collect(),
             lost: ledger
                 .channels

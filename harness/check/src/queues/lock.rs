@@ -1,14 +1,12 @@
-//! `lock`: of the clients that use a queue of one message as a lock, no two hold it at once in broker state.
+//! `lock`: when clients use a queue with one message as a lock, the broker never has two holders at once.
 //!
-//! Broker state is what the queue's log says: between an assignment and the requeue or settle that ends it, the lock
-//! has its holder, and no other channel may be assigned a message of that queue, be it the same one or a second one
-//! that should not exist. Where replicas applied different entries there is more than one log; then two of those
-//! replicas may not have different holders at the same time.
+//! The queue's log defines the holder. From an assignment until its requeue or settle, no other channel may be assigned
+//! any message of that queue, including a duplicate. If replicas applied different entries, two diverged replicas must
+//! not have different holders at the same time.
 //!
-//! What clients believe is another matter. One that is cut off goes on believing that it holds what the cluster took
-//! from it long ago; a queue gives no fencing token, so nothing can tell it. That is overlap: counted, told, and no
-//! violation. It is also why the search of [`ferret_judge`] for a linearization as a mutex, which knows only what
-//! clients see, is not what decides here: it would refuse what is allowed.
+//! A partitioned client can still believe that it holds a lock that the cluster has revoked, because a queue provides
+//! no fencing token. Such an overlap is counted and reported, but is not a violation. For this reason the check does
+//! not use the mutex model of `ferret_judge`, which sees only client events and would reject allowed histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 

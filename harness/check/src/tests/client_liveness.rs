@@ -80,8 +80,8 @@ fn assignments_before_a_restart_do_not_apply_to_a_reused_channel_number() {
         if attached_before {
             story = entry(story, 1, &[attach()]);
         }
-        let told = Observation::ChannelOpened { channel: 7, client: "con-1:52".to_owned() };
-        story = story.down(N1, NodeDown::Killed).up(N1).wait(9).observe(N1, told).opened(2, CHANNEL, N1);
+        let observed = Observation::ChannelOpened { channel: 7, client: "con-1:52".to_owned() };
+        story = story.down(N1, NodeDown::Killed).up(N1).wait(9).observe(N1, observed).opened(2, CHANNEL, N1);
         story = story.subscribe(CHANNEL, 0);
         if !attached_before {
             story = entry(story, 1, &[attach()]);
@@ -210,9 +210,9 @@ fn a_get_without_an_answer_after_the_heal_is_reported() {
         let asked = [(20, N1), (21, N2), (22, N3)]
             .into_iter()
             .fold(story, |story, (channel, node)| story.opened(3, ChannelId(channel), node).get(ChannelId(channel)));
-        let told = if answered { asked.get_empty(ChannelId(20)) } else { asked.wait(5) };
-        let told = told.get_empty(ChannelId(21)).get_empty(ChannelId(22));
-        told.lost_with(ChannelId(20), "not found empty yet").wait(10).drain_failed()
+        let observed = if answered { asked.get_empty(ChannelId(20)) } else { asked.wait(5) };
+        let observed = observed.get_empty(ChannelId(21)).get_empty(ChannelId(22));
+        observed.lost_with(ChannelId(20), "not found empty yet").wait(10).drain_failed()
     };
     drain(false).rejected(Liveness, "con-2 asked orders through n1 for a message");
     drain(true).has_verdict(Liveness, InvariantVerdict::Undecided);
@@ -294,8 +294,8 @@ fn the_consumer_timeout_ignores_revoked_deliveries() {
             Observation::QueueEnded { group: GROUP },
             applied(3, 1, 3, 3),
         ];
-        let told = |story, node| facts.iter().fold(story, |story: Story, fact| story.observe(node, fact.clone()));
-        end([N1, N2, N3].into_iter().fold(holding_unacked(seconds), told))
+        let observed = |story, node| facts.iter().fold(story, |story: Story, fact| story.observe(node, fact.clone()));
+        end([N1, N2, N3].into_iter().fold(holding_unacked(seconds), observed))
     };
     after(5).has_verdict(Liveness, InvariantVerdict::Holds);
     after(20).rejected(Liveness, "and left it unacked for");

@@ -31,7 +31,7 @@ pub use crate::compat::shrink::*;
 /// A scenario that reproduces the goal, with the results of its run.
 #[derive(Clone, Debug)]
 pub struct Reproduction {
-    /// The scenario. Its [`crate::scenario::Run::seeds`] contains only the failing seed.
+    /// The scenario. Its `ferret_scenario::Run::seeds` contains only the failing seed.
     pub scenario: Scenario,
     pub record: RunRecord,
     pub sights: ShrinkHints,

@@ -43,8 +43,8 @@ Examples:
       `frame.comment`, `tcp.analysis.retransmission`, `ip.host == \"n2\"` (with names resolved), and
       switch tcp.reassemble_out_of_order on if packets were lost.
   ferret export target/ferret/latest --format perfetto --out run.json
-      Open it in ui.perfetto.dev (it stays on your machine): what each node led and when it was down,
-      each publish until its confirm, each delivery until its ack, each sync of a disk, faults.
+      Open it in ui.perfetto.dev, which uploads nothing. It shows leaders, downtime, faults, fsyncs,
+      each publish until its confirm, and each delivery until its ack.
   ferret export target/ferret/latest --format history --out history.jsonl && ferret judge history.jsonl
       Checks the queue operations as a generic history. --format events exports all events.
 

@@ -34,8 +34,8 @@ Examples:
       Writes night/upgrade.toml, from another template.
 
   ferret new shop --definitions broker.json
-      Writes shop.toml for the queues and exchanges of a broker that you have, as RabbitMQ and Warren
-      export them: `rabbitmqctl export_definitions broker.json`.
+      Writes shop.toml for the queues and exchanges of your broker, from the file of
+      `rabbitmqctl export_definitions broker.json`.
 
 Templates: work-queue, retry, routing, lock, full-disk, rolling-restart.
 An existing file is never overwritten. `ferret faults` lists the available faults. For

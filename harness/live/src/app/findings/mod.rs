@@ -121,8 +121,10 @@ fn undecided(result: &mut InvariantResult, why: String) {
 /// The name of a message, and the start of its body.
 fn quoted(recording: &Recording, publish: usize) -> String {
     let body = &recording.publishes[publish].body;
-    let text: String =
-        String::from_utf8_lossy(&body.preview).chars().map(|c| if c.is_control() { '.' } else { c }).collect();
+    let text: String = String::from_utf8_lossy(&body.preview)
+        .chars()
+        .map(|c| if c.is_control() || c == char::REPLACEMENT_CHARACTER { '.' } else { c })
+        .collect();
     let more = if body.bytes > body.preview.len() as u64 { "…" } else { "" };
     format!("{} (`{text}{more}`)", recording.message_name(publish))
 }

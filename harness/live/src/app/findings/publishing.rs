@@ -191,7 +191,7 @@ fn durability(ledger: &Ledger<'_>) -> InvariantResult {
         ),
         recording,
         fragile.into_iter().map(case),
-        |count| format!("{} confirmed that RabbitMQ can lose with one node", were(count)),
+        |count| format!("{} confirmed that RabbitMQ can lose if a node fails", were(count)),
         MAKE_DURABLE,
     )
 }

@@ -7,7 +7,7 @@ use super::plan::Plan;
 use crate::swarm::{draw::Baseline, sampling::Sampling};
 
 const STREAM: u128 = 0x7365_7474_696e_6773;
-const WEATHER_STREAM: u128 = 0x7765_6174_6865_7221;
+const BASELINE_STREAM: u128 = 0x7765_6174_6865_7221;
 
 pub(super) fn draw(file: &mut DocumentMut, plan: &Plan, seed: u64) {
     let mut rng = Pcg64::new(u128::from(seed), STREAM);
@@ -33,7 +33,7 @@ pub(super) fn draw(file: &mut DocumentMut, plan: &Plan, seed: u64) {
 /// Generates the baseline network and disk behavior. Slow disks are common, because they widen the window between a
 /// write and its fsync.
 pub(super) fn baseline(seed: u64) -> Baseline {
-    let mut rng = Pcg64::new(u128::from(seed), WEATHER_STREAM);
+    let mut rng = Pcg64::new(u128::from(seed), BASELINE_STREAM);
     let micros = |(least, most): (u64, u64)| least * 1_000..most * 1_000;
     Baseline {
         latency: micros(rng.pick([(1, 3), (1, 8), (5, 20)])),

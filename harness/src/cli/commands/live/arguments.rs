@@ -19,7 +19,7 @@ Examples:
       Starts three Warren processes. Nodes are killed and restarted, one leader is paused as by
       SIGSTOP, and another is isolated. The scenario's clients publish and consume throughout,
       and their history is checked as in a simulation.
-  ferret live scenarios/smoke --skip-impossible
+  ferret live builtin:smoke --skip-impossible
       Runs simulation scenarios, skipping the steps that real processes do not support.
   ferret live my.toml --repeat 20
       Live runs are not deterministic. This counts the failures in twenty runs.
@@ -47,11 +47,9 @@ Examples:
       --kill 'docker kill rabbit$NODE' --start 'docker start rabbit$NODE' -- npm test
       Uses a running cluster as nodes n1 to n3. Only client traffic passes through Ferret.
 
-Not supported: duplicate and reorder (TCP hides them), misdirect, operator actions, and steps that
-wait for a snapshot or a log truncation. A wiped RabbitMQ node cannot rejoin. Steps cannot target
-an application's clients. An existing cluster supports only reset, black-hole, and faults for which
-you give a command. A run takes the scenario's duration in real time, plus `liveness` and the final
-drain. Nodes listen on free ports of 127.0.0.1, and stop when Ferret exits for any reason.
+Steps that a broker does not support are listed, with the reason, before anything starts.
+A run takes the scenario's duration in real time, plus `liveness` and the final drain.
+Nodes listen on free ports of 127.0.0.1, and stop when Ferret exits for any reason.
 Their logs are in nodes/, next to the run's report.
 
 Invariants that need the nodes' internal state are not checked. `ferret run` checks them, and its

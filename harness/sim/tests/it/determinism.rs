@@ -6,12 +6,12 @@ use std::{
     time::{Instant, SystemTime},
 };
 
-use ferret::sim::{
+use ferret_sim::{
     Bandwidth, ClockRate, Reorder, SimError, SimPlatform, TraceEvent, TraceMode, World, WorldConfig, entropy,
     first_difference, run_isolated,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use warren::platform::{Disk, File, Listener, OpenMode, Platform};
+use warren_platform::{Disk, File, Listener, OpenMode, Platform};
 
 use crate::{machine, millis, seconds, world};
 
@@ -197,7 +197,7 @@ fn dropping_a_world_leaks_nothing() {
         }
     });
     world.run_for(seconds(1)).unwrap();
-    world.disk(server).set_fault(ferret::sim::DiskFault::StallSync);
+    world.disk(server).set_fault(ferret_sim::DiskFault::StallSync);
     world.run_for(seconds(1)).unwrap();
     drop(world);
     assert_eq!(std::rc::Rc::strong_count(&seen), 1, "a sweep of many seeds must not leak memory");

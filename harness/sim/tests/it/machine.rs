@@ -2,9 +2,9 @@
 
 use std::{cell::Cell, io::ErrorKind, rc::Rc, time::Duration};
 
-use ferret::sim::{ClockRate, MachineId, SimError, World, WorldConfig, entropy::EPOCH};
+use ferret_sim::{ClockRate, MachineId, SimError, World, WorldConfig, entropy::EPOCH};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use warren::platform::{Disk, File, Listener, Observation, OpenMode, Platform};
+use warren_platform::{Disk, File, Listener, Observation, OpenMode, Platform};
 
 use crate::{Recorded, machine, millis, run, seconds, world};
 
@@ -233,7 +233,7 @@ fn observations_reach_the_sink_with_time_and_node() {
     let seen = Recorded::new();
     let sink = seen.clone();
     let world = World::new(WorldConfig::default(), Rc::new(move |at, node, fact| sink.push((at.0, node.0, fact))));
-    world.add_machine("n3", warren::platform::NodeId(3), |platform| {
+    world.add_machine("n3", warren_platform::NodeId(3), |platform| {
         Box::pin(async move {
             platform.sleep(millis(7)).await;
             platform.observe(Observation::Started { incarnation: 1 });

@@ -4,9 +4,9 @@ mod impairments;
 
 use std::{cell::RefCell, io::ErrorKind, rc::Rc, time::Duration};
 
-use ferret::sim::{MachineId, SimPlatform, SimStream, StreamConfig, World, WorldConfig};
+use ferret_sim::{MachineId, SimPlatform, SimStream, StreamConfig, World, WorldConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use warren::platform::{Listener, Platform};
+use warren_platform::{Listener, Platform};
 
 use crate::{Recorded, machine, millis, run, seconds, world};
 

@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-use ferret::sim::{SimError, WorldConfig, run_watched};
-use warren::platform::Platform;
+use ferret_sim::{SimError, WorldConfig, run_watched};
+use warren_platform::Platform;
 
 use crate::{machine, millis, run, seconds, world};
 

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ferret::sim::{
+use ferret_sim::{
     DiskFault, MachineId, PowerLoss, SimPlatform, World, WorldConfig,
     disk::{Contents, SECTOR_BYTES},
 };
 use proptest::prelude::*;
-use warren::platform::{Disk, File, OpenMode, Platform};
+use warren_platform::{Disk, File, OpenMode, Platform};
 
 use crate::{Recorded, machine, millis, run, seconds, world};
 
@@ -313,7 +313,7 @@ proptest! {
 }
 
 /// Writes a log of `count` sectors, each filled with its index, and fsyncs the file and the directory.
-async fn write_log(platform: &SimPlatform, count: u8) -> ferret::sim::SimFile {
+async fn write_log(platform: &SimPlatform, count: u8) -> ferret_sim::SimFile {
     let file = platform.disk().open("log", OpenMode::CreateIfMissing).await.unwrap();
     for number in 0..count {
         file.write_at(u64::from(number) * SECTOR_BYTES as u64, &[number; SECTOR_BYTES]).await.unwrap();

@@ -48,7 +48,7 @@ fn segments_that_are_held_back_are_overtaken_and_the_stream_stays_in_order() {
     let ticker = ticker(config, millis(10));
     run(&ticker.world, seconds(1));
     assert_eq!(ticker.world.link(ticker.a, ticker.b).overtaken, 0);
-    let reorder = ferret::sim::Reorder { share: 0.3, delay: millis(20)..millis(60) };
+    let reorder = ferret_sim::Reorder { share: 0.3, delay: millis(20)..millis(60) };
     ticker.world.set_reorder(ticker.a, ticker.b, Some(reorder));
     run(&ticker.world, seconds(3));
     let there = ticker.world.link(ticker.a, ticker.b);
@@ -61,7 +61,7 @@ fn segments_that_are_held_back_are_overtaken_and_the_stream_stays_in_order() {
 
 #[test]
 fn a_bandwidth_limit_throttles_and_drops_on_queue_overflow() {
-    use ferret::sim::Bandwidth;
+    use ferret_sim::Bandwidth;
     let world = world(WorldConfig::default());
     let received = Recorded::new();
     let seen = received.clone();
