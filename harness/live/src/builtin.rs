@@ -7,7 +7,8 @@ use ferret_run::{
     engine::{BuiltinClients, run_phases},
     progress::Progress,
 };
-use ferret_scenario::Scenario;
+use ferret_scenario::{ClientKind, QueueKind, Scenario};
+use ferret_workload::link::Link;
 use warren::platform::real::RealPlatform;
 use warren_platform::NodeId;
 
@@ -15,7 +16,7 @@ use super::{
     Broker, LiveError, LiveOutput,
     backend::LiveBackend,
     clients::{ClientGroups, Clients},
-    note, rabbitmq,
+    note, rabbitmq, sleep,
 };
 
 /// Runs `scenario` with the built-in clients and checks the history.
@@ -28,7 +29,7 @@ pub async fn execute(
     let mut backend =
         LiveBackend::prepare_for_builtin_clients(scenario, seed, (broker, folder), ferret_run::empty_history(scenario))
             .await?;
-    let complete = run_clients(&mut backend, folder, stop).await?;
+    let complete = run_clients(&mut backend, broker, folder, stop).await?;
     let (broker, standstills, zero) = (backend.broker.clone(), backend.standstills.clone(), backend.zero);
     let booting: Vec<_> = backend.cluster.booting().filter(|_| complete).collect();
     let (history, faults) = backend.finish();
@@ -47,13 +48,21 @@ pub async fn execute(
 }
 
 /// Runs all phases. Returns false if `stop` interrupted the run.
-async fn run_clients(backend: &mut LiveBackend, folder: &Path, stop: &AtomicBool) -> Result<bool, LiveError> {
+async fn run_clients(
+    backend: &mut LiveBackend,
+    broker: &Broker,
+    folder: &Path,
+    stop: &AtomicBool,
+) -> Result<bool, LiveError> {
     let (scenario, recorder) = (Rc::clone(&backend.scenario), Rc::clone(&backend.recorder));
     let workload_state = BuiltinClients::initial_state(&scenario, &recorder);
     // The platform requires a folder, although clients write no files.
     let folder = folder.join("clients");
     let platform =
         RealPlatform::new(NodeId(0), &folder).map_err(LiveError::io(format!("use the folder {}", folder.display())))?;
+    if !matches!(broker, Broker::Warren(_)) {
+        declare_quorum_queues(backend, &platform).await;
+    }
     let clients = Rc::new(Clients::new(platform, backend.cluster.wires.clone(), backend.endpoints()));
     // No client may close a channel because of a missing outcome: that would hide it from `liveness`.
     let mut without_timeout = Scenario::clone(&scenario);
@@ -66,4 +75,25 @@ async fn run_clients(backend: &mut LiveBackend, folder: &Path, stop: &AtomicBool
     let complete = run_phases(backend, &mut workload, &Progress::default()).await?;
     backend.zero = workload.state.load_began.get().unwrap_or_default();
     Ok(complete)
+}
+
+/// Declares the quorum queues before the clients start.
+///
+/// If several clients declare a new queue at once, RabbitMQ can answer one of them before the queue's replicas run.
+/// That client's `basic.consume` then fails with `noproc`, which would violate `liveness` without any fault.
+async fn declare_quorum_queues(backend: &LiveBackend, platform: &RealPlatform) {
+    const TIMEOUT: Duration = Duration::from_secs(10);
+    let (queues, endpoints) = (&backend.scenario.queues, backend.endpoints());
+    let names: Vec<String> = queues.iter().map(|queue| queue.name.clone()).collect();
+    // RabbitMQ puts the leader on the declaring node, so the nodes take turns.
+    for (queue, endpoint) in
+        queues.iter().filter(|queue| queue.kind == QueueKind::Quorum).zip(endpoints.values().cycle())
+    {
+        let (url, setup) = (endpoint.url(&endpoint.address), ferret_run::queue_declaration(queue, &names));
+        // The clients declare the queue again, so a failure here needs no handling.
+        tokio::select! {
+            _ = Link::open(ClientKind::Native, platform, &url, &setup) => {}
+            () = sleep(TIMEOUT) => return,
+        }
+    }
 }

@@ -48,7 +48,7 @@ pub use self::{
     client_host::ClientHost,
     cpu_time::thread_cpu,
     events::event_log,
-    machines::add_clients,
+    machines::{add_clients, queue_declaration},
     nodes::{NodePlan, Release, register_releases, release_of},
     verdict::{Measured, measured, time as metric_time},
 };

@@ -9,8 +9,8 @@ use std::{
 
 use ferret_history::{ClientId, ClusterView, History, QueueRules};
 use ferret_scenario::{
-    AckMode, Action, CONSUMER_TIMEOUT, ClientKind, ConsumerBehavior, Placement, QueueKind, Request, Scenario, Target,
-    skews_clocks,
+    AckMode, Action, CONSUMER_TIMEOUT, ClientKind, ConsumerBehavior, Placement, Queue, QueueKind, Request, Scenario,
+    Target, skews_clocks,
 };
 use ferret_sim::{MachineId, World};
 use ferret_workload::{
@@ -275,6 +275,22 @@ pub fn add_clients<V: ClientHost>(
     (builder.machines, conducts)
 }
 
+/// Returns the setup of a channel that only declares `queue`. `names` lists all queues of the scenario.
+pub fn queue_declaration(queue: &Queue, names: &[String]) -> LinkSetup {
+    LinkSetup {
+        queue: queue.name.clone(),
+        declare: true,
+        kind: queue.kind,
+        group_size: Some(u32::try_from(queue.group_size).expect("at most 7")),
+        arguments: dead_letters::arguments(&queue.rules, names),
+        tells_attached: false,
+        confirms: false,
+        prefetch: 0,
+        shares_prefetch: false,
+        transactions: false,
+    }
+}
+
 struct ClientBuilder<'a, V> {
     host: &'a V,
     scenario: &'a Rc<Scenario>,
@@ -294,16 +310,10 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
             client: ClientId(self.client_next),
             queue: queue_id(queue),
             setup: LinkSetup {
-                queue: wanted.name.clone(),
-                declare: true,
-                kind: wanted.kind,
-                group_size: Some(u32::try_from(wanted.group_size).expect("at most 7")),
-                arguments: dead_letters::arguments(&wanted.rules, &self.queues),
                 tells_attached: self.workload.records_changes,
                 confirms,
                 prefetch,
-                shares_prefetch: false,
-                transactions: false,
+                ..queue_declaration(wanted, &self.queues)
             },
             kind: self.scenario.run.client,
             relies: false,
