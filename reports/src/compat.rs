@@ -2,7 +2,10 @@
 
 pub(crate) mod root {
     #[deprecated = "renamed"]
-    pub use crate::{AvailabilityByQueue as Service, OutageSpan as Silence, PrunedSummary as Gaps};
+    pub use crate::{
+        AvailabilityByQueue as Service, AvailabilityTracker as ServiceWatch, OutageSpan as Silence,
+        PrunedSummary as Gaps,
+    };
 }
 
 pub(crate) mod load {
