@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use ferret_check::Invariant;
 use ferret_history::{ClientId, ClusterView, History, QueueRules};
 use ferret_scenario::{
     AckMode, Action, CONSUMER_TIMEOUT, ClientKind, ConsumerBehavior, Placement, Queue, QueueKind, Request, Scenario,
@@ -433,11 +434,15 @@ fn interval(rate: f64) -> Duration {
     Duration::from_secs_f64(1.0 / rate)
 }
 
-/// A quorum queue without `priorities` lets messages with a priority above 4 overtake others, but the checkers expect
-/// FIFO order from it. If the scenario has such a queue, its priorities are mapped to 0 to 4 in the same order.
+/// A quorum queue without `priorities` lets messages with a priority above 4 overtake others, which exempts it from
+/// the FIFO checks. If the scenario has such a queue, its priorities are mapped to 0 to 4 in the same order, unless it
+/// names `quorum-priority`. `all` does not include that invariant.
 fn published_priority(scenario: &Scenario, priority: u8) -> u8 {
     const NORMAL_MAX: u8 = 4;
-    if !scenario.queues.iter().any(|queue| queue.kind == QueueKind::Quorum && queue.rules.priorities == 0) {
+    let expect = &scenario.expect;
+    let tests_levels = expect.invariants.union(&expect.violated).any(|it| *it == Invariant::QuorumPriority);
+    let has_levels = |queue: &Queue| queue.kind == QueueKind::Quorum && queue.rules.priorities == 0;
+    if tests_levels || !scenario.queues.iter().any(has_levels) {
         return priority;
     }
     let higher: BTreeSet<u8> = scenario.publishers.iter().map(|it| it.priority).filter(|it| *it > priority).collect();

@@ -51,6 +51,21 @@ fn consumers_cancel_and_consume_again_and_ack_many_at_once() {
     assert!(acks(true) > 4 * acks(false), "{} and {}", acks(true), acks(false));
 }
 
+#[test]
+fn high_priorities_reach_a_quorum_queue_only_if_the_scenario_names_the_invariant() {
+    let checked = |expect: &'static str| {
+        // The consumer is slower than the publishers, so both levels have a backlog.
+        let clients = "[[publishers]]\nname = \"normal\"\nqueue = \"orders\"\nrate = 30\n\
+                       [[publishers]]\nname = \"high\"\nqueue = \"orders\"\nrate = 30\npriority = 9\n\
+                       [[consumers]]\nname = \"con\"\nqueue = \"orders\"\nprefetch = 1\nwork = \"20ms\"";
+        let record = TestScenario { run: "duration = \"2s\"", clients, expect, ..TestScenario::default() }.run().record;
+        assert_eq!(record.verdict, Verdict::Pass, "{:?}", record.reasons);
+        record.invariants.iter().find(|result| result.name == "quorum-priority").map_or(0, |result| result.checked)
+    };
+    assert!(checked("invariants = [\"quorum-priority\"]") > 50);
+    assert_eq!(checked("invariants = [\"all\"]"), 0);
+}
+
 /// Converts a settle event to an ack of the same tag with `multiple` set to `many`. Other events become `Ended`.
 fn as_ack(kind: &EventKind, many: bool) -> EventKind {
     match *kind {
