@@ -1,9 +1,12 @@
 //! Command-line tests for planted bugs: `ferret run --sabotage` and `ferret hunt`.
 
-use ferret::cli::exit;
+use ferret::cli::{Interrupt, exit};
 use ferret_reports::Verdict;
 
-use super::cli::{FakeSimulator, ferret, named};
+use super::{
+    cli::{FakeSimulator, ferret, named},
+    workspace::Workspace,
+};
 
 const MATCHING: [&str; 4] = ["--sabotage", "matching", "--jobs", "1"];
 
@@ -102,6 +105,21 @@ fn a_hunt_stops_at_the_first_violation_and_the_control_passes() {
 fn a_bug_that_nothing_catches_fails_the_hunt() {
     let (code, report) = hunt(&FakeSimulator::default());
     assert_eq!((code, &report[1]["missed"]), (104, &serde_json::json!(["forget-vote"])));
+}
+
+#[test]
+fn only_a_complete_hunt_updates_the_table() {
+    let table = "<!-- ferret hunt: begin -->\nold\n<!-- ferret hunt: end -->\n";
+    let workspace = Workspace::new(&[("a.toml", &named("first")), ("table.md", table)]);
+    let args = ["hunt", "@a.toml", "--seeds", "1", "--jobs", "1", "--table", "@table.md"];
+    let script = FakeSimulator { interrupted: Some(Interrupt::default()), ..FakeSimulator::default() };
+    let call = workspace.ferret(&args, &script);
+    assert_eq!(call.code, exit::INCOMPLETE, "{}", call.err);
+    assert!(call.err.contains("the table was not updated"), "{}", call.err);
+    assert_eq!(workspace.read("table.md"), table);
+
+    workspace.ferret(&args, &FakeSimulator::default());
+    assert!(workspace.read("table.md").contains("`forget-vote`"));
 }
 
 #[test]

@@ -300,7 +300,11 @@ impl HuntReporter {
         let control_summary = ControlSummary::of(&self.control);
         let ControlSummary { cpu_seconds: cpu, virtual_seconds: simulated, .. } = control_summary;
         if let Some(path) = &args.table {
-            table::write(path, &table::table(&self.caught, &control_summary, args.seeds))?;
+            if complete {
+                table::write(path, &table::table(&self.caught, &control_summary, args.seeds))?;
+            } else {
+                writeln!(streams.err, "the hunt was interrupted, so the table was not updated")?;
+            }
         }
         match self.format {
             MessageFormat::Json => {
