@@ -31,9 +31,18 @@ async fn load(machines: &Machines, format: &str) {
 #[test]
 #[ignore = "second tier: slow"]
 fn older_formats_open_with_their_queues_bindings_and_messages() {
-    for format in
-        ["format-1", "format-2", "format-3", "format-4", "format-5", "format-6", "format-7", "format-8", "format-10"]
-    {
+    for format in [
+        "format-1",
+        "format-2",
+        "format-3",
+        "format-4",
+        "format-5",
+        "format-6",
+        "format-7",
+        "format-8",
+        "format-9",
+        "format-10",
+    ] {
         assert_opens_intact(format);
     }
 }
@@ -54,10 +63,14 @@ fn assert_opens_intact(format: &str) {
         };
         assert_eq!((route("events", ""), route("tasks", "order")), (groups.into(), [groups[0]].into()));
 
-        if ["format-4", "format-5", "format-6", "format-7", "format-8", "format-10"].contains(&format) {
+        if ["format-4", "format-5", "format-6", "format-7", "format-8", "format-9", "format-10"].contains(&format) {
             let meta = nodes[2].cluster.meta();
             assert!(meta.access().user("auditor").flatten().is_some());
             assert_eq!(meta.policies().of_queue("/", "audit", &Arguments::new())[0], Some("short"));
+        }
+        if format == "format-9" {
+            let meta = nodes[2].cluster.meta();
+            assert_eq!(meta.policies().of_queue("/", "jobs", &Arguments::new())[0], Some("serial"));
         }
 
         let expected: [Vec<String>; 2] = [
