@@ -1,7 +1,7 @@
-//! The three methods that each message costs: `basic.publish`, `basic.deliver` and `basic.ack`.
+//! A fast path for the three per-message methods: `basic.publish`, `basic.deliver` and `basic.ack`.
 //!
 //! `amq-protocol` allocates the name of every flag that it reads or writes, so these are handled here. The bytes are
-//! the same as its own, and whatever is not plainly one of the three is left to it.
+//! identical to its encoding. Any other or irregular input falls back to `amq-protocol`.
 
 use amq_protocol::{
     protocol::{
