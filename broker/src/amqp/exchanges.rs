@@ -1,8 +1,11 @@
 //! Handles the methods of the AMQP exchange class: declare, delete, bind and unbind.
 
-use amq_protocol::protocol::{
-    AMQPClass,
-    exchange::{self, AMQPMethod as ExchangeMethod},
+use amq_protocol::{
+    protocol::{
+        AMQPClass,
+        exchange::{self, AMQPMethod as ExchangeMethod},
+    },
+    types::FieldTable,
 };
 
 use super::{
@@ -33,30 +36,30 @@ impl<P: Platform> Channel<P> {
             }
             ExchangeMethod::Bind(exchange::Bind { destination, source, routing_key, nowait, arguments: table }) => {
                 self.authorize_exchange_binding(source.as_str(), destination.as_str(), routing_key.as_str()).await?;
-                let (exchange, to) = (self.full_name(source.as_str()), self.full_name(destination.as_str()));
-                let binding = Binding {
-                    to: Destination::Exchange(to.into()),
-                    routing_key: routing_key.to_string(),
-                    arguments: arguments(table),
-                };
+                let exchange = self.full_name(source.as_str());
+                let binding = self.binding_to(destination.as_str(), routing_key.as_str(), table);
                 self.change_meta(MetaOperation::Bind { exchange: exchange.into(), binding }).await?;
                 self.reply_unless(*nowait, ExchangeMethod::BindOk(exchange::BindOk {}));
                 Ok(())
             }
             ExchangeMethod::Unbind(exchange::Unbind { destination, source, routing_key, nowait, arguments: table }) => {
                 self.authorize_exchange_binding(source.as_str(), destination.as_str(), routing_key.as_str()).await?;
-                let (exchange, to) = (self.full_name(source.as_str()), self.full_name(destination.as_str()));
-                let binding = Binding {
-                    to: Destination::Exchange(to.into()),
-                    routing_key: routing_key.to_string(),
-                    arguments: arguments(table),
-                };
+                let exchange = self.full_name(source.as_str());
+                let binding = self.binding_to(destination.as_str(), routing_key.as_str(), table);
                 self.flush_dead_letters_through(&exchange).await;
                 self.change_meta(MetaOperation::Unbind { exchange: exchange.into(), binding }).await?;
                 self.reply_unless(*nowait, ExchangeMethod::UnbindOk(exchange::UnbindOk {}));
                 Ok(())
             }
             _ => Err(AmqpError::new(ReplyCode::CommandInvalid, "not a method that a client sends on a channel")),
+        }
+    }
+
+    fn binding_to(&self, destination: &str, routing_key: &str, table: &FieldTable) -> Binding {
+        Binding {
+            to: Destination::Exchange(self.full_name(destination).into()),
+            routing_key: routing_key.to_owned(),
+            arguments: arguments(table),
         }
     }
 

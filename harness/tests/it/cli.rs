@@ -253,18 +253,8 @@ pub fn ferret(verb: &str, files: &[(&str, &str)], options: &[&str], script: &Fak
         args.extend(["--out".into(), out_folder.clone().into()]);
     }
     args.extend(options.iter().map(OsString::from));
-    let interrupt = script.interrupted.clone().unwrap_or_default();
-    let (mut out, mut err) = (Vec::new(), Vec::new());
-    let code = {
-        let (out, err) = (&mut out, &mut err);
-        let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-        cli::main(args, script, &interrupt, &mut streams)
-    };
-    let text = |bytes: Vec<u8>| {
-        let text = String::from_utf8(bytes).expect("output is text");
-        crate::workspace::without_hash(&text.replace(&*folder.path().to_string_lossy(), "FOLDER"))
-    };
-    CliOutput { code, out: text(out), err: text(err), out_folder, _folder: folder }
+    let output = crate::workspace::run_in(folder.path(), args, script);
+    CliOutput { code: output.code, out: output.out, err: output.err, out_folder, _folder: folder }
 }
 
 pub fn named(name: &str) -> String {

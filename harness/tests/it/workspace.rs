@@ -1,6 +1,10 @@
 //! A temporary directory of scenarios in which a test can run several commands.
 
-use std::{ffi::OsString, fs, path::PathBuf};
+use std::{
+    ffi::OsString,
+    fs,
+    path::{Path, PathBuf},
+};
 
 use ferret::cli::{self, Streams, Style};
 use tempfile::TempDir;
@@ -9,7 +13,7 @@ use crate::cli::FakeSimulator;
 
 pub struct Workspace(TempDir);
 
-/// The exit code and output of a command, with the workspace path replaced by `DEFAULT_FOLDER`.
+/// The exit code and output of a command, with the workspace path replaced by `FOLDER`.
 pub struct CommandOutput {
     pub code: u8,
     pub out: String,
@@ -46,19 +50,24 @@ impl Workspace {
             None => OsString::from(text),
         };
         let args: Vec<OsString> = std::iter::once("ferret".into()).chain(args.iter().map(argument)).collect();
-        let interrupt = script.interrupted.clone().unwrap_or_default();
-        let (mut out, mut err) = (Vec::new(), Vec::new());
-        let code = {
-            let (out, err) = (&mut out, &mut err);
-            let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-            cli::main(args, script, &interrupt, &mut streams)
-        };
-        let text = |bytes: Vec<u8>| {
-            let text = String::from_utf8(bytes).expect("output is text");
-            without_hash(&text.replace(&*self.0.path().to_string_lossy(), "FOLDER"))
-        };
-        CommandOutput { code, out: text(out), err: text(err) }
+        run_in(self.0.path(), args, script)
     }
+}
+
+/// Runs the command line `args` in-process, and replaces `folder` with `FOLDER` in its output.
+pub fn run_in(folder: &Path, args: Vec<OsString>, script: &FakeSimulator) -> CommandOutput {
+    let interrupt = script.interrupted.clone().unwrap_or_default();
+    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let code = {
+        let (out, err) = (&mut out, &mut err);
+        let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
+        cli::main(args, script, &interrupt, &mut streams)
+    };
+    let text = |bytes: Vec<u8>| {
+        let text = String::from_utf8(bytes).expect("output is text");
+        without_hash(&text.replace(&*folder.to_string_lossy(), "FOLDER"))
+    };
+    CommandOutput { code, out: text(out), err: text(err) }
 }
 
 /// Replaces the results hash with zeros, because it changes whenever any field of a record does.
