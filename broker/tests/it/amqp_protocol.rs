@@ -1,7 +1,9 @@
 //! AMQP protocol tests. A raw client sends valid and invalid requests to a single node and checks the exact replies.
 
+mod backpressure;
 mod consumer_timeout;
 mod dead_letters;
+mod errors;
 mod fairness;
 mod isolation;
 mod limits;
@@ -121,114 +123,6 @@ fn tag(method: &Basic) -> (u64, bool) {
         Basic::GetOk(get_ok) => (get_ok.delivery_tag, get_ok.redelivered),
         other => panic!("not a delivery: {other:?}"),
     }
-}
-
-#[test]
-fn each_channel_error_has_its_code_and_names_its_method() {
-    with_broker(|broker| async move {
-        let mut client = broker.client_with_channel().await;
-        client.declare(1, "q").await;
-        let get = |name: &str| AMQPClass::Basic(Basic::Get(basic::Get { queue: name.into(), no_ack: false }));
-        client.consume(1, basic::Consume { queue: "q".into(), ..Default::default() }).await;
-        let alone = basic::Consume { queue: "q".into(), exclusive: true, ..Default::default() };
-        let commit = AMQPClass::Tx(tx::AMQPMethod::Commit(tx::Commit {}));
-        let mut absent = queue::Declare { queue: "t".into(), ..Default::default() };
-        absent.arguments.insert("x-max-age".into(), AMQPValue::LongString("7D".into()));
-        let bind = queue::Bind { queue: "q".into(), exchange: "nowhere".into(), ..Default::default() };
-        let cases = [
-            (passive("nothing"), 404, (50, 10)),
-            (get("nothing"), 404, (60, 70)),
-            (get(""), 404, (60, 70)),
-            (AMQPClass::Queue(queue::AMQPMethod::Bind(bind)), 404, (50, 20)),
-            (declare_exchange("", "direct"), 403, (40, 10)),
-            (declare_exchange("amq.mine", "direct"), 403, (40, 10)),
-            (AMQPClass::Queue(queue::AMQPMethod::Declare(absent)), 406, (50, 10)),
-            (declare_exchange("amq.direct", "fanout"), 406, (40, 10)),
-            (AMQPClass::Basic(Basic::Consume(alone)), 403, (60, 20)),
-            (commit, 406, (90, 20)),
-            (ack(1, false), 406, (60, 80)),
-            (ack(0, false), 406, (60, 80)),
-        ];
-        for (number, (method, code, cause)) in (2..).zip(cases) {
-            client.open_channel(number).await;
-            client.send(number, method.clone()).await;
-            assert_eq!(client.channel_error(number).await, (code, cause), "{method:?}");
-        }
-        assert_eq!(client.declare(1, "q").await.message_count, 0, "other channels stay open");
-    });
-}
-
-#[test]
-fn each_connection_error_has_its_code_and_names_its_method() {
-    with_broker(|broker| async move {
-        let consume = basic::Consume { queue: "q".into(), consumer_tag: "twice".into(), ..Default::default() };
-        let cases = [
-            (declare_exchange("x", "x-random"), 503, (40, 10)),
-            (AMQPClass::Basic(Basic::Recover(basic::Recover { requeue: false })), 540, (60, 110)),
-            (AMQPClass::Basic(Basic::ConsumeOk(basic::ConsumeOk::default())), 503, (60, 21)),
-            (AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {})), 504, (20, 10)),
-            (AMQPClass::Channel(channel::AMQPMethod::Flow(channel::Flow { active: false })), 540, (20, 20)),
-            (AMQPClass::Basic(Basic::Consume(consume.clone())), 530, (60, 20)),
-        ];
-        for (method, code, cause) in cases {
-            let mut client = broker.client_with_channel().await;
-            client.declare(1, "q").await;
-            client.consume(1, consume.clone()).await;
-            client.send(1, method.clone()).await;
-            assert_eq!(client.connection_error().await, (code, cause), "{method:?}");
-        }
-        let mut client = broker.client_with_channel().await;
-        client.publish(1, basic::Publish { immediate: true, ..Default::default() }, b"").await;
-        assert_eq!(client.connection_error().await, (540, (60, 40)));
-        let mut client = broker.client().await;
-        client.send(1, passive("q")).await;
-        assert_eq!(client.connection_error().await, (504, (50, 10)), "a channel that is not open");
-        let mut client = broker.client().await;
-        client.send(0, passive("q")).await;
-        assert_eq!(client.connection_error().await, (503, (50, 10)), "a channel's method on channel 0");
-    });
-}
-
-#[test]
-fn malformed_and_unexpected_frames_close_the_connection() {
-    with_broker(|broker| async move {
-        let too_large = [&[3, 0, 1][..], &(FRAME_MAX - 7).to_be_bytes()].concat();
-        let cases: [(&[u8], u16); 6] = [
-            (b"GET / HTTP/1.1\r\n", 501),
-            (&too_large, 501),
-            (&[1, 0, 1, 0, 0, 0, 1, 0, 0xff], 501),
-            (&[1, 0, 1, 0, 0, 0, 4, 0, 99, 0, 99, 0xce], 502),
-            (&[3, 0, 1, 0, 0, 0, 1, b'x', 0xce], 505),
-            (&[8, 0, 1, 0, 0, 0, 0, 0xce], 505),
-        ];
-        for (bytes, code) in cases {
-            let mut client = broker.client_with_channel().await;
-            client.bytes(bytes).await;
-            assert_eq!(client.connection_error().await.0, code, "{bytes:?}");
-        }
-        let mut client = broker.client_with_channel().await;
-        client.basic(1, Basic::Publish(to_queue("q"))).await;
-        client.send(1, passive("q")).await;
-        assert_eq!(client.connection_error().await.0, 505, "a method in the middle of a message");
-    });
-}
-
-#[test]
-fn a_closing_channel_ignores_frames_until_close_ok_and_can_be_reopened() {
-    with_broker(|broker| async move {
-        let mut client = broker.client_with_channel().await;
-        client.declare(1, "q").await;
-        client.publish(1, basic::Publish { exchange: "nowhere".into(), ..Default::default() }, b"lost").await;
-        client.publish(1, to_queue("q"), b"ignored").await;
-        client.send(1, passive("nothing")).await;
-        assert_eq!(client.channel_error(1).await, (404, (60, 40)));
-        client.open_channel(1).await;
-        assert_eq!(client.declare(1, "q").await.message_count, 0);
-        client.send(1, close_channel()).await;
-        let method = client.method(1).await;
-        assert!(matches!(method, AMQPClass::Channel(channel::AMQPMethod::CloseOk(_))), "{method:?}");
-        client.open_channel(1).await;
-    });
 }
 
 #[test]
@@ -495,68 +389,6 @@ fn confirms_cover_every_publish_once() {
 }
 
 #[test]
-fn only_capable_clients_receive_blocked_and_unblocked() {
-    with_broker(|broker| async move {
-        let stream = broker.platform.connect_when_bound(CLIENTS).await;
-        let mut capable = RawClient::login_with(stream, 0, &["connection.blocked"]).await;
-        capable.open_channel(1).await;
-        capable.declare(1, "q").await;
-        capable.select_confirms(1).await;
-        capable.publish(1, to_queue("q"), &[7; BACKLOG_MAX + 1]).await;
-        let AMQPClass::Connection(connection::AMQPMethod::Blocked(blocked)) = capable.method(0).await else {
-            panic!("expected connection.blocked");
-        };
-        assert!(blocked.reason.as_str().contains("queue"), "{blocked:?}");
-        // The confirm (channel 1) and `connection.unblocked` (channel 0) can arrive in either order.
-        let mut rest = Vec::new();
-        for _ in 0..2 {
-            let Some(Frame::Method(channel, method)) = capable.frame().await else { panic!("no method") };
-            rest.push((channel, method));
-        }
-        rest.sort_by_key(|(channel, _)| *channel);
-        let unblocked = AMQPClass::Connection(connection::AMQPMethod::Unblocked(connection::Unblocked {}));
-        assert_eq!(rest, [(0, unblocked), (1, ack(1, false))]);
-
-        let mut incapable = broker.client_with_channel().await;
-        incapable.select_confirms(1).await;
-        incapable.publish(1, to_queue("q"), &[7; BACKLOG_MAX + 1]).await;
-        assert_eq!(incapable.method(1).await, ack(1, false));
-        incapable.publish(1, to_queue("q"), b"small").await;
-        assert_eq!(incapable.method(1).await, ack(2, false));
-    });
-}
-
-#[test]
-fn the_memory_limit_blocks_publishers_without_losing_messages() {
-    let little = |clients: &mut AmqpConfig| clients.contents_max = 30_000;
-    with_settings(little, |broker| async move {
-        let stream = broker.platform.connect_when_bound(CLIENTS).await;
-        let mut publisher = RawClient::login_with(stream, 0, &["connection.blocked"]).await;
-        publisher.open_channel(1).await;
-        publisher.declare(1, "q").await;
-        publisher.select_confirms(1).await;
-        for tag in 1..=2 {
-            publisher.publish(1, to_queue("q"), &[7; 20_000]).await;
-            assert_eq!(publisher.method(1).await, ack(tag, false));
-        }
-        publisher.publish(1, to_queue("q"), b"third").await;
-        let AMQPClass::Connection(connection::AMQPMethod::Blocked(blocked)) = publisher.method(0).await else {
-            panic!("expected connection.blocked");
-        };
-        assert_eq!(blocked.reason.as_str(), "low on memory");
-        let mut consumer = broker.client_with_channel().await;
-        for tag in 1..=2 {
-            assert_eq!(consumer.get(1, "q").await.body.len(), 20_000);
-            consumer.send(1, ack(tag, false)).await;
-        }
-        let unblocked = AMQPClass::Connection(connection::AMQPMethod::Unblocked(connection::Unblocked {}));
-        assert_eq!(publisher.method(0).await, unblocked);
-        assert_eq!(publisher.method(1).await, ack(3, false));
-        assert_eq!(consumer.get(1, "q").await.body, b"third");
-    });
-}
-
-#[test]
 fn heartbeats_are_sent_and_a_silent_client_is_cut_off_after_two_intervals() {
     with_broker(|broker| async move {
         let stream = broker.platform.connect_when_bound(CLIENTS).await;
@@ -568,28 +400,6 @@ fn heartbeats_are_sent_and_a_silent_client_is_cut_off_after_two_intervals() {
         }
         // The broker sends a heartbeat every 5 s and disconnects after 20 s.
         assert!((3..=4).contains(&heartbeats), "{heartbeats}");
-    });
-}
-
-#[test]
-fn a_client_that_does_not_read_stalls_only_itself() {
-    with_broker(|broker| async move {
-        let mut client = broker.client_with_channel().await;
-        client.declare(1, "q").await;
-        let body = Bytes::from(vec![7; MESSAGE_SIZE_MAX as usize]);
-        for _ in 0..60 {
-            client.publish(1, to_queue("q"), &body).await;
-        }
-        let consume = basic::Consume { queue: "q".into(), ..Default::default() };
-        client.basic(1, Basic::Consume(consume)).await;
-        // Another client is served meanwhile.
-        let mut other = broker.client_with_channel().await;
-        other.declare(1, "other").await;
-        let method = client.method(1).await;
-        assert!(matches!(method, AMQPClass::Basic(Basic::ConsumeOk(_))), "{method:?}");
-        for _ in 0..60 {
-            assert_eq!(client.message(1).await.body, body);
-        }
     });
 }
 
