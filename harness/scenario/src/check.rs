@@ -1,34 +1,66 @@
 //! Parses and validates a scenario file into a [`Scenario`], or reports all of its errors.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Range,
-    time::Duration,
-};
+mod fields;
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use ferret_text::problem::{Problem, Problems};
 use warren_platform::Sabotage;
 
-use super::{
-    AckMode, BACKLOG, CONSUMER_TIMEOUT, ClientKind, Cluster, Consumers, DISK_MIN, DISK_UNLIMITED, DiskSpeed, Exchange,
-    Expect, Getters, Invariant, Metric, NAME_BYTES_MAX, Net, Placement, Publishers, Queue, QueueKind, Repro, Run,
-    SECTOR, SPARES_MAX, Scenario, Seeds, Sometimes, Spread, Target, Threshold,
-    file::{ConsumersTable, ExpectTable, File, GettersTable, PublishersTable, QueueTable, ReproTable, RunTable},
-    findings::{LIKE_STANDSTILL, STANDSTILL_MAX},
-    required, schema, shape,
-    steps::StepChecker,
-    target::TargetScope,
-    text::{self, ValueError},
-    values::{At, Field, Name, SizeText},
-};
-use crate::BODY_BYTES_MIN;
-
-/// The minimum body size in bytes. The body must have room for the message id.
-const BODY_MIN: u64 = BODY_BYTES_MIN as u64;
-/// The largest body, in bytes.
-const BODY_MAX: u64 = 16 * 1024 * 1024;
+use super::AckMode;
+use super::BACKLOG;
+use super::CONSUMER_TIMEOUT;
+use super::ClientKind;
+use super::Cluster;
+use super::Consumers;
+use super::DISK_MIN;
+use super::DISK_UNLIMITED;
+use super::DiskSpeed;
+use super::Exchange;
+use super::Expect;
+use super::Getters;
+use super::Invariant;
+use super::Metric;
+use super::Net;
+use super::Publishers;
+use super::Queue;
+use super::QueueKind;
+use super::Repro;
+use super::Run;
+use super::SECTOR;
+use super::SPARES_MAX;
+use super::Scenario;
+use super::Seeds;
+use super::Sometimes;
+use super::Spread;
+use super::Threshold;
+use super::application::Application;
+use super::file::ConsumersTable;
+use super::file::ExpectTable;
+use super::file::File;
+use super::file::GettersTable;
+use super::file::PublishersTable;
+use super::file::QueueTable;
+use super::file::ReproTable;
+use super::file::RunTable;
+use super::findings::LIKE_STANDSTILL;
+use super::findings::STANDSTILL_MAX;
+use super::required;
+use super::schema;
+use super::shape;
+use super::steps::StepChecker;
+use super::target::TargetScope;
+use super::text;
+use super::values::At;
+use super::values::Field;
+use super::values::Name;
+use super::values::SizeText;
 
 pub(super) const NO_CLIENTS: &str = "the scenario has no clients";
+
+pub(super) const NO_APPLICATION: &str = "the scenario has no application";
 
 const EXAMPLE: &str = "a minimal scenario:\n\
     version = 1\n\
@@ -60,9 +92,15 @@ impl Scenario {
         let Some(file) = shape::read::<File>("scenario", EXAMPLE, schema().as_value(), text, &mut problems) else {
             return Err(problems.into_sorted());
         };
-        let scenario = Checker { problems: &mut problems, text, needs_clients }.scenario(path, file);
+        let (scenario, _) = Checker { problems: &mut problems, text, needs_clients }.scenario(path, file);
         if problems.is_empty() { Ok(scenario) } else { Err(problems.into_sorted()) }
     }
+}
+
+/// Returns the application of a scenario whose `text` has been validated.
+pub(super) fn application_of(text: &str) -> Option<Application> {
+    let checker = Checker { problems: &mut Problems::new("", text), text, needs_clients: false };
+    Some(checker.scenario("", toml::from_str(text).ok()?).1)
 }
 
 /// Validates deserialized tables and converts them to the scenario model.
@@ -76,7 +114,7 @@ pub(super) struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    fn scenario(mut self, path: &str, file: File) -> Scenario {
+    fn scenario(mut self, path: &str, file: File) -> (Scenario, Application) {
         if let Field(Some(version)) = &file.version
             && version.value != 1
         {
@@ -89,7 +127,8 @@ impl Checker<'_> {
             );
         }
         let name = self.name(&file.name, "a scenario");
-        let run = self.run(&file.run);
+        let mut application = self.application(&file);
+        let run = self.run(&file.run, default_tick(!file.processes.is_empty()));
         self.check_definitions_expanded(&file.cluster);
         let nodes = file.cluster.nodes.or(3).clamp(1, 7);
         let spares = file.cluster.spares.or(0).clamp(0, SPARES_MAX);
@@ -118,8 +157,14 @@ impl Checker<'_> {
             publishers: &publishers,
             run: &run,
             joining: BTreeSet::new(),
+            application: &mut application,
         };
         let steps = steps.check(&file.timeline.steps);
+        if self.needs_clients && file.processes.is_empty() {
+            for step in steps.iter().filter(|step| application.steps.contains_key(&step.span.start)) {
+                self.report_needs_application(&step.span);
+            }
+        }
         let swarm = self.swarm(&file.swarm);
         let mut scenario = Scenario {
             name,
@@ -162,15 +207,16 @@ impl Checker<'_> {
         self.check_publisher_routes(&file.publishers, &scenario);
         self.check_admin_targets(&file.admins, &scenario);
         self.check_swarm(&file.swarm, &scenario);
-        scenario
+        (scenario, application)
     }
 
-    fn run(&mut self, table: &RunTable) -> Run {
+    fn run(&mut self, table: &RunTable, tick: Duration) -> Run {
         let seconds = |count| Spread::exactly(Duration::from_secs(count));
         let millis = |min, max| Spread { min: Duration::from_millis(min), max: Duration::from_millis(max) };
         let duration =
             self.duration(&table.duration, seconds(60), (Duration::from_millis(100), Duration::from_secs(86_400)));
-        let tick = self.duration(&table.tick, millis(1, 1), (Duration::from_micros(100), Duration::from_millis(100)));
+        let tick =
+            self.duration(&table.tick, Spread::exactly(tick), (Duration::from_micros(100), Duration::from_millis(100)));
         let long = (Duration::from_millis(100), Duration::from_secs(3_600));
         let latency_bounds = (Duration::ZERO, Duration::from_secs(60));
         let seeds = match &table.seeds {
@@ -234,10 +280,6 @@ impl Checker<'_> {
     }
 
     fn queues(&mut self, tables: &[At<QueueTable>], nodes: u64) -> Vec<Queue> {
-        if tables.is_empty() {
-            let help = "add `[[queues]]` with `name = \"orders\"`".to_owned();
-            self.problems.add(&(0..0), "the scenario has no queues", "no `[[queues]]` here", Some(help));
-        }
         let mut seen = BTreeMap::new();
         let mut queues = Vec::new();
         for At { value: table, .. } in tables {
@@ -371,9 +413,16 @@ impl Checker<'_> {
             self.check_unique(&mut seen, field, "group of clients");
             names.extend(field.0.as_ref().map(|at| at.value.clone()));
         }
-        if clients == 0 && self.needs_clients {
-            let help = "add `[[publishers]]` with `name = \"pub\"`, `queue`, `rate = 100`; only `ferret live SCENARIO -- \
-                        COMMAND` needs none";
+        for table in &file.processes {
+            self.check_unique(&mut seen, &table.value.name, "group of clients");
+        }
+        if file.queues.is_empty() && (clients > 0 || self.needs_clients && file.processes.is_empty()) {
+            let help = "add `[[queues]]` with `name = \"orders\"`".to_owned();
+            self.problems.add(&(0..0), "the scenario has no queues", "no `[[queues]]` here", Some(help));
+        }
+        if clients == 0 && self.needs_clients && file.processes.is_empty() {
+            let help = "add `[[publishers]]` with `name = \"pub\"`, `queue`, `rate = 100`, or \
+                        `[[processes]]`; only `ferret live SCENARIO -- COMMAND` needs none";
             let label = "no publishers or consumers";
             self.problems.add(&(0..0), NO_CLIENTS, label, Some(help.to_owned()));
         }
@@ -425,143 +474,6 @@ impl Checker<'_> {
         }
         thresholds
     }
-
-    pub(super) fn name(&mut self, field: &Field<String>, kind: &str) -> String {
-        let Field(Some(at)) = field else { return String::new() };
-        let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-        let node_like = at.value.strip_prefix('n').is_some_and(|rest| rest.parse::<u64>().is_ok());
-        // The name is also used as a directory name.
-        let good = (1..=NAME_BYTES_MAX).contains(&at.value.len()) && !at.value.starts_with('.');
-        if !good || !at.value.chars().all(allowed) {
-            let message = format!("`{}` is not a valid name for {kind}", at.value);
-            let label = format!("1 to {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`, not beginning with `.`");
-            self.problems.add(&at.span, message, label, None);
-        } else if node_like {
-            let message = format!("`{}` is not a valid name for {kind}", at.value);
-            self.problems.add(&at.span, message, "reserved for nodes", Some("choose another name".into()));
-        }
-        at.value.clone()
-    }
-
-    /// Validates a queue or exchange name. It is only used over AMQP, so almost any text is allowed.
-    pub(super) fn amqp_name(&mut self, field: &Field<String>, kind: &str) -> String {
-        let Field(Some(at)) = field else { return String::new() };
-        if !(1..=NAME_BYTES_MAX).contains(&at.value.len()) || at.value.contains(char::is_control) {
-            let message = format!("`{}` is not a valid name for {kind}", at.value);
-            let label = format!("1 to {NAME_BYTES_MAX} bytes, without control characters");
-            self.problems.add(&at.span, message, label, None);
-        }
-        at.value.clone()
-    }
-
-    fn check_unique(&mut self, seen: &mut BTreeMap<String, u32>, field: &Field<String>, what: &str) {
-        let Field(Some(at)) = field else { return };
-        let line = line_of(self.text, at.span.start);
-        if let Some(first) = seen.insert(at.value.clone(), line) {
-            let message = format!("there are two {what}s called `{}`", at.value);
-            let help = format!("the first is in line {first}; choose another name here");
-            self.problems.add(
-                &at.span,
-                message.replace("group of clientss", "groups of clients"),
-                "duplicate name",
-                Some(help),
-            );
-        }
-    }
-
-    pub(super) fn queue(&mut self, field: &Field<String>, queues: &[&str]) -> usize {
-        let Field(Some(at)) = field else { return 0 };
-        queues.iter().position(|name| *name == at.value).unwrap_or_else(|| {
-            let help = ferret_text::problem::suggestion(&at.value, queues);
-            self.problems.add(&at.span, format!("unknown queue `{}`", at.value), "no such `[[queues]]`", Some(help));
-            0
-        })
-    }
-
-    pub(super) fn rate(&mut self, field: &Field<f64>) -> f64 {
-        let Field(Some(at)) = field else { return 1.0 };
-        if !(at.value >= 0.001 && at.value <= 100_000.0) {
-            let help = "write messages per virtual second and client, such as `rate = 100`".to_owned();
-            let label = "must be from 0.001 to 100000";
-            self.problems.add(&at.span, "`rate` is out of range", label, Some(help));
-        }
-        at.value
-    }
-
-    fn body(&mut self, table: &PublishersTable) -> Spread<u64> {
-        let Field(Some(at)) = &table.body else { return Spread::exactly(128) };
-        match text::size_range(&at.value.0) {
-            Ok(spread) if spread.min >= BODY_MIN && spread.max <= BODY_MAX => spread,
-            Ok(_) => {
-                let help =
-                    format!("the body must hold the message id: write at least `\"{BODY_MIN}B\"`, at most `\"16MiB\"`");
-                let label = format!("{BODY_MIN}B to 16MiB");
-                self.problems.add(&at.span, "`body` is out of range", label, Some(help));
-                Spread::exactly(128)
-            }
-            Err(error) => {
-                self.report_invalid(&at.span, "invalid size", error);
-                Spread::exactly(128)
-            }
-        }
-    }
-
-    pub(super) fn placement(&mut self, field: &Field<super::values::TargetText>, roles: TargetScope<'_>) -> Placement {
-        match field {
-            Field(None) => Placement::Spread,
-            Field(Some(at)) if at.value.0 == "spread" => Placement::Spread,
-            Field(Some(at)) => Placement::At(roles.target(&at.value.0, &at.span, self.problems).unwrap_or(Target::Any)),
-        }
-    }
-
-    fn duration<T: AsRef<str>>(
-        &mut self,
-        field: &Field<T>,
-        default: Spread<Duration>,
-        bounds: (Duration, Duration),
-    ) -> Duration {
-        let Field(Some(at)) = field else { return default.min };
-        match text::duration(at.value.as_ref()) {
-            Ok(duration) => {
-                self.check_bounds(&at.span, Spread::exactly(duration), bounds);
-                duration
-            }
-            Err(error) => {
-                self.report_invalid(&at.span, "invalid duration", error);
-                default.min
-            }
-        }
-    }
-
-    pub(super) fn duration_range<T: AsRef<str>>(
-        &mut self,
-        field: &Field<T>,
-        default: Spread<Duration>,
-        bounds: (Duration, Duration),
-    ) -> Spread<Duration> {
-        let Field(Some(at)) = field else { return default };
-        match text::duration_range(at.value.as_ref()) {
-            Ok(spread) => {
-                self.check_bounds(&at.span, spread, bounds);
-                spread
-            }
-            Err(error) => {
-                self.report_invalid(&at.span, "invalid duration", error);
-                default
-            }
-        }
-    }
-
-    fn check_bounds(&mut self, span: &Range<usize>, spread: Spread<Duration>, (min, max): (Duration, Duration)) {
-        if spread.min < min || spread.max > max {
-            let label = format!("must be between {min:?} and {max:?}");
-            self.problems.add(span, "this duration is out of range", label, None);
-        }
-    }
-
-    fn report_invalid(&mut self, span: &Range<usize>, message: &str, error: ValueError) {
-        self.problems.add(span, message, error.label, Some(error.help));
-    }
 }
 
 impl<T: Copy> Field<T> {
@@ -570,10 +482,15 @@ impl<T: Copy> Field<T> {
     }
 }
 
+/// The proxy holds a frame until the next tick, so an application does not need a short tick for precise faults.
+pub(super) fn default_tick(has_processes: bool) -> Duration {
+    Duration::from_millis(if has_processes { 10 } else { 1 })
+}
+
 fn repro(table: ReproTable) -> Repro {
     let text = |field: Field<String>| field.0.map(|at| at.value).unwrap_or_default();
     Repro {
-        violates: table.violates.0.map(|at| at.value.text).unwrap_or_default(),
+        violates: text(table.violates),
         trace: text(table.trace),
         build: text(table.build),
         found_by: text(table.found_by),

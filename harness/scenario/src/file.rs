@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use super::{
     Metric,
+    application::tables::{ApplicationTable, CheckTable, ProcessTable},
     findings::{self, STANDSTILL_MAX},
     step_table::StepTable,
     subscribers::SubscribersTable,
@@ -44,6 +45,10 @@ pub(super) struct File {
     pub(super) lockers: Vec<At<LockersTable>>,
     pub(super) subscribers: Vec<At<SubscribersTable>>,
     pub(super) admins: Vec<At<AdminsTable>>,
+    pub(super) application: ApplicationTable,
+    #[schemars(length(max = 200))]
+    pub(super) processes: Vec<At<ProcessTable>>,
+    pub(super) checks: Vec<At<CheckTable>>,
     pub(super) timeline: TimelineTable,
     /// Random faults that are generated from each seed, in addition to the timeline.
     pub(super) swarm: Field<SwarmTable>,
@@ -58,12 +63,14 @@ pub(super) struct File {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["violates", "trace"]))]
 pub(super) struct ReproTable {
-    /// The violated invariant, or `panic` for a failed assertion in the broker.
-    pub(super) violates: Field<Name<names::InvariantOrPanic>>,
+    /// The violated invariant or check, or `panic` for a failed assertion in the broker.
+    pub(super) violates: Field<String>,
     /// The trace hash of the failing run.
     pub(super) trace: Field<String>,
     /// The Ferret build that produced the failing run.
     pub(super) build: Field<String>,
+    /// A hash of the programs of `[[processes]]` and `[[checks]]`, used to detect changes to them.
+    pub(super) programs: Field<String>,
     /// The command that found the failure first.
     pub(super) found_by: Field<String>,
     /// A hash of this file, used to detect edits. Blank lines, comments and this line are excluded.
@@ -81,7 +88,8 @@ pub(super) struct RunTable {
     pub(super) drain: Field<DurationText>,
     /// The seeds to run with, unless the command line names others. Default: seed 1 only.
     pub(super) seeds: Field<SeedsTable>,
-    /// The resolution of virtual time, 100us to 100ms. A smaller tick is more precise but slower. Default 1ms.
+    /// The resolution of virtual time, 100us to 100ms. A smaller tick is more precise but slower. Default 1ms, or
+    /// 10ms with `[[processes]]`.
     pub(super) tick: Field<DurationText>,
     /// The client library of the workload. Default native.
     pub(super) client: Field<Name<names::ClientName>>,
@@ -291,7 +299,7 @@ pub(super) struct PublishersTable {
     pub(super) delay: Field<DurationText>,
     /// Whether messages carry properties and headers, which must arrive as they were sent. Default false.
     pub(super) properties: Field<bool>,
-    /// The message priority, for queues with `priorities`. Default 0.
+    /// The message priority. Default 0.
     #[schemars(range(min = 0, max = 255))]
     pub(super) priority: Field<u32>,
     /// Whether the broker returns unroutable messages. Otherwise it confirms and drops them. Default true.

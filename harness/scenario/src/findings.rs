@@ -9,7 +9,12 @@ use ferret_check::{Invariant, LivenessCheck};
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
-use super::{Comparison, Limit, Metric, Problem, Problems, Scenario, check::NO_CLIENTS, text, values::At};
+use super::{
+    Comparison, Limit, Metric, Problem, Problems, Scenario,
+    check::{NO_APPLICATION, NO_CLIENTS},
+    text,
+    values::At,
+};
 
 pub const ACKS: &str = "app-acks";
 pub const DROPS: &str = "app-drops";
@@ -110,15 +115,19 @@ impl Scenario {
 
     /// Whether the scenario can only run with `ferret live SCENARIO -- COMMAND`.
     pub fn needs_application(&self) -> bool {
-        let Self { publishers, consumers, getters, lockers, subscribers, admins, .. } = self;
-        publishers.len() + consumers.len() + getters.len() + lockers.len() + subscribers.len() + admins.len() == 0
-            || self.standstill_limit().is_some()
+        let application = self.application();
+        application.processes.is_empty()
+            && (!self.has_builtin_clients()
+                || self.standstill_limit().is_some()
+                || !application.checks.is_empty()
+                || !application.steps.is_empty())
     }
 
     /// Parses a scenario that is about to run with its built-in clients.
     pub fn parse_for_builtin_clients(path: &str, text: &str) -> Result<Self, Vec<Problem>> {
         let scenario = Self::parse(path, text)?;
-        let Some(limit) = scenario.partial_expect().thresholds.remove(STANDSTILL_MAX) else { return Ok(scenario) };
+        let limit = scenario.partial_expect().thresholds.remove(STANDSTILL_MAX);
+        let Some(limit) = limit.filter(|_| !scenario.has_processes()) else { return Ok(scenario) };
         let message = format!("`{STANDSTILL_MAX}` is measured only for an application");
         let help = "use `unavailable.max`, or run `ferret live SCENARIO -- COMMAND`".to_owned();
         let mut problems = Problems::new(path, text);
@@ -129,7 +138,9 @@ impl Scenario {
     /// Parses a scenario for an application if it needs one, and for its built-in clients otherwise.
     pub fn parse_for_any_clients(path: &str, text: &str) -> Result<Self, Vec<Problem>> {
         match Self::parse(path, text) {
-            Err(problems) if problems.iter().any(|problem| problem.message == NO_CLIENTS) => {
+            Err(problems)
+                if problems.iter().any(|problem| [NO_CLIENTS, NO_APPLICATION].contains(&&*problem.message)) =>
+            {
                 Self::parse_for_application(path, text)
             }
             parsed => parsed,

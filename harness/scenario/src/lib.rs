@@ -8,6 +8,7 @@
 //! 5. [`Scenario::draw`] produces the concrete timeline for the seed.
 
 mod action;
+pub mod application;
 mod check;
 mod compat;
 mod concrete;

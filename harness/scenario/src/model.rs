@@ -29,7 +29,7 @@ pub struct Scenario {
     pub from: Option<String>,
     /// Lines for the `rabbitmq.conf` of nodes that run RabbitMQ.
     pub rabbitmq_conf: String,
-    /// Never empty.
+    /// Empty only if there are no built-in clients.
     pub queues: Vec<Queue>,
     pub exchanges: Vec<Exchange>,
     pub publishers: Vec<Publishers>,

@@ -6,13 +6,14 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    faults::{Fault, NodeTable, client, clock, cluster, disk, network, process},
+    application::faults::{CancelTable, ProcessTargetTable},
+    faults::{Fault, NodeOrProcessTable, NodeTable, client, clock, cluster, disk, network, process},
     trigger::span,
     values::{DurationRangeText, DurationText, EventText, Field, Name, names},
 };
 
-/// A timeline step: a start condition (`at`, `after`, `when` or `every`), exactly one action, and an optional duration
-/// (`for`).
+/// A timeline step: a start condition (`at`, `after`, `before`, `when` or `every`), exactly one action, and an optional
+/// duration (`for`).
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct StepTable {
@@ -20,6 +21,8 @@ pub(super) struct StepTable {
     pub(super) at: Field<DurationRangeText>,
     /// Start when a message counter reaches a value, such as `{ confirmed = 1000 }`.
     pub(super) after: Field<AfterTable>,
+    /// Start just before an application's event is forwarded, such as `{ acked = 3, process = "billing" }`.
+    pub(super) before: Field<AfterTable>,
     /// Start when an event occurs during the load, such as `leader-changed:orders`.
     pub(super) when: Field<EventText>,
     /// The delay between the `after` or `when` condition and the start of the step: a duration or a range. Default 0s.
@@ -41,8 +44,8 @@ pub(super) struct StepTable {
     pub(super) partition: Field<network::PartitionTable>,
     /// Drop all traffic from some nodes to others. The reverse direction still works.
     pub(super) one_way: Field<network::OneWayTable>,
-    /// Kill a node's process immediately. Its machine keeps running.
-    pub(super) kill: Field<NodeTable>,
+    /// Kill a node's process, or a process of the application, immediately. Its machine keeps running.
+    pub(super) kill: Field<NodeOrProcessTable>,
     /// Cut the power to a node's machine. Unsynced data is lost.
     pub(super) power_loss: Field<NodeTable>,
     /// Make disk operations hang.
@@ -52,11 +55,11 @@ pub(super) struct StepTable {
     /// Reset established connections.
     pub(super) reset: Field<network::ResetTable>,
     /// Suspend a node's process, like SIGSTOP.
-    pub(super) pause: Field<NodeTable>,
+    pub(super) pause: Field<NodeOrProcessTable>,
     /// End all active faults and start the nodes that are down.
     pub(super) heal: Field<Name<names::HealName>>,
     /// Start a node that an earlier step took down.
-    pub(super) restart: Field<NodeTable>,
+    pub(super) restart: Field<NodeOrProcessTable>,
     /// Add latency to some links, one way.
     pub(super) latency: Field<network::LatencyTable>,
     /// Drop a fraction of the datagrams on some links, in one direction.
@@ -68,7 +71,7 @@ pub(super) struct StepTable {
     /// Limit the bandwidth of some links, in one direction.
     pub(super) bandwidth: Field<network::BandwidthTable>,
     /// Silently drop all traffic to and from some nodes, including client traffic.
-    pub(super) black_hole: Field<NodeTable>,
+    pub(super) black_hole: Field<NodeOrProcessTable>,
     /// Repeatedly isolate nodes and reconnect them.
     pub(super) flap: Field<network::FlapTable>,
     /// Restart nodes one at a time.
@@ -117,6 +120,18 @@ pub(super) struct StepTable {
     pub(super) add_member: Field<cluster::MemberTable>,
     /// Remove a node from the cluster permanently.
     pub(super) remove_member: Field<cluster::MemberTable>,
+    /// Send SIGTERM to a process of the application.
+    pub(super) stop: Field<ProcessTargetTable>,
+    /// Break the application's connection just before its next confirm arrives.
+    pub(super) lose_confirm: Field<ProcessTargetTable>,
+    /// Break the application's connection just before its next ack reaches the broker.
+    pub(super) lose_ack: Field<ProcessTargetTable>,
+    /// Refuse the application's next publish with `basic.nack`.
+    pub(super) nack: Field<ProcessTargetTable>,
+    /// Cancel the application's consumers with `basic.cancel`.
+    pub(super) cancel: Field<CancelTable>,
+    /// Block the application's publishers with `connection.blocked`.
+    pub(super) block: Field<ProcessTargetTable>,
 }
 
 impl StepTable {
@@ -167,8 +182,7 @@ impl StepTable {
     }
 }
 
-/// The message count that starts a step. Set exactly one key. Counts cover all clients and queues since the start of
-/// the run.
+/// The message count that starts a step. Set exactly one counter. It counts from the start of the run.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct AfterTable {
@@ -184,4 +198,14 @@ pub(super) struct AfterTable {
     /// The number of acks that clients sent.
     #[schemars(range(min = 1))]
     pub(super) acked: Field<u64>,
+    /// Count only the events of this process of `[[processes]]`.
+    pub(super) process: Field<String>,
+    /// Count only an application's events for this queue.
+    pub(super) queue: Field<String>,
+    /// Count only an application's messages that were published to this exchange.
+    pub(super) exchange: Field<String>,
+    /// Count only an application's messages that were published with this routing key.
+    pub(super) key: Field<String>,
+    /// Count only an application's deliveries and acks with, or without, the redelivered flag.
+    pub(super) redelivered: Field<bool>,
 }

@@ -6,7 +6,8 @@ use ferret_text::problem::{Problems, suggestion};
 use warren_platform::NodeId;
 
 use super::{
-    Action, MachineFault, Publishers, Run, Spread, Step, Target,
+    Action, ClientFault, MachineFault, Publishers, Run, Spread, Step, Target,
+    application::{Application, ProcessAction, ProcessFault, StepDetails},
     check::line_of,
     step_table::StepTable,
     target::TargetScope,
@@ -26,6 +27,8 @@ pub(super) struct StepChecker<'a> {
     pub(super) run: &'a Run,
     /// The spare nodes that earlier `add-member` steps have used.
     pub(super) joining: BTreeSet<NodeId>,
+    /// Receives the details of steps.
+    pub(super) application: &'a mut Application,
 }
 
 impl StepChecker<'_> {
@@ -54,14 +57,22 @@ impl StepChecker<'_> {
                 Some("leave `for` out".into()),
             );
         }
-        let action = self.action(at)?;
+        let (action, of_process) = self.action(at)?;
+        let (key, accepts_for) = match &of_process {
+            Some(ProcessAction { fault, .. }) => (fault.key(), fault.accepts_for()),
+            None => (action.kind(), action.descriptor().accepts_for),
+        };
         if let Field(Some(field)) = &table.lasts
-            && !action.descriptor().accepts_for
+            && !accepts_for
         {
-            let message = format!("`{}` does not accept `for`", action.kind());
+            let message = format!("`{key}` does not accept `for`");
             self.problems.add(&field.span, message, "this action ends by itself", Some("leave `for` out".into()));
         }
         let StepSchedule { at: begins, trigger, repeat } = begins?;
+        let details = StepDetails { trigger: self.protocol_trigger(table, trigger.as_ref()), action: of_process };
+        if details != StepDetails::default() {
+            self.application.steps.insert(at.span.start, details);
+        }
         Some(Step {
             number: u32::try_from(position + 1).expect("the step number fits in u32"),
             line: line_of(self.text, at.span.start),
@@ -76,21 +87,34 @@ impl StepChecker<'_> {
     }
 
     /// Parses the action of a step. Reports a step that has no action or more than one.
-    fn action(&mut self, at: &At<StepTable>) -> Option<Action<Vec<Target>>> {
-        let actions = at.value.actions();
-        let mut given: Vec<_> = actions.iter().filter_map(|&(fault, span)| Some((fault, span?))).collect();
+    fn action(&mut self, at: &At<StepTable>) -> Option<(Action<Vec<Target>>, Option<ProcessAction>)> {
+        let (actions, process_keys) = (at.value.actions(), at.value.process_keys());
+        let mut given: Vec<_> = actions.iter().filter_map(|&(fault, span)| Some((fault.key, span?))).collect();
+        given.extend(
+            process_keys.iter().filter(|key| key.is_only_for_processes()).map(|key| (key.fault.key(), key.span)),
+        );
         given.sort_by_key(|(_, span)| span.start);
         match given[..] {
-            [(fault, _)] => return (fault.parse)(self, &at.value),
+            [_] => {
+                if let Some(key) = process_keys.iter().find(|key| key.targets_process()) {
+                    let action = self.process_action(key, &at.value)?;
+                    let client = action.process.clone().unwrap_or_default();
+                    return Some((Action::Client { client, trouble: ClientFault::Crash }, Some(action)));
+                }
+                let (fault, _) = actions.iter().find(|(_, span)| span.is_some())?;
+                return Some(((fault.parse)(self, &at.value)?, None));
+            }
             // A misspelled or invalid action may have been reported already.
             [] if self.problems.any_within(&at.span) => {}
             [] => {
-                let keys: Vec<&str> = actions.iter().map(|(fault, _)| fault.key).collect();
+                let mut keys: Vec<&str> = actions.iter().map(|(fault, _)| fault.key).collect();
+                let is_new = |key: &&str| actions.iter().all(|(fault, _)| fault.key != *key);
+                keys.extend(ProcessFault::ALL.map(ProcessFault::key).into_iter().filter(is_new));
                 let help = format!("add one of {}", keys.join(", "));
                 self.problems.add(&at.span, "this step does nothing", "no action here", Some(help));
             }
             [_, (_, second), ..] => {
-                let names: Vec<String> = given.iter().map(|(fault, _)| format!("`{}`", fault.key)).collect();
+                let names: Vec<String> = given.iter().map(|(key, _)| format!("`{key}`")).collect();
                 let message = format!("this step has {} actions: {}", names.len(), names.join(", "));
                 let help = "write one step for each, with the same `at`".to_owned();
                 self.problems.add(second, message, format!("{} is the first", names[0]), Some(help));

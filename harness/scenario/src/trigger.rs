@@ -7,6 +7,7 @@ use warren_platform::NodeId;
 
 use super::{
     Spread,
+    application::{Moment, ProtocolTrigger},
     step_table::{AfterTable, StepTable},
     steps::StepChecker,
     text,
@@ -108,8 +109,8 @@ pub(super) struct StepSchedule {
 impl StepChecker<'_> {
     /// Parses the start condition of a step. Reports a problem and returns `None` if it is invalid.
     pub(super) fn schedule(&mut self, step: &At<StepTable>) -> Option<StepSchedule> {
-        let StepTable { at, after, when, delay, every, count, until, .. } = &step.value;
-        let given = [("at", span(at)), ("after", span(after)), ("when", span(when))];
+        let StepTable { at, after, before, when, delay, every, count, until, .. } = &step.value;
+        let given = [("at", span(at)), ("after", span(after)), ("before", span(before)), ("when", span(when))];
         let mut given: Vec<(&str, &Range<usize>)> =
             given.into_iter().filter_map(|(name, span)| Some((name, span?))).collect();
         given.sort_by_key(|(_, span)| span.start);
@@ -133,9 +134,10 @@ impl StepChecker<'_> {
             }
             return None;
         }
-        let trigger = match (after, when) {
-            (Field(Some(after)), _) => Some(self.count_trigger(after)?),
-            (_, Field(Some(when))) => Some(self.event_trigger(when)?),
+        let trigger = match (after, before, when) {
+            (Field(Some(after)), ..) => Some(self.count_trigger(after, "`after`")?),
+            (_, Field(Some(before)), _) => Some(self.count_trigger(before, "`before`")?),
+            (.., Field(Some(when))) => Some(self.event_trigger(when)?),
             _ => None,
         };
         if let (Some(_), Field(Some(every))) = (&trigger, every) {
@@ -148,7 +150,7 @@ impl StepChecker<'_> {
             );
             return None;
         }
-        if let (None, Field(Some(delay))) = (&trigger, delay) {
+        if let (None, None, Field(Some(delay))) = (&after.0, &when.0, delay) {
             let help = "write a later `at`".to_owned();
             self.problems.add(&delay.span, "only `after` and `when` have a `delay`", "neither is set", Some(help));
             return None;
@@ -239,8 +241,16 @@ impl StepChecker<'_> {
         Some(begins)
     }
 
-    fn count_trigger(&mut self, at: &At<AfterTable>) -> Option<Trigger> {
-        let AfterTable { published, confirmed, delivered, acked } = &at.value;
+    /// Returns the step's trigger if it is more specific than `trigger`.
+    pub(super) fn protocol_trigger(&mut self, step: &StepTable, trigger: Option<&Trigger>) -> Option<ProtocolTrigger> {
+        let &Trigger::Reached(kind, nth) = trigger? else { return None };
+        let moment = if step.before.0.is_some() { Moment::Before } else { Moment::After };
+        let filter = self.event_filter(step.before.value().or(step.after.value())?);
+        Some(ProtocolTrigger { moment, kind, nth, filter }).filter(|it| *it != ProtocolTrigger::after(kind, nth))
+    }
+
+    fn count_trigger(&mut self, at: &At<AfterTable>, key: &str) -> Option<Trigger> {
+        let AfterTable { published, confirmed, delivered, acked, .. } = &at.value;
         let counts = [published, confirmed, delivered, acked];
         let mut given = MessageCounter::ALL
             .into_iter()
@@ -249,7 +259,7 @@ impl StepChecker<'_> {
         let (Some((counter, count)), None) = (given.next(), given.next()) else {
             let any = counts.iter().any(|field| field.0.is_some());
             let keys = "`published`, `confirmed`, `delivered` or `acked`";
-            self.report_not_exactly_one_key(any, &at.span, "`after`", keys);
+            self.report_not_exactly_one_key(any, &at.span, key, keys);
             return None;
         };
         Some(Trigger::Reached(counter, count.value))

@@ -271,6 +271,8 @@ pub mod names {
         TakeName, "lock mode", vec!["get", "consume"];
         TemporaryName, "kind of temporary queue", temporary::Kind::ALL.map(temporary::Kind::name).to_vec();
         StallName, "kind of stall", vec!["sync", "all"];
+        RestartName, "restart policy", vec!["never", "on-failure", "always"];
+        RoleName, "role", vec!["service", "load", "helper"];
         HealName, "heal target", vec!["all"];
         RingName, "ring", vec!["all"];
         DiskErrorName, "kind of disk error", vec!["sync", "read", "no-space"];

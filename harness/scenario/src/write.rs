@@ -70,6 +70,7 @@ impl Scenario {
         self.write_exchanges(out);
         self.write_clients(out);
         self.write_admins(out);
+        self.write_application(out);
         if !self.steps.is_empty() {
             out.push_str("\n[timeline]\nsteps = [\n");
             for step in &self.steps {
@@ -101,7 +102,7 @@ impl Scenario {
             ("drain", run.drain, seconds(20)),
             ("liveness", run.liveness, seconds(15)),
             ("publish-timeout", run.publish_timeout, seconds(10)),
-            ("tick", run.tick, Duration::from_millis(1)),
+            ("tick", run.tick, crate::check::default_tick(self.has_processes())),
         ] {
             if value != default {
                 line(out, key, time(value));

@@ -55,12 +55,12 @@ fn target_needs(target: &Target) -> Option<Capability> {
 
 fn trigger_needs(trigger: &Trigger) -> Option<Capability> {
     match trigger {
-        Trigger::Reached(..) => Some(Capability::BuiltinClients),
+        Trigger::Reached(..) => None,
         Trigger::Happened(event) => match event {
-            TriggerEvent::Down(_) | TriggerEvent::Restarted(_) => None,
+            TriggerEvent::Down(_) | TriggerEvent::Restarted(_) | TriggerEvent::Redelivered(_) => None,
             TriggerEvent::LeaderChanged(_) => Some(Capability::QueueRoles),
             TriggerEvent::SnapshotInstalled(_) | TriggerEvent::Compacted(_) => Some(Capability::LogEvents),
-            TriggerEvent::Redelivered(_) | TriggerEvent::Reconnected(_) => Some(Capability::BuiltinClients),
+            TriggerEvent::Reconnected(_) => Some(Capability::BuiltinClients),
         },
     }
 }

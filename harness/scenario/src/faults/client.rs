@@ -115,12 +115,14 @@ pub(crate) const CHURN: Fault = Fault {
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
-#[schemars(extend("required" = ["client", "every"]))]
+#[schemars(extend("required" = ["every"]))]
 pub(crate) struct ChurnTable {
     /// The name of a group of publishers, consumers or getters.
-    client: Field<String>,
+    pub(crate) client: Field<String>,
+    /// A process of `[[processes]]`, instead of `client`.
+    pub(crate) process: Field<String>,
     /// The interval at which the connections break.
-    every: Field<DurationText>,
+    pub(crate) every: Field<DurationText>,
 }
 
 pub(crate) const CHANNEL_CLOSE: Fault = Fault {

@@ -123,6 +123,15 @@ pub(crate) struct NodeTable {
     node: Field<OneOrMany>,
 }
 
+/// Set exactly one key.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) struct NodeOrProcessTable {
+    pub(crate) node: Field<OneOrMany>,
+    /// A process of `[[processes]]`, instead of `node`.
+    pub(crate) process: Field<String>,
+}
+
 /// Writes the table of a fault whose only field is `node`.
 fn write_node(action: &Action<TomlTargets>, _: &[Queue]) -> String {
     let mut table = String::new();

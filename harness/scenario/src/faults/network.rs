@@ -395,9 +395,11 @@ pub(crate) const RESET: Fault = Fault {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) struct ResetTable {
     /// Every connection of these nodes.
-    node: Field<OneOrMany>,
+    pub(crate) node: Field<OneOrMany>,
     /// Every connection of this group of clients.
-    client: Field<String>,
+    pub(crate) client: Field<String>,
+    /// Every connection of this process of `[[processes]]`.
+    pub(crate) process: Field<String>,
 }
 
 impl StepChecker<'_> {

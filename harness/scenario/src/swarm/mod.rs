@@ -27,6 +27,7 @@ mod text;
 use std::{collections::BTreeSet, time::Duration};
 
 pub use kind::Kind;
+pub(crate) use text::put_steps;
 
 use super::{Scenario, Spread, check::Checker, file::SwarmTable, trigger::span, values::Field};
 

@@ -88,7 +88,7 @@ fn set_initial_nodes(file: &mut DocumentMut, initial_nodes: u64) {
 }
 
 /// Adds `steps` to the timeline. Existing steps are removed unless `keep` is set.
-fn put_steps(file: &mut DocumentMut, keep: bool, steps: Vec<InlineTable>) {
+pub(crate) fn put_steps(file: &mut DocumentMut, keep: bool, steps: Vec<InlineTable>) {
     let timeline = file.entry("timeline").or_insert_with(|| Item::Table(Table::new()));
     let own = if keep { timeline.get("steps").cloned() } else { None };
     let mut all = own.and_then(array).unwrap_or_else(Array::new);

@@ -5,14 +5,19 @@ use std::{fmt::Write, time::Duration};
 use warren_platform::NodeId;
 
 use super::{
-    super::{Action, Repeat, Scenario, Spread, Step, Target, Trigger, TriggerEvent, faults::TomlTargets},
+    super::{
+        Action, Repeat, Scenario, Spread, Step, Target, Trigger, TriggerEvent, application::ProtocolTrigger,
+        faults::TomlTargets,
+    },
     quoted, time, times,
 };
 
 impl Scenario {
     /// Formats a step as an inline TOML table on one line.
     pub fn step(&self, step: &Step) -> String {
-        let mut text = format!("{{ {}, {}", self.format_schedule(step), self.format_action(&step.action));
+        let details = self.details(step);
+        let action = details.action.map_or_else(|| self.format_action(&step.action), |action| action.to_toml());
+        let mut text = format!("{{ {}, {action}", self.format_schedule(step, details.trigger));
         if let Some(lasts) = step.lasts {
             let _ = write!(text, ", for = {}", times(lasts));
         }
@@ -22,7 +27,7 @@ impl Scenario {
         text + " }"
     }
 
-    fn format_schedule(&self, step: &Step) -> String {
+    fn format_schedule(&self, step: &Step, narrowed: Option<ProtocolTrigger>) -> String {
         let delay = if step.at == Spread::exactly(Duration::ZERO) {
             String::new()
         } else {
@@ -30,7 +35,7 @@ impl Scenario {
         };
         match &step.trigger {
             Some(Trigger::Reached(counter, count)) => {
-                return format!("after = {{ {} = {count} }}{delay}", counter.name());
+                return narrowed.unwrap_or(ProtocolTrigger::after(*counter, *count)).to_toml() + &delay;
             }
             Some(Trigger::Happened(happening)) => return format!("when = {}{delay}", self.format_event(happening)),
             None => {}

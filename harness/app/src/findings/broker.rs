@@ -1,0 +1,130 @@
+//! Checks the broker's guarantees to an application: no loss, no phantom messages, no unflagged duplicates, and
+//! liveness.
+
+use std::collections::BTreeMap;
+
+use ferret_check::{Invariant, LivenessCheck};
+use ferret_reports::InvariantResult;
+
+use super::{
+    Case, Ending, SHOWN, counted, holds, publishing, quoted, seconds, undecided, violated_by, violated_for, were,
+};
+use crate::{
+    intervals::Intervals,
+    ledger::{Evidence, Ledger, Loss, Outcome},
+    recording::{Answer, Publish},
+};
+
+pub(super) fn check(ledger: &Ledger<'_>, ending: Ending) -> Vec<InvariantResult> {
+    vec![loss(ledger), phantoms(ledger), duplicates(ledger), liveness(ledger.evidence, ending)]
+}
+
+fn invariant(invariant: Invariant, checked: usize, unit: &str) -> InvariantResult {
+    holds(invariant.name(), invariant.describe(), checked, unit)
+}
+
+fn loss(ledger: &Ledger<'_>) -> InvariantResult {
+    let Evidence { recording, topology, .. } = ledger.evidence;
+    let confirmed = recording.publishes.iter().filter_map(Publish::confirmed).count();
+    let lost = ledger.with(|outcome| *outcome == Outcome::Lost(Loss::Confirmed));
+    let mut hints = Vec::new();
+    if let Some((account, entry)) = lost.first() {
+        hints.extend(
+            publishing::durability_risk(ledger, account, entry)
+                .map(|why| format!("A likely cause: {why}. {}", publishing::MAKE_DURABLE)),
+        );
+        if entry.is_dead_letter {
+            hints.push("RabbitMQ can lose dead letters unless `x-dead-letter-strategy` is `at-least-once`".to_owned());
+        }
+        if !topology.has_definitions {
+            hints
+                .push("If a policy gives the queue a TTL or a limit, pass the broker's HTTP API with --api".to_owned());
+        }
+    }
+    let mut result = violated_by(
+        invariant(Invariant::NoConfirmedLoss, confirmed, "confirmed messages"),
+        recording,
+        lost.into_iter().map(|message| Case::of_message(ledger, message)),
+        |count| counted(count, "confirmed message was lost", "confirmed messages were lost"),
+        &hints.join(". "),
+    );
+    let mut unchecked: BTreeMap<&str, usize> = BTreeMap::new();
+    for (_, entry) in ledger.entries() {
+        if let Outcome::Unchecked(why) = &entry.outcome {
+            *unchecked.entry(why).or_default() += 1;
+        }
+    }
+    if !unchecked.is_empty() {
+        let reasons = unchecked.iter().take(SHOWN).map(|(why, count)| format!("{} not checked: {why}", were(*count)));
+        undecided(&mut result, reasons.collect::<Vec<_>>().join(". "));
+    }
+    result
+}
+
+fn phantoms(ledger: &Ledger<'_>) -> InvariantResult {
+    let delivered = ledger.accounts.iter().filter(|account| !account.deliveries.is_empty());
+    let rolled_back =
+        delivered.clone().filter(|account| matches!(account.publish.answer, Some((_, Answer::RolledBack))));
+    let result = invariant(Invariant::NoPhantom, delivered.count(), "delivered messages");
+    violated_for(
+        result,
+        ledger,
+        rolled_back.map(|account| (account, &account.entries[0])).collect(),
+        "delivered after a rollback",
+        "",
+    )
+}
+
+fn duplicates(ledger: &Ledger<'_>) -> InvariantResult {
+    let recording = ledger.evidence.recording;
+    let cases = ledger.accounts.iter().filter_map(|account| {
+        let delivery = account.duplicate?;
+        let (message, queue) = (quoted(recording, account.index), recording.queue(delivery.queue));
+        let text = format!("received {message} from queue {queue} again, without the redelivered flag");
+        Some(Case { at: delivery.at, channel: delivery.channel, text })
+    });
+    let deliveries = ledger.accounts.iter().map(|account| account.deliveries.len()).sum();
+    let result = invariant(Invariant::NoFreshDuplicate, deliveries, "deliveries");
+    violated_by(
+        result,
+        recording,
+        cases.collect::<Vec<_>>(),
+        |count| format!("{} delivered twice as new", were(count)),
+        "",
+    )
+}
+
+/// Checks that the broker acks or nacks each publish within the liveness bound. Time does not count while a fault is
+/// active or the connection is blocked.
+fn liveness(Evidence { recording, disturbances, .. }: &Evidence<'_>, ending: Ending) -> InvariantResult {
+    let cases = recording.publishes.iter().enumerate().filter_map(|(index, publish)| {
+        let (from, to) = (publish.awaited?, publish.answer.map_or(ending.at, |(at, _)| at));
+        if to <= from + ending.liveness {
+            return None;
+        }
+        let connection = recording.connection(publish.channel);
+        let excused: Intervals =
+            connection.blocked.iter().chain(&connection.unread).copied().chain(disturbances.active.iter()).collect();
+        let waited = excused.longest_gap(from, to);
+        let text = format!(
+            "published {} to {}, and got no answer in {} without any fault",
+            quoted(recording, index),
+            publish.address,
+            seconds(waited)
+        );
+        (waited > ending.liveness).then_some(Case { at: publish.at, channel: publish.channel, text })
+    });
+    let awaited = recording.publishes.iter().filter(|publish| publish.awaited.is_some()).count();
+    let summary = |count| format!("{} not confirmed within {}", were(count), seconds(ending.liveness));
+    let result = violated_by(
+        invariant(Invariant::Liveness, awaited, "publishes with confirms"),
+        recording,
+        cases.collect::<Vec<_>>(),
+        summary,
+        "",
+    );
+    InvariantResult {
+        explanation: result.explanation.map(|text| LivenessCheck::UnansweredPublish.tag(&text)),
+        ..result
+    }
+}

@@ -1,0 +1,344 @@
+//! Findings about work that a failure interrupted and that the application never resumed.
+//!
+//! Work is publishing to an exchange or queue, or consuming from a queue. An idle connection has none, so it need not
+//! be opened again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_history::{ChannelId, ClientId, QueueId};
+use ferret_reports::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind};
+
+use super::{Case, counted, holds, violated_by, were};
+use crate::{
+    intervals::LAG,
+    ledger::{Evidence, Ledger, Outcome},
+    recording::{Address, Connection, End, MILLISECOND, NEVER, Name, Recording, SECOND, Time},
+};
+
+/// The time that a client has to resume its work.
+const RESUME_TIMEOUT: Time = 8 * SECOND;
+/// The failed attempts to connect that are allowed within a second, and the allowance for each open connection.
+const DIALS_MAX: usize = 15;
+const DIALS_PER_CONNECTION: usize = 5;
+/// Clients test for a queue or exchange with a request that fails with this code.
+const NOT_FOUND: u16 = 404;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Work<'a> {
+    /// Publishes to an exchange. For the default exchange, the second field is the queue name, unless the queue is a
+    /// reply queue.
+    Publishes(&'a Name, &'a str),
+    Consumes(QueueId),
+    /// Consumes from a temporary queue in this virtual host. The queue can have another name after a reconnect.
+    Subscribes(&'a str),
+}
+
+/// The operations that one connection performed for one [`Work`].
+struct Activity<'a> {
+    /// The channel of the last operation.
+    channel: ChannelId,
+    /// The queue or exchange of the last operation, as text.
+    target: Target<'a>,
+    first: Time,
+    last: Time,
+    operations: u64,
+    /// The activity is a `basic.consume` subscription, not a series of publishes or gets.
+    is_subscription: bool,
+    end: Option<&'a (Time, End)>,
+}
+
+type Target<'a> = &'a dyn std::fmt::Display;
+type Activities<'a> = BTreeMap<Work<'a>, BTreeMap<ClientId, Activity<'a>>>;
+
+pub(super) fn check(ledger: &Ledger<'_>, ended: Time) -> [InvariantResult; 5] {
+    let evidence @ Evidence { recording, .. } = ledger.evidence;
+    let mut backlog: BTreeMap<QueueId, usize> = BTreeMap::new();
+    let unconsumed = ledger.entries().filter(|(_, entry)| entry.deliveries == 0 || entry.outcome == Outcome::Queued);
+    let of_others = recording.deliveries.iter().filter(|delivery| delivery.publish.is_none() && delivery.at >= ended);
+    for queue in unconsumed
+        .filter(|(_, entry)| !matches!(entry.outcome, Outcome::Unknown | Outcome::Nacked | Outcome::RolledBack))
+        .filter_map(|(_, entry)| entry.queue)
+        .chain(of_others.map(|delivery| delivery.queue))
+    {
+        *backlog.entry(queue).or_default() += 1;
+    }
+    let [mut returns, mut resumes, mut publishes, mut channels] = [const { Vec::new() }; 4];
+    let (activities, mut interrupted) = (activities(evidence), [0; 2]);
+    for (work, by_client) in &activities {
+        let mut in_order: Vec<_> = by_client.values().collect();
+        in_order.sort_by_key(|activity| activity.until());
+        // Each `basic.consume` replaces one consumer.
+        let mut replaced: BTreeMap<ChannelId, u64> = BTreeMap::new();
+        for activity in in_order {
+            let Some((at, end)) = activity.end.filter(|(at, end)| *end != End::ByClient && *at < ended) else {
+                continue;
+            };
+            interrupted[usize::from(matches!(work, Work::Publishes(..)))] += 1;
+            let is_refused = matches!(end, End::ChannelError { .. });
+            let exited = recording.next_exit(activity.channel, activity.first).map_or(ended, |(at, _)| at.min(ended));
+            if !had_time(evidence, *at, exited)
+                || !(activity.was_ongoing(evidence, *at)
+                    || is_refused && !is_replaced(recording, activity.channel, *at))
+            {
+                continue;
+            }
+            let is_free = |other: &&Activity<'_>| {
+                !other.is_subscription || replaced.get(&other.channel) < Some(&other.operations)
+            };
+            if let Some(next) =
+                by_client.values().filter(is_free).find(|other| other.continues(recording, activity, *at))
+            {
+                *replaced.entry(next.channel).or_default() += 1;
+                continue;
+            }
+            let waiting = if let Work::Consumes(queue) = work { backlog.get(queue).copied() } else { None };
+            let case = || activity.case(*work, *at, end, waiting);
+            let connection = recording.connection(activity.channel);
+            let has_reconnected =
+                application(recording).any(|other| other.opened > *at && same_client(other, connection));
+            if *end == End::ConnectionLost && !has_reconnected {
+                returns.push(case());
+            }
+            match work {
+                _ if is_refused => channels.push(case()),
+                Work::Publishes(..) => publishes.push(case()),
+                Work::Consumes(_) if waiting.is_none() => {}
+                Work::Consumes(_) | Work::Subscribes(_) => resumes.push(case()),
+            }
+        }
+    }
+    let closed = closed_channels(recording).count();
+    channels.extend(closed_before_work(evidence, &activities, ended));
+    let lost =
+        application(recording).filter(|connection| matches!(connection.end, Some((_, End::ConnectionLost)))).count();
+    [
+        violated_by(
+            holds(
+                "app-returns",
+                "a working client reconnects after it has lost its connection",
+                lost,
+                "lost connections",
+            ),
+            recording,
+            returns,
+            |count| counted(count, "client never reconnected", "clients never reconnected"),
+            "Reconnect to any node, with exponential backoff",
+        ),
+        violated_by(
+            holds(
+                "app-resumes",
+                "a consumer subscribes again after an interruption",
+                interrupted[0],
+                "interrupted consumers",
+            ),
+            recording,
+            resumes,
+            |count| counted(count, "consumer never resumed", "consumers never resumed"),
+            "Send `basic.consume` again on each new connection, and after the broker's `basic.cancel`",
+        ),
+        violated_by(
+            holds(
+                "app-publishes",
+                "a publisher resumes after an interruption",
+                interrupted[1],
+                "interrupted publishers",
+            ),
+            recording,
+            publishes,
+            |count| counted(count, "publisher never resumed", "publishers never resumed"),
+            "Open a new channel after each reconnect, and make the publisher use it",
+        ),
+        violated_by(
+            holds(
+                "app-channels",
+                "a channel that the broker closes is replaced",
+                closed,
+                "channels closed by the broker",
+            ),
+            recording,
+            channels,
+            |count| {
+                format!("{} closed by the broker and never replaced", counted(count, "channel was", "channels were"))
+            },
+            "Fix the cause of the error. A channel can close while its connection stays open, so handle `channel.close`: \
+             open a new channel, and subscribe again",
+        ),
+        backoff(recording),
+    ]
+}
+
+fn activities<'a>(Evidence { recording, topology, .. }: &'a Evidence<'_>) -> Activities<'a> {
+    let mut activities = Activities::new();
+    let mut add = |work, channel, target: Target<'a>, at: Time, standing: Option<Option<&'a (Time, End)>>| {
+        let connection = recording.connection(channel);
+        // A client that opens a channel for each operation is interrupted with its connection.
+        let end = standing.unwrap_or(
+            recording
+                .channel(channel)
+                .end
+                .as_ref()
+                .filter(|(_, end)| *end != End::ByClient)
+                .or(connection.end.as_ref()),
+        );
+        let new =
+            Activity { channel, target, first: at, last: at, operations: 0, is_subscription: standing.is_some(), end };
+        if !connection.is_drain {
+            let known = activities
+                .entry(work)
+                .or_default()
+                .entry(recording.channel(channel).client)
+                .or_insert(Activity { ..new });
+            let until =
+                |activity: &Activity<'_>| if activity.is_subscription { activity.until() } else { activity.last };
+            if until(&new) >= until(known) {
+                *known = Activity { first: known.first.min(at), operations: known.operations + 1, ..new };
+            }
+        }
+    };
+    for publish in &recording.publishes {
+        let Address { exchange, key } = &*publish.address;
+        let is_reply = || {
+            key.starts_with("amq.")
+                || recording
+                    .find_queue(&exchange.sibling(key))
+                    .is_some_and(|queue| topology.is_reply_queue(queue, publish.at))
+        };
+        let queue = if exchange.name.is_empty() && !is_reply() { key } else { "" };
+        add(Work::Publishes(exchange, queue), publish.channel, &publish.address, publish.at, None);
+    }
+    let gets = recording.gets.iter().map(|get| (get.queue, get.channel, get.asked, None));
+    let consumers = recording
+        .consumers
+        .iter()
+        .filter(|consumer| consumer.attached.is_some())
+        .map(|consumer| (consumer.queue, consumer.channel, consumer.asked, Some(consumer.end.as_ref())));
+    // A reply queue is needed only for the next request.
+    for (queue, channel, at, standing) in
+        gets.chain(consumers).filter(|(queue, _, at, _)| !topology.is_reply_queue(*queue, *at))
+    {
+        let name @ Name { vhost, .. } = recording.queue(queue);
+        let work =
+            if topology.rules(queue, at).is_temporary() { Work::Subscribes(vhost) } else { Work::Consumes(queue) };
+        add(work, channel, name, at, standing);
+    }
+    activities
+}
+
+impl Activity<'_> {
+    fn until(&self) -> Time {
+        self.end.map_or(NEVER, |(at, _)| *at)
+    }
+
+    /// Whether the work was still under way when it was interrupted `at`. A finished batch needs no resuming.
+    fn was_ongoing(&self, Evidence { disturbances, .. }: &Evidence<'_>, at: Time) -> bool {
+        let duration = self.last - self.first;
+        let pause_max = (3 * duration / self.operations.max(1)).max(250 * MILLISECOND);
+        // A fault can stall a client long before its connection ends.
+        let stalled = disturbances.felt.around(at).map_or(at, |(from, _)| from);
+        let asked_for_it = disturbances.requested.iter().any(|began| (self.last..=at).contains(began));
+        self.is_subscription
+            || self.operations >= 3 && duration >= SECOND / 2 && self.last + pause_max >= stalled && !asked_for_it
+    }
+
+    /// Whether this activity carries on the work of `broken`, which was interrupted `at`.
+    fn continues(&self, recording: &Recording, broken: &Self, at: Time) -> bool {
+        let (own, other) = (recording.connection(self.channel), recording.connection(broken.channel));
+        // A client can reconnect before the proxy sees its old connection end.
+        let is_new = own.opened > at || own.opened > broken.last && own.process == other.process;
+        let is_working =
+            if self.is_subscription { self.last > at || is_new && self.until() > at + LAG } else { self.last > at };
+        let is_restarted = || is_new && !application(recording).any(|old| old.opened < at && same_client(old, own));
+        !std::ptr::eq(self, broken) && is_working && (same_client(own, other) || is_restarted())
+    }
+
+    fn case(&self, work: Work<'_>, at: Time, end: &End, waiting: Option<usize>) -> Case {
+        let what = match work {
+            Work::Publishes(..) => format!(
+                "had sent {} to {}, and never published again",
+                counted(self.operations as usize, "message", "messages"),
+                self.target
+            ),
+            _ => format!("never consumed from queue {} again", self.target),
+        };
+        let waiting = waiting.map(|count| format!(", where {} left", were(count))).unwrap_or_default();
+        Case { at, channel: self.channel, text: format!("{}. It {what}{waiting}", interruption(end)) }
+    }
+}
+
+fn interruption(end: &End) -> String {
+    match end {
+        End::ChannelError { code, text } => format!("had its channel closed with {code} \"{text}\""),
+        End::Cancelled => "had its consumer cancelled by the broker".to_owned(),
+        End::ConnectionLost | End::ByClient => "was cut off".to_owned(),
+    }
+}
+
+/// Whether two connections have the same process, and the same name apart from its digits.
+fn same_client(one: &Connection, other: &Connection) -> bool {
+    let letters = |connection: &Connection| {
+        connection.name.as_deref().unwrap_or_default().replace(|c: char| c.is_ascii_digit(), "")
+    };
+    one.process == other.process && (one.service().is_some() || letters(one) == letters(other))
+}
+
+fn application(recording: &Recording) -> impl Iterator<Item = &Connection> {
+    recording.connections.iter().filter(|connection| !connection.is_drain)
+}
+
+/// Whether a client had time to resume. While clients keep failing to connect, only time without faults counts.
+fn had_time(Evidence { recording, disturbances, .. }: &Evidence<'_>, at: Time, ended: Time) -> bool {
+    let keeps_trying = recording.failed_dials.last().is_some_and(|last| *last > at && last + RESUME_TIMEOUT > ended);
+    RESUME_TIMEOUT <= if keeps_trying { disturbances.active.longest_gap(at, ended) } else { ended.saturating_sub(at) }
+}
+
+fn closed_channels(recording: &Recording) -> impl Iterator<Item = (ChannelId, &(Time, End))> {
+    let ends =
+        (0..).map(ChannelId).zip(&recording.channels).filter_map(|(id, channel)| Some((id, channel.end.as_ref()?)));
+    ends.filter(|(id, (_, end))| matches!(end, End::ChannelError { .. }) && !recording.connection(*id).is_drain)
+}
+
+/// Whether the channel's process opened another channel after `at`.
+fn is_replaced(recording: &Recording, channel: ChannelId, at: Time) -> bool {
+    recording.channels[channel.0 as usize..].iter().filter(|later| later.opened > at).any(|later| {
+        let connection = &recording.connections[later.client.0 as usize];
+        !connection.is_drain && connection.process == recording.connection(channel).process
+    })
+}
+
+/// Channels that the broker closed during their setup, on a connection that never did any work.
+fn closed_before_work(evidence: &Evidence<'_>, activities: &Activities<'_>, ended: Time) -> Vec<Case> {
+    let recording = evidence.recording;
+    let working: BTreeSet<_> = activities.values().flat_map(BTreeMap::keys).collect();
+    let abandoned = closed_channels(recording).filter(|(channel, (at, end))| {
+        !matches!(end, End::ChannelError { code: NOT_FOUND, .. })
+            && !working.contains(&recording.channel(*channel).client)
+            && had_time(evidence, *at, ended)
+            && !is_replaced(recording, *channel, *at)
+    });
+    abandoned.map(|(channel, (at, end))| Case { at: *at, channel, text: interruption(end) }).collect()
+}
+
+/// Checks that clients back off between failed connection attempts. Successful attempts, such as those of a connection
+/// pool, do not count.
+fn backoff(recording: &Recording) -> InvariantResult {
+    let ends = application(recording).filter_map(|connection| Some((connection.end.as_ref()?.0, -1)));
+    let mut changes: Vec<(Time, isize)> =
+        application(recording).map(|connection| (connection.opened, 1)).chain(ends).collect();
+    changes.sort_unstable();
+    let (_, peak) =
+        changes.iter().fold((0, 0), |(open, peak), (_, change)| (open + change, isize::max(peak, open + change)));
+    let limit = DIALS_MAX + DIALS_PER_CONNECTION * peak as usize;
+    let mut result = holds(
+        "app-patience",
+        "clients wait between attempts to connect",
+        recording.dials as usize,
+        "attempts to connect",
+    );
+    if let Some(burst) = recording.failed_dials.windows(limit + 1).find(|burst| burst[limit] - burst[0] < SECOND) {
+        let what = format!("failed to connect more than {limit} times within a second");
+        result.verdict = InvariantVerdict::Violated;
+        result.explanation = Some(format!("the application {what}. Reconnect with exponential backoff"));
+        result.witness = vec![WitnessEvent { at_ns: burst[0], who: "app".to_owned(), what, kind: WitnessKind::Client }];
+    }
+    result
+}

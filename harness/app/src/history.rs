@@ -1,0 +1,91 @@
+//! Converts a recording into a history, for reports, exports and `ferret explain`.
+//!
+//! A history has one message for each queue of a publish. A publish without a queue gets one that names its address.
+
+use std::collections::BTreeMap;
+
+use ferret_history::{ClientId, Delivery, Event, EventKind, History, MessageId, PublishOutcome, QueueId};
+
+use super::{ledger::Ledger, recording::Seen};
+
+pub fn history(ledger: &Ledger<'_>) -> History {
+    let recording = ledger.evidence.recording;
+    // The connections of one process become one client.
+    let (mut clients, mut client_ids) = (Vec::new(), BTreeMap::new());
+    for name in &recording.clients {
+        client_ids.entry(name).or_insert_with(|| {
+            clients.push(name.clone());
+            ClientId(clients.len() as u32 - 1)
+        });
+    }
+    let client_of = |connection: ClientId| client_ids[&recording.clients[connection.0 as usize]];
+    // Queues that only the definitions name are left out.
+    let (mut queues, mut ids) = (Vec::new(), BTreeMap::new());
+    let mut id_of = |queue: Result<QueueId, String>| {
+        *ids.entry(queue).or_insert_with_key(|queue: &Result<QueueId, String>| {
+            queues.push(queue.as_ref().map_or_else(String::clone, |queue| recording.queue(*queue).to_string()));
+            QueueId(queues.len() as u32 - 1)
+        })
+    };
+    let copies = |index: usize| {
+        let account = &ledger.accounts[index];
+        let publisher = client_of(recording.channel(account.publish.channel).client);
+        let routed =
+            account.entries.iter().enumerate().filter(|(position, entry)| *position == 0 || !entry.is_dead_letter);
+        (1..).zip(routed).map(move |(attempt, (_, entry))| {
+            (entry.queue, MessageId { publisher, sequence: index as u64 + 1, attempt })
+        })
+    };
+    let mut events = Vec::new();
+    for (at, seen) in &recording.seen {
+        let mut push = |kind| events.push(Event { at: *at, kind });
+        match *seen {
+            Seen::Event(ref kind) => {
+                let mut kind = kind.clone();
+                if let EventKind::Subscribe { queue, .. }
+                | EventKind::Subscribed { queue, .. }
+                | EventKind::Cancel { queue, .. }
+                | EventKind::Unsubscribed { queue, .. }
+                | EventKind::Get { queue, .. }
+                | EventKind::GetReply { queue, .. } = &mut kind
+                {
+                    *queue = id_of(Ok(*queue));
+                }
+if let EventKind::ChannelOpened { client, .. } = &mut kind { *client = client_of(*client); }
+push(kind);
+            }
+            Seen::Published { index, confirms, .. } => {
+                let publish = &recording.publishes[index];
+                for (queue, message) in copies(index) {
+                    if queue.is_none() {
+                        push(EventKind::Unowed { message });
+                    }
+                    let queue = id_of(queue.ok_or_else(|| match &*publish.address.exchange.name {
+                        "" => "the default exchange".to_owned(),
+                        _ => format!("exchange {}", publish.address.exchange),
+                    }));
+                    push(EventKind::Publish { message, queue, channel: publish.channel });
+                    if !(confirms || publish.returned && publish.mandatory) {
+                        push(EventKind::PublishOutcome { message, outcome: PublishOutcome::Unknown });
+                    }
+                }
+            }
+            Seen::Outcome { index, outcome } => {
+                copies(index).for_each(|(_, message)| push(EventKind::PublishOutcome { message, outcome }))
+            }
+            Seen::Delivered { index, channel } => {
+                let seen = &recording.deliveries[index];
+                let copy = |index| {
+                    copies(index).find(|(queue, _)| *queue == Some(seen.queue)).or_else(|| copies(index).next())
+                };
+                let (message, queue) = (seen.publish.and_then(copy).map(|(_, message)| message), id_of(Ok(seen.queue)));
+                let delivery = Delivery { message, redelivered: seen.redelivered, delivery_count: None, tag: seen.tag };
+                push(match seen.by_get {
+                    true => EventKind::GetReply { channel, queue, delivery: Some(delivery) },
+                    false => EventKind::Deliver { channel, queue, delivery },
+                });
+            }
+        }
+    }
+    History { clients, queues, events, ..History::default() }
+}

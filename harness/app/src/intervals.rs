@@ -1,0 +1,108 @@
+//! Sets of time intervals, and the times at which faults disturbed the cluster.
+
+use ferret_history::{EventKind, History};
+use ferret_reports::FaultRecord;
+
+use super::recording::{NEVER, SECOND, Time};
+
+/// Without a fault, the broker and the proxy see the same event at most this far apart.
+pub const LAG: Time = SECOND;
+/// The effects of a fault, such as an election, can last this long after its end.
+const RECOVERY_TIME: Time = 5 * SECOND;
+
+/// Closed intervals, sorted and merged.
+#[derive(Default)]
+pub struct Intervals(Vec<(Time, Time)>);
+
+impl FromIterator<(Time, Time)> for Intervals {
+    fn from_iter<T: IntoIterator<Item = (Time, Time)>>(intervals: T) -> Self {
+        let mut intervals: Vec<_> = intervals.into_iter().filter(|(from, to)| from <= to).collect();
+        intervals.sort_unstable();
+        intervals.dedup_by(|next, kept| {
+            let overlaps = next.0 <= kept.1;
+            if overlaps {
+                kept.1 = kept.1.max(next.1);
+            }
+            overlaps
+        });
+        Self(intervals)
+    }
+}
+
+impl Intervals {
+    pub fn iter(&self) -> impl Iterator<Item = (Time, Time)> {
+        self.0.iter().copied()
+    }
+
+    pub fn overlapping(&self, from: Time, to: Time) -> impl Iterator<Item = (Time, Time)> {
+        let first = self.0.partition_point(|(_, end)| *end < from);
+        self.0[first..].iter().copied().take_while(move |(start, _)| *start <= to)
+    }
+
+    pub fn around(&self, at: Time) -> Option<(Time, Time)> {
+        self.overlapping(at, at).next()
+    }
+
+    /// The parts of `from..to` that no interval covers.
+    pub fn gaps(&self, from: Time, to: Time) -> impl Iterator<Item = (Time, Time)> {
+        let mut free = from;
+        let gaps = self
+            .overlapping(from, to)
+            .chain([(to, to)])
+            .map(move |(start, end)| (std::mem::replace(&mut free, end), start));
+        gaps.filter(|(from, to)| from < to)
+    }
+
+    pub fn longest_gap(&self, from: Time, to: Time) -> Time {
+        self.gaps(from, to).map(|(from, to)| to - from).max().unwrap_or(0)
+    }
+}
+
+#[derive(Default)]
+pub struct Disturbances {
+    /// The intervals in which a fault was active or a node was down.
+    pub active: Intervals,
+    /// `active`, extended by the time that the cluster needs to recover.
+    pub felt: Intervals,
+    /// The start times of the faults that the application requested through the control API.
+    pub requested: Vec<Time>,
+    /// Some fault changed a node's clock, so messages can expire early.
+    pub skews_clocks: bool,
+}
+
+impl Disturbances {
+    pub fn during(active: Intervals) -> Self {
+        let felt = active.iter().map(|(from, to)| (from, to + RECOVERY_TIME)).collect();
+        Self { active, felt, ..Self::default() }
+    }
+
+    pub fn of(faults: &[FaultRecord], history: &History) -> Self {
+        let mut active: Vec<_> =
+            faults.iter().filter_map(|fault| Some((fault.began_ns?, fault.ended_ns.unwrap_or(NEVER)))).collect();
+        for (position, event) in history.events.iter().enumerate() {
+            if let EventKind::NodeDown { node, .. } = event.kind {
+                let up = history.events[position..].iter().find(|later| later.kind == EventKind::NodeUp { node });
+                active.push((event.at.0, up.map_or(NEVER, |up| up.at.0)));
+            }
+        }
+        Self {
+            requested: faults
+                .iter()
+                .filter(|fault| fault.written_at().is_none())
+                .filter_map(|fault| fault.began_ns)
+                .collect(),
+            skews_clocks: faults.iter().any(|fault| fault.kind.starts_with("clock-")),
+            ..Self::during(active.into_iter().collect())
+        }
+    }
+
+    /// The earliest time at which the broker can have seen the end of a connection that the proxy saw `at`.
+    pub fn earliest(&self, at: Time) -> Time {
+        self.felt.around(at).map_or(at, |(from, _)| from).saturating_sub(LAG)
+    }
+
+    /// The time by which the broker has acted on an event that the proxy saw `at`.
+    pub fn latest(&self, at: Time) -> Time {
+        self.felt.overlapping(at, at + LAG).next().map_or(at, |(_, to)| to) + LAG
+    }
+}

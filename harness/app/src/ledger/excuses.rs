@@ -1,0 +1,181 @@
+//! The rules by which one missing message may have left its queue: TTL, limits, purges and deletions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_history::QueueId;
+
+use super::{Account, Discard, Entry, Evidence, Outcome, absence::Absence};
+use crate::{
+    recording::{MILLISECOND, NEVER, Time},
+    topology::{QueueRules, RemovalCause, Window},
+};
+
+/// Brokers round times to milliseconds, and their clocks differ slightly from the proxy's.
+const CLOCK_TOLERANCE: Time = 20 * MILLISECOND;
+
+/// A copy of a message that was not settled and was not found.
+pub struct Missing {
+    pub publish: usize,
+    pub queue: QueueId,
+    pub entered: Window,
+    pub is_dead_letter: bool,
+    pub priority: Option<u8>,
+    pub expiration: Option<Time>,
+    /// The number of its deliveries, and the time of the last one.
+    pub delivered: Option<(u64, Time)>,
+    /// The message had left the queue by this time.
+    pub gone: Time,
+}
+
+pub struct Excuses<'a> {
+    evidence: &'a Evidence<'a>,
+    pub absence: &'a Absence,
+    /// The estimated contents of each queue that has a length limit. `None` in the first pass.
+    contents: Option<BTreeMap<QueueId, Contents>>,
+    /// The number of messages that each removal of a queue has explained.
+    explained: BTreeMap<(QueueId, usize), u32>,
+    /// The queues that delivered messages of other producers.
+    pub shared: BTreeSet<QueueId>,
+}
+
+impl<'a> Excuses<'a> {
+    pub fn new(evidence: &'a Evidence<'a>, absence: &'a Absence, first_pass: Option<&[Account<'_>]>) -> Self {
+        let contents = first_pass.map(|accounts| {
+            let mut stays: BTreeMap<QueueId, Vec<_>> = BTreeMap::new();
+            for account in accounts {
+                for entry in account.entries.iter().filter(|entry| entry.outcome != Outcome::RolledBack) {
+                    let limited =
+                        entry.queue.filter(|queue| evidence.topology.rules(*queue, entry.entered.1).is_limited());
+                    limited.inspect(|queue| stays.entry(*queue).or_default().push((account, entry)));
+                }
+            }
+            stays.into_iter().map(|(queue, stays)| (queue, Contents::of(evidence, queue, stays))).collect()
+        });
+        let unmarked = evidence.recording.deliveries.iter().filter(|delivery| delivery.publish.is_none());
+        Self {
+            evidence,
+            absence,
+            contents,
+            explained: BTreeMap::new(),
+            shared: unmarked.map(|delivery| delivery.queue).collect(),
+        }
+    }
+
+    /// Returns each reason for which the queue may have discarded the message, with the earliest possible time. Sorted
+    /// by time.
+    pub fn discards(&self, missing: &Missing, rules: &QueueRules) -> Vec<(Time, Discard)> {
+        let (deliveries, last_seen) = missing.delivered.unwrap_or((0, missing.entered.0));
+        let ttl = rules.ttl.into_iter().chain(missing.expiration).min();
+        let expiry = ttl.map(|ttl| {
+            missing.entered.0
+                + if self.evidence.disturbances.skews_clocks { 0 } else { ttl.saturating_sub(CLOCK_TOLERANCE) }
+        });
+        let unseen = |since| self.absence.unseen_deliveries(missing.queue, since);
+        let attempts = deliveries + unseen(last_seen).saturating_sub(unseen(missing.gone));
+        let exhausted = rules.delivery_limit.is_some_and(|limit| attempts > limit).then_some(last_seen);
+        let reasons = [
+            (exhausted, Discard::DeliveryLimit),
+            (expiry, Discard::Expired),
+            (self.overflow(missing, rules), Discard::LengthLimit),
+        ];
+        let mut discards: Vec<_> =
+            reasons.into_iter().filter_map(|(at, why)| Some((at?.max(last_seen), why))).collect();
+        discards.retain(|(at, _)| *at <= missing.gone);
+        discards.sort_by_key(|(at, _)| *at);
+        discards
+    }
+
+    /// A purge or deletion that may have removed the message. It explains no more messages than the broker counted.
+    pub fn removal(&mut self, missing: &Missing) -> Option<RemovalCause> {
+        let last_seen = missing.delivered.map_or(missing.entered.0, |(_, at)| at);
+        for (number, removal) in self.evidence.topology.removals(missing.queue).iter().enumerate() {
+            if removal.window.1 < last_seen || removal.window.0 > missing.gone {
+                continue;
+            }
+            // The count of a deletion omits unacked messages and those that were still arriving.
+            let is_uncounted = missing.entered.1 >= removal.window.0
+                || removal.cause != RemovalCause::Purge
+                    && (missing.delivered.is_some() || self.absence.is_blind(missing.queue, removal.window.1));
+            let explained = self.explained.entry((missing.queue, number)).or_default();
+            if is_uncounted || removal.messages.is_none_or(|messages| *explained < messages) {
+                *explained += u32::from(!is_uncounted);
+                return Some(removal.cause);
+            }
+        }
+        None
+    }
+
+    /// The earliest time at which the length limit can have dropped the message.
+    fn overflow(&self, missing: &Missing, rules: &QueueRules) -> Option<Time> {
+        // A publisher with confirms gets a nack for a refused message.
+        let is_refused_silently =
+            missing.is_dead_letter || !self.evidence.recording.publishes[missing.publish].confirms;
+        if !rules.is_limited() || rules.refuses && !is_refused_silently {
+            return None;
+        }
+        let Some(contents) = &self.contents else { return Some(missing.entered.0) };
+        let contents = contents.get(&missing.queue)?;
+        let is_fifo = !rules.refuses
+            && !missing.is_dead_letter
+            && missing.delivered.is_none()
+            && !self.absence.has_other_priority(missing.queue, missing.priority);
+        match contents.pushed_out.get(&missing.publish) {
+            Some(at) if is_fifo => *at,
+            _ => contents.overfull.get(contents.overfull.partition_point(|at| *at < missing.entered.0)).copied(),
+        }
+    }
+}
+
+/// An upper bound on the contents of a queue with a length limit.
+struct Contents {
+    /// For each publish, the earliest time at which later messages can have pushed it out of the queue.
+    pushed_out: BTreeMap<usize, Option<Time>>,
+    /// The times of the arrivals that can have exceeded the limit.
+    overfull: Vec<Time>,
+}
+
+impl Contents {
+    fn of(evidence: &Evidence<'_>, queue: QueueId, mut stays: Vec<(&Account<'_>, &Entry)>) -> Self {
+        stays.sort_by_key(|(_, entry)| entry.entered.0);
+        let size = |account: &Account<'_>| account.publish.body.bytes;
+        let mut bytes_before = vec![0];
+        for (position, (account, _)) in stays.iter().enumerate() {
+            bytes_before.push(bytes_before[position] + size(account));
+        }
+        let source =
+            |position: usize| Some(stays[position].0.publish.channel).filter(|_| !stays[position].1.is_dead_letter);
+        let mut contents = Self { pushed_out: BTreeMap::new(), overfull: Vec::new() };
+        let (mut present, mut present_bytes) = (BTreeSet::new(), 0);
+        // `concurrent` is the first stay that can have entered after the current one.
+        // `run` is the first of the consecutive stays from the current channel.
+        let (mut concurrent, mut run) = (0, 0);
+        for (position, (account, entry)) in stays.iter().enumerate() {
+            let (now, rules) = (entry.entered.0, evidence.topology.rules(queue, entry.entered.1));
+            let (length_max, bytes_max) =
+                (rules.length_max.unwrap_or(NEVER).min(NEVER), rules.bytes_max.unwrap_or(NEVER));
+            while let Some((_, left)) = present.first().copied().filter(|(settled, _): &(Time, usize)| *settled < now) {
+                present.pop_first();
+                present_bytes -= size(stays[left].0);
+            }
+            present.insert((entry.settled, position));
+            present_bytes += size(account);
+            if present.len() as u64 > length_max || present_bytes > bytes_max {
+                contents.overfull.push(now);
+            }
+            while concurrent < position && stays[concurrent].1.entered.1 < now {
+                concurrent += 1;
+            }
+            if source(run) != source(position) {
+                run = position;
+            }
+            if !entry.is_dead_letter {
+                let first = if run <= concurrent { position } else { concurrent };
+                let by_bytes =
+                    bytes_before[first + 1..].partition_point(|bytes| bytes - bytes_before[first] <= bytes_max);
+                let last = first + by_bytes.min(length_max as usize);
+                contents.pushed_out.insert(account.index, stays.get(last).map(|(_, entry)| entry.entered.0));
+            }
+        }
+        contents
+    }
+}

@@ -1,0 +1,66 @@
+//! Routes that no known binding explains, learned from deliveries.
+//!
+//! If a message reached a queue, a later one with the same exchange, keys and headers must reach it too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_history::QueueId;
+use serde_json::json;
+
+use super::{Evidence, Routed};
+use crate::{
+    recording::{Address, Delivery, Time},
+    topology::Certainty,
+};
+
+/// For each combination of address and routing headers: the largest set of queues that a message reached without a
+/// known binding, and when it was published.
+#[derive(Default)]
+pub struct InferredRoutes<'a>(BTreeMap<(&'a Address, String), (BTreeSet<QueueId>, Time)>);
+
+impl<'a> InferredRoutes<'a> {
+    pub fn of(evidence: &Evidence<'a>, deliveries: &[Vec<&Delivery>]) -> Self {
+        let mut routes = Self::default();
+        for (index, deliveries) in deliveries.iter().enumerate().filter(|_| !evidence.recording.sees_all_clients) {
+            let routed = evidence.routed(index);
+            let queues = unexplained(&routed, deliveries);
+            if !queues.is_empty() {
+                let known = routes.0.entry(kind(&routed)).or_default();
+                if queues.len() > known.0.len() {
+                    *known = (queues, routed.window.0);
+                }
+            }
+        }
+        routes
+    }
+
+    /// Adds the inferred queues to the route.
+    pub(super) fn complete(&self, evidence: &Evidence<'_>, routed: &mut Routed<'a>, deliveries: &[&Delivery]) {
+        if self.0.is_empty() || routed.publish.returned {
+            return;
+        }
+        // An exchange that spreads messages over queues sends equal messages to different ones.
+        let learned = self.0.get(&kind(routed)).filter(|(queues, _)| unexplained(routed, deliveries).is_subset(queues));
+        let Some((queues, since)) = learned else { return };
+        for queue in queues {
+            let certainty = match routed.window {
+                (from, _) if from < *since => Certainty::Unobserved,
+                (_, to) if evidence.topology.may_have_unbound(*queue, (*since, to)) => Certainty::Racing,
+                _ => Certainty::Certain,
+            };
+            let known = routed.route.queues.entry(*queue).or_insert(certainty);
+            *known = certainty.max(*known);
+        }
+    }
+}
+
+fn kind<'a>(Routed { publish, properties, route, .. }: &Routed<'a>) -> (&'a Address, String) {
+    let relevant =
+        properties.headers.iter().filter(|(name, _)| route.may_use_headers || ["CC", "BCC"].contains(&name.as_str()));
+    (&publish.address, json!(relevant.collect::<Vec<_>>()).to_string())
+}
+
+fn unexplained(routed: &Routed<'_>, deliveries: &[&Delivery]) -> BTreeSet<QueueId> {
+    let queues = deliveries.iter().filter(|delivery| delivery.deaths.is_empty()).map(|delivery| delivery.queue);
+    queues.filter(|queue| routed.route.queues.get(queue).is_none_or(|known| *known == Certainty::Unobserved)).collect()
+}

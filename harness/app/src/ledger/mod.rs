@@ -1,0 +1,201 @@
+//! Accounts for every publish: it ends in exactly one fate for each queue that it was routed to.
+//!
+//! A copy of a message that was not acked and that the drain did not find needs an excuse, such as a TTL. Each excuse
+//! applies from a certain time on. It fails if the queue demonstrably lacked the message before that time.
+
+mod absence;
+mod excuses;
+mod follow;
+mod inferred;
+mod table;
+
+use ferret_history::QueueId;
+use ferret_reports::Fate;
+
+use self::{absence::Absence, excuses::Excuses, follow::MessageTracer, inferred::InferredRoutes};
+use super::{
+    intervals::Disturbances,
+    message::{Properties, milliseconds},
+    recording::{Answer, Delivery, Publish, Recording, Time},
+    topology::{RemovalCause, Route, Subscribers, Topology, Window},
+};
+
+/// The inputs of the ledger and the findings.
+pub struct Evidence<'a> {
+    pub recording: &'a Recording,
+    pub topology: Topology<'a>,
+    pub disturbances: &'a Disturbances,
+}
+
+pub struct Ledger<'a> {
+    pub evidence: &'a Evidence<'a>,
+    /// One account for each publish, in publish order.
+    pub accounts: Vec<Account<'a>>,
+}
+
+/// One publish, with its deliveries and its outcome in each queue.
+pub struct Account<'a> {
+    pub index: usize,
+    pub publish: &'a Publish,
+    pub persistent: bool,
+    pub message_id: Option<String>,
+    pub deliveries: Vec<&'a Delivery>,
+    /// The outcome in each queue. Never empty. The entry of a dead letter follows the entry of its source queue.
+    pub entries: Vec<Entry>,
+    /// A repeated delivery without the `redelivered` flag.
+    pub duplicate: Option<&'a Delivery>,
+}
+
+/// The passage of a message through one queue, and its outcome there.
+pub struct Entry {
+    /// `None` if the message reached no known queue.
+    pub queue: Option<QueueId>,
+    pub is_dead_letter: bool,
+    pub entered: Window,
+    /// The number of deliveries to the application.
+    pub deliveries: usize,
+    /// When a client acked or rejected the message, or `NEVER`.
+    pub settled: Time,
+    pub outcome: Outcome,
+}
+
+/// A fate with its reason.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Acked,
+    Queued,
+    Nacked,
+    RolledBack,
+    /// The publisher got no answer, and the message was not seen.
+    Unknown,
+    Returned(Subscribers),
+    Unroutable(Subscribers),
+    DeadLettered(Discard),
+    Discarded(Discard),
+    Removed(RemovalCause),
+    Lost(Loss),
+    /// The outcome could not be determined. The text gives the reason and the remedy.
+    Unchecked(String),
+}
+
+/// Why a queue discards or dead-letters a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Discard {
+    Rejected,
+    Expired,
+    LengthLimit,
+    DeliveryLimit,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    Confirmed,
+    WithoutConfirms,
+    /// The message may have been in flight to a consumer with automatic acks when that consumer ended.
+    AutoAck,
+}
+
+impl Outcome {
+    pub fn fate(&self) -> Fate {
+        match self {
+            Self::Acked => Fate::Acked,
+            Self::Queued => Fate::Queued,
+            Self::Nacked => Fate::Nacked,
+            Self::RolledBack => Fate::RolledBack,
+            Self::Unknown => Fate::Unknown,
+            Self::Returned(_) => Fate::Returned,
+            Self::Unroutable(_) => Fate::Unroutable,
+            Self::DeadLettered(_) => Fate::DeadLettered,
+            Self::Discarded(Discard::Rejected) => Fate::Rejected,
+            Self::Discarded(Discard::Expired) => Fate::Expired,
+            Self::Discarded(Discard::LengthLimit | Discard::DeliveryLimit) => Fate::Dropped,
+            Self::Removed(_) => Fate::Purged,
+            Self::Lost(_) => Fate::Lost,
+            Self::Unchecked(_) => Fate::Unchecked,
+        }
+    }
+}
+
+impl Account<'_> {
+    pub fn find(&self, wanted: impl Fn(&Outcome) -> bool) -> Option<&Entry> {
+        self.entries.iter().find(|entry| wanted(&entry.outcome))
+    }
+
+    /// The fate under which the publish is counted: the most serious one in its queues. A dead letter changes it only
+    /// if it is lost or unchecked.
+    pub fn fate(&self) -> Fate {
+        let counts = |entry: &&Entry| !entry.is_dead_letter || entry.outcome.fate() >= Fate::Unchecked;
+        self.entries.iter().filter(counts).map(|entry| entry.outcome.fate()).max().unwrap_or(Fate::DeadLettered)
+    }
+}
+
+/// A publish with its properties and its route.
+struct Routed<'a> {
+    index: usize,
+    publish: &'a Publish,
+    properties: Properties,
+    route: Route,
+    /// The earliest and latest time at which the message entered its queues.
+    window: Window,
+}
+
+impl<'a> Evidence<'a> {
+    fn routed(&self, index: usize) -> Routed<'a> {
+        let publish = &self.recording.publishes[index];
+        let properties = Properties::decode(&publish.properties);
+        let mut window = match publish.answer {
+            Some((at, Answer::Interrupted)) => (publish.at, self.disturbances.latest(at)),
+            Some((at, _)) => (publish.at, at),
+            None => (publish.at, self.disturbances.latest(publish.at)),
+        };
+        let keys: Vec<&str> =
+            properties.keys("CC").chain(properties.keys("BCC")).chain([publish.address.key.as_str()]).collect();
+        let route_in = |window| self.topology.route(&publish.address.exchange, &keys, &properties.headers, window);
+        let mut route = route_in(window);
+        if route.delays
+            && let delay @ 1.. = milliseconds(properties.number("x-delay"))
+        {
+            window = (window.0 + delay, self.disturbances.latest(window.1 + delay));
+            route = route_in(window);
+        }
+        Routed { index, publish, properties, route, window }
+    }
+}
+
+impl<'a> Ledger<'a> {
+    pub fn of(evidence: &'a Evidence<'a>) -> Self {
+        let recording = evidence.recording;
+        let mut deliveries = vec![Vec::new(); recording.publishes.len()];
+        for delivery in &recording.deliveries {
+            delivery.publish.inspect(|index| deliveries[*index].push(delivery));
+        }
+        let (absence, inferred) = (Absence::of(evidence), InferredRoutes::of(evidence, &deliveries));
+        let follow_all = |mut excuses: Excuses<'_>| -> Vec<Account<'a>> {
+            let follow = |(index, deliveries): (usize, &Vec<&'a Delivery>)| {
+                let mut routed = evidence.routed(index);
+                inferred.complete(evidence, &mut routed, deliveries);
+                MessageTracer::account(evidence, &mut excuses, &routed, deliveries)
+            };
+            deliveries.iter().enumerate().map(follow).collect()
+        };
+        // Whether a length limit explains a missing message depends on the other messages. The first pass assumes that
+        // it does, which gives an upper bound on the contents of each queue.
+        let mut accounts = follow_all(Excuses::new(evidence, &absence, None));
+        let overflowed = |outcome: &Outcome| {
+            matches!(outcome, Outcome::Discarded(Discard::LengthLimit) | Outcome::DeadLettered(Discard::LengthLimit))
+        };
+        if accounts.iter().any(|account| account.find(overflowed).is_some()) {
+            accounts = follow_all(Excuses::new(evidence, &absence, Some(&accounts)));
+        }
+        Self { evidence, accounts }
+    }
+
+    pub fn entries(&self) -> impl Iterator<Item = (&Account<'a>, &Entry)> {
+        self.accounts.iter().flat_map(|account| account.entries.iter().map(move |entry| (account, entry)))
+    }
+
+    /// Each publish that has a wanted outcome, with the first such entry.
+    pub fn with(&self, wanted: impl Fn(&Outcome) -> bool) -> Vec<(&Account<'a>, &Entry)> {
+        self.accounts.iter().filter_map(|account| Some((account, account.find(&wanted)?))).collect()
+    }
+}

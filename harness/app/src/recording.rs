@@ -1,0 +1,379 @@
+//! Everything that the proxy observed, as tables. Nothing here is interpreted.
+
+use std::{
+    cell::{Ref, RefCell, RefMut},
+    collections::BTreeMap,
+    rc::Rc,
+};
+
+use ferret_history::{ChannelId, ClientId, EventKind, Nanos, PublishOutcome, QueueId};
+
+use super::{client::Login, message::Death, topology::Change};
+
+/// Nanoseconds since the cluster became ready.
+pub type Time = u64;
+pub const MILLISECOND: Time = 1_000_000;
+pub const SECOND: Time = 1000 * MILLISECOND;
+/// Later than any event. Sums of a few such times do not overflow.
+pub const NEVER: Time = u64::MAX / 8;
+
+/// Consumers of direct replies name this queue. Publishers use a routing key that starts with it.
+pub const DIRECT_REPLY: &str = "amq.rabbitmq.reply-to";
+
+/// The recording of a run, shared by all its connections.
+pub struct Recorder {
+    clock: Box<dyn Fn() -> Time>,
+    /// The upper half of every message mark. It distinguishes messages that an earlier run left in a queue.
+    run: u32,
+    recording: RefCell<Recording>,
+}
+
+#[derive(Default)]
+pub struct Recording {
+    /// Ferret started the cluster, so every client goes through the proxy.
+    pub sees_all_clients: bool,
+    /// The events in order, for the history.
+    pub seen: Vec<(Nanos, Seen)>,
+    /// By [`ClientId`]: the name of the scenario's process, or else a unique name for the connection.
+    pub clients: Vec<String>,
+    pub connections: Vec<Connection>,
+    pub channels: Vec<Channel>,
+    pub consumers: Vec<Consumer>,
+    pub gets: Vec<Get>,
+    pub publishes: Vec<Publish>,
+    pub deliveries: Vec<Delivery>,
+    pub requests: Vec<Request>,
+    /// By [`QueueId`].
+    pub queues: Vec<Name>,
+    queue_ids: BTreeMap<Name, QueueId>,
+    name_uses: BTreeMap<String, u32>,
+    /// The number of TCP connections from the application.
+    pub dials: u64,
+    /// When an attempt to connect ended before its handshake was complete.
+    pub failed_dials: Vec<Time>,
+    /// By the name of the scenario's process: the time of each exit, and whether the process had finished its work.
+    pub exits: BTreeMap<String, Vec<(Time, bool)>>,
+    /// The first client that asked for AMQP 1.0.
+    pub amqp_1_client: Option<String>,
+    /// The result of the latest drain of each queue.
+    pub drained: BTreeMap<QueueId, (Time, Result<(), String>)>,
+}
+
+/// An event. An `index` refers to [`Recording::publishes`] or [`Recording::deliveries`].
+pub enum Seen {
+    Event(EventKind),
+    Published { index: usize, client: ClientId, confirms: bool },
+    Outcome { index: usize, outcome: PublishOutcome },
+    Delivered { index: usize, channel: ChannelId },
+}
+
+/// A queue or an exchange.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Name {
+    pub vhost: Rc<str>,
+    pub name: Rc<str>,
+}
+
+impl Name {
+    pub fn new(vhost: &str, name: &str) -> Self {
+        Self { vhost: vhost.into(), name: name.into() }
+    }
+
+    /// Another name in the same virtual host.
+    pub fn sibling(&self, name: &str) -> Self {
+        Self { vhost: Rc::clone(&self.vhost), name: name.into() }
+    }
+}
+
+impl std::fmt::Display for Name {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &*self.vhost {
+            "/" => f.write_str(&self.name),
+            vhost => write!(f, "{} (vhost {vhost})", self.name),
+        }
+    }
+}
+
+/// Why a connection, channel or consumer ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum End {
+    ByClient,
+    ConnectionLost,
+    ChannelError {
+        code: u16,
+        text: String,
+    },
+    /// The broker sent `basic.cancel`.
+    Cancelled,
+}
+
+/// The process at the other end of a connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Process {
+    /// `None` for a process of the scenario, which stays the same client across its restarts.
+    pub pid: Option<u32>,
+    pub name: String,
+}
+
+impl std::fmt::Display for Process {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.name)?;
+        self.pid.map_or(Ok(()), |pid| write!(f, " (pid {pid})"))
+    }
+}
+
+#[derive(Default)]
+pub struct Connection {
+    /// The `connection_name` property.
+    pub name: Option<String>,
+    pub process: Option<Process>,
+    pub login: Login,
+    /// The connection is Ferret's own.
+    pub is_drain: bool,
+    pub opened: Time,
+    pub end: Option<(Time, End)>,
+    /// Intervals in which the broker blocked the connection.
+    pub blocked: Vec<(Time, Time)>,
+    /// Intervals in which the client did not read its socket, so the proxy did not read the broker's.
+    pub unread: Vec<(Time, Time)>,
+}
+
+impl Connection {
+    /// Returns the name of the scenario's process that opened the connection.
+    pub fn service(&self) -> Option<&str> {
+        self.process.as_ref().filter(|process| process.pid.is_none()).map(|process| process.name.as_str())
+    }
+}
+
+pub struct Channel {
+    pub client: ClientId,
+    pub opened: Time,
+    pub end: Option<(Time, End)>,
+    /// The time and prefetch of each `basic.qos` with the `global` flag.
+    pub shared_prefetch: Vec<(Time, u16)>,
+}
+
+pub struct Consumer {
+    pub channel: ChannelId,
+    pub queue: QueueId,
+    pub prefetch: u16,
+    pub no_ack: bool,
+    pub asked: Time,
+    pub attached: Option<Time>,
+    pub last_delivery: Time,
+    pub end: Option<(Time, End)>,
+}
+
+impl Consumer {
+    pub fn until(&self) -> Time {
+        self.end.as_ref().map_or(NEVER, |(at, _)| *at)
+    }
+}
+
+pub struct Get {
+    pub channel: ChannelId,
+    pub queue: QueueId,
+    pub no_ack: bool,
+    pub asked: Time,
+    pub answered: Option<Time>,
+    pub was_empty: bool,
+}
+
+/// An exchange and a routing key.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    pub exchange: Name,
+    pub key: String,
+}
+
+impl std::fmt::Display for Address {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &*self.exchange.name {
+            "" => write!(f, "queue {}", self.exchange.sibling(&self.key)),
+            _ => write!(f, "exchange {} with key \"{}\"", self.exchange, self.key),
+        }
+    }
+}
+
+pub struct Publish {
+    pub at: Time,
+    pub channel: ChannelId,
+    pub address: Rc<Address>,
+    pub mandatory: bool,
+    /// The channel uses confirms or transactions.
+    pub confirms: bool,
+    /// Since when the publisher expects an answer: the publish, or the `tx.commit`.
+    pub awaited: Option<Time>,
+    pub answer: Option<(Time, Answer)>,
+    /// The broker returned the message. The application saw the return only if it set `mandatory`.
+    pub returned: bool,
+    /// The content properties in wire encoding, without Ferret's id header.
+    pub properties: Box<[u8]>,
+    pub body: Body,
+}
+
+impl Publish {
+    pub fn confirmed(&self) -> Option<Time> {
+        self.answer.filter(|(_, answer)| *answer == Answer::Confirmed).map(|(at, _)| at)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// By `basic.ack` or `tx.commit-ok`.
+    Confirmed,
+    Nacked,
+    /// By `tx.rollback`, or because the client closed the channel before a commit.
+    RolledBack,
+    /// The channel ended before the broker answered.
+    Interrupted,
+}
+
+#[derive(Default)]
+pub struct Body {
+    pub hash: u64,
+    pub bytes: u64,
+    pub preview: Vec<u8>,
+}
+
+pub struct Delivery {
+    pub at: Time,
+    pub channel: ChannelId,
+    pub queue: QueueId,
+    /// Index into [`Recording::publishes`]. `None` for a message of another producer.
+    pub publish: Option<usize>,
+    pub tag: u64,
+    pub redelivered: bool,
+    pub no_ack: bool,
+    pub by_get: bool,
+    /// The `x-death` header, latest first.
+    pub deaths: Vec<Death>,
+    /// The `x-delivery-count` header.
+    pub returns: u64,
+    pub settled: Option<(Time, Settlement)>,
+}
+
+impl Delivery {
+    pub fn acked(&self) -> Option<Time> {
+        self.settled.filter(|(_, how)| *how == Settlement::Acked).map(|(at, _)| at)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Settlement {
+    Acked,
+    Rejected,
+    /// By the consumer, or by the end of its channel.
+    Requeued,
+}
+
+/// A request that changes queues, exchanges or bindings.
+pub struct Request {
+    pub client: ClientId,
+    /// `None` if the request changes nothing, or if the broker refused it.
+    pub change: Option<Change>,
+    pub asked: Time,
+    /// When the broker answered, or [`NEVER`].
+    pub answered: Time,
+    /// The message count in the answer.
+    pub messages: Option<u32>,
+}
+
+impl Recorder {
+    pub fn new(clock: Box<dyn Fn() -> Time>, run: u32, sees_all_clients: bool) -> Rc<Self> {
+        Rc::new(Self { clock, run, recording: RefCell::new(Recording { sees_all_clients, ..Recording::default() }) })
+    }
+
+    pub fn now(&self) -> Time {
+        (self.clock)()
+    }
+
+    pub fn mark_of(&self, publish: usize) -> u64 {
+        u64::from(self.run) << 32 | publish as u64
+    }
+
+    /// The publish that has this mark, if it is of this run.
+    pub fn publish_of(&self, mark: u64) -> Option<usize> {
+        (mark >> 32 == u64::from(self.run)).then_some(mark as u32 as usize)
+    }
+
+    pub fn read(&self) -> Ref<'_, Recording> {
+        self.recording.borrow()
+    }
+
+    pub fn write(&self) -> RefMut<'_, Recording> {
+        self.recording.borrow_mut()
+    }
+}
+
+impl Recording {
+    pub fn record(&mut self, at: Time, kind: EventKind) {
+        self.seen.push((Nanos(at), Seen::Event(kind)));
+    }
+
+    /// Whether the application has begun to publish or consume.
+    pub fn is_active(&self) -> bool {
+        !(self.publishes.is_empty() && self.consumers.is_empty() && self.deliveries.is_empty())
+    }
+
+    pub fn add_connection(&mut self, connection: Connection) -> ClientId {
+        let name = connection.service().or(connection.name.as_deref()).unwrap_or("connection");
+        let uses = self.name_uses.entry(name.to_owned()).or_default();
+        *uses += 1;
+        self.clients.push(if *uses == 1 || connection.service().is_some() { name.to_owned() } else { format!("{name}#{uses}") });
+        self.connections.push(connection);
+        ClientId(self.connections.len() as u32 - 1)
+    }
+
+    pub fn add_queue(&mut self, name: Name) -> QueueId {
+        *self.queue_ids.entry(name).or_insert_with_key(|name| {
+            self.queues.push(name.clone());
+            QueueId(self.queues.len() as u32 - 1)
+        })
+    }
+
+    pub fn find_queue(&self, name: &Name) -> Option<QueueId> {
+        self.queue_ids.get(name).copied()
+    }
+
+    pub fn queue(&self, queue: QueueId) -> &Name {
+        &self.queues[queue.0 as usize]
+    }
+
+    pub fn channel(&self, channel: ChannelId) -> &Channel {
+        &self.channels[channel.0 as usize]
+    }
+
+    pub fn connection(&self, channel: ChannelId) -> &Connection {
+        &self.connections[self.channel(channel).client.0 as usize]
+    }
+
+    pub fn client_name(&self, channel: ChannelId) -> &str {
+        &self.clients[self.channel(channel).client.0 as usize]
+    }
+
+    /// The channel's connection and its process, for messages to the user.
+    pub fn owner(&self, channel: ChannelId) -> String {
+        if let Some(service) = self.connection(channel).service() {
+            return service.to_owned();
+        }
+        let process = self.connection(channel).process.as_ref().map(|process| format!(" of {process}"));
+        format!("connection \"{}\"{}", self.client_name(channel), process.unwrap_or_default())
+    }
+
+    /// Returns the first exit of the channel's process since `at`, and whether the process had finished its work.
+    pub fn next_exit(&self, channel: ChannelId, at: Time) -> Option<(Time, bool)> {
+        let exits = self.exits.get(self.connection(channel).service()?)?;
+        exits.get(exits.partition_point(|(exited, _)| *exited < at)).copied()
+    }
+
+    /// The name of a publish in reports, such as `orders/17`.
+    pub fn message_name(&self, publish: usize) -> String {
+        format!("{}/{}", self.client_name(self.publishes[publish].channel), publish + 1)
+    }
+
+    /// The deliveries to the application, without those to the drain.
+    pub fn consumed(&self) -> impl Iterator<Item = &Delivery> {
+        self.deliveries.iter().filter(|delivery| !self.connection(delivery.channel).is_drain)
+    }
+}

@@ -1,0 +1,6 @@
+//! Tests of the ledger and the findings: scripted conversations, and generated applications on a real Warren node.
+
+mod fates;
+mod findings;
+mod generated;
+pub(crate) mod script;

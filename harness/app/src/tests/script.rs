@@ -1,0 +1,321 @@
+//! Plays both sides of AMQP connections into trackers, at scripted times.
+
+use std::rc::Rc;
+
+use amq_protocol::{
+    protocol::{
+        AMQPClass, BasicProperties,
+        basic::{self, AMQPMethod as Basic},
+        channel, confirm, connection, exchange, queue,
+    },
+    types::{AMQPValue, FieldTable},
+};
+use ferret_history::QueueId;
+use ferret_reports::{Fate, InvariantResult, InvariantVerdict};
+use serde_json::{Value, json};
+use warren::amqp::codec;
+use warren_platform::NodeId;
+
+use crate::{
+        findings::{Ending, findings},
+        intervals::Disturbances,
+        ledger::{Account, Evidence, Ledger},
+        mark,
+        recording::{MILLISECOND, Recorder, SECOND, Time},
+        topology::{Definitions, Exports, Topology},
+        tracker::{Origin, Tracker, next_frame},
+};
+
+pub fn fields(object: &Value) -> FieldTable {
+    fn field(value: &Value) -> AMQPValue {
+        match value {
+            Value::Null => AMQPValue::Void,
+            Value::Bool(flag) => AMQPValue::Boolean(*flag),
+            Value::Number(number) => AMQPValue::LongLongInt(number.as_i64().unwrap()),
+            Value::String(text) => AMQPValue::LongString(text.as_str().into()),
+            Value::Array(items) => AMQPValue::FieldArray(items.iter().map(field).collect::<Vec<_>>().into()),
+            Value::Object(_) => AMQPValue::FieldTable(fields(value)),
+        }
+    }
+    let mut table = FieldTable::default();
+    object
+        .as_object()
+        .into_iter()
+        .flatten()
+        .for_each(|(name, value)| _ = table.insert(name.as_str().into(), field(value)));
+    table
+}
+
+pub fn declare_queue(name: &str, arguments: &Value) -> AMQPClass {
+    let declare =
+        queue::Declare { queue: name.into(), durable: true, arguments: fields(arguments), ..Default::default() };
+    AMQPClass::Queue(queue::AMQPMethod::Declare(declare))
+}
+
+pub fn declare_exchange(name: &str, kind: &str, arguments: &Value) -> AMQPClass {
+    let declare = exchange::Declare {
+        exchange: name.into(),
+        kind: kind.into(),
+        arguments: fields(arguments),
+        ..Default::default()
+    };
+    AMQPClass::Exchange(exchange::AMQPMethod::Declare(declare))
+}
+
+pub fn bind(queue: &str, exchange: &str, key: &str, arguments: &Value) -> AMQPClass {
+    let (queue, exchange, routing_key) = (queue.into(), exchange.into(), key.into());
+    AMQPClass::Queue(queue::AMQPMethod::Bind(queue::Bind {
+        queue,
+        exchange,
+        routing_key,
+        arguments: fields(arguments),
+        nowait: false,
+    }))
+}
+
+pub fn ack(delivery_tag: u64) -> AMQPClass {
+    AMQPClass::Basic(Basic::Ack(basic::Ack { delivery_tag, multiple: false }))
+}
+
+pub fn reject(delivery_tag: u64, requeue: bool) -> AMQPClass {
+    AMQPClass::Basic(Basic::Reject(basic::Reject { delivery_tag, requeue }))
+}
+
+pub fn select_confirms() -> AMQPClass {
+    AMQPClass::Confirm(confirm::AMQPMethod::Select(Default::default()))
+}
+
+pub fn publish(exchange: &str, key: &str, mandatory: bool, properties: BasicProperties, body: &str) -> Vec<u8> {
+    let publish = basic::Publish { exchange: exchange.into(), routing_key: key.into(), mandatory, immediate: false };
+    let mut frames = frame(&AMQPClass::Basic(Basic::Publish(publish)));
+    codec::put_content(
+        &mut frames,
+        1,
+        &codec::encode_properties(&properties.with_delivery_mode(2)),
+        body.as_bytes(),
+        4096,
+    );
+    frames
+}
+
+pub fn frame(method: &AMQPClass) -> Vec<u8> {
+    let mut frame = Vec::new();
+    codec::put_method(&mut frame, u16::from(!matches!(method, AMQPClass::Connection(_))), method);
+    frame
+}
+
+/// A scripted exchange of AMQP frames. Each frame takes a microsecond. Steps apply to the current connection.
+pub struct Script {
+    pub recorder: Rc<Recorder>,
+    pub current: usize,
+    /// The bytes that the proxy forwarded in the last step.
+    pub forwarded: Vec<u8>,
+    trackers: Vec<Tracker>,
+    now: Time,
+    tag: u64,
+    faults: Vec<(Time, Time)>,
+    exports: Exports,
+}
+
+impl Script {
+    pub fn new(sees_all_clients: bool) -> Self {
+        let (current, forwarded, trackers, tag, faults, exports) = Default::default();
+        let recorder = Recorder::new(Box::new(|| 0), 7, sees_all_clients);
+        let mut script = Self { recorder, current, forwarded, trackers, now: 10 * SECOND, tag, faults, exports };
+        script.connect();
+        script
+    }
+
+    /// A connection with confirms that has declared the quorum queue `q`.
+    pub fn with_queue(arguments: Value) -> Self {
+        let mut script = Self::new(true);
+        script.client(select_confirms()).queue("q", arguments);
+        script
+    }
+
+    /// Sets the export from before the run. A second call sets the one from after it.
+    pub fn define(&mut self, export: Value) -> &mut Self {
+        let slot = if self.exports.before.is_none() { &mut self.exports.before } else { &mut self.exports.after };
+        *slot = Some(Definitions::read(export, &mut self.recorder.write()));
+        self
+    }
+
+    pub fn connect(&mut self) -> &mut Self {
+        self.connect_as(Origin::Application(Box::new(|| None)), "/")
+    }
+
+    pub fn connect_as(&mut self, origin: Origin, vhost: &str) -> &mut Self {
+        self.current = self.trackers.len();
+        self.trackers.push(Tracker::new(&self.recorder, NodeId(1), origin));
+        self.client(AMQPClass::Connection(connection::AMQPMethod::Open(connection::Open {
+            virtual_host: vhost.into(),
+        })));
+        self.broker(AMQPClass::Connection(connection::AMQPMethod::OpenOk(Default::default()))).open_channel()
+    }
+
+    pub fn open_channel(&mut self) -> &mut Self {
+        self.client(AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {})))
+    }
+
+    pub fn on(&mut self, connection: usize) -> &mut Self {
+        self.current = connection;
+        self
+    }
+
+    pub fn wait(&mut self, milliseconds: u64) -> &mut Self {
+        self.now += milliseconds * MILLISECOND;
+        self
+    }
+
+    pub fn fault(&mut self, milliseconds: u64) -> &mut Self {
+        self.faults.push((self.now, self.now + milliseconds * MILLISECOND));
+        self.wait(milliseconds)
+    }
+
+    pub fn disconnect(&mut self, by_client: bool) -> &mut Self {
+        self.trackers[self.current].closed(self.now, by_client);
+        self
+    }
+
+    pub fn when(&mut self, condition: bool, steps: impl FnOnce(&mut Self) -> &mut Self) -> &mut Self {
+        if condition { steps(self) } else { self }
+    }
+
+    pub fn repeat(&mut self, times: usize, steps: impl Fn(&mut Self, usize) -> &mut Self) -> &mut Self {
+        (0..times).fold(self, steps)
+    }
+
+    pub fn feed(&mut self, from_client: bool, mut frames: &[u8]) -> &mut Self {
+        self.forwarded.clear();
+        while let Some(frame) = next_frame(frames) {
+            self.now += 1000;
+            let sent = if from_client { Tracker::client_sent } else { Tracker::broker_sent };
+            sent(&mut self.trackers[self.current], self.now, frame, &mut self.forwarded);
+            frames = &frames[frame.len()..];
+        }
+        self
+    }
+
+    pub fn client(&mut self, method: AMQPClass) -> &mut Self {
+        self.feed(true, &frame(&method))
+    }
+
+    pub fn broker(&mut self, method: AMQPClass) -> &mut Self {
+        self.feed(false, &frame(&method))
+    }
+
+    /// Sends a topology request and the broker's reply.
+    pub fn change(&mut self, method: AMQPClass) -> &mut Self {
+        self.client(method).broker(AMQPClass::Queue(queue::AMQPMethod::BindOk(Default::default())))
+    }
+
+    pub fn queue(&mut self, name: &str, mut arguments: Value) -> &mut Self {
+        arguments.as_object_mut().unwrap().entry("x-queue-type").or_insert(json!("quorum"));
+        self.change(declare_queue(name, &arguments))
+    }
+
+    pub fn send(&mut self, exchange: &str, key: &str, mandatory: bool, body: &str) -> &mut Self {
+        self.feed(true, &publish(exchange, key, mandatory, BasicProperties::default(), body))
+    }
+
+    pub fn confirm(&mut self) -> &mut Self {
+        self.broker(AMQPClass::Basic(Basic::Ack(basic::Ack { delivery_tag: 0, multiple: true })))
+    }
+
+    /// Confirmed publishes to `q`, with distinct bodies.
+    pub fn publish(&mut self, count: usize) -> &mut Self {
+        self.repeat(count, |script, _| script.send("", "q", false, &script.now.to_string()).confirm())
+    }
+
+    pub fn consume(&mut self, queue: &str, no_ack: bool) -> &mut Self {
+        let consume = basic::Consume {
+            queue: queue.into(),
+            consumer_tag: queue.into(),
+            no_ack,
+            nowait: true,
+            ..Default::default()
+        };
+        self.client(AMQPClass::Basic(Basic::Consume(consume)))
+    }
+
+    pub fn deliver_with(&mut self, queue: &str, publish: usize, redelivered: bool, headers: &Value) -> &mut Self {
+        self.tag += 1;
+        let deliver =
+            basic::Deliver { consumer_tag: queue.into(), delivery_tag: self.tag, redelivered, ..Default::default() };
+        self.content(Basic::Deliver(deliver), publish, headers)
+    }
+
+    pub fn deliver(&mut self, publish: usize) -> &mut Self {
+        self.deliver_with("q", publish, false, &Value::Null)
+    }
+
+    pub fn return_message(&mut self, publish: usize) -> &mut Self {
+        self.content(Basic::Return(Default::default()), publish, &Value::Null)
+    }
+
+    fn content(&mut self, method: Basic, publish: usize, headers: &Value) -> &mut Self {
+        let properties = codec::encode_properties(&BasicProperties::default().with_headers(fields(headers)));
+        let mut frames = frame(&AMQPClass::Basic(method));
+        codec::put_content(
+            &mut frames,
+            1,
+            &mark::put(&properties, self.recorder.mark_of(publish)).unwrap(),
+            b"body",
+            4096,
+        );
+        self.feed(false, &frames)
+    }
+
+    /// Acks the last delivery.
+    pub fn ack(&mut self) -> &mut Self {
+        self.client(ack(self.tag))
+    }
+
+    pub fn reject(&mut self, requeue: bool) -> &mut Self {
+        self.client(reject(self.tag, requeue))
+    }
+
+    /// The drain finds these messages in `q`.
+    pub fn drain(&mut self, publishes: impl IntoIterator<Item = usize>) -> &mut Self {
+        self.connect_as(Origin::Drain, "/").consume("q", false);
+        publishes.into_iter().fold(self, |script, publish| {
+            let redelivered =
+                script.recorder.read().deliveries.iter().any(|delivery| delivery.publish == Some(publish));
+            script.deliver_with("q", publish, redelivered, &Value::Null).ack()
+        })
+    }
+
+    /// Judges the script, after a drain that finds nothing more.
+    pub fn judge<T>(&self, read: impl FnOnce(&Ledger<'_>) -> T) -> T {
+        let queues = self.recorder.read().queues.len() as u32;
+        for queue in (0..queues).map(QueueId) {
+            self.recorder.write().drained.entry(queue).or_insert((self.now, Ok(())));
+        }
+        let (recording, disturbances) =
+            (&*self.recorder.read(), &Disturbances::during(self.faults.iter().copied().collect()));
+        read(&Ledger::of(&Evidence {
+            recording,
+            topology: Topology::of(recording, &self.exports, disturbances),
+            disturbances,
+        }))
+    }
+
+    pub fn fates(&self) -> Vec<Fate> {
+        self.judge(|ledger| ledger.accounts.iter().map(Account::fate).collect())
+    }
+
+    pub fn results(&self) -> Vec<InvariantResult> {
+        let mut results =
+            self.judge(|ledger| findings(ledger, Ending { at: self.now, is_cut_short: false, liveness: 5 * SECOND }));
+        results.retain(|result| matches!(result.verdict, InvariantVerdict::Violated | InvariantVerdict::Undecided));
+        results
+    }
+
+    /// The names of the violated checks, and with a question mark those of the undecided ones.
+    pub fn found(&self) -> String {
+        let name = |result: InvariantResult| {
+            result.name + if result.verdict == InvariantVerdict::Undecided { "?" } else { "" }
+        };
+        self.results().into_iter().map(name).collect::<Vec<_>>().join(" ")
+    }
+}

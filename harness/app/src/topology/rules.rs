@@ -1,0 +1,180 @@
+//! The rules of a queue or exchange, from its arguments and the broker's policies.
+
+use std::collections::BTreeMap;
+
+use fancy_regex::Regex;
+use ferret_scenario::ExchangeKind;
+use serde_json::Value;
+use warren_types::compile_pattern;
+
+use super::{ExchangeSpec, QueueSpec, entries};
+use crate::{
+    message::milliseconds,
+    recording::{Name, Time},
+};
+
+/// The delivery limit of a quorum queue in RabbitMQ 4, unless one is set.
+const DEFAULT_DELIVERY_LIMIT: u64 = 20;
+
+#[derive(Clone, Default)]
+pub struct QueueRules {
+    /// The queue's declaration is known. Otherwise any rule may apply.
+    pub known: bool,
+    /// The queue's policy changed at an unknown time during the run. The other fields ignore that policy.
+    pub policy_changed: bool,
+    /// `classic`, `quorum` or `stream`.
+    pub kind: String,
+    pub durable: bool,
+    pub exclusive: bool,
+    pub auto_delete: bool,
+    pub single_active: bool,
+    pub ttl: Option<Time>,
+    pub expires: Option<Time>,
+    pub length_max: Option<u64>,
+    pub bytes_max: Option<u64>,
+    /// A full queue refuses new messages instead of dropping old ones.
+    pub refuses: bool,
+    pub delivery_limit: Option<u64>,
+    pub dead_letter_exchange: Option<Name>,
+    pub dead_letter_key: Option<String>,
+}
+
+impl QueueRules {
+    pub fn is_temporary(&self) -> bool {
+        self.exclusive || self.auto_delete
+    }
+
+    pub fn is_stream(&self) -> bool {
+        self.kind == "stream"
+    }
+
+    pub fn is_limited(&self) -> bool {
+        self.length_max.is_some() || self.bytes_max.is_some()
+    }
+}
+
+#[derive(Clone, Default)]
+pub struct ExchangeRules {
+    /// `None` for an exchange type that a plugin provides.
+    pub kind: Option<ExchangeKind>,
+    pub delays: bool,
+    pub alternate: Option<Name>,
+}
+
+struct Policy {
+    operator: bool,
+    vhost: String,
+    pattern: Regex,
+    applies_to: String,
+    /// The index of the definitions export that contains the policy.
+    export: usize,
+    priority: i64,
+    definition: Value,
+}
+
+/// The policies and default queue types of a broker.
+#[derive(Default)]
+pub struct Policies {
+    policies: Vec<Policy>,
+    last_export: usize,
+    default_types: BTreeMap<String, String>,
+}
+
+impl Policies {
+    pub fn of<'a>(exports: impl Iterator<Item = &'a Value>) -> Self {
+        let mut all = Self::default();
+        for (number, export) in exports.enumerate() {
+            all.last_export = number;
+            let of_users = entries(export, "policies").map(|entry| (false, entry, entry));
+            let of_operators = entries(export, "parameters").filter(|entry| entry["component"] == "operator_policy");
+            let policies = of_users.chain(of_operators.map(|entry| (true, entry, &entry["value"])));
+            all.policies.extend(policies.filter_map(|(operator, entry, policy)| {
+                Some(Policy {
+                    operator,
+                    vhost: entry["vhost"].as_str()?.to_owned(),
+                    pattern: compile_pattern(policy["pattern"].as_str()?).ok()?,
+                    applies_to: policy["apply-to"].as_str().unwrap_or("all").to_owned(),
+                    export: number,
+                    priority: policy["priority"].as_i64().unwrap_or(0),
+                    definition: policy["definition"].clone(),
+                })
+            }));
+            all.default_types.extend(entries(export, "vhosts").filter_map(|vhost| {
+                let kinds = [vhost, &vhost["metadata"]].map(|table| table["default_queue_type"].as_str());
+                let kind = kinds.into_iter().flatten().find(|kind| *kind != "undefined")?;
+                Some((vhost["name"].as_str()?.to_owned(), kind.to_owned()))
+            }));
+        }
+        all
+    }
+
+    pub fn queue(&self, name: &Name, spec: &QueueSpec) -> QueueRules {
+        let QueueSpec { durable, exclusive, auto_delete, ref arguments } = *spec;
+        let argument = |key: &str| arguments.get(&format!("x-{key}")).unwrap_or(&Value::Null);
+        let inherited = self.default_types.get(&*name.vhost).filter(|_| durable && !exclusive && !auto_delete);
+        let kind = argument("queue-type").as_str().or(inherited.map(String::as_str));
+        let targets = match kind {
+            Some("quorum") => ["queues", "quorum_queues"],
+            Some("stream") => ["queues", "streams"],
+            _ => ["queues", "classic_queues"],
+        };
+        let [before, after] = [0, self.last_export]
+            .map(|export| [true, false].map(|operator| self.definition(export, operator, name, &targets)));
+        let [operator, user] = if before == after { before } else { [&Value::Null; 2] };
+        let values = |key: &str| [argument(key), &operator[key], &user[key]];
+        let lowest = |key: &str| values(key).into_iter().filter_map(Value::as_u64).min();
+        let text = |key: &str| values(key).into_iter().find_map(Value::as_str);
+        // Without a known type, the node's configuration may make it a quorum queue.
+        let has_default_limit = kind != Some("classic") && values("delivery-limit").iter().all(|limit| limit.is_null());
+        QueueRules {
+            known: true,
+            policy_changed: before != after,
+            kind: kind.unwrap_or("classic").to_owned(),
+            durable,
+            exclusive,
+            auto_delete,
+            single_active: argument("single-active-consumer") == true,
+            ttl: lowest("message-ttl").map(milliseconds),
+            expires: lowest("expires").map(milliseconds),
+            length_max: lowest("max-length"),
+            bytes_max: lowest("max-length-bytes"),
+            // Versions differ in whether the argument or the policy wins.
+            refuses: text("overflow").is_some() && values("overflow").iter().all(|mode| *mode != "drop-head"),
+            delivery_limit: lowest("delivery-limit").or(has_default_limit.then_some(DEFAULT_DELIVERY_LIMIT)),
+            dead_letter_exchange: text("dead-letter-exchange").map(|exchange| name.sibling(exchange)),
+            dead_letter_key: text("dead-letter-routing-key").map(str::to_owned),
+        }
+    }
+
+    pub fn exchange(&self, name: &Name, spec: &ExchangeSpec) -> ExchangeRules {
+        let argument = |key: &str| spec.arguments.get(key).and_then(Value::as_str);
+        let delays = spec.kind == "x-delayed-message";
+        let kind = match argument("x-delayed-type").filter(|_| delays).unwrap_or(&spec.kind) {
+            "direct" => Some(ExchangeKind::Direct),
+            "fanout" => Some(ExchangeKind::Fanout),
+            "topic" => Some(ExchangeKind::Topic),
+            "headers" | "match" => Some(ExchangeKind::Headers),
+            _ => None,
+        };
+        let by_policy = self.definition(0, false, name, &["exchanges"])["alternate-exchange"].as_str();
+        ExchangeRules {
+            kind,
+            delays,
+            alternate: argument("alternate-exchange").or(by_policy).map(|other| name.sibling(other)),
+        }
+    }
+
+    /// The definition of the one policy that applies, or null.
+    fn definition(&self, export: usize, operator: bool, name: &Name, targets: &[&str]) -> &Value {
+        let applies = |policy: &&Policy| {
+            (policy.export, policy.operator, policy.vhost.as_str()) == (export, operator, &*name.vhost)
+                && (policy.applies_to == "all" || targets.contains(&policy.applies_to.as_str()))
+                && policy.pattern.is_match(&*name.name).unwrap_or(false)
+        };
+        self.policies
+            .iter()
+            .filter(applies)
+            .max_by_key(|policy| policy.priority)
+            .map_or(&Value::Null, |policy| &policy.definition)
+    }
+}

@@ -1,0 +1,96 @@
+//! Derives scenarios from the scenario of an application. The edits keep the file's comments.
+
+use std::path::{Component, Path, PathBuf};
+
+use toml_edit::{Array, ArrayOfTables, DocumentMut, InlineTable, Item, Table, Value};
+
+use crate::{Problem, Scenario, swarm::put_steps};
+
+/// The top-level keys that only the scenario's text has.
+const TABLES: [&str; 3] = ["application", "processes", "checks"];
+
+impl Scenario {
+    /// Returns the scenario with `steps` (inline TOML tables) as its timeline, and with one seed. The swarm and the
+    /// expectations that belonged to the old timeline are removed.
+    ///
+    /// # Errors
+    /// If a step is not valid in this scenario.
+    pub fn with_steps(&self, steps: &[String], seed: u64) -> Result<Self, Vec<Problem>> {
+        let mut file = self.document();
+        file.retain(|key, _| !matches!(key, "swarm" | "repro" | "timeline"));
+        if let Some(expect) = file.get_mut("expect").and_then(Item::as_table_like_mut) {
+            for key in ["sometimes", "effective-faults", "violated"] {
+                expect.remove(key);
+            }
+        }
+        // A step that does not parse becomes an empty table, which validation reports.
+        let table = |step: &String| step.parse().ok().and_then(|value: Value| value.as_inline_table().cloned());
+        put_steps(&mut file, false, steps.iter().map(|step| table(step).unwrap_or_default()).collect());
+        let seeds = [("from", i64::try_from(seed).unwrap_or(i64::MAX)), ("count", 1)];
+        file["run"]["seeds"] = InlineTable::from_iter(seeds).into();
+        file["run"].as_inline_table_mut().into_iter().for_each(InlineTable::fmt);
+        Self::parse(&self.path, &file.to_string())
+    }
+
+    /// Returns the text for a copy of this scenario in `folder`, which must exist. The copy refers to the same programs
+    /// and definitions.
+    pub fn text_for_folder(&self, folder: &Path) -> String {
+        if !self.has_processes() {
+            return self.text.clone();
+        }
+        let mut file = self.document();
+        let from_copy = |path: &Path| relative(&folder.join("."), path).to_string_lossy().into_owned();
+        let directory = from_copy(&self.working_directory());
+        if directory != "." || file.get("application").is_some_and(|table| table.get("folder").is_some()) {
+            file.entry("application").or_insert(Table::new().into())["folder"] = directory.into();
+        }
+        if let Some(name) = file["cluster"].get("defined-by").and_then(Item::as_str) {
+            file["cluster"]["defined-by"] = from_copy(&Path::new(&self.path).with_file_name(name)).into();
+        }
+        let text = file.to_string();
+        text.split_inclusive('\n').filter(|line| !line.starts_with("#:schema")).collect()
+    }
+
+    /// Writes the tables of the application.
+    pub(crate) fn write_application(&self, out: &mut String) {
+        let mut tables: toml::Table = toml::from_str(&self.text).unwrap_or_default();
+        tables.retain(|key, value| TABLES.contains(&key) && value.as_array().is_none_or(|list| !list.is_empty()));
+        if !tables.is_empty() {
+            *out += &format!("\n{tables}");
+        }
+    }
+
+    fn document(&self) -> DocumentMut {
+        self.text.parse().expect("the text has been parsed before")
+    }
+}
+
+/// Returns the scenario `text` with a process `app` that runs `command` in `folder`. The process replaces the built-in
+/// clients. Text that is not TOML is returned unchanged, for the parser to report.
+pub fn with_command(text: &str, command: &[String], folder: &Path) -> String {
+    let Ok(mut file) = text.parse::<DocumentMut>() else { return text.to_owned() };
+    file.retain(|key, _| !matches!(key, "publishers" | "consumers" | "getters" | "lockers" | "subscribers" | "admins"));
+    // Other commands are written for the scenario's own folder.
+    if !TABLES.iter().any(|key| file.contains_key(key)) {
+        file["application"] = Table::from_iter([("folder", folder.to_string_lossy().as_ref())]).into();
+    }
+    let process = Table::from_iter([("name", Value::from("app")), ("command", Array::from_iter(command).into())]);
+    match file.entry("processes").or_insert(ArrayOfTables::new().into()) {
+        Item::ArrayOfTables(tables) => tables.push(process),
+        Item::Value(Value::Array(tables)) => tables.push(process.into_inline_table()),
+        _ => {}
+    }
+    file.to_string()
+}
+
+/// Returns the path that leads from the folder `from` to `to`. It is absolute if they share only the root.
+fn relative(from: &Path, to: &Path) -> PathBuf {
+    let [from, to] = [from, to].map(|path| path.canonicalize().unwrap_or_else(|_| path.to_owned()));
+    let shared = from.components().zip(to.components()).take_while(|(one, other)| one == other).count();
+    if shared <= 1 {
+        return to;
+    }
+    let up = from.components().skip(shared).map(|_| Component::ParentDir);
+    let path: PathBuf = up.chain(to.components().skip(shared)).collect();
+    if path.as_os_str().is_empty() { ".".into() } else { path }
+}

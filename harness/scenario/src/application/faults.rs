@@ -1,0 +1,262 @@
+//! Faults that target a process of the application or its connections.
+
+use std::{fmt::Write, ops::Range, time::Duration};
+
+use ferret_text::problem::suggestion;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use crate::{
+    faults::format_duration,
+    step_table::StepTable,
+    steps::StepChecker,
+    values::{At, Field},
+    write::{quoted, time},
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ProcessFault {
+    Kill,
+    Stop,
+    Pause,
+    Restart,
+    Reset,
+    Churn,
+    BlackHole,
+    LoseConfirm,
+    LoseAck,
+    Nack,
+    Cancel,
+    Block,
+}
+
+/// The fault of a step, with its target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProcessAction {
+    pub fault: ProcessFault,
+    /// A group, or one process of a group. `None` targets the whole application.
+    pub process: Option<String>,
+    /// The queue whose consumers `cancel` targets.
+    pub queue: Option<String>,
+    /// The interval of `churn`.
+    pub every: Option<Duration>,
+}
+
+/// The texts of one fault.
+struct Descriptor {
+    key: &'static str,
+    /// Precedes the target in a description.
+    verb: &'static str,
+    summary: &'static str,
+    no_effect: &'static str,
+}
+
+impl ProcessFault {
+    pub const ALL: [Self; 12] = {
+        use ProcessFault::*;
+        [Kill, Stop, Pause, Restart, Reset, Churn, BlackHole, LoseConfirm, LoseAck, Nack, Cancel, Block]
+    };
+
+    fn descriptor(self) -> Descriptor {
+        const DOWN: &str = "the process was not running";
+        const UNCONNECTED: &str = "the process had no connection";
+        let (key, verb, summary, no_effect) = match self {
+            Self::Kill => ("kill", "kill", "the process and its children get SIGKILL", DOWN),
+            Self::Stop => ("stop", "stop", "the process gets SIGTERM, and SIGKILL after 10 s", DOWN),
+            Self::Pause => ("pause", "pause", "the process and its children are suspended, as by SIGSTOP", DOWN),
+            Self::Restart => ("restart", "start", "a process that is down is started", "the process was running"),
+            Self::Reset => ("reset", "cut the connections of", "the process loses its connections", UNCONNECTED),
+            Self::Churn => {
+                ("churn", "repeatedly cut the connections of", "the connections are cut at an interval", UNCONNECTED)
+            }
+            Self::BlackHole => (
+                "black-hole",
+                "stall the connections of",
+                "no data passes between the process and the cluster",
+                "no data was sent",
+            ),
+            Self::LoseConfirm => (
+                "lose-confirm",
+                "lose the next confirm of",
+                "the connection breaks before the next confirm arrives, so the queue has the message",
+                "no confirm was sent",
+            ),
+            Self::LoseAck => (
+                "lose-ack",
+                "lose the next ack of",
+                "the connection breaks before the next ack reaches the broker, so the message is redelivered",
+                "no ack was sent",
+            ),
+            Self::Nack => (
+                "nack",
+                "nack the next publish of",
+                "the next publish in confirm mode reaches no queue, and is answered with basic.nack",
+                "nothing was published in confirm mode",
+            ),
+            Self::Cancel => (
+                "cancel",
+                "cancel the consumers of",
+                "the broker cancels the consumers with basic.cancel; `queue` selects those of one queue",
+                "there was no consumer that accepts basic.cancel",
+            ),
+            Self::Block => (
+                "block",
+                "block the publishers of",
+                "a connection that publishes gets connection.blocked and is no longer read, as in a resource alarm",
+                "nothing was published",
+            ),
+        };
+        Descriptor { key, verb, summary, no_effect }
+    }
+
+    pub fn key(self) -> &'static str {
+        self.descriptor().key
+    }
+
+    pub fn summary(self) -> &'static str {
+        self.descriptor().summary
+    }
+
+    /// Returns the reason to report if the fault had no effect.
+    pub fn no_effect(self) -> &'static str {
+        self.descriptor().no_effect
+    }
+
+    pub fn accepts_for(self) -> bool {
+        matches!(self, Self::Kill | Self::Stop | Self::Pause | Self::Churn | Self::BlackHole | Self::Block)
+    }
+
+    /// Returns a step for a process `billing`.
+    pub fn example(self) -> String {
+        let every = (self == Self::Churn).then_some(Duration::from_millis(500));
+        let action = ProcessAction { every, ..ProcessAction::new(self, "billing") };
+        format!("{{ at = \"2s\", {}{} }}", action.to_toml(), if self.accepts_for() { ", for = \"2s\"" } else { "" })
+    }
+}
+
+impl ProcessAction {
+    pub fn new(fault: ProcessFault, process: &str) -> Self {
+        Self { fault, process: Some(process.to_owned()), queue: None, every: None }
+    }
+
+    pub fn describe(&self, lasts: Option<Duration>) -> String {
+        let process = self.process.as_deref().unwrap_or("the application");
+        let queue = self.queue.as_ref().map(|queue| format!(" on {queue}")).unwrap_or_default();
+        let lasts = lasts.map(|lasts| format!(" for {}", format_duration(lasts))).unwrap_or_default();
+        format!("{} {process}{queue}{lasts}", self.fault.descriptor().verb)
+    }
+
+    /// Returns the key and the value as they are written in a step.
+    pub fn to_toml(&self) -> String {
+        let (process, queue) = (self.process.as_deref().map(quoted), self.queue.as_deref().map(quoted));
+        inline_table(self.fault.key(), [("process", process), ("queue", queue), ("every", self.every.map(time))])
+    }
+}
+
+/// Formats `key = { … }` with the fields that have a value.
+pub(super) fn inline_table<const N: usize>(key: &str, fields: [(&str, Option<String>); N]) -> String {
+    let mut text = format!("{key} = {{");
+    for (name, value) in fields.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))) {
+        let _ = write!(text, "{} {name} = {value}", if text.ends_with('{') { "" } else { "," });
+    }
+    text + " }"
+}
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) struct ProcessTargetTable {
+    /// A process of `[[processes]]`. Default: the whole application.
+    process: Field<String>,
+}
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) struct CancelTable {
+    /// A process of `[[processes]]`. Default: the whole application.
+    process: Field<String>,
+    /// Only the consumers of this queue are cancelled. Default: all consumers.
+    queue: Field<String>,
+}
+
+/// A key of a step under which a process can be the target.
+pub(crate) struct ProcessKey<'a> {
+    pub(crate) fault: ProcessFault,
+    pub(crate) span: &'a Range<usize>,
+    process: &'a Field<String>,
+    /// If the fault has other kinds of target: their keys, and whether one of them is set.
+    other: Option<(&'static str, bool)>,
+}
+
+impl ProcessKey<'_> {
+    pub(crate) fn is_only_for_processes(&self) -> bool {
+        self.other.is_none()
+    }
+
+    pub(crate) fn targets_process(&self) -> bool {
+        self.process.0.is_some() || self.other.is_none_or(|(_, is_set)| !is_set)
+    }
+}
+
+impl StepTable {
+    pub(crate) fn process_keys(&self) -> Vec<ProcessKey<'_>> {
+        use ProcessFault::*;
+        let mut keys = Vec::new();
+        let mut add = |fault, span, process, other| keys.push(ProcessKey { fault, span, process, other });
+        for (fault, field) in
+            [(Kill, &self.kill), (Pause, &self.pause), (Restart, &self.restart), (BlackHole, &self.black_hole)]
+        {
+            if let Some(At { value, span }) = &field.0 {
+                add(fault, span, &value.process, Some(("`node`", value.node.0.is_some())));
+            }
+        }
+        let fields = [&self.stop, &self.lose_confirm, &self.lose_ack, &self.nack, &self.block];
+        for (fault, field) in [Stop, LoseConfirm, LoseAck, Nack, Block].into_iter().zip(fields) {
+            if let Some(At { value, span }) = &field.0 {
+                add(fault, span, &value.process, None);
+            }
+        }
+        if let Some(At { value, span }) = &self.reset.0 {
+            let is_set = value.node.0.is_some() || value.client.0.is_some();
+            add(Reset, span, &value.process, Some(("`node`, `client`", is_set)));
+        }
+        if let Some(At { value, span }) = &self.churn.0 {
+            add(Churn, span, &value.process, Some(("`client`", value.client.0.is_some())));
+        }
+        if let Some(At { value, span }) = &self.cancel.0 {
+            add(Cancel, span, &value.process, None);
+        }
+        keys
+    }
+}
+
+impl StepChecker<'_> {
+    pub(crate) fn process_action(&mut self, key: &ProcessKey<'_>, step: &StepTable) -> Option<ProcessAction> {
+        if let Some((others, is_set)) = key.other.filter(|(_, is_set)| *is_set == key.process.0.is_some()) {
+            let (what, keys) = (format!("`{}`", key.fault.key()), format!("{others} or `process`"));
+            self.report_not_exactly_one_key(is_set, key.span, &what, &keys);
+            return None;
+        }
+        Some(ProcessAction {
+            fault: key.fault,
+            process: self.process(key.process),
+            queue: step.cancel.value().and_then(|table| table.queue.value().cloned()),
+            every: step.churn.value().and_then(|table| self.positive_duration(&table.every, None)),
+        })
+    }
+
+    /// Returns the name in `field`, and reports it if it is not that of a process or a group.
+    pub(super) fn process(&mut self, field: &Field<String>) -> Option<String> {
+        let At { value: name, span } = field.0.as_ref()?;
+        let groups = &self.application.processes;
+        if !groups.iter().any(|group| group.name == *name || group.instances().contains(name)) {
+            let known: Vec<&str> = groups.iter().map(|group| group.name.as_str()).collect();
+            let help = match known.is_empty() {
+                true => "add `[[processes]]` with this `name` and a `command`".to_owned(),
+                false => suggestion(name, &known),
+            };
+            self.problems.add(span, format!("unknown process `{name}`"), "no such `[[processes]]`", Some(help));
+        }
+        Some(name.clone())
+    }
+}

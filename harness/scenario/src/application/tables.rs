@@ -1,0 +1,255 @@
+//! The serde types of `[application]`, `[[processes]]` and `[[checks]]`, and their validation. See [`crate::file`].
+
+use std::{collections::BTreeMap, time::Duration};
+
+use ferret_text::problem::suggestion;
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{Application, Check, Command, Process, QUIET, Ready, Restart, Role};
+use crate::{
+    Invariant, PANIC, Spread,
+    check::Checker,
+    file::File,
+    findings::is_finding,
+    values::{At, DurationText, Field, Name, names},
+};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+type Env = BTreeMap<String, At<String>>;
+
+/// Settings for all processes and checks.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+pub(crate) struct ApplicationTable {
+    /// The working directory of all commands. Default: the folder of this file.
+    folder: Field<String>,
+    /// Environment variables for all commands. `${NAME}` stands for another variable, such as `${AMQP_URL}`.
+    env: Env,
+    /// A command that runs after the helpers are ready, and before the other processes start.
+    #[schemars(extend("examples" = [["python3", "migrate.py"]]))]
+    setup: Field<Vec<String>>,
+    /// The checks run after this time without a publish, a confirm, a delivery or an ack. Default 1s.
+    quiet: Field<DurationText>,
+    /// Whether the folder `FERRET_DATA` is kept after the run. Default false.
+    keep_data: Field<bool>,
+}
+
+/// A process of your application. Ferret starts it, and steps can target it.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["name", "command"]))]
+pub(crate) struct ProcessTable {
+    /// With a `count` above 1, the processes are called name-1, name-2, ….
+    pub(crate) name: Field<String>,
+    /// The program and its arguments. No shell is involved.
+    #[schemars(extend("examples" = [["python3", "worker.py"]]))]
+    command: Field<Vec<String>>,
+    /// How many processes. Default 1.
+    #[schemars(range(min = 1, max = 100))]
+    count: Field<u32>,
+    /// When the process is started again after it has exited or was killed. Default never.
+    restart: Field<Name<names::RestartName>>,
+    /// The time until a restart. It doubles, up to 2s, while the process keeps failing. Default 100ms.
+    restart_delay: Field<DurationText>,
+    /// A `load` process gets SIGTERM at the end of `duration`. A `helper`, such as a database, starts before the
+    /// others, and only your own steps target it. Default service.
+    role: Field<Name<names::RoleName>>,
+    /// Environment variables for this process.
+    env: Env,
+    /// A command that runs once, before the first start.
+    #[schemars(extend("examples" = [["python3", "migrate.py"]]))]
+    setup: Field<Vec<String>>,
+    /// The processes that must be ready before this one starts.
+    depends_on: Vec<At<String>>,
+    /// When the process is ready. Set one key. Default: as soon as it has started.
+    ready: Field<ReadyTable>,
+}
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+struct ReadyTable {
+    /// The process has printed a line with this text.
+    output: Field<String>,
+    /// The process has subscribed to this queue.
+    consumes: Field<String>,
+    /// This command exits with status 0. It is repeated until then.
+    #[schemars(extend("examples" = [["pg_isready"]]))]
+    command: Field<Vec<String>>,
+}
+
+/// An invariant of your own: a command that must exit with status 0 once the application is quiet.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["name", "command"]))]
+pub(crate) struct CheckTable {
+    /// The name of the invariant.
+    name: Field<String>,
+    /// The invariant as a sentence, for reports.
+    description: Field<String>,
+    /// The program and its arguments. It may run more than once, so it must not change anything.
+    #[schemars(extend("examples" = [["python3", "check.py"]]))]
+    command: Field<Vec<String>>,
+    /// Environment variables for this check.
+    env: Env,
+    /// The check is killed after this time, and is then undecided. Default 60s.
+    timeout: Field<DurationText>,
+}
+
+impl Checker<'_> {
+    pub(crate) fn application(&mut self, file: &File) -> Application {
+        let table = &file.application;
+        let envs = file.processes.iter().map(|at| &at.value.env).chain(file.checks.iter().map(|at| &at.value.env));
+        let variables: Vec<_> = envs.chain([&table.env]).flatten().collect();
+        for (name, at) in &variables {
+            if name.is_empty() || name.contains(['=', '\0']) || at.value.contains('\0') {
+                let label = "a name must not be empty or contain `=`, and zero bytes are not allowed";
+                self.problems.add(&at.span, format!("the variable `{name}` is not valid"), label, None);
+            }
+        }
+        let secrets = variables.iter().filter(|(name, at)| super::is_secret_name(name) && !at.value.contains("${"));
+        let application = Application {
+            folder: table.folder.value().cloned().unwrap_or_default().into(),
+            setup: self.command(&table.setup, &[&table.env]),
+            quiet: self.duration(&table.quiet, Spread::exactly(QUIET), (Duration::from_millis(50), 24 * HOUR)),
+            keeps_data: table.keep_data.or(false),
+            processes: file.processes.iter().map(|at| self.process(&at.value, file)).collect(),
+            checks: self.checks(file),
+            programs_hash: file.repro.value().and_then(|repro| repro.programs.value().cloned()),
+            secrets: secrets.map(|(_, at)| (at.value.clone(), at.span.clone())).collect(),
+            steps: BTreeMap::new(),
+        };
+        self.check_process_graph(&application.processes, &file.processes);
+        self.check_reproduced_invariant(&application, file);
+        if let Some(check) = file.checks.first().filter(|_| self.needs_clients && file.processes.is_empty()) {
+            self.report_needs_application(&check.span);
+        }
+        application
+    }
+
+    fn process(&mut self, table: &ProcessTable, file: &File) -> Process {
+        let envs = [&file.application.env, &table.env];
+        let names: Vec<&str> = file.processes.iter().map(|at| at.value.name.value().map_or("", |name| name)).collect();
+        let mut depends_on = Vec::new();
+        for At { value, span } in &table.depends_on {
+            match names.iter().position(|name| name == value) {
+                Some(index) => depends_on.push(index),
+                None => {
+                    let help = Some(suggestion(value, &names));
+                    self.problems.add(span, format!("unknown process `{value}`"), "no such `[[processes]]`", help);
+                }
+            }
+        }
+        let delay = Spread::exactly(Duration::from_millis(100));
+        Process {
+            name: self.name(&table.name, "a process"),
+            command: self.command(&table.command, &envs).unwrap_or_default(),
+            setup: self.command(&table.setup, &envs),
+            count: table.count.or(1).clamp(1, 100),
+            role: match table.role.name() {
+                Some("load") => Role::Load,
+                Some("helper") => Role::Helper,
+                _ => Role::Service,
+            },
+            restart: match table.restart.name() {
+                Some("always") => Restart::Always,
+                Some("on-failure") => Restart::OnFailure,
+                _ => Restart::Never,
+            },
+            restart_delay: self.duration(&table.restart_delay, delay, (Duration::from_millis(1), HOUR)),
+            depends_on,
+            ready: table.ready.0.as_ref().map_or(Ready::Started, |at| self.ready(at, &envs)),
+        }
+    }
+
+    fn ready(&mut self, At { value, span }: &At<ReadyTable>, envs: &[&Env]) -> Ready {
+        match (value.output.value(), value.consumes.value(), self.command(&value.command, envs)) {
+            (Some(text), None, None) => return Ready::Output(text.clone()),
+            (None, Some(queue), None) => return Ready::Consumes(queue.clone()),
+            (None, None, Some(command)) => return Ready::Command(command),
+            _ if self.problems.any_within(span) => {}
+            _ => {
+                let help = Some("write `ready = { output = \"listening\" }`".to_owned());
+                self.problems.add(span, "`ready` needs exactly one key", "`output`, `consumes` or `command`", help);
+            }
+        }
+        Ready::Started
+    }
+
+    fn checks(&mut self, file: &File) -> Vec<Check> {
+        let (mut seen, mut checks) = (BTreeMap::new(), Vec::new());
+        for At { value: table, span } in &file.checks {
+            let name = self.name(&table.name, "a check");
+            self.check_unique(&mut seen, &table.name, "check");
+            if is_builtin_result(&name) {
+                let help = Some("choose another name".to_owned());
+                self.problems.add(span, format!("`{name}` is one of Ferret's own checks"), "this name is taken", help);
+            }
+            let timeout = Spread::exactly(Duration::from_secs(60));
+            checks.push(Check {
+                name,
+                description: table.description.value().cloned(),
+                command: self.command(&table.command, &[&file.application.env, &table.env]).unwrap_or_default(),
+                timeout: self.duration(&table.timeout, timeout, (Duration::from_millis(100), HOUR)),
+            });
+        }
+        checks
+    }
+
+    /// Later entries of `envs` override earlier ones.
+    fn command(&mut self, field: &Field<Vec<String>>, envs: &[&Env]) -> Option<Command> {
+        let At { value: words, span } = field.0.as_ref()?;
+        if words.first().is_none_or(String::is_empty) || words.iter().any(|word| word.contains('\0')) {
+            let help = Some("write the program and its arguments: `[\"python3\", \"worker.py\"]`".to_owned());
+            self.problems.add(span, "this command cannot run", "it has no program, or has a zero byte", help);
+        }
+        let env = envs.iter().copied().flatten().map(|(name, at)| (name.clone(), at.value.clone())).collect();
+        Some(Command { words: words.clone(), env })
+    }
+
+    /// Reports ambiguous names, and processes that can never start.
+    fn check_process_graph(&mut self, processes: &[Process], tables: &[At<ProcessTable>]) {
+        let mut can_start = vec![false; processes.len()];
+        for _ in processes {
+            for (index, process) in processes.iter().enumerate() {
+                let starts_before = |other: &usize| {
+                    can_start[*other] && (process.role != Role::Helper || processes[*other].role == Role::Helper)
+                };
+                can_start[index] = process.depends_on.iter().all(starts_before);
+            }
+        }
+        if let Some(index) = can_start.iter().position(|can| !can) {
+            let help = "remove the cycle from `depends-on`. A helper can depend only on other helpers".to_owned();
+            let message = format!("`{}` can never start", processes[index].name);
+            self.problems.add(&tables[index].span, message, "its dependencies wait for each other", Some(help));
+        }
+        let numbered: Vec<String> = processes.iter().filter(|it| it.count > 1).flat_map(Process::instances).collect();
+        for (Process { name, .. }, table) in processes.iter().zip(tables).filter(|(it, _)| numbered.contains(&it.name))
+        {
+            let (message, help) = (format!("two processes are called `{name}`"), "choose another name".to_owned());
+            self.problems.add(&table.span, message, "a group with a `count` has this name too", Some(help));
+        }
+    }
+
+    fn check_reproduced_invariant(&mut self, application: &Application, file: &File) {
+        let Some(At { value: name, span }) = file.repro.value().and_then(|repro| repro.violates.0.as_ref()) else {
+            return;
+        };
+        let mut known: Vec<&str> = application.checks.iter().map(|check| check.name.as_str()).collect();
+        if !is_builtin_result(name) && !known.contains(&name.as_str()) {
+            known.extend(Invariant::ALL.map(Invariant::name));
+            let help = Some(suggestion(name, &known));
+            self.problems.add(span, format!("unknown invariant `{name}`"), "not an invariant or a check", help);
+        }
+    }
+
+    pub(crate) fn report_needs_application(&mut self, span: &std::ops::Range<usize>) {
+        let help = "add `[[processes]]`, or run `ferret live SCENARIO -- COMMAND`".to_owned();
+        self.problems.add(span, crate::check::NO_APPLICATION, "this applies only to an application", Some(help));
+    }
+}
+
+fn is_builtin_result(name: &str) -> bool {
+    name == PANIC || Invariant::from_name(name).is_some() || is_finding(name)
+}

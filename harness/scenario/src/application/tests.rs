@@ -1,0 +1,74 @@
+//! Tests of the application's tables and steps.
+
+use super::*;
+use crate::MessageCounter;
+
+const HEAD: &str = "version = 1\nname = 'shop'\nrun = { duration = '5s' }\ncluster = { nodes = 3 }\n";
+const BILLING: &str = "[[processes]]\nname = 'billing'\ncommand = ['python3', 'billing.py']\ncount = 2\n";
+
+fn parse(rest: &str) -> Result<Scenario, String> {
+    Scenario::parse("shop.toml", &format!("{HEAD}{rest}")).map_err(|problems| problems[0].message.clone())
+}
+
+fn with_step(step: &str) -> Result<Scenario, String> {
+    parse(&format!("{BILLING}[timeline]\nsteps = [{step}]"))
+}
+
+#[test]
+fn every_fault_and_trigger_survives_writing_and_parsing() {
+    let before = "{ before = { acked = 3, process = 'billing-2', queue = 'q', redelivered = true }, nack = {} }";
+    for step in ProcessFault::ALL.map(ProcessFault::example).into_iter().chain([before.to_owned()]) {
+        let scenario = with_step(&step).unwrap();
+        let again = Scenario::parse("shop.toml", &scenario.to_toml()).unwrap();
+        let details = scenario.details(&scenario.steps[0]);
+        assert!(step.contains(details.action.as_ref().unwrap().fault.key()));
+        assert_eq!(again.details(&again.steps[0]), details);
+        assert_eq!(again.application().processes, scenario.application().processes);
+    }
+}
+
+#[test]
+fn a_protocol_event_can_trigger_the_fault_of_a_node() {
+    let scenario = with_step("{ before = { confirmed = 2 }, kill = { node = 'n1' } }").unwrap();
+    let trigger = ProtocolTrigger { moment: Moment::Before, ..ProtocolTrigger::after(MessageCounter::Confirmed, 2) };
+    assert_eq!(scenario.details(&scenario.steps[0]), StepDetails { trigger: Some(trigger), action: None });
+}
+
+#[test]
+fn mistakes_are_reported() {
+    for (step, message) in [
+        ("{ at = '1s', kill = { process = 'billing-3' } }", "unknown process `billing-3`"),
+        ("{ at = '1s', kill = { process = 'billing', node = 'n1' } }", "exactly one of `node` or `process`"),
+        ("{ at = '1s', kill = {} }", "exactly one of `node` or `process`"),
+        ("{ at = '1s', nack = {}, heal = 'all' }", "2 actions"),
+        ("{ at = '1s', nack = {}, for = '1s' }", "`nack` does not accept `for`"),
+        ("{ before = { acked = 1 }, delay = '1ms', nack = {} }", "only `after` and `when` have a `delay`"),
+    ] {
+        assert!(with_step(step).unwrap_err().contains(message), "{step}");
+    }
+    for (rest, message) in [
+        ("depends-on = ['billing']", "can never start"),
+        ("ready = {}", "exactly one key"),
+        ("setup = []", "cannot run"),
+        ("[[checks]]\nname = 'liveness'\ncommand = ['true']", "Ferret's own checks"),
+        ("[[processes]]\nname = 'billing-1'\ncommand = ['true']", "two processes"),
+    ] {
+        assert!(parse(&format!("{BILLING}{rest}")).unwrap_err().contains(message), "{rest}");
+    }
+}
+
+#[test]
+fn built_in_clients_alone_cannot_have_checks_or_faults_of_processes() {
+    let clients = "queues = [{ name = 'q' }]\npublishers = [{ name = 'p', queue = 'q', rate = 1 }]\n";
+    for rest in ["checks = [{ name = 'c', command = ['false'] }]", "timeline.steps = [{ at = '1s', nack = {} }]"] {
+        assert_eq!(parse(&format!("{clients}{rest}")).unwrap_err(), crate::check::NO_APPLICATION);
+        assert!(Scenario::parse_for_any_clients("", &format!("{HEAD}{clients}{rest}")).unwrap().needs_application());
+    }
+}
+
+#[test]
+fn a_copy_in_another_folder_has_the_same_working_directory() {
+    let copy = Scenario::parse("src/a.toml", &parse(BILLING).unwrap().text_for_folder(Path::new("src"))).unwrap();
+    assert_eq!(copy.application().folder, Path::new(".."));
+    assert_eq!(copy.working_directory(), Path::new(".").canonicalize().unwrap());
+}

@@ -1,0 +1,129 @@
+//! Steps that begin just before or just after a publish, a confirm, a delivery or an ack of the application.
+
+use warren_platform::NodeId;
+
+use super::faults::inline_table;
+use crate::{MessageCounter, step_table::AfterTable, steps::StepChecker, write::quoted};
+
+/// Whether the fault happens before or after the proxy forwards the event's frames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Moment {
+    Before,
+    After,
+}
+
+/// The `nth` event of one kind that passes a filter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProtocolTrigger {
+    pub moment: Moment,
+    pub kind: MessageCounter,
+    /// Counts from 1, since the start of the run.
+    pub nth: u64,
+    pub filter: EventFilter,
+}
+
+/// An event passes if it matches every field that is set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct EventFilter {
+    /// A group, or one process of a group.
+    pub process: Option<String>,
+    pub queue: Option<String>,
+    pub exchange: Option<String>,
+    pub key: Option<String>,
+    pub redelivered: Option<bool>,
+}
+
+/// A publish, confirm, delivery or ack of one message, as the proxy saw it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProtocolEvent {
+    pub at_ns: u64,
+    pub kind: MessageCounter,
+    pub process: String,
+    pub group: String,
+    /// The node of the connection.
+    pub node: NodeId,
+    /// The queues of a publish or a confirm are listed only while a trigger names a queue.
+    pub queues: Vec<String>,
+    /// The exchange and the routing key of the publish. `None` for a message of another producer.
+    pub address: Option<(String, String)>,
+    pub redelivered: bool,
+}
+
+impl Moment {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Before => "before",
+            Self::After => "after",
+        }
+    }
+}
+
+impl MessageCounter {
+    /// Returns the name of one counted event.
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Published => "publish",
+            Self::Confirmed => "confirm",
+            Self::Delivered => "delivery",
+            Self::Acked => "ack",
+        }
+    }
+}
+
+impl ProtocolTrigger {
+    /// Returns the trigger of `after = { KIND = nth }`.
+    pub fn after(kind: MessageCounter, nth: u64) -> Self {
+        Self { moment: Moment::After, kind, nth, filter: EventFilter::default() }
+    }
+
+    /// Returns whether `event` counts towards [`Self::nth`].
+    pub fn counts(&self, event: &ProtocolEvent) -> bool {
+        let EventFilter { process, queue, exchange, key, redelivered } = &self.filter;
+        let address = event.address.as_ref();
+        self.kind == event.kind
+            && process.as_ref().is_none_or(|name| [&event.process, &event.group].contains(&name))
+            && queue.as_ref().is_none_or(|name| event.queues.contains(name))
+            && exchange.as_ref().is_none_or(|name| address.is_some_and(|(exchange, _)| exchange == name))
+            && key.as_ref().is_none_or(|name| address.is_some_and(|(_, key)| key == name))
+            && redelivered.is_none_or(|flag| flag == event.redelivered)
+    }
+
+    /// Describes the event: "ack 3 of billing (queue orders)".
+    pub fn describe(&self) -> String {
+        let EventFilter { process, queue, exchange, key, redelivered } = &self.filter;
+        let named = [("queue", queue), ("exchange", exchange), ("key", key)].into_iter();
+        let named = named.filter_map(|(what, name)| Some((what, name.as_ref().filter(|name| !name.is_empty())?)));
+        let mut details: Vec<String> = named.map(|(what, name)| format!("{what} {name}")).collect();
+        details.extend(redelivered.filter(|it| *it).map(|_| "redelivered".to_owned()));
+        let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
+        format!("{} {} of {}{details}", self.kind.noun(), self.nth, process.as_deref().unwrap_or("the application"))
+    }
+
+    /// Returns the key and the value as they are written in a step.
+    pub fn to_toml(&self) -> String {
+        let EventFilter { process, queue, exchange, key, redelivered } = &self.filter;
+        let text = |name: &Option<String>| name.as_deref().map(quoted);
+        let fields = [
+            (self.kind.name(), Some(self.nth.to_string())),
+            ("process", text(process)),
+            ("queue", text(queue)),
+            ("exchange", text(exchange)),
+            ("key", text(key)),
+            ("redelivered", redelivered.map(|flag| flag.to_string())),
+        ];
+        inline_table(self.moment.name(), fields)
+    }
+}
+
+impl StepChecker<'_> {
+    pub(crate) fn event_filter(&mut self, table: &AfterTable) -> EventFilter {
+        EventFilter {
+            process: self.process(&table.process),
+            queue: table.queue.value().cloned(),
+            exchange: table.exchange.value().cloned(),
+            key: table.key.value().cloned(),
+            redelivered: table.redelivered.value().copied(),
+        }
+    }
+}
