@@ -98,6 +98,11 @@ pub trait Platform: Clone + 'static {
         None
     }
 
+    /// Returns whether it is certain that no cluster exists yet. A founder then does not wait to discover one.
+    fn is_cluster_new(&self) -> bool {
+        false
+    }
+
     /// Runs `task` on this node until it ends or is aborted. It ends with the node's process.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static) -> tokio::task::AbortHandle;
 

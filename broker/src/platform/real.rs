@@ -102,6 +102,15 @@ pub fn build() -> Option<&'static str> {
     BUILD.get_or_init(hash).as_deref()
 }
 
+static NEW_CLUSTER: OnceLock<()> = OnceLock::new();
+
+/// Makes [`Platform::is_cluster_new`] true in this process. Only a test harness that has just created all nodes may
+/// call this.
+#[doc(hidden)]
+pub fn assume_new_cluster() {
+    NEW_CLUSTER.get_or_init(|| ());
+}
+
 impl Platform for RealPlatform {
     type Stream = RealStream;
     type Listener = RealListener;
@@ -158,6 +167,10 @@ impl Platform for RealPlatform {
 
     fn certificates_end(&self) -> Option<Duration> {
         self.secure.iter().filter_map(|(_, identity)| identity.expires_at()).min()
+    }
+
+    fn is_cluster_new(&self) -> bool {
+        NEW_CLUSTER.get().is_some()
     }
 
     fn build(&self) -> Option<&'static str> {

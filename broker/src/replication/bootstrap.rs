@@ -109,6 +109,11 @@ impl Bootstrap {
         self.enabled = false;
     }
 
+    /// Skips the discovery wait.
+    pub(crate) fn without_waiting(self) -> Self {
+        Self { ticks: DISCOVERY_TICKS, ..self }
+    }
+
     /// Planted bug: skips the discovery wait and ignores peers' reports of an existing cluster.
     #[cfg(feature = "planted-bugs")]
     pub(crate) fn without_discovery(self, bug: EnabledBug) -> Self {

@@ -108,6 +108,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let is_member = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
         let home = wal.home().or_else(|| is_member.then_some(Home { cluster: None, original: false }));
         let known = Bootstrap::new(config.node, config.disk, &config.founders, wal.known(), home);
+        let known = if platform.is_cluster_new() { known.without_waiting() } else { known };
         let known = planted!(platform, known, FounderBeginsAnew => known.without_discovery(bug));
         let bootstrap = links.bootstrap();
         bootstrap.replace(known);
