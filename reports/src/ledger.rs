@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::RunRecord;
+use crate::{ApplicationRecord, RunRecord};
 
 /// How a message ended in a queue, or why it reached none. The most serious fate is last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -85,11 +85,19 @@ pub struct RunFile<'a> {
     /// Present only for runs of an application.
     #[serde(skip_serializing_if = "Option::is_none")]
     ledger: Option<&'a MessageLedger>,
+    /// The processes and checks of an application.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    application: Option<&'a ApplicationRecord>,
 }
 
 impl<'a> RunFile<'a> {
     /// The contents of `run.json`.
     pub fn new(record: &'a RunRecord, ledger: Option<&'a MessageLedger>) -> Self {
-        Self { record, ledger }
+        Self { record, ledger, application: None }
+    }
+
+    #[must_use]
+    pub fn with_application(self, application: Option<&'a ApplicationRecord>) -> Self {
+        Self { application, ..self }
     }
 }

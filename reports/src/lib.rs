@@ -4,10 +4,12 @@
 //! source, explanations) is escaped. Rendering is a pure function of the records, so equal records give equal files.
 
 mod annotations;
+mod application;
 mod availability;
 mod compat;
 mod escape;
 mod events;
+mod exploration;
 mod finding;
 mod gate;
 mod history;
@@ -24,11 +26,13 @@ mod title;
 mod warning;
 
 pub use annotations::{FileError, render_annotations, render_file_errors};
+pub use application::{ApplicationRecord, CheckRecord, LinkedMessage, OutputLine, ProcessLife, ProcessRecord};
 pub use availability::{Attempt, Availability, AvailabilityByQueue, AvailabilityTracker, OutageSpan, Recovery};
 pub use events::{
     Channel, DiskSample, EventLog, LinkSample, Outcome, PrunedSummary, Publish, Receipt, ReplicaEvent, ReplicaKind,
     Settled,
 };
+pub use exploration::{ExplorationRecord, FailureCause, FailurePoint};
 pub use finding::{lock_overlaps, remarks};
 pub use gate::*;
 pub use history::{HistoryOperation, HistoryRecord};

@@ -51,8 +51,10 @@ pub fn history(ledger: &Ledger<'_>) -> History {
                 {
                     *queue = id_of(Ok(*queue));
                 }
-if let EventKind::ChannelOpened { client, .. } = &mut kind { *client = client_of(*client); }
-push(kind);
+                if let EventKind::ChannelOpened { client, .. } = &mut kind {
+                    *client = client_of(*client);
+                }
+                push(kind);
             }
             Seen::Published { index, confirms, .. } => {
                 let publish = &recording.publishes[index];

@@ -320,7 +320,11 @@ impl Recording {
         let name = connection.service().or(connection.name.as_deref()).unwrap_or("connection");
         let uses = self.name_uses.entry(name.to_owned()).or_default();
         *uses += 1;
-        self.clients.push(if *uses == 1 || connection.service().is_some() { name.to_owned() } else { format!("{name}#{uses}") });
+        self.clients.push(if *uses == 1 || connection.service().is_some() {
+            name.to_owned()
+        } else {
+            format!("{name}#{uses}")
+        });
         self.connections.push(connection);
         ClientId(self.connections.len() as u32 - 1)
     }

@@ -119,7 +119,18 @@ fn toggle(intervals: &mut Vec<(Time, Time)>, now: Time, is_on: bool) {
 impl Tracker {
     pub fn new(recorder: &Rc<Recorder>, node: NodeId, origin: Origin) -> Self {
         let (name, capabilities, login, client, has_had_channel, channels, closing) = Default::default();
-        Self { recorder: Rc::clone(recorder), node, origin, name, capabilities, login, client, has_had_channel, channels, closing }
+        Self {
+            recorder: Rc::clone(recorder),
+            node,
+            origin,
+            name,
+            capabilities,
+            login,
+            client,
+            has_had_channel,
+            channels,
+            closing,
+        }
     }
 
     pub fn recorder(&self) -> Rc<Recorder> {
@@ -196,8 +207,8 @@ impl Tracker {
             AMQPClass::Connection(connection::AMQPMethod::StartOk(start)) => {
                 let properties = message::table(&start.client_properties);
                 self.name = properties.get("connection_name").and_then(|name| Some(name.as_str()?.to_owned()));
-self.capabilities = properties.get("capabilities").cloned().unwrap_or_default();
- self.login.mechanism = start.mechanism.to_string();
+                self.capabilities = properties.get("capabilities").cloned().unwrap_or_default();
+                self.login.mechanism = start.mechanism.to_string();
                 self.login.response = start.response.as_bytes().to_vec();
             }
             AMQPClass::Connection(connection::AMQPMethod::Open(open)) => {
@@ -275,7 +286,10 @@ self.capabilities = properties.get("capabilities").cloned().unwrap_or_default();
     }
 
     pub fn set_unread(&self, now: Time, is_unread: bool) {
-        self.update(|connection| { toggle(&mut connection.unread, now, is_unread); connection.unread.pop_if(|(from, to)| *to < *from + UNREAD_AFTER); });
+        self.update(|connection| {
+            toggle(&mut connection.unread, now, is_unread);
+            connection.unread.pop_if(|(from, to)| *to < *from + UNREAD_AFTER);
+        });
     }
 
     pub fn speaks_amqp_1(&self) {

@@ -86,6 +86,25 @@ impl LiveBackend {
         Ok(backend)
     }
 
+    /// Prepares the healed cluster of an earlier run for `scenario`, by deleting its queues and exchanges.
+    pub async fn reuse(mut self, scenario: &Scenario, seed: u64, folder: &Path) -> Result<Self, LiveError> {
+        self.cluster
+            .management
+            .clear()
+            .await
+            .map_err(|error| LiveError::io("empty the cluster")(std::io::Error::other(error.to_string())))?;
+        if let Some(file) = &self.declared_definitions {
+            self.cluster.management.import(file).await?;
+        }
+        self.view.take();
+        (self.scenario, self.began, self.growth) = (Rc::new(scenario.clone()), now(), UsageSampler::default());
+        self.recorder = start_recording(History::default(), self.began, &self.cluster);
+        self.standstills = HostStalls::watch(folder, &self.recorder)?;
+        let (scenario, recorder) = (self.scenario.clone(), self.recorder.clone());
+        self.injector = FaultInjector::new(scenario, recorder, self.view.clone(), seed, !self.serves_untouched);
+        Ok(self)
+    }
+
     /// Starts the nodes for the built-in clients, which declare their part of the definitions themselves.
     pub async fn prepare_for_builtin_clients(
         scenario: &Scenario,
@@ -152,8 +171,7 @@ impl LiveBackend {
         let endpoints =
             endpoints.unwrap_or_else(|| cluster.clients().iter().map(|address| NodeEndpoint::open(address)).collect());
         let began = now();
-        let recorder = Rc::new(Recorder::new(history, move || Nanos(nanos(began.elapsed())), |_| {}));
-        nodes.into_iter().for_each(|node| recorder.record(EventKind::NodeUp { node }));
+        let recorder = start_recording(history, began, &cluster);
         let standstills = HostStalls::watch(folder, &recorder)?;
         let injector = FaultInjector::new(scenario.clone(), recorder.clone(), view.clone(), seed, !serves_untouched);
         Ok(Self {
@@ -176,17 +194,6 @@ impl LiveBackend {
     /// Returns the address and credentials for clients of each node.
     pub fn endpoints(&self) -> BTreeMap<NodeId, NodeEndpoint> {
         self.cluster.nodes().into_iter().zip(self.endpoints.iter().cloned()).collect()
-    }
-
-    /// The current definitions of the whole cluster, as `GET /api/definitions` exports them, without password hashes.
-    /// `None` if the cluster has no known API, or no node responds.
-    pub async fn definitions(&self) -> Option<Value> {
-        self.cluster.management.export().await.ok()
-    }
-
-    /// The file of `[cluster] definitions`, with `vhost` set in each entry. It includes entries that were not loaded.
-    pub fn declared_definitions(&self) -> Option<Value> {
-        self.declared_definitions.clone()
     }
 
     /// Records the nodes whose process has exited.
@@ -277,6 +284,12 @@ impl Backend for LiveBackend {
         }
         Ok(())
     }
+}
+
+fn start_recording(history: History, began: Instant, cluster: &Cluster) -> Rc<Recorder> {
+    let recorder = Rc::new(Recorder::new(history, move || Nanos(nanos(began.elapsed())), |_| {}));
+    cluster.nodes().into_iter().for_each(|node| recorder.record(EventKind::NodeUp { node }));
+    recorder
 }
 
 /// The scenario without policies for the queues of `definitions`: they would compete with the file's own policies.

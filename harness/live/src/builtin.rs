@@ -1,6 +1,6 @@
 //! Runs the scenario's built-in clients against real processes.
 
-use std::{path::Path, rc::Rc, sync::atomic::AtomicBool, time::Duration};
+use std::{collections::BTreeMap, path::Path, rc::Rc, sync::atomic::AtomicBool, time::Duration};
 
 use ferret_reports::Verdict;
 use ferret_run::{
@@ -8,12 +8,12 @@ use ferret_run::{
     progress::Progress,
 };
 use ferret_scenario::{ClientKind, QueueKind, Scenario};
-use ferret_workload::link::Link;
+use ferret_workload::{WorkloadState, link::Link};
 use warren::platform::real::RealPlatform;
 use warren_platform::NodeId;
 
 use super::{
-    Broker, LiveError, LiveOutput,
+    Broker, LiveError, LiveOutput, NodeEndpoint,
     backend::LiveBackend,
     clients::{ClientGroups, Clients},
     note, rabbitmq, sleep,
@@ -56,25 +56,39 @@ async fn run_clients(
 ) -> Result<bool, LiveError> {
     let (scenario, recorder) = (Rc::clone(&backend.scenario), Rc::clone(&backend.recorder));
     let workload_state = BuiltinClients::initial_state(&scenario, &recorder);
-    // The platform requires a folder, although clients write no files.
-    let folder = folder.join("clients");
-    let platform =
-        RealPlatform::new(NodeId(0), &folder).map_err(LiveError::io(format!("use the folder {}", folder.display())))?;
+    let platform = platform(folder)?;
     if !matches!(broker, Broker::Warren(_)) {
         declare_quorum_queues(backend, &platform).await;
     }
-    let clients = Rc::new(Clients::new(platform, backend.cluster.wires.clone(), backend.endpoints()));
-    // No client may close a channel because of a missing outcome: that would hide it from `liveness`.
-    let mut without_timeout = Scenario::clone(&scenario);
-    without_timeout.run.publish_timeout = Duration::MAX;
-    let (groups, controls) =
-        ferret_run::add_clients(&*clients, &Rc::new(without_timeout), &workload_state, &backend.view);
-    controls.values().for_each(|control| control.watch_stalled_channels(scenario.run.publish_timeout));
-    backend.injector.clients = Some(ClientGroups { clients, groups, conducts: controls });
+    start_clients(backend, platform, backend.endpoints(), &workload_state);
     let mut workload = BuiltinClients { scenario: &scenario, state: workload_state, stop };
     let complete = run_phases(backend, &mut workload, &Progress::default()).await?;
     backend.zero = workload.state.load_began.get().unwrap_or_default();
     Ok(complete)
+}
+
+pub(super) fn platform(folder: &Path) -> Result<RealPlatform, LiveError> {
+    // The platform requires a folder, although clients write no files.
+    let folder = folder.join("clients");
+
+    RealPlatform::new(NodeId(0), &folder).map_err(LiveError::io(format!("use the folder {}", folder.display())))
+}
+
+/// Starts the clients. They reach each node at its entry of `endpoints`.
+pub(super) fn start_clients(
+    backend: &mut LiveBackend,
+    platform: RealPlatform,
+    endpoints: BTreeMap<NodeId, NodeEndpoint>,
+    state: &Rc<WorkloadState>,
+) {
+    let scenario = Rc::clone(&backend.scenario);
+    let clients = Rc::new(Clients::new(platform, backend.cluster.wires.clone(), endpoints));
+    // No client may close a channel because of a missing outcome: that would hide it from `liveness`.
+    let mut without_timeout = Scenario::clone(&scenario);
+    without_timeout.run.publish_timeout = Duration::MAX;
+    let (groups, controls) = ferret_run::add_clients(&*clients, &Rc::new(without_timeout), state, &backend.view);
+    controls.values().for_each(|control| control.watch_stalled_channels(scenario.run.publish_timeout));
+    backend.injector.clients = Some(ClientGroups { clients, groups, conducts: controls });
 }
 
 /// Declares the quorum queues before the clients start.

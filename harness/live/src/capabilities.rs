@@ -47,8 +47,14 @@ fn existing_cluster(Commands { kill, start, pause, resume }: &Commands) -> Suppo
 
 /// Returns the steps that cannot run on `broker`. `has_app` is true if an application replaces the built-in clients.
 pub fn unsupported_steps<'a>(scenario: &'a Scenario, broker: &Broker, has_app: bool) -> Vec<&'a Step> {
-    let support = broker.support(has_app);
-    scenario.steps.iter().filter(|step| support.refusal(&step.needs()).is_some()).collect()
+    scenario.steps.iter().filter(|step| refusal(scenario, step, broker, has_app).is_some()).collect()
+}
+
+/// Like [`explain_unsupported`], for a scenario that may have processes. Built-in clients run beside those.
+pub fn refusal(scenario: &Scenario, step: &Step, broker: &Broker, has_app: bool) -> Option<String> {
+    let reason = broker.support(has_app && !scenario.has_processes()).refusal(&scenario.needs_of(step))?;
+    let suffix = if step.trigger.is_some() { ", with its trigger" } else { "" };
+    Some(format!("{}{suffix} ({reason})", scenario.kind_of(step)))
 }
 
 /// Names `step` and the reason why it cannot run on `broker`. Returns `None` if it can run.

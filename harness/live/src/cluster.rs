@@ -8,6 +8,7 @@ use std::{
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    sync::atomic::{AtomicU32, Ordering},
     time::{Duration, Instant},
 };
 
@@ -411,13 +412,15 @@ impl Drop for Cluster {
 pub async fn free_ports(count: usize) -> Result<Vec<String>, LiveError> {
     const FIRST: u32 = 10_000;
     const COUNT: u32 = 20_000;
-    let begin = std::process::id().wrapping_mul(64) % COUNT;
+    // Runs in parallel must not get the same port before one of them has bound it.
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    let begin = std::process::id().wrapping_mul(7_919) % COUNT;
     let mut listeners = Vec::new();
-    for offset in 0..COUNT {
+    for _ in 0..COUNT {
         if listeners.len() == count {
             break;
         }
-        let port = FIRST + (begin + offset) % COUNT;
+        let port = FIRST + (begin + TRIED.fetch_add(1, Ordering::Relaxed) % COUNT) % COUNT;
         // Skip ports that are in use.
         listeners.extend(TcpListener::bind(format!("127.0.0.1:{port}")).await.ok());
     }

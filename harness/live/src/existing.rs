@@ -12,8 +12,7 @@ use ferret_workload::native::url_host;
 use warren_platform::NodeId;
 
 use super::{
-    LiveError, cluster::Cluster, http_api::HttpApi, management::Management, passwords::mask_passwords,
-    proxy::NetworkProxy,
+    LiveError, cluster::Cluster, http_api::HttpApi, management::Management, mask_passwords, proxy::NetworkProxy,
 };
 
 /// The environment variable that passes the node's number to the user's shell command.

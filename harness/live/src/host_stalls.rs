@@ -29,8 +29,10 @@ impl HostStalls {
         let (found, recorder) = (Self::default(), Rc::clone(recorder));
         let list = Rc::clone(&found.0);
         spawn(async move {
-            // Stop at a write error. A full or broken disk is reported elsewhere.
-            while let (at, began, Ok(())) = (recorder.now(), now(), probe.write().await) {
+            // Stop at the end of the run, or at a write error. A full or broken disk is reported elsewhere.
+            while Rc::strong_count(&list) > 1
+                && let (at, began, Ok(())) = (recorder.now(), now(), probe.write().await)
+            {
                 sleep(PROBE_INTERVAL).await;
                 let lasted = began.elapsed().saturating_sub(PROBE_INTERVAL);
                 if lasted >= STALL_MIN {

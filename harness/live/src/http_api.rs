@@ -14,7 +14,7 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
-use super::{passwords::mask_passwords, real::sleep};
+use super::{mask_passwords, real::sleep};
 
 /// The address of one node's API, and the login for it.
 #[derive(Clone, PartialEq, Eq)]

@@ -2,12 +2,12 @@
 //! an existing cluster.
 //!
 //! - `cluster` starts and stops the nodes, as configured by `warren`, `rabbitmq` or `existing`.
-//! - `wires` proxies peer and client traffic and can delay it. `machine` injects disk and clock faults.
+//! - `proxy` proxies peer and client traffic and can delay it. `machine` injects disk and clock faults.
 //! - `faults` executes the timeline, `fault_ops` translates steps into operations, and `capabilities` finds unsupported
 //!   steps.
 //! - `backend` combines these modules.
 //! - `builtin` runs the built-in `clients` from the first publish to the final drain. `app` runs a user's application.
-//! - `growth` samples the nodes' resource usage, and `standstill` detects stalls of the host.
+//! - `growth` samples the nodes' resource usage, and `host_stalls` detects stalls of the host.
 //!
 //! The history is recorded at the clients, so the same checkers apply. Checks that need the nodes' internal state are
 //! skipped.
@@ -29,12 +29,12 @@ mod http_api;
 pub mod load;
 mod machine;
 mod management;
-mod passwords;
 mod proxy;
 mod queue_names;
 mod rabbitmq;
 mod readiness;
 mod real;
+mod runner;
 mod warren;
 
 use std::{
@@ -47,19 +47,19 @@ use std::{
     time::Duration,
 };
 
-pub use app::{App, REPEATS, UNCONFIRMED, VARIABLES, were};
-pub use capabilities::{describe_unsupported, explain_unsupported, unsupported_steps, unsupported_thresholds};
+pub use app::{App, VARIABLES};
+pub use capabilities::{describe_unsupported, explain_unsupported, refusal, unsupported_steps, unsupported_thresholds};
 pub use cluster::Cluster;
 pub use existing::{Commands, NodeEndpoint};
+pub use ferret_app::{REPEATS, UNCONFIRMED, mask_passwords, mask_urls_in, were};
 use ferret_history::{ClusterView, History};
 use ferret_reports::{MessageLedger, RunRecord};
 use ferret_scenario::{ClientKind, Scenario};
 pub use http_api::HttpApi;
 pub use management::check_api;
-pub use passwords::{mask_passwords, mask_urls_in};
 pub use rabbitmq::{installed as rabbitmq_installed, unsupported};
 pub use real::{now, sleep};
-use tokio::task::LocalSet;
+pub use runner::Runner;
 pub use warren::{NodePlan, run_node};
 use warren_platform::NodeId;
 use warren_types::ROOT;
@@ -179,24 +179,8 @@ pub fn run_with_ledger(
     app: Option<&App<'_>>,
     stop: &AtomicBool,
 ) -> Result<(LiveOutput, Option<MessageLedger>), LiveError> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(LiveError::io("start the clients"))?;
-    let began = real::now();
-    let live = LocalSet::new().block_on(&runtime, async {
-        match app {
-            Some(app) => {
-                app::play(scenario, seed, (broker, folder), app, stop).await.map(|(live, ledger)| (live, Some(ledger)))
-            }
-            None => builtin::execute(scenario, seed, (broker, folder), stop).await.map(|live| (live, None)),
-        }
-    });
-    // Do not block on shutdown: clients may still be waiting for a reply.
-    runtime.shutdown_background();
-    let (mut live, ledger) = live?;
-    live.record.wall_seconds = began.elapsed().as_secs_f64();
-    Ok((live, ledger))
+    let (live, observations) = Runner::new(broker)?.run((scenario, seed), folder, app, stop)?;
+    Ok((live, observations.map(|observations| observations.ledger)))
 }
 
 /// An error that prevented a live run from starting or finishing.

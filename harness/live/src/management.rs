@@ -3,6 +3,7 @@
 use std::{io, time::Duration};
 
 use hyper::Method;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use warren::{
     operator::{self, Reply, Request},
@@ -12,7 +13,7 @@ use warren::{
 use super::{
     LiveError, READY_TIMEOUT,
     http_api::{ApiError, ApiResult, HttpApi, read_response},
-    passwords::mask_urls_in,
+    mask_urls_in,
 };
 
 const PATH: &str = "/api/definitions";
@@ -57,6 +58,29 @@ impl Management {
         let lines = ["skipped", "warnings"].into_iter().filter_map(|name| response[name].as_array()).flatten();
         skipped.extend(lines.filter_map(Value::as_str).map(str::to_owned));
         Ok(skipped)
+    }
+
+    /// Deletes all queues and exchanges of a cluster that Ferret has started.
+    pub(super) async fn clear(&self) -> Result<(), ApiError> {
+        for kind in ["queues", "exchanges"] {
+            let path = format!("/api/{kind}?disable_stats=true&columns=vhost,name,exclusive");
+            let listed = self.call(Method::GET, &path, String::new(), READY_TIMEOUT).await?;
+            for entry in listed.as_array().into_iter().flatten().filter(|entry| entry["exclusive"] != true) {
+                let names = ["vhost", "name"].map(|field| entry[field].as_str().unwrap_or_default());
+                if kind == "exchanges" && (names[1].is_empty() || names[1].starts_with("amq.")) {
+                    continue;
+                }
+                let [vhost, name] = names.map(|name| utf8_percent_encode(name, NON_ALPHANUMERIC));
+                match self
+                    .call(Method::DELETE, &format!("/api/{kind}/{vhost}/{name}"), String::new(), READY_TIMEOUT)
+                    .await
+                {
+                    Ok(_) | Err(ApiError::Status { status: 404, .. }) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Tries the nodes in turn until one of them accepts or rejects the request.

@@ -17,7 +17,7 @@ use tokio::{
 
 use super::{
     http_api::{ApiError, HttpApi},
-    passwords::mask_urls_in,
+    mask_urls_in,
     real::sleep,
 };
 

@@ -28,6 +28,8 @@ use super::{
 /// The environment variable that gives a node the default delivery limit of `warren serve`. It is not a flag, because
 /// older builds would reject an unknown flag.
 const DELIVERY_LIMIT_VARIABLE: &str = "FERRET_NODE_DELIVERY_LIMIT";
+/// If this variable is 1, a node with an empty disk does not wait for an existing cluster.
+const NEW_CLUSTER_VARIABLE: &str = "FERRET_NODE_NEW_CLUSTER";
 
 /// The configuration of a live Warren node's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +77,9 @@ impl NodePlan {
 /// Returns a message if the node fails to start or hits a fatal error.
 pub fn run_node(plan: NodePlan) -> Result<(), String> {
     process::log_to_stderr();
+    if std::env::var(NEW_CLUSTER_VARIABLE).is_ok_and(|value| value == "1") {
+        warren::platform::real::assume_new_cluster();
+    }
     let mut config = Config::new(plan.node, plan.clients, plan.peers);
     config.cluster_address = plan.cluster;
     config.clients.consumer_timeout = plan.consumer_timeout.unwrap_or(config.clients.consumer_timeout);
@@ -139,9 +144,12 @@ pub(super) async fn start(
         let launch = Launch { program: program.to_owned(), arguments: plan.arguments(), variables, data };
         cluster.add(node, launch, clients.clone())?;
     }
+    cluster.set_variable(NEW_CLUSTER_VARIABLE, "1");
     for node in nodes {
         cluster.start_node(node)?;
     }
+    // A node that is wiped later must look for the cluster.
+    cluster.set_variable(NEW_CLUSTER_VARIABLE, "0");
     let addresses: Vec<String> = ports.into_values().map(|[_, cluster_address]| cluster_address).collect();
     cluster.management = Management::Operator(addresses.clone());
     poll_leaders(view.clone(), QueueNames::new(vhost), addresses);

@@ -14,9 +14,12 @@ use super::measure::{Cause, Discards};
 /// Built-in clients do what the scenario asks for, so all findings about them are warnings by default.
 pub(super) fn apply_severities(scenario: &Scenario, has_application: bool, found: &mut [InvariantResult]) {
     let severities = scenario.severities();
+    let has_checks = has_application && !scenario.application().checks.is_empty();
     for result in found {
         let configured = severities.get(&result.name).copied();
         let default = match has_application {
+            // A publisher that has finished looks like one that never resumed. The user's checks know the difference.
+            true if has_checks && matches!(&*result.name, "app-publishes" | "app-returns") => Some(Severity::Warn),
             true => Severity::default_of(&result.name),
             false => is_finding(&result.name).then_some(Severity::Warn),
         };

@@ -113,6 +113,9 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
     scenario.run.client = options.client.unwrap_or(scenario.run.client);
     let scenario = scenario.drawn_by_swarm(seed);
     let execute = |handover| {
+        if scenario.has_processes() {
+            return Err(SimError::Engine("this function cannot run `[[processes]]`".to_owned()));
+        }
         release_of(&scenario).map_err(SimError::Release)?;
         simulate_with_watchdog(scenario.clone(), seed, *options, handover, stop, progress)
     };
@@ -232,15 +235,26 @@ pub fn evaluate_app_run(
     stopped: bool,
     standstills: Vec<Standstill>,
 ) -> (RunRecord, History) {
-    let role = |name: &String| timeline::ClientRole { name: name.clone(), role: "application" };
-    let roles = history.clients.iter().map(role).collect();
     let from_outside = true;
-    let raw =
-        RawRun { history, faults, roles, stopped, from_outside, owed: Some(invariants), found, ..RawRun::default() };
+    let raw = RawRun { history, faults, stopped, from_outside, owed: Some(invariants), found, ..RawRun::default() };
+    let output = evaluate_application(scenario, seed, &RunOptions::default(), raw, standstills);
+    (output.record, output.history)
+}
+
+/// Like [`evaluate_app_run`], for a live or a simulated run.
+pub fn evaluate_application(
+    scenario: &Scenario,
+    seed: u64,
+    options: &RunOptions,
+    mut raw: RawRun,
+    standstills: Vec<Standstill>,
+) -> RunOutput {
+    let role = |name: &String| timeline::ClientRole { name: name.clone(), role: "application" };
+    raw.roles = raw.history.clients.iter().map(role).collect();
+    raw.owed.get_or_insert(&[]);
     let mut figures = RunMetrics::of(&raw.history, &raw.roles);
     figures.timeline.standstills = standstills;
-    let output = evaluate_with(scenario, seed, &RunOptions::default(), raw, figures);
-    (output.record, output.history)
+    evaluate_with(scenario, seed, options, raw, figures)
 }
 
 /// Returns a history with no events and with the names of the scenario's clients, queues and nodes.
@@ -286,8 +300,9 @@ fn evaluate_with(
     }
     for result in &mut record.invariants {
         // A live run cannot observe node internals, so an invariant with nothing to check is not required.
-        let is_unobservable = raw.from_outside && result.verdict == InvariantVerdict::Vacuous;
-        result.required = verdict::required(&scenario.expect, &result.name) && !is_unobservable;
+        let is_unobservable = (raw.from_outside || has_application) && result.verdict == InvariantVerdict::Vacuous;
+        let is_of_user = result.required && Invariant::from_name(&result.name).is_none();
+        result.required = is_of_user || verdict::required(&scenario.expect, &result.name) && !is_unobservable;
     }
     findings::apply_severities(scenario, has_application, &mut record.invariants[first_found..]);
     let (panic, failure) = classify_failure(scenario, &history, raw.failure);

@@ -10,6 +10,7 @@
 //! This module does no terminal I/O and starts no threads.
 
 mod compat;
+pub mod explore;
 pub mod filter;
 pub mod gate;
 pub mod hunt;

@@ -17,8 +17,8 @@ use std::{
 
 use clap::{CommandFactory, Parser, Subcommand, error::ErrorKind};
 use commands::{
-    baseline, bench, check, completions, demo, diff, explain, export, faults, gate, hunt, judge, live, load, man,
-    merge, new, replay, run, schema, serve, shrink,
+    baseline, bench, check, completions, demo, diff, explain, explore, export, faults, gate, hunt, judge, live, load,
+    man, merge, new, replay, run, schema, serve, shrink,
 };
 pub use files::builtin::register_builtin_scenarios;
 use files::{build_id, writing};
@@ -49,6 +49,7 @@ Examples:
   ferret run scenarios/smoke                 all scenarios of a folder
   ferret run my.toml --seed 7                one scenario, one seed: the same run every time
   ferret run my.toml --seeds 1..100          a hundred seeds, 1 to 100
+  ferret explore shop.toml                   try every failure point of your application
   ferret shrink my.toml --seed 7             reduce a failure to a minimal scenario
   ferret replay my-7.repro.toml              reproduce a failure, or verify a fix
   ferret explain target/ferret/latest        what happened to a message, and why
@@ -88,6 +89,7 @@ enum CliCommand {
     Demo(demo::DemoArgs),
     New(new::NewArgs),
     Run(run::RunArgs),
+    Explore(explore::ExploreArgs),
     Shrink(shrink::ShrinkArgs),
     Replay(replay::ReplayArgs),
     Explain(explain::ExplainArgs),
@@ -166,6 +168,7 @@ pub fn main<S: Simulate>(
         CliCommand::Run(args) => args.format(),
         CliCommand::Gate(args) => args.format(),
         CliCommand::Hunt(args) => args.format(),
+        CliCommand::Explore(args) => args.message_format,
         _ => MessageFormat::Human,
     };
     let streams = &mut Streams { out, err: &mut err, out_style, err_style, progress };
@@ -176,6 +179,7 @@ pub fn main<S: Simulate>(
         }
         CliCommand::New(args) => new::new(&args, streams),
         CliCommand::Run(args) => run::run(&args, simulate, interrupt, streams),
+        CliCommand::Explore(args) => explore::explore(&args, interrupt, streams),
         CliCommand::Shrink(args) => shrink::shrink(&args, simulate, interrupt, streams),
         CliCommand::Replay(args) => replay::replay(&args, simulate, interrupt, streams),
         CliCommand::Explain(args) => explain::explain(&args, streams),

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::script::{Script, bind, declare_exchange, select_confirms};
-use crate::proxy::Origin;
+use crate::tracker::Origin;
 
 #[test]
 fn a_delivered_message_that_was_never_acked_must_still_exist() {

@@ -22,17 +22,17 @@ use warren_platform::NodeId;
 
 use super::script::{ack, bind, declare_exchange, declare_queue, fields, publish, reject, select_confirms};
 use crate::{
-        client::{Client, Failure, Login},
-        drain::Drain,
-        findings::{Ending, findings},
-        intervals::Disturbances,
-        ledger::{Evidence, Ledger},
-        mark,
-        proxy,
-        recording::{Recorder, SECOND},
-        topology::{Exports, Topology},
-        tracker::{Origin, Tracker},
-Network, Stream, sleep,
+    Network, Stream,
+    client::{Client, Failure, Login},
+    drain::Drain,
+    findings::{Ending, findings},
+    intervals::Disturbances,
+    ledger::{Evidence, Ledger},
+    mark, proxy,
+    recording::{Recorder, SECOND},
+    sleep,
+    topology::{Exports, Topology},
+    tracker::{Origin, Tracker},
 };
 
 const APPLICATIONS: u64 = 1000;
@@ -233,7 +233,9 @@ async fn assert_lost(seed: u64, recorder: &Rc<Recorder>, address: &str, expected
     let (exports, disturbances) = (Exports::default(), &Disturbances::default());
     let ending = Ending { at: recorder.now(), is_cut_short: false, liveness: 600 * SECOND };
     loop {
-        Drain { recorder: Rc::clone(recorder), node: NodeId(1), network: network(address), login: login() }.run(&exports, disturbances, 0).await;
+        Drain { recorder: Rc::clone(recorder), node: NodeId(1), network: network(address), login: login() }
+            .run(&exports, disturbances, 0)
+            .await;
         let recording = &*recorder.read();
         let evidence = Evidence { recording, topology: Topology::of(recording, &exports, disturbances), disturbances };
         let ledger = Ledger::of(&evidence);

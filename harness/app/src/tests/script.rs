@@ -17,13 +17,13 @@ use warren::amqp::codec;
 use warren_platform::NodeId;
 
 use crate::{
-        findings::{Ending, findings},
-        intervals::Disturbances,
-        ledger::{Account, Evidence, Ledger},
-        mark,
-        recording::{MILLISECOND, Recorder, SECOND, Time},
-        topology::{Definitions, Exports, Topology},
-        tracker::{Origin, Tracker, next_frame},
+    findings::{Ending, findings},
+    intervals::Disturbances,
+    ledger::{Account, Evidence, Ledger},
+    mark,
+    recording::{MILLISECOND, Recorder, SECOND, Time},
+    topology::{Definitions, Exports, Topology},
+    tracker::{Origin, Tracker, next_frame},
 };
 
 pub fn fields(object: &Value) -> FieldTable {
@@ -136,7 +136,7 @@ impl Script {
     /// Sets the export from before the run. A second call sets the one from after it.
     pub fn define(&mut self, export: Value) -> &mut Self {
         let slot = if self.exports.before.is_none() { &mut self.exports.before } else { &mut self.exports.after };
-        *slot = Some(Definitions::read(export, &mut self.recorder.write()));
+        *slot = Some(Definitions::read(export, &mut self.recorder.write()).into());
         self
     }
 

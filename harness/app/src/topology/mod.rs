@@ -5,7 +5,10 @@ mod replay;
 mod route;
 mod rules;
 
-use std::{collections::{BTreeMap, BTreeSet}, rc::Rc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
 use ferret_history::QueueId;
 use serde_json::Value;

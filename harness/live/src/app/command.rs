@@ -1,19 +1,27 @@
 //! Starts the user's command, and kills it and all its descendants when the run ends.
 
 use std::{
-    ffi::OsString,
+    cell::RefCell,
     fs,
     io::{self, Write},
-    os::unix::process::CommandExt,
+    os::{fd::OwnedFd, unix::process::CommandExt},
     process::{Child, Command, ExitStatus, Stdio},
+    rc::Rc,
+    sync::atomic::{AtomicU64, Ordering},
 };
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use ferret_app::{Launch, OutputSink};
+use rustix::process::{Pid, Signal, getpriority_process, kill_process, kill_process_group, setpriority_pgrp};
+use tokio::{net::unix::pipe::Receiver, task::AbortHandle};
 
-use crate::{LiveError, mask_urls_in};
+use crate::real::spawn;
 
-/// The environment variable that identifies this run's processes. Its value is unique to the run.
-const MARK: &str = "FERRET_URL";
+/// The environment variable that identifies a command's descendants. Its value is unique on the machine.
+const MARK: &str = "FERRET_COMMAND_ID";
+/// The scenario's processes run at a lower priority, so that the proxy can suspend one right after its frame.
+const NICENESS: i32 = 10;
+/// The capacity of a pipe.
+const PIPE_BYTES: usize = 64 << 10;
 /// The maximum number of kill passes. A process that is stuck in disk I/O may never exit.
 const KILL_PASSES_MAX: u32 = 100;
 
@@ -34,112 +42,144 @@ read -r mark && [ -n "$mark" ] && {
 }
 "#;
 
-/// The user's command and its descendant processes.
-pub struct AppProcess {
-    child: Option<Child>,
-    status: Option<ExitStatus>,
-    /// The watchdog process, which kills the command if Ferret is killed.
-    watchdog: Option<Child>,
-    /// A `NAME=value` environment entry that is unique to this run. Child processes inherit it, so it identifies the
-    /// command's descendants.
+/// A command and its descendant processes.
+pub struct LocalChild {
+    child: RefCell<Child>,
+    group: Pid,
+    /// Kills the command if Ferret is killed.
+    watchdog: Child,
+    /// The environment entry of [`MARK`].
     mark: String,
+    pipes: Vec<(Rc<OutputPipe>, AbortHandle)>,
 }
 
-impl AppProcess {
-    /// Starts the command with `variables` in its environment. Without a command, prints the variables so that the user
-    /// can connect to the cluster.
-    pub fn start(command: &[OsString], variables: &[(String, String)]) -> Result<Self, LiveError> {
-        let [program, arguments @ ..] = command else {
-            let lines: String = variables.iter().map(|(name, value)| format!("{name}={}\n", masked(value))).collect();
-            io::stdout().write_all(lines.as_bytes()).map_err(LiveError::io("print the cluster's addresses"))?;
-            return Ok(Self { child: None, status: None, watchdog: None, mark: String::new() });
+impl LocalChild {
+    pub fn start(launch: Launch) -> io::Result<Self> {
+        static STARTED: AtomicU64 = AtomicU64::new(0);
+        let id = format!("{}-{}", std::process::id(), STARTED.fetch_add(1, Ordering::Relaxed));
+        let mut command = Command::new(&launch.words[0]);
+        // With a separate process group, one signal reaches the command and its children.
+        command.args(&launch.words[1..]).envs(&launch.env).env(MARK, &id).current_dir(&launch.folder).process_group(0);
+        let mut pipes = Vec::new();
+        let mut open = |echo| {
+            OutputPipe::open(&launch.output, echo).map(|(writer, pipe)| {
+                pipes.push(pipe);
+                writer
+            })
         };
-        let mut command = Command::new(program);
-        command
-            .args(arguments)
-            .envs(variables.iter().map(|(name, value)| (name, value)))
-            // With a separate process group, one signal reaches the command and its children.
-            .process_group(0);
-        let mark = variables.iter().find(|(name, _)| name == MARK).map(|(name, value)| format!("{name}={value}"));
-        let mark = mark.unwrap_or_default();
-        let mut running = Self { child: None, status: None, watchdog: Some(start_watchdog(&mark)?), mark };
-        let what = format!("start {}", program.to_string_lossy());
-        let child = command.spawn().map_err(LiveError::io(what))?;
-        let group = child.id();
-        running.child = Some(child);
-        if let Some(input) = running.watchdog.as_mut().and_then(|watchdog| watchdog.stdin.as_mut()) {
-            writeln!(input, "{group}").map_err(LiveError::io("write to a shell"))?;
+        if launch.is_attached {
+            command.stdout(open(|bytes| io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()))?);
+            command.stderr(open(|bytes| io::stderr().write_all(bytes))?);
+        } else {
+            let writer = open(|_| Ok(()))?;
+            command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
         }
-        Ok(running)
-    }
-
-    pub fn has_exited(&mut self) -> bool {
-        if self.status.is_none() {
-            self.status = self.child.as_mut().and_then(|child| child.try_wait().ok().flatten());
+        let mark = format!("{MARK}={id}");
+        let mut watchdog = start_watchdog(&mark)?;
+        let child = command.spawn().inspect_err(|_| _ = watchdog.kill().and_then(|()| watchdog.wait()))?;
+        let mut started = Self { group: Pid::from_child(&child), child: child.into(), watchdog, mark, pipes };
+        if let Some(input) = &mut started.watchdog.stdin {
+            writeln!(input, "{}", started.group.as_raw_nonzero())?;
         }
-        self.status.is_some()
-    }
-
-    fn signal(&self, signal: Signal) {
-        let process = self.child.as_ref().and_then(|child| i32::try_from(child.id()).ok());
-        if let Some(group) = process.and_then(Pid::from_raw) {
-            // This fails if all processes of the group have exited.
-            let _ = kill_process_group(group, signal);
+        if !launch.is_attached {
+            // The command may have exited already.
+            let _ = getpriority_process(None).and_then(|own| setpriority_pgrp(Some(started.group), own + NICENESS));
         }
-    }
-
-    pub fn terminate(&self) {
-        self.signal(Signal::TERM);
-    }
-
-    /// Kills the command and its remaining descendants, and returns the command's exit status.
-    pub fn kill(&mut self) -> Option<ExitStatus> {
-        self.signal(Signal::KILL);
-        // Repeat, because a process may fork before it is killed.
-        let _ = !self.mark.is_empty() && (0..KILL_PASSES_MAX).all(|_| kill_marked(&self.mark));
-        if let Some(mut watchdog) = self.watchdog.take() {
-            // The watchdog may have exited already.
-            let _ = watchdog.kill();
-            let _ = watchdog.wait();
-        }
-        if self.status.is_none() {
-            self.status = self.child.as_mut().and_then(|child| child.wait().ok());
-        }
-        self.status
+        Ok(started)
     }
 }
 
-impl Drop for AppProcess {
+impl ferret_app::Child for LocalChild {
+    fn signal(&self, signal: ferret_app::Signal) {
+        let signal = match signal {
+            ferret_app::Signal::Terminate => Signal::TERM,
+            ferret_app::Signal::Kill => Signal::KILL,
+            ferret_app::Signal::Pause => Signal::STOP,
+            ferret_app::Signal::Resume => Signal::CONT,
+        };
+        // This fails if all processes of the group have exited.
+        let _ = kill_process_group(self.group, signal);
+        if signal != Signal::TERM {
+            // Repeat a kill, because a process may fork before it is killed.
+            let _ = (0..KILL_PASSES_MAX).all(|_| signal_marked(&self.mark, signal) && signal == Signal::KILL);
+        }
+    }
+
+    fn status(&self) -> Option<ExitStatus> {
+        let status = self.child.borrow_mut().try_wait().ok().flatten()?;
+        self.pipes.iter().for_each(|(pipe, _)| _ = pipe.read());
+        Some(status)
+    }
+
+    fn is_busy(&self) -> bool {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.group.as_raw_nonzero())).unwrap_or_default();
+        stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with(['R', 'D']))
+    }
+}
+
+impl Drop for LocalChild {
     fn drop(&mut self) {
-        self.kill();
+        ferret_app::Child::signal(self, ferret_app::Signal::Kill);
+        // Both may have exited already.
+        let _ = (self.watchdog.kill(), self.watchdog.wait(), self.child.get_mut().wait());
+        self.pipes.iter().for_each(|(_, task)| task.abort());
     }
 }
 
-/// A variable's value with masked passwords. The default login is no secret, and clients need it.
-fn masked(value: &str) -> String {
-    let is_default = value.matches('@').count() == value.matches("//guest:guest@").count();
-    if is_default { value.to_owned() } else { mask_urls_in(value) }
+/// Copies output to one of Ferret's own streams.
+type Echo = fn(&[u8]) -> io::Result<()>;
+
+struct OutputPipe {
+    reader: Receiver,
+    sink: OutputSink,
+    echo: Echo,
+}
+
+impl OutputPipe {
+    /// Returns the end for the command, and the other end with the task that reads it.
+    fn open(sink: &OutputSink, echo: Echo) -> io::Result<(io::PipeWriter, (Rc<Self>, AbortHandle))> {
+        let (reader, writer) = io::pipe()?;
+        let pipe =
+            Rc::new(Self { reader: Receiver::from_owned_fd(OwnedFd::from(reader))?, sink: Rc::clone(sink), echo });
+        let own = Rc::clone(&pipe);
+        let task = spawn(async move {
+            while own.reader.readable().await.is_ok() && !matches!(own.reader.try_io(|| own.read()), Ok(0)) {
+                // A flood of output must not starve the proxy.
+                tokio::task::yield_now().await;
+            }
+        });
+        Ok((writer, (pipe, task)))
+    }
+
+    /// Empties the pipe, without blocking.
+    fn read(&self) -> io::Result<usize> {
+        let mut buffer = [0; PIPE_BYTES];
+        let count = rustix::io::read(&self.reader, &mut buffer)?;
+        (self.sink)(&buffer[..count]);
+        // A closed stream must not end the run.
+        let _ = (self.echo)(&buffer[..count]);
+        Ok(count)
+    }
 }
 
 /// Starts the watchdog. Its standard input closes when Ferret exits, even after SIGKILL.
-fn start_watchdog(mark: &str) -> Result<Child, LiveError> {
+fn start_watchdog(mark: &str) -> io::Result<Child> {
     let mut watchdog = Command::new("sh")
         .args(["-c", WATCHDOG_SCRIPT])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .process_group(0)
-        .spawn()
-        .map_err(LiveError::io("start a shell"))?;
+        .spawn()?;
     if let Some(input) = watchdog.stdin.as_mut() {
-        writeln!(input, "{mark}").map_err(LiveError::io("write to a shell"))?;
+        writeln!(input, "{mark}")?;
     }
     Ok(watchdog)
 }
 
-/// Kills all processes that have `mark` in their environment, in any session or process group. Returns whether there
+/// Signals all processes that have `mark` in their environment, in any session or process group. Returns whether there
 /// were any.
-fn kill_marked(mark: &str) -> bool {
+fn signal_marked(mark: &str, signal: Signal) -> bool {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let marked = processes.filter(|process| {
         // The read fails for other users' processes and for processes that have exited.
@@ -148,7 +188,7 @@ fn kill_marked(mark: &str) -> bool {
     });
     let ended = marked.filter_map(|process| {
         let process = Pid::from_raw(process.file_name().to_str()?.parse().ok()?)?;
-        kill_process(process, Signal::KILL).ok()
+        kill_process(process, signal).ok()
     });
     ended.count() > 0
 }

@@ -1,19 +1,8 @@
 //! Finds the local process at the other end of a TCP connection, through `/proc`.
 
-use std::{cmp::Reverse, fmt, fs, path::Path};
+use std::{cmp::Reverse, fs, path::Path};
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Process {
-    pub pid: u32,
-    /// The program and its script. Other arguments are left out because they can hold passwords.
-    pub name: String,
-}
-
-impl fmt::Display for Process {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (pid {})", self.name, self.pid)
-    }
-}
+use ferret_app::Process;
 
 /// The process that has connected from `client_port` to `server_port`. `None` if it is another user's.
 pub fn connected(client_port: u16, server_port: u16) -> Option<Process> {
@@ -34,9 +23,10 @@ pub fn connected(client_port: u16, server_port: u16) -> Option<Process> {
         let mut files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
         files.any(|file| fs::read_link(file.path()).is_ok_and(|target| target == Path::new(&socket)))
     })?;
-    Some(Process { pid, name: name(pid)? })
+    Some(Process { pid: Some(pid), name: name(pid)? })
 }
 
+/// Returns the program and its script. Other arguments are left out because they can hold passwords.
 fn name(pid: u32) -> Option<String> {
     let program = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
     let arguments = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -55,7 +45,7 @@ mod tests {
         let server = listener.local_addr().unwrap();
         let stream = TcpStream::connect(server).unwrap();
         let client = stream.local_addr().unwrap().port();
-        assert_eq!(super::connected(client, server.port()).map(|process| process.pid), Some(std::process::id()));
+        assert_eq!(super::connected(client, server.port()).and_then(|process| process.pid), Some(std::process::id()));
         assert_eq!(super::connected(client, 1), None);
     }
 }

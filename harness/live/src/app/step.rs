@@ -2,7 +2,7 @@
 
 use ferret_scenario::{Expect, Scenario, Step};
 
-use crate::{Broker, explain_unsupported};
+use crate::{Broker, refusal};
 
 /// Parses a step such as `{"kill": {"node": "leader:orders"}, "for": "3s"}`. Without `at`, the step begins immediately.
 ///
@@ -12,7 +12,7 @@ pub fn read(scenario: &Scenario, broker: &Broker, json: &str) -> Result<(Scenari
     let mut step: toml::Table = serde_json::from_str(json).map_err(|error| {
         format!("{error}; send a step as in a scenario's timeline: {{\"kill\": {{\"node\": \"n1\"}}, \"for\": \"3s\"}}")
     })?;
-    if !step.contains_key("when") && !step.contains_key("after") {
+    if !["when", "after", "before"].iter().any(|key| step.contains_key(*key)) {
         step.entry("at").or_insert("0s".into());
     }
     let base = Scenario { steps: Vec::new(), swarm: None, repro: None, expect: Expect::default(), ..scenario.clone() };
@@ -30,7 +30,7 @@ pub fn read(scenario: &Scenario, broker: &Broker, json: &str) -> Result<(Scenari
         messages.collect::<Vec<_>>().join("; ")
     })?;
     let step = parsed.steps.last().cloned().ok_or("there is no step")?;
-    if let Some(why) = explain_unsupported(&step, broker, true) {
+    if let Some(why) = refusal(&parsed, &step, broker, true) {
         return Err(format!("not possible with this broker and an application of your own: {why}"));
     }
     Ok((parsed, step))

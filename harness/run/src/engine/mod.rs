@@ -19,7 +19,10 @@ use ferret_history::{EventKind, nanos, recorder::Recorder};
 
 pub use self::{
     builtin::BuiltinClients,
-    scheduler::{BegunStep, DueStep, Leaders, Roster, Scheduler},
+    scheduler::{
+        BegunStep, DueStep, Leaders, Roster, Scheduler,
+        application::{ArmedStep, ProcessStep},
+    },
     support::Support,
 };
 use crate::progress::{Phase, Progress};

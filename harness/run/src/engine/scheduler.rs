@@ -2,12 +2,20 @@
 //!
 //! The backend injects the fault, undoes it, and reports its effect.
 
-use std::{cell::RefCell, collections::BTreeSet, rc::Rc, time::Duration};
+pub(super) mod application;
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    time::Duration,
+};
 
 use ferret_history::{ClusterView, EventKind, History, Nanos, nanos, recorder::Recorder};
 use ferret_reports::FaultRecord;
 use ferret_scenario::{
     Action, DrawnStep, DrawnTarget, Scenario, Step, Target, Trigger, TriggerEvent,
+    application::StepDetails,
     faults::{ResolvedTargets, format_duration},
     resolve,
 };
@@ -38,6 +46,14 @@ pub struct Scheduler {
     awaiting: Vec<(u32, DrawnStep)>,
     triggers: TriggerTracker,
     records: Vec<FaultRecord>,
+    /// By fault number.
+    details: Vec<StepDetails>,
+    /// The faults that have begun and not ended, and whether each has a duration.
+    active: BTreeMap<u32, bool>,
+    due_for_processes: Vec<(u32, DrawnStep)>,
+    /// The steps below this fault number have been offered to the workload.
+    armed: u32,
+    heal: Option<u32>,
 }
 
 /// How a backend learns which node leads a queue.
@@ -83,7 +99,8 @@ impl Scheduler {
         leaders: Leaders,
         steps: Vec<DrawnStep>,
     ) -> Self {
-        let (pending, awaiting, records) = Default::default();
+        let application = scenario.application();
+        let (pending, awaiting, records, details, active, due_for_processes, armed, heal) = Default::default();
         let mut scheduler = Self {
             scenario,
             recorder,
@@ -94,9 +111,15 @@ impl Scheduler {
             awaiting,
             triggers: TriggerTracker::default(),
             records,
+            details,
+            active,
+            due_for_processes,
+            armed,
+            heal,
         };
         for step in steps {
-            scheduler.enqueue(step);
+            let details = application.details(&scheduler.scenario.steps[step.step]);
+            scheduler.enqueue(step, details);
         }
         scheduler
     }
@@ -132,6 +155,9 @@ impl Scheduler {
     /// Takes the earliest step that can begin now.
     pub fn next_due(&mut self) -> Option<DueStep> {
         let elapsed = self.elapsed()?;
+        let due = self.pending.partition_point(|(_, step)| step.at <= elapsed);
+        let targets_process = |(fault, _): &mut (u32, DrawnStep)| self.details[*fault as usize].action.is_some();
+        self.due_for_processes.extend(self.pending.extract_if(..due, targets_process));
         for (position, (fault, step)) in self.pending.iter().enumerate() {
             let waited = elapsed.checked_sub(step.at)?;
             let Some(queue) = self.leaderless_queue(step).filter(|_| waited < LEADER_TIMEOUT) else {
@@ -165,9 +191,11 @@ impl Scheduler {
             unmatched.extend(resolved.unresolved.iter().cloned());
             resolved
         });
-        let mut description = action.describe(step.lasts, &self.scenario.queues, &roster.members);
-        if let Some(trigger) = &written.trigger {
-            description += &format!(", {}", triggers::describe_fired(trigger, |queue| self.queue_name(queue)));
+        let description =
+            action.describe(step.lasts, &self.scenario.queues, &roster.members) + &self.trigger_clause(fault, &step);
+        self.active.insert(fault, step.lasts.is_some());
+        if action == Action::Heal {
+            self.heal = Some(fault);
         }
         let record = &mut self.records[fault as usize];
         record.description = description;
@@ -184,6 +212,7 @@ impl Scheduler {
 
     /// Records that the backend has undone a fault.
     pub fn end_step(&mut self, fault: u32) {
+        self.active.remove(&fault);
         self.recorder.record(EventKind::FaultEnded { fault });
         self.records[fault as usize].ended_ns = Some(self.recorder.now().0);
     }
@@ -191,18 +220,21 @@ impl Scheduler {
     /// Records whether a fault had an effect, with a description of the effect or of the reason for none.
     pub fn set_effect(&mut self, fault: u32, had_effect: bool, description: String) {
         let record = &mut self.records[fault as usize];
-        (record.bit, record.effect) = (had_effect, description);
+        // Both the backend and the workload report the effect of a `heal`.
+        if had_effect || !record.bit {
+            (record.bit, record.effect) = (had_effect, description);
+        }
     }
 
     /// Adds a step that is in no file, and returns its fault number. The time of `drawn` counts from now.
-    pub fn add(&mut self, step: Step, mut drawn: DrawnStep) -> u32 {
+    pub fn add(&mut self, (step, details): (Step, StepDetails), mut drawn: DrawnStep) -> u32 {
         drawn.step = self.scenario.steps.len();
         // A trigger adds the elapsed time when it fires.
         if step.trigger.is_none() {
             drawn.at += self.elapsed().unwrap_or_default();
         }
         Rc::make_mut(&mut self.scenario).steps.push(Step { number: drawn.step as u32 + 1, line: 0, ..step });
-        self.enqueue(drawn)
+        self.enqueue(drawn, details)
     }
 
     /// Cancels a step. Its lack of effect then does not fail the run.
@@ -246,7 +278,7 @@ impl Scheduler {
                 NEVER_BEGAN.clone_into(effect);
             }
         }
-        for (fault, step) in &self.awaiting {
+        for (fault, step) in self.awaiting.iter().filter(|(fault, _)| self.record(*fault).effect.is_empty()) {
             let trigger = self.scenario.steps[step.step].trigger.as_ref().expect("an awaiting step has a trigger");
             records[*fault as usize].effect =
                 triggers::describe_unfired(trigger, &self.triggers, |queue| self.queue_name(queue));
@@ -254,13 +286,15 @@ impl Scheduler {
         records
     }
 
-    fn enqueue(&mut self, step: DrawnStep) -> u32 {
+    fn enqueue(&mut self, step: DrawnStep, details: StepDetails) -> u32 {
         let (fault, written) = (self.records.len() as u32, &self.scenario.steps[step.step]);
+        let kind = details.action.as_ref().map_or(step.action.kind(), |action| action.fault.key());
+        self.details.push(details);
         self.records.push(FaultRecord {
             step: written.number,
             line: written.line,
-            kind: step.action.kind().into(),
-            description: step.action.kind().into(),
+            kind: kind.into(),
+            description: kind.into(),
             began_ns: None,
             ended_ns: None,
             nodes: Vec::new(),

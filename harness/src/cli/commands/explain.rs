@@ -7,7 +7,7 @@ use clap::Args;
 use crate::{
     cli::{
         exit,
-        files::{artifacts::read_ledger, run_folder::RunFolder},
+        files::{artifacts::read_observations, run_folder::RunFolder},
         runner::hold::HoldArg,
         terminal::{
             streams::Streams,
@@ -67,7 +67,7 @@ pub(crate) fn explain(args: &ExplainArgs, streams: &mut Streams<'_>) -> io::Resu
         }
     };
     let mut story = Story::of(&narrator, &run.record, message.as_ref());
-    let fates = read_ledger(&run.path).map(|ledger| ledger.messages).unwrap_or_default();
+    let fates = read_observations(&run.path).map(|it| it.ledger.messages).unwrap_or_default();
     let of_story =
         story.lives.iter().filter_map(|life| fates.iter().find(|fate| fate.message == life.name.to_string()));
     story.prose.extend(of_story.map(|fate| format!("In the end, {} {}.", fate.message, fate.detail)));

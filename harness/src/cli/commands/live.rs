@@ -9,11 +9,17 @@ mod node;
 mod repeated;
 mod reproduce;
 
-use std::{collections::BTreeSet, fs, io, path::Path, thread};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
 
-use ferret_reports::{
-    MessageLedger, PlannedRun, RunRecord, SWEEP_VERSION, SkippedRun, SkippedRuns, SweepRecord, Verdict,
-};
+use ferret_reports::PlannedRun;
+use ferret_reports::RunRecord;
+use ferret_reports::SWEEP_VERSION;
+use ferret_reports::SkippedRun;
+use ferret_reports::SkippedRuns;
+use ferret_reports::SweepRecord;
+use ferret_reports::Verdict;
 use warren_types::text::quoted;
 
 use self::{
@@ -26,31 +32,30 @@ pub(crate) use self::{
     node::{NodeArgs, node},
     reproduce::find_reproducing_seed,
 };
-use crate::{
-    cli::{
-        exit,
-        files::{
-            artifacts::{self, Artifacts, Summary},
-            build_id,
-            layout::folder_names,
-            paths::Selection,
-        },
-        runner::{interrupt::Interrupt, sweep},
-        terminal::{
-            invalid::{NOTHING_FOUND, report_invalid_as},
-            metrics::format_metrics,
-            outcome,
-            refusal::refuse,
-            streams::{MessageFormat, Streams},
-        },
-    },
-    live::{self, App, Broker, LiveError, LiveOutput},
-    scenario::Scenario,
-    search::results,
-};
-
-/// The stack size of a run's thread. Client futures are large, and the checkers recurse deeply.
-const STACK_BYTES: usize = 32 << 20;
+use crate::cli::exit;
+use crate::cli::files::artifacts::Artifacts;
+use crate::cli::files::artifacts::Keep;
+use crate::cli::files::artifacts::Summary;
+use crate::cli::files::build_id;
+use crate::cli::files::layout::folder_names;
+use crate::cli::files::paths::Selection;
+use crate::cli::runner::interrupt::Interrupt;
+use crate::cli::runner::sweep;
+use crate::cli::runner::trials;
+use crate::cli::runner::trials::Backend;
+use crate::cli::runner::trials::Outcome;
+use crate::cli::runner::trials::Trials;
+use crate::cli::terminal::invalid::NOTHING_FOUND;
+use crate::cli::terminal::invalid::report_invalid_as;
+use crate::cli::terminal::metrics::format_metrics;
+use crate::cli::terminal::outcome;
+use crate::cli::terminal::refusal::refuse;
+use crate::cli::terminal::streams::MessageFormat;
+use crate::cli::terminal::streams::Streams;
+use crate::cli::terminal::style::Style;
+use crate::live::App;
+use crate::scenario::Scenario;
+use crate::search::results;
 
 /// Runs `ferret live`. `find_seed` searches for a seed that reproduces a live run's violation in the simulator.
 pub(crate) fn live(
@@ -103,50 +108,37 @@ pub(crate) fn live(
     let seeds = args.seed..args.seed.saturating_add(u64::from(args.repeat.get()));
     let planned: Vec<PlannedRun> =
         seeds.flat_map(|seed| (0..).zip(&trials).map(move |(scenario, _)| PlannedRun { scenario, seed })).collect();
-    let mut records: Vec<RunRecord> = Vec::new();
+    let run_of = |&PlannedRun { scenario: index, seed }: &PlannedRun| {
+        let Trial { scenario, broker, rerun_command, .. } = &trials[index as usize];
+        let (folder, command) =
+            (artifacts.run_folder(&folders[index as usize], seed), brokers::with_seed(rerun_command, seed));
+        trials::Trial { scenario, seed, backend: Backend::Live(broker), folder, command }
+    };
+    let runs: Vec<_> = planned.iter().map(run_of).collect();
+    let workers = runs.iter().map(|run| run.backend.workers(Some(args.jobs))).min().unwrap_or(1);
+    let pool = Trials { app, workers, keep: Keep::All, artifacts: &artifacts, interrupt, is_spent: &|| false };
     let mut named = BTreeSet::new();
-    for run in &planned {
-        if interrupt.asked() || artifacts.write_error().is_some() {
-            break;
-        }
-        let Trial { scenario, broker, simulated, rerun_command, .. } = &trials[run.scenario as usize];
-        let again = &brokers::with_seed(rerun_command, run.seed);
-        let folder = artifacts.run_folder(&folders[run.scenario as usize], run.seed);
-        let (LiveOutput { mut record, history }, ledger) =
-            match run_once(scenario, run.seed, (broker, &folder), app, interrupt) {
-                Ok(live) => live,
-                // I/O errors, such as a missing command or an unwritable folder, are usage errors.
-                Err(error @ LiveError::Io { .. }) => return refuse(&error.to_string(), exit::USAGE, format, streams),
-                Err(error) => return refuse(&error.to_string(), exit::INTERNAL, format, streams),
-            };
-        if let Some(broker) = &record.broker
-            && named.insert(broker.clone())
-        {
-            writeln!(streams.out, "on {broker}")?;
-        }
-        record.replay.clone_from(again);
-        artifacts.record_write(artifacts::write_live_run(&folder, &record, &history, ledger.as_ref()));
-        let style = streams.out_style;
-        writeln!(streams.out, "{}", outcome::run_line(&record, width, style))?;
-        for fault in record.faults.iter().filter(|fault| fault.bit) {
-            let at = fault.began_ns.unwrap_or(0) as f64 / 1e9;
-            writeln!(streams.out, "  {:<15} {at:.1} s: {}", "fault", fault.description)?;
-        }
-        write!(streams.out, "{}", outcome::failure(&record, style))?;
-        if let Some(scenario) = simulated
-            && let Some(seed) = find_seed(scenario, &record)
+    let outcomes = pool.run(&runs, |_, outcome| {
+        let broker = outcome.0.broker.clone().filter(|broker| named.insert(broker.clone()));
+        let heading = broker.map(|broker| format!("on {broker}\n")).unwrap_or_default();
+        let text = describe_run(outcome, width, args.verbose, streams.out_style);
+        // A closed stream is reported when the summary is printed.
+        let _ = write!(streams.out, "{heading}{text}").and_then(|()| streams.out.flush());
+    });
+    let records: Vec<RunRecord> = match outcomes {
+        Ok(outcomes) => outcomes.into_iter().map(|(record, _)| record).collect(),
+        Err(error) => return refuse(&error.to_string(), trials::exit_code(&error), format, streams),
+    };
+    // The search needs the CPU, so it waits until no live run can be disturbed.
+    for (run, record) in planned.iter().zip(&records) {
+        if let Some(scenario) = &trials[run.scenario as usize].simulated
+            && let Some(seed) = find_seed(scenario, record)
         {
             let path = quoted(&scenario.path);
             writeln!(streams.out, "  the simulator reproduces this violation: ferret run {path} --seed {seed}")?;
         }
-        if let Some(ledger) = &ledger {
-            write!(streams.out, "{}", application_summary(&record, ledger, style))?;
-        }
-        write!(streams.out, "{}", format_metrics(&[&record], style))?;
-        write!(streams.out, "{}", outcome::invariants(&[&record], args.verbose, style))?;
-        streams.out.flush()?;
-        records.push(record);
     }
+
     let verdict = sweep::verdict(&records, planned.len(), None, false);
     let sweep = SweepRecord {
         version: SWEEP_VERSION,
@@ -192,31 +184,13 @@ fn report_skipped(trials: Vec<Trial>, seed: u64, streams: &mut Streams<'_>) -> i
     Ok(skipped)
 }
 
-/// Runs one scenario with one seed. Keeps the nodes' logs and deletes their data folders.
-fn run_once(
-    scenario: &Scenario,
-    seed: u64,
-    (broker, folder): (&Broker, &Path),
-    app: Option<&App<'_>>,
-    interrupt: &Interrupt,
-) -> Result<(LiveOutput, Option<MessageLedger>), LiveError> {
-    let nodes = folder.join("nodes");
-    let prepared = fs::remove_dir_all(&nodes).or_else(|error| match error.kind() {
-        io::ErrorKind::NotFound => Ok(()),
-        _ => Err(error),
-    });
-    prepared
-        .and_then(|()| fs::create_dir_all(&nodes))
-        .map_err(|source| LiveError::Io { what: format!("write to {}", nodes.display()), source })?;
-    let result = thread::scope(|scope| {
-        let play = || live::run_with_ledger(scenario, seed, (broker, &nodes), app, interrupt.flag());
-        let thread = thread::Builder::new().name("live".to_owned()).stack_size(STACK_BYTES).spawn_scoped(scope, play);
-        thread.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-    });
-    let stored = fs::read_dir(&nodes).into_iter().flatten().flatten().map(|entry| entry.path());
-    for folder in stored.filter(|path| path.is_dir()) {
-        // Ignore errors: leftover data is harmless.
-        let _ = fs::remove_dir_all(folder);
+fn describe_run((record, observations): &Outcome, width: usize, verbose: bool, style: Style) -> String {
+    let mut text = outcome::run_line(record, width, style) + "\n";
+    for fault in record.faults.iter().filter(|fault| fault.bit) {
+        let at = fault.began_ns.unwrap_or(0) as f64 / 1e9;
+        text += &format!("  {:<15} {at:.1} s: {}\n", "fault", fault.description);
     }
-    result.map_err(|source| LiveError::Io { what: "start the clients".to_owned(), source })?
+    text += &outcome::failure(record, style);
+    text.extend(observations.iter().map(|observations| application_summary(record, observations, style)));
+    text + &format_metrics(&[record], style) + &outcome::invariants(&[record], verbose, style)
 }

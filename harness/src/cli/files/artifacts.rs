@@ -19,17 +19,18 @@ use std::{
 };
 
 use clap::ValueEnum;
+use ferret_app::Observations;
 use ferret_reports::{
-    GateRecord, LinkedRun, MessageLedger, RunFile, RunRecord, SkippedRuns, SweepRecord, SweptRun, Verdict,
-    rejudge_run_html, render_application_html, render_gate_junit, render_gate_markdown, render_junit, render_markdown,
-    render_overview_html, render_run_html,
+    ApplicationRecord, ExplorationRecord, GateRecord, LinkedRun, MessageLedger, RunFile, RunRecord, SkippedRuns,
+    SweepRecord, SweptRun, Verdict, rejudge_run_html, render_application_html, render_gate_junit, render_gate_markdown,
+    render_junit, render_markdown, render_overview_html, render_run_html,
 };
 
 use crate::{
     cli::{
         exit,
         files::{
-            layout::{HISTORY_FILE, PER_RUN_FILES, REPORT_FILE, RUN_FILE, SWEEP_FILE, seed_folder},
+            layout::{EXPLORATION_FILE, HISTORY_FILE, PER_RUN_FILES, REPORT_FILE, RUN_FILE, SWEEP_FILE, seed_folder},
             out_lock::OutLock,
             previous_output::PreviousOutput,
             reading::{read_text, read_verbatim},
@@ -194,6 +195,11 @@ impl Artifacts {
         let SweepRecord { runs, verdict, .. } = sweep;
         let (junit, markdown) = match summary {
             Summary::Runs => (render_junit(records, unmade), render_markdown(records, unmade, *verdict)),
+            Summary::Exploration(exploration) => {
+                let json = serde_json::to_vec_pretty(exploration).map_err(io::Error::other)?;
+                write_file(&self.folder.join(EXPLORATION_FILE), json)?;
+                (render_junit(records, unmade), render_markdown(records, unmade, *verdict))
+            }
             Summary::Gate(gate) => {
                 let json = serde_json::to_vec_pretty(gate).map_err(io::Error::other)?;
                 write_file(&self.folder.join("gate.json"), json)?;
@@ -224,6 +230,8 @@ pub(crate) enum Summary<'a> {
     Runs,
     /// The gate's checks, followed by the runs.
     Gate(&'a GateRecord),
+    /// The causes and the matrix of an exploration.
+    Exploration(&'a ExplorationRecord),
 }
 
 /// Which runs write their event history to disk.
@@ -236,27 +244,25 @@ pub(crate) enum Keep {
 }
 
 /// Writes the files of one run: all of them, or none.
-pub(crate) fn write_run(folder: &Path, record: &RunRecord, events: Events<'_>, keep: Keep) -> io::Result<()> {
-    try_write_run(folder, record, None, events, keep).inspect_err(|_| remove_run(folder))
-}
-
-/// Like [`write_run`], with the ledger of an application's messages.
-pub(crate) fn write_live_run(
+pub(crate) fn write_run(
     folder: &Path,
-    record: &RunRecord,
-    history: &History,
-    ledger: Option<&MessageLedger>,
+    (record, observations): (&RunRecord, Option<&Observations>),
+    events: Events<'_>,
+    keep: Keep,
 ) -> io::Result<()> {
-    try_write_run(folder, record, ledger, (history, None), Keep::All).inspect_err(|_| remove_run(folder))
+    try_write_run(folder, record, observations, events, keep).inspect_err(|_| remove_run(folder))
 }
 
-/// Reads the message ledger from a run's `run.json`, if it has one.
-pub(crate) fn read_ledger(folder: &Path) -> Option<MessageLedger> {
+/// Reads the ledger, the processes and the checks from the `run.json` of an application's run.
+pub(crate) fn read_observations(folder: &Path) -> Option<Observations> {
     #[derive(serde::Deserialize)]
-    struct WithLedger {
+    struct Stored {
         ledger: MessageLedger,
+        #[serde(default)]
+        application: ApplicationRecord,
     }
-    serde_json::from_str(&read_verbatim(&folder.join(RUN_FILE)).ok()?).ok().map(|file: WithLedger| file.ledger)
+    let Stored { ledger, application } = serde_json::from_str(&read_verbatim(&folder.join(RUN_FILE)).ok()?).ok()?;
+    Some(Observations { ledger, application, events: Vec::new() })
 }
 
 fn remove_run(folder: &Path) {
@@ -270,14 +276,14 @@ fn remove_run(folder: &Path) {
 fn try_write_run(
     folder: &Path,
     record: &RunRecord,
-    ledger: Option<&MessageLedger>,
+    observations: Option<&Observations>,
     events: Events<'_>,
     keep: Keep,
 ) -> io::Result<()> {
-    write_json(folder, record, ledger)?;
+    write_json(folder, record, observations)?;
     let log = event_log(events.0);
-    let page =
-        ledger.map_or_else(|| render_run_html(record, &log), |ledger| render_application_html(record, &log, ledger));
+    let page = observations
+        .map_or_else(|| render_run_html(record, &log), |it| render_application_html(record, &log, &it.ledger));
     write_file(&report_path(folder), page)?;
     if keep == Keep::Failed && record.verdict == Verdict::Pass {
         return Ok(());
@@ -287,7 +293,7 @@ fn try_write_run(
 
 /// Updates a run's `run.json` and report after its verdict has changed.
 pub(crate) fn update_record(folder: &Path, record: &RunRecord) -> io::Result<()> {
-    write_json(folder, record, read_ledger(folder).as_ref())?;
+    write_json(folder, record, read_observations(folder).as_ref())?;
     let page = read_verbatim(&report_path(folder)).map_err(io_context("read", &report_path(folder)))?;
     let page = rejudge_run_html(&page, record)
         .ok_or_else(|| io::Error::other("the run's report was not written by Ferret"))?;
@@ -303,11 +309,15 @@ pub(crate) fn write_generated_scenario(path: &Path, record: &RunRecord) -> io::R
     write_file(path, &record.scenario.text)
 }
 
-fn write_json(folder: &Path, record: &RunRecord, ledger: Option<&MessageLedger>) -> io::Result<()> {
+fn write_json(folder: &Path, record: &RunRecord, observations: Option<&Observations>) -> io::Result<()> {
     make_folder(folder)?;
     write_file(
         &folder.join(RUN_FILE),
-        serde_json::to_vec_pretty(&RunFile::new(record, ledger)).map_err(io::Error::other)?,
+        serde_json::to_vec_pretty(
+            &RunFile::new(record, observations.map(|it| &it.ledger))
+                .with_application(observations.map(|it| &it.application)),
+        )
+        .map_err(io::Error::other)?,
     )
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 pub(crate) const SWEEP_FILE: &str = "sweep.json";
 
+pub(crate) const EXPLORATION_FILE: &str = "exploration.json";
 pub(crate) const RUN_FILE: &str = "run.json";
 
 pub(crate) const HISTORY_FILE: &str = "history.jsonl.gz";
@@ -14,7 +15,8 @@ pub(crate) const REPORT_FILE: &str = "report.html";
 pub(crate) const PER_RUN_FILES: &[&str] = &[RUN_FILE, HISTORY_FILE, REPORT_FILE, "drawn.toml"];
 
 /// The summary files in the top-level folder of a sweep.
-pub(crate) const SUMMARY_FILES: &[&str] = &[SWEEP_FILE, "gate.json", REPORT_FILE, "junit.xml", "summary.md"];
+pub(crate) const SUMMARY_FILES: &[&str] =
+    &[SWEEP_FILE, "gate.json", EXPLORATION_FILE, REPORT_FILE, "junit.xml", "summary.md"];
 
 pub(crate) fn seed_folder(seed: u64) -> String {
     format!("seed-{seed}")

@@ -2,6 +2,7 @@
 
 pub(crate) mod detection;
 pub(crate) mod determinism;
+pub(crate) mod explorer;
 pub(crate) mod hold;
 pub(crate) mod interrupt;
 pub(crate) mod limits;
@@ -14,3 +15,4 @@ pub(crate) mod sometimes;
 pub(crate) mod sweep;
 pub(crate) mod ticker;
 pub(crate) mod trial_runner;
+pub(crate) mod trials;

@@ -176,7 +176,7 @@ impl<S: Simulate> Pool<'_, S> {
         }
         self.expected_detection.judge_run(&mut first.record);
         let events = (&first.history, first.spool.as_ref());
-        self.artifacts.record_write(artifacts::write_run(&job.folder, &first.record, events, self.keep));
+        self.artifacts.record_write(artifacts::write_run(&job.folder, (&first.record, None), events, self.keep));
         if job.uses_swarm() && first.record.scenario.text != job.scenario.text {
             self.artifacts
                 .record_write(artifacts::write_generated_scenario(&job.generated_scenario_path(), &first.record));

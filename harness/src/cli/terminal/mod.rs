@@ -2,6 +2,7 @@
 
 pub(crate) mod closed_pipe;
 pub(crate) mod escape;
+pub(crate) mod exploration;
 pub(crate) mod invalid;
 pub(crate) mod metrics;
 pub(crate) mod outcome;

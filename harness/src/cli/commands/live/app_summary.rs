@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use ferret_app::Observations;
 use ferret_reports::{Fate, InvariantResult, InvariantVerdict, MessageLedger, RunRecord, grouped, took};
 
 use crate::{
@@ -10,7 +11,11 @@ use crate::{
 };
 
 /// Formats the outcomes of the application's messages, its longest stall, and any caveats to a passing verdict.
-pub(super) fn application_summary(record: &RunRecord, ledger: &MessageLedger, style: Style) -> String {
+pub(super) fn application_summary(
+    record: &RunRecord,
+    Observations { ledger, application, .. }: &Observations,
+    style: Style,
+) -> String {
     let mut text = format_outcomes(ledger);
     let mut add_line = |line: &str| {
         let _ = writeln!(text, "{}", wrapped("  ", line, style.width));
@@ -27,6 +32,7 @@ pub(super) fn application_summary(record: &RunRecord, ledger: &MessageLedger, st
         let published = were(unconfirmed.checked as usize);
         add_line(&format!("{published} published without confirms: the publisher would not learn of a loss"));
     }
+    application.notes.iter().for_each(|note| add_line(note));
     if ledger.other_deliveries > 0 {
         add_line(&format!(
             "deliveries from other producers, which are not followed: {}",

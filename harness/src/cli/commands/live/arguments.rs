@@ -1,6 +1,11 @@
 //! The command-line arguments of `ferret live`.
 
-use std::{ffi::OsString, num::NonZeroU32, path::PathBuf, time::Duration};
+use std::{
+    ffi::OsString,
+    num::{NonZeroU32, NonZeroUsize},
+    path::PathBuf,
+    time::Duration,
+};
 
 use clap::{Args, ValueHint};
 
@@ -29,6 +34,8 @@ Examples:
       is for TLS, with the certificate AMQPS_CA). Ferret tracks every message, and distinguishes
       losses in the broker from errors in the application. The faults begin when the application
       first uses the broker.
+  ferret live shop.toml
+      Starts the scenario's [[processes]], and runs its [[checks]] when they are quiet.
   ferret live my.toml --for 30s --env BROKER_URL -- ./worker
       Stops a long-running service after 30 s, and also passes the URL in BROKER_URL.
   ferret live builtin:live/from-tests.toml -- pytest
@@ -105,6 +112,9 @@ pub(crate) struct LiveArgs {
     #[arg(long, value_name = "N", default_value = "1")]
     pub(super) repeat: NonZeroU32,
 
+    /// The number of parallel runs, each on its own cluster
+    #[arg(long, value_name = "N", default_value = "1", conflicts_with = "serve")]
+    pub(super) jobs: NonZeroUsize,
     /// Skip steps that are not supported on real processes
     #[arg(long)]
     pub(super) skip_impossible: bool,

@@ -35,7 +35,7 @@ impl BrokerArg {
     }
 
     /// Returns an error message if an existing cluster's node count differs from that of any scenario.
-    fn node_count_error(&self, scenarios: &[Scenario]) -> Option<String> {
+    pub(in crate::cli::commands) fn node_count_error(&self, scenarios: &[Scenario]) -> Option<String> {
         let Self::Existing(endpoints) = self else { return None };
         let other = scenarios.iter().find(|scenario| scenario.cluster.nodes as usize != endpoints.len());
         other.map(|Scenario { name, cluster, .. }| {
@@ -120,7 +120,7 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
         }
         for scenario in scenarios {
             impossible.extend(scenario.steps.iter().filter_map(|step| {
-                let why = live::explain_unsupported(step, &broker, has_app)?;
+                let why = live::refusal(scenario, step, &broker, has_app)?;
                 Some(format!("  {}:{}: {why}", scenario.path.shown(), step.line))
             }));
             let limits = live::unsupported_thresholds(scenario);
@@ -132,12 +132,13 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
                 impossible.push(format!("  {}: [swarm] ({way})", scenario.path.shown()));
             }
             let again = rerun_command(scenario, broker_arg, args);
-            let simulated = (matches!(broker_arg, BrokerArg::Warren) && !has_app).then(|| scenario.clone());
+            let simulated = (matches!(broker_arg, BrokerArg::Warren) && !has_app && !scenario.has_processes())
+                .then(|| scenario.clone());
             let mut scenario = live::supported_scenario(scenario, &broker, has_app);
             if brokers.len() > 1 {
                 scenario.name = format!("{}.{}", scenario.name, broker_arg.label());
             }
-            let unsupported = live::unsupported(&scenario, &broker, has_app);
+            let unsupported = live::unsupported(&scenario, &broker, has_app || scenario.has_processes());
             trials.push(Trial { scenario, broker: broker.clone(), simulated, rerun_command: again, unsupported });
         }
     }

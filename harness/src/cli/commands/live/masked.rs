@@ -26,7 +26,7 @@ impl<P: TypedValueParser> TypedValueParser for Masked<P> {
 }
 
 /// Rejects a URL in the place of a scenario, which would otherwise be quoted as a missing file.
-pub(super) fn scenario_path() -> impl TypedValueParser<Value = PathBuf> {
+pub(in crate::cli::commands) fn scenario_path() -> impl TypedValueParser<Value = PathBuf> {
     Masked(PathBufValueParser::new().try_map(|path| match path.to_string_lossy().contains("://") {
         true => Err("this is a URL, not a scenario: write --broker URL,URL,URL without spaces"),
         false => Ok(path),

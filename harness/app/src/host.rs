@@ -1,0 +1,116 @@
+//! The interface between an application's run and its backend.
+
+use std::{
+    collections::BTreeMap,
+    ffi::OsString,
+    io,
+    path::{Path, PathBuf},
+    process::ExitStatus,
+    rc::Rc,
+};
+
+use ferret_history::History;
+use ferret_reports::FaultRecord;
+use ferret_run::engine::{Backend, PhaseResult, Scheduler};
+use ferret_sim::LocalBoxFuture;
+use ferret_workload::WorkloadState;
+use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
+use warren_platform::NodeId;
+
+use crate::proxy::Proxy;
+
+/// Environment variables by name.
+pub type Variables = BTreeMap<String, String>;
+
+/// A backend that can run an application.
+#[expect(async_fn_in_trait, reason = "a run is single-threaded, so its futures need not be Send")]
+pub trait Host: Backend {
+    fn scheduler(&mut self) -> &mut Scheduler;
+
+    /// Returns the run's clock in nanoseconds.
+    fn clock(&self) -> Box<dyn Fn() -> u64>;
+
+    /// If the cluster can have other clients, returns a number that distinguishes this run's messages from theirs.
+    fn shared_cluster_run(&self) -> Option<u32>;
+
+    /// Returns the network of Ferret's own clients, a running node, and a URL with their login.
+    fn admin_access(&self) -> (Rc<dyn Network>, NodeId, String);
+
+    /// Opens a port for each node, served by `proxy`. Returns the variables with their addresses.
+    fn open_ports(&mut self, proxy: Proxy) -> Result<Variables, Self::Error>;
+
+    /// Returns ports on which processes can listen.
+    async fn free_ports(&mut self, count: usize) -> Result<Vec<u16>, Self::Error>;
+
+    /// Returns the value of `FERRET_DATA`.
+    fn data_folder(&self) -> &Path;
+
+    /// Starts the scenario's built-in clients, which connect through `proxy`.
+    fn start_builtin_clients(&mut self, proxy: Proxy, state: &Rc<WorkloadState>) -> Result<(), Self::Error>;
+
+    fn spawn(&mut self, launch: Launch) -> io::Result<Rc<dyn Child>>;
+
+    /// After a heal, waits until every node accepts clients.
+    async fn wait_for_nodes(&mut self) -> PhaseResult<Self::Error>;
+
+    /// Returns the cluster's definitions as `GET /api/definitions` exports them, if they are available.
+    async fn definitions(&mut self) -> Option<Value>;
+
+    /// Returns a copy of the cluster's history and of the fault records.
+    fn snapshot(&self) -> (History, Vec<FaultRecord>);
+}
+
+/// A command to start.
+pub struct Launch {
+    pub name: String,
+    pub words: Vec<OsString>,
+    /// Added to Ferret's own environment.
+    pub env: Variables,
+    pub folder: PathBuf,
+    /// Whether the command also uses Ferret's standard streams.
+    pub is_attached: bool,
+    /// Receives standard output and standard error.
+    pub output: OutputSink,
+}
+
+pub type OutputSink = Rc<dyn Fn(&[u8])>;
+
+/// A started command with its descendants. Dropping it kills them.
+pub trait Child {
+    fn signal(&self, signal: Signal);
+
+    /// Returns the exit status once the command has exited and its output has been passed on.
+    fn status(&self) -> Option<ExitStatus>;
+
+    /// Returns whether the command is computing or waiting for a CPU.
+    fn is_busy(&self) -> bool {
+        false
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signal {
+    Terminate,
+    Kill,
+    Pause,
+    Resume,
+}
+
+pub trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
+
+/// The machine on which a proxy runs.
+pub trait Network {
+    /// Connects to the node's AMQP port, through the faults of the network.
+    fn connect(&self, node: NodeId) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>>;
+
+    fn spawn(&self, task: LocalBoxFuture<'static, ()>);
+}
+
+/// Returns the variables for a cluster with these URLs. The first node listens on `port` of 127.0.0.1.
+pub fn amqp_variables(urls: &[String], port: u16) -> Variables {
+    let values = [urls[0].clone(), urls.join(","), "127.0.0.1".to_owned(), port.to_string()];
+    ["AMQP_URL", "AMQP_URLS", "AMQP_HOST", "AMQP_PORT"].map(str::to_owned).into_iter().zip(values).collect()
+}

@@ -1,0 +1,43 @@
+//! Runs the user's application, in any language, and accounts for every message. A [`Host`] provides the cluster, the
+//! clock and the processes, so the same code serves live runs and the simulation.
+//!
+//! `services` starts the application's processes. They connect to a [`proxy`] in front of each node, which injects the
+//! faults of connections. A `tracker` follows each connection, puts a `mark` on each message, and writes the
+//! `recording`. When the application is quiet, `run` runs the user's checks, and the `drain` empties the queues. The
+//! `ledger` routes every publish through the `topology` and gives it a fate. The `findings` judge the broker and the
+//! application by the ledger.
+
+mod client;
+mod drain;
+mod findings;
+mod history;
+mod host;
+mod intervals;
+mod ledger;
+mod mark;
+mod message;
+mod passwords;
+mod pauses;
+pub mod proxy;
+mod recording;
+mod run;
+mod services;
+#[cfg(test)]
+mod tests;
+mod topology;
+mod tracker;
+
+pub use self::{
+    findings::{Ending, REPEATS, UNCONFIRMED, were},
+    host::{Child, Host, Launch, Network, OutputSink, Signal, Stream, Variables, amqp_variables},
+    passwords::{mask_passwords, mask_urls_in},
+    recording::Process,
+    run::{AppRun, Attached, Judged, Observations},
+    services::programs::{check_programs, find_program, programs_hash},
+};
+
+/// Waits on the clock of the current runtime, which is virtual in a task of the simulation.
+#[expect(clippy::disallowed_methods, reason = "the proxy's machine has no faults of its own")]
+async fn sleep(duration: std::time::Duration) {
+    tokio::time::sleep(duration).await;
+}

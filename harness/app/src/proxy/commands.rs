@@ -1,0 +1,56 @@
+//! Splits a stream into commands: a method with its content, or any other single frame.
+//!
+//! The proxy holds, drops and inserts only whole commands, so that both peers always see valid AMQP.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::{Bytes, BytesMut};
+
+use crate::tracker::{BODY, HEADER, METHOD, next_frame, parts};
+
+pub struct Command {
+    /// Never empty.
+    pub frames: Vec<Bytes>,
+    /// Whether the interceptor has seen the command's events.
+    pub is_counted: bool,
+}
+
+impl Command {
+    /// Returns the channel and the payload of the method.
+    pub fn method(&self) -> Option<(u16, &[u8])> {
+        let (kind, channel, payload) = parts(&self.frames[0]);
+        (kind == METHOD).then_some((channel, payload))
+    }
+}
+
+#[derive(Default)]
+pub struct Commands {
+    pub buffer: BytesMut,
+    pub complete: VecDeque<Command>,
+    /// By channel: the frames of a message so far, and the number of body bytes that are missing.
+    partial: BTreeMap<u16, (Vec<Bytes>, u64)>,
+}
+
+impl Commands {
+    /// Moves the complete commands out of the buffer.
+    pub fn split(&mut self) {
+        while let Some(length) = next_frame(&self.buffer).map(<[u8]>::len) {
+            let frame = self.buffer.split_to(length).freeze();
+            let (kind, channel, payload) = parts(&frame);
+            let (mut frames, missing) = self.partial.remove(&channel).unwrap_or_default();
+            let missing = match (kind, frames.len(), payload) {
+                // basic.publish, return, deliver and get-ok have content.
+                (METHOD, 0, [0, 60, 0, 40 | 50 | 60 | 71, ..]) => u64::MAX,
+                (HEADER, 1, [_, _, _, _, rest @ ..]) => rest.first_chunk().map_or(0, |size| u64::from_be_bytes(*size)),
+                (BODY, 2.., _) => missing.saturating_sub(payload.len() as u64),
+                // A malformed message is forwarded as it is, and the receiver reports it.
+                _ => 0,
+            };
+            frames.push(frame);
+            match missing {
+                0 => self.complete.push_back(Command { frames, is_counted: false }),
+                _ => _ = self.partial.insert(channel, (frames, missing)),
+            }
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Counts the application's protocol events, fires the triggers that wait for them, and has the active faults of
+//! connections.
+//!
+//! A fault begins only between two ticks. From the moment that its trigger fires until then, the proxy forwards nothing
+//! for the process, and a process that the fault will kill or pause is suspended.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    mem,
+    rc::{Rc, Weak},
+};
+
+use ferret_run::engine::ArmedStep;
+use ferret_scenario::application::{Moment, ProcessFault, ProtocolEvent};
+use warren_platform::NodeId;
+
+use super::relay::Relay;
+use crate::{
+    Child, Network, Process, Signal,
+    intervals::Disturbances,
+    message::Table,
+    recording::{Address, Recorder},
+    sleep,
+    topology::{Exports, Topology},
+    tracker::PendingEvent,
+};
+
+/// An exploration chooses its failure points among this many events.
+const LOGGED_MAX: usize = 100_000;
+
+/// The source of connections: a process of the scenario, or the clients of a command.
+#[derive(Default)]
+pub struct Owner {
+    pub name: String,
+    pub group: String,
+    /// Whether all connections belong to one process, which reports then name.
+    pub is_one_process: bool,
+    pub child: RefCell<Option<Rc<dyn Child>>>,
+    /// The number of confirms and acks so far.
+    pub progress: Cell<u64>,
+    holds: Cell<u32>,
+    relays: RefCell<Vec<Weak<RefCell<Relay>>>>,
+}
+
+impl Owner {
+    pub fn new(name: &str, group: &str, is_one_process: bool) -> Rc<Self> {
+        Rc::new(Self { name: name.to_owned(), group: group.to_owned(), is_one_process, ..Self::default() })
+    }
+
+    pub fn process(&self) -> Option<Process> {
+        self.is_one_process.then(|| Process { pid: None, name: self.name.clone() })
+    }
+
+    /// Returns whether `target` names this process or its group. `None` names all.
+    pub fn is_named(&self, target: Option<&str>) -> bool {
+        target.is_none_or(|name| name == self.name || name == self.group)
+    }
+
+    /// Returns false if the process is not running.
+    pub fn signal(&self, signal: Signal) -> bool {
+        self.child.borrow().as_ref().inspect(|child| child.signal(signal)).is_some()
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.holds.get() > 0
+    }
+
+    pub fn release(&self) {
+        self.holds.set(self.holds.get() - 1);
+        self.for_each_relay(|_| 0);
+    }
+
+    pub(super) fn add_relay(&self, relay: &Rc<RefCell<Relay>>) {
+        let mut relays = self.relays.borrow_mut();
+        relays.retain(|relay| relay.strong_count() > 0);
+        relays.push(Rc::downgrade(relay));
+    }
+
+    /// Calls `act` for each connection and wakes its task. Returns the sum of the results.
+    pub fn for_each_relay(&self, act: impl Fn(&mut Relay) -> u64) -> u64 {
+        let relays: Vec<_> = self.relays.borrow().iter().filter_map(Weak::upgrade).collect();
+        relays
+            .iter()
+            .inspect(|relay| relay.borrow().waker.wake_by_ref())
+            .map(|relay| act(&mut relay.borrow_mut()))
+            .sum()
+    }
+}
+
+struct ConnectionFault {
+    kind: ProcessFault,
+    targets: Vec<Rc<Owner>>,
+    hits: u64,
+}
+
+impl ConnectionFault {
+    fn applies(&self, owner: &Rc<Owner>, kind: ProcessFault) -> bool {
+        self.kind == kind
+            && (kind.accepts_for() || self.hits == 0)
+            && self.targets.iter().any(|it| Rc::ptr_eq(it, owner))
+    }
+}
+
+pub struct Interceptor {
+    pub recorder: Rc<Recorder>,
+    pub exports: RefCell<Rc<Exports>>,
+    state: RefCell<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// By fault number: the steps that wait for an event or for their delay, each with its count of events.
+    armed: BTreeMap<u32, (ArmedStep, u64)>,
+    fired: Vec<(u32, Rc<Owner>)>,
+    faults: BTreeMap<u32, ConnectionFault>,
+    log: Vec<ProtocolEvent>,
+    /// The queues of each address, as of this many requests of the application.
+    routes: BTreeMap<Rc<Address>, (usize, Vec<String>)>,
+}
+
+impl Interceptor {
+    pub fn new(recorder: &Rc<Recorder>, exports: Exports) -> Rc<Self> {
+        Rc::new(Self { recorder: Rc::clone(recorder), exports: Rc::new(exports).into(), state: RefCell::default() })
+    }
+
+    pub fn arm(&self, step: ArmedStep) {
+        self.state.borrow_mut().armed.insert(step.fault, (step, 0));
+    }
+
+    pub fn is_armed(&self) -> bool {
+        !self.state.borrow().armed.is_empty()
+    }
+
+    /// Returns the steps that have not fired, each with its count of events.
+    pub fn disarm(&self) -> impl Iterator<Item = (ArmedStep, u64)> + use<> {
+        mem::take(&mut self.state.borrow_mut().armed).into_values()
+    }
+
+    /// Returns the faults whose trigger has fired. The caller must release each process.
+    pub fn take_fired(&self) -> Vec<(u32, Rc<Owner>)> {
+        mem::take(&mut self.state.borrow_mut().fired)
+    }
+
+    pub fn events(&self) -> Vec<ProtocolEvent> {
+        self.state.borrow().log.clone()
+    }
+
+    /// Counts the events of one command. Returns whether a fault must begin before the command is forwarded.
+    pub(super) fn count(
+        self: &Rc<Self>,
+        owner: &Rc<Owner>,
+        (network, node): (&Rc<dyn Network>, NodeId),
+        events: &[PendingEvent],
+    ) -> bool {
+        owner.progress.set(owner.progress.get() + u64::from(events.iter().any(PendingEvent::completes_work)));
+        let mut due = Vec::new();
+        for event in events {
+            let state = &mut *self.state.borrow_mut();
+            let is_logged = owner.is_one_process && state.log.len() < LOGGED_MAX;
+            if !is_logged && state.armed.is_empty() {
+                break;
+            }
+            let event = ProtocolEvent {
+                at_ns: self.recorder.now(),
+                kind: event.kind,
+                process: owner.name.clone(),
+                group: owner.group.clone(),
+                node,
+                queues: self.queues_of(event, state),
+                address: event.address.as_ref().map(|address| (address.exchange.name.to_string(), address.key.clone())),
+                redelivered: event.redelivered,
+            };
+            for (step, seen) in state.armed.values_mut().filter(|(step, _)| step.trigger.counts(&event)) {
+                *seen += 1;
+                if *seen == step.trigger.nth {
+                    due.push((step.fault, step.trigger.moment, step.delay));
+                }
+            }
+            state.log.extend(is_logged.then_some(event));
+        }
+        for &(fault, _, delay) in &due {
+            if delay.is_zero() {
+                self.fire(fault, owner);
+            } else {
+                let (interceptor, owner) = (Rc::clone(self), Rc::clone(owner));
+                network.spawn(Box::pin(async move {
+                    sleep(delay).await;
+                    interceptor.fire(fault, &owner);
+                }));
+            }
+        }
+        due.iter().any(|(_, moment, _)| *moment == Moment::Before)
+    }
+
+    fn fire(&self, fault: u32, owner: &Rc<Owner>) {
+        let state = &mut *self.state.borrow_mut();
+        let Some((step, _)) = state.armed.remove(&fault) else { return };
+        if let Some(action) = step.action
+            && matches!(action.fault, ProcessFault::Kill | ProcessFault::Pause)
+            && owner.is_named(action.process.as_deref())
+        {
+            owner.signal(Signal::Pause);
+        }
+        owner.holds.set(owner.holds.get() + 1);
+        state.fired.push((fault, Rc::clone(owner)));
+    }
+
+    /// A publish is routed only if a trigger needs its queues, and only by its routing key.
+    fn queues_of(&self, event: &PendingEvent, state: &mut State) -> Vec<String> {
+        let (recording, now) = (&*self.recorder.read(), self.recorder.now());
+        let name = |queue| recording.queue(queue).name.to_string();
+        let is_needed = state.armed.values().any(|(step, _)| step.trigger.filter.queue.is_some());
+        let (None, Some(address), true) = (event.queue, &event.address, is_needed) else {
+            return event.queue.map(name).into_iter().collect();
+        };
+        if state.routes.get(address).is_none_or(|(requests, _)| *requests != recording.requests.len()) {
+            let (exports, disturbances) = (self.exports.borrow(), Disturbances::default());
+            let topology = Topology::of(recording, &exports, &disturbances);
+            let route = topology.route(&address.exchange, &[&address.key], &Table::new(), (now, now));
+            let queues = route.queues.into_keys().map(name).collect();
+            state.routes.insert(Rc::clone(address), (recording.requests.len(), queues));
+        }
+        state.routes[address].1.clone()
+    }
+
+    pub fn begin_fault(&self, number: u32, kind: ProcessFault, targets: &[Rc<Owner>]) {
+        self.state.borrow_mut().faults.insert(number, ConnectionFault { kind, targets: targets.to_vec(), hits: 0 });
+    }
+
+    /// Returns how often the fault has affected a command.
+    pub fn hits(&self, number: u32) -> u64 {
+        self.state.borrow().faults.get(&number).map_or(0, |fault| fault.hits)
+    }
+
+    pub fn end_fault(&self, number: u32) {
+        let ended = self.state.borrow_mut().faults.remove(&number);
+        ended.iter().flat_map(|fault| &fault.targets).for_each(|owner| _ = owner.for_each_relay(|_| 0));
+    }
+
+    pub(super) fn is_active(&self, owner: &Rc<Owner>, kind: ProcessFault) -> bool {
+        self.state.borrow().faults.values().any(|fault| fault.applies(owner, kind))
+    }
+
+    /// Returns whether a fault of this kind applies to the process now, and counts that as its effect.
+    pub(super) fn hit(&self, owner: &Rc<Owner>, kind: ProcessFault) -> bool {
+        let mut state = self.state.borrow_mut();
+        state.faults.values_mut().find(|fault| fault.applies(owner, kind)).map(|fault| fault.hits += 1).is_some()
+    }
+}

@@ -1,0 +1,153 @@
+//! The proxy between the application and a node.
+//!
+//! This file does the I/O. `commands` splits each stream into AMQP commands, and a `relay` records and forwards them.
+//! The `interceptor` is shared by all relays: it counts protocol events, and has the active faults of connections.
+
+mod commands;
+pub(crate) mod interceptor;
+pub(crate) mod relay;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    cell::RefCell,
+    future::poll_fn,
+    pin::{Pin, pin},
+    rc::Rc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use tokio::io::{self, AsyncReadExt, AsyncWriteExt};
+use warren::amqp::codec::PROTOCOL_HEADER;
+use warren_platform::NodeId;
+
+use self::{
+    interceptor::{Interceptor, Owner},
+    relay::{Ending, Relay, Side},
+};
+use crate::{
+    Network, Process, Stream, sleep,
+    tracker::{Origin, Tracker},
+};
+
+const READ_BYTES: usize = 16 * 1024;
+/// After a cut, the broker gets this long to apply the frames that were already forwarded.
+const LINGER: Duration = Duration::from_millis(50);
+/// The interval at which the proxy sends heartbeats for a client that it does not read.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Serves the connections of one process.
+#[derive(Clone)]
+pub struct Proxy {
+    pub(crate) interceptor: Rc<Interceptor>,
+    pub(crate) owner: Rc<Owner>,
+}
+
+impl Proxy {
+    /// Returns the name of the process.
+    pub fn name(&self) -> &str {
+        &self.owner.name
+    }
+
+    /// Relays a client's connection to `node` until it ends. `find_process` is used if Ferret did not start the client.
+    pub async fn serve(
+        self,
+        client: impl Stream,
+        (network, node): (Rc<dyn Network>, NodeId),
+        find_process: impl Fn() -> Option<Process> + 'static,
+    ) {
+        let recorder = Rc::clone(&self.interceptor.recorder);
+        recorder.write().dials += 1;
+        let known = self.owner.process();
+        let tracker =
+            Tracker::new(&recorder, node, Origin::Application(Box::new(move || known.clone().or_else(&find_process))));
+        serve(tracker, Some(self), Box::new(client), network).await;
+    }
+}
+
+/// Returns a recorded connection, without faults, for one of Ferret's own clients.
+pub(crate) fn connect(tracker: Tracker, network: &Rc<dyn Network>) -> io::DuplexStream {
+    let (near, far) = io::duplex(READ_BYTES);
+    network.spawn(Box::pin(serve(tracker, None, Box::new(far), Rc::clone(network))));
+    near
+}
+
+async fn serve(mut tracker: Tracker, proxy: Option<Proxy>, mut client: Box<dyn Stream + '_>, network: Rc<dyn Network>) {
+    let mut header = [0; PROTOCOL_HEADER.len()];
+    if client.read_exact(&mut header).await.is_err() {
+        return;
+    }
+    if let [b'A', b'M', b'Q', b'P', _, 1, 0, 0] = header {
+        tracker.speaks_amqp_1();
+        // Both protocols refuse a version by answering with the supported one.
+        let _ = client.write_all(&PROTOCOL_HEADER).await;
+        let _ = client.shutdown().await;
+        return;
+    }
+    let Ok(mut broker) = network.connect(tracker.node).await else {
+        return tracker.closed(tracker.recorder().now(), false);
+    };
+    let relay = Relay::new(tracker, proxy, network);
+    relay.borrow_mut().half(Side::Broker).output.extend_from_slice(&header);
+    let ending = loop {
+        let was_blocked = relay.borrow().is_blocked;
+        let pumped = poll_fn(|cx| match pump(&relay, cx, [&mut *client, &mut *broker]) {
+            Poll::Pending if relay.borrow().is_blocked != was_blocked => Poll::Ready(None),
+            other => other.map(Some),
+        });
+        tokio::select! {
+            biased;
+            ending = pumped => if let Some(ending) = ending { break ending },
+            () = sleep(HEARTBEAT_INTERVAL), if was_blocked => relay.borrow_mut().send_heartbeat(),
+        }
+    };
+    let unsent = relay.borrow_mut().close(ending);
+    drop((client, relay));
+    if matches!(ending, Ending::Cut | Ending::Crashed) {
+        tokio::select! {
+            biased;
+            () = sleep(LINGER) => {}
+            _ = async { broker.write_all(&unsent).await.and(io::copy(&mut broker, &mut io::sink()).await) } => {}
+        }
+    }
+}
+
+/// Moves bytes between the streams and the relay until both streams block or the connection ends.
+fn pump(relay: &RefCell<Relay>, cx: &mut Context<'_>, mut streams: [&mut dyn Stream; 2]) -> Poll<Ending> {
+    let relay = &mut *relay.borrow_mut();
+    relay.waker.clone_from(cx.waker());
+    loop {
+        if let Some(ending) = relay.advance() {
+            return Poll::Ready(ending);
+        }
+        let mut has_progressed = false;
+        for (side, stream) in [Side::Client, Side::Broker].into_iter().zip(&mut streams) {
+            let wants_input = relay.wants_input(side);
+            let half = relay.half(side);
+            if half.written < half.output.len()
+                && let Poll::Ready(written) = Pin::new(&mut **stream).poll_write(cx, &half.output[half.written..])
+            {
+                // After an error the output is discarded. The peer's last frames can still be read.
+                half.written = written.ok().filter(|n| *n > 0).map_or(half.output.len(), |n| half.written + n);
+                has_progressed = true;
+            }
+            // TLS buffers writes until a flush.
+            if half.written > 0
+                && half.written == half.output.len()
+                && Pin::new(&mut **stream).poll_flush(cx).is_ready()
+            {
+                half.output.clear();
+                (half.written, has_progressed) = (0, true);
+            }
+            half.input.buffer.reserve(READ_BYTES);
+            if wants_input && let Poll::Ready(read) = pin!(stream.read_buf(&mut half.input.buffer)).poll(cx) {
+                (half.has_ended, has_progressed) = (!matches!(read, Ok(1..)), true);
+            }
+        }
+        if !has_progressed {
+            relay.record_backpressure();
+            return Poll::Pending;
+        }
+    }
+}

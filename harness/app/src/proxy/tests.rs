@@ -1,0 +1,166 @@
+//! The effect of each fault on the frames that a relay forwards.
+
+use std::{cell::RefCell, io, mem, rc::Rc, time::Duration};
+
+use amq_protocol::protocol::{
+    AMQPClass, BasicProperties,
+    basic::{self, AMQPMethod as Basic},
+    channel,
+    connection::{self, AMQPMethod as Connection},
+};
+use ferret_run::engine::ArmedStep;
+use ferret_scenario::{
+    MessageCounter,
+    application::{Moment, ProcessFault, ProtocolTrigger},
+};
+use ferret_sim::LocalBoxFuture;
+use proptest::prelude::*;
+use serde_json::json;
+use warren::amqp::codec;
+
+use super::{commands::Commands, *};
+use crate::{
+    recording::Recorder,
+    tests::script::{ack, fields, frame, publish, select_confirms},
+    topology::Exports,
+};
+
+struct NoNetwork;
+
+impl Network for NoNetwork {
+    fn connect(&self, _: NodeId) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>> {
+        unreachable!("the test plays the broker")
+    }
+
+    fn spawn(&self, _: LocalBoxFuture<'static, ()>) {
+        unreachable!("no step has a delay")
+    }
+}
+
+/// A connection with one channel, which is in confirm mode and has a consumer `c`.
+struct Fixture(Rc<RefCell<Relay>>, Proxy);
+
+impl Fixture {
+    fn new() -> Self {
+        let recorder = Recorder::new(Box::new(|| 0), 1, true);
+        let proxy =
+            Proxy { interceptor: Interceptor::new(&recorder, Exports::default()), owner: Owner::new("a", "a", true) };
+        let tracker = Tracker::new(&recorder, NodeId(1), Origin::Application(Box::new(|| None)));
+        let fixture = Self(Relay::new(tracker, Some(proxy.clone()), Rc::new(NoNetwork)), proxy);
+        let client_properties =
+            fields(&json!({"capabilities": {"connection.blocked": true, "consumer_cancel_notify": true}}));
+        let consume =
+            basic::Consume { queue: "q".into(), consumer_tag: "c".into(), nowait: true, ..Default::default() };
+        for (side, method) in [
+            (
+                Side::Client,
+                AMQPClass::Connection(Connection::StartOk(connection::StartOk {
+                    client_properties,
+                    ..Default::default()
+                })),
+            ),
+            (Side::Broker, AMQPClass::Connection(Connection::OpenOk(Default::default()))),
+            (Side::Client, AMQPClass::Channel(channel::AMQPMethod::Open(Default::default()))),
+            (Side::Client, select_confirms()),
+            (Side::Client, AMQPClass::Basic(Basic::Consume(consume))),
+        ] {
+            fixture.send(side, &frame(&method));
+        }
+        fixture
+    }
+
+    /// Returns the methods that the client and the broker then get.
+    fn send(&self, from: Side, bytes: &[u8]) -> [Vec<AMQPClass>; 2] {
+        let relay = &mut *self.0.borrow_mut();
+        relay.half(from).input.buffer.extend_from_slice(bytes);
+        relay.advance();
+        [Side::Client, Side::Broker].map(|side| {
+            let mut commands = Commands::default();
+            commands.buffer.extend(mem::take(&mut relay.half(side).output));
+            commands.split();
+            commands.complete.iter().map(|it| codec::decode_method(it.method().unwrap().1).unwrap()).collect()
+        })
+    }
+
+    fn publish(&self) -> [Vec<AMQPClass>; 2] {
+        self.send(Side::Client, &publish("", "q", false, BasicProperties::default(), "body"))
+    }
+
+    fn begin(&self, fault: ProcessFault) {
+        self.1.interceptor.begin_fault(0, fault, &[Rc::clone(&self.1.owner)]);
+    }
+}
+
+#[test]
+fn a_trigger_holds_the_connection_before_or_after_its_frame() {
+    for (moment, forwarded) in [(Moment::Before, [1, 0, 0, 2]), (Moment::After, [1, 1, 0, 1])] {
+        let fixture = Fixture::new();
+        let trigger = ProtocolTrigger { moment, ..ProtocolTrigger::after(MessageCounter::Published, 2) };
+        fixture.1.interceptor.arm(ArmedStep { fault: 0, trigger, delay: Duration::ZERO, action: None });
+        let [first, second, third] = [(); 3].map(|()| fixture.publish()[1].len());
+        fixture.1.interceptor.take_fired()[0].1.release();
+        assert_eq!([first, second, third, fixture.send(Side::Client, &[])[1].len()], forwarded);
+    }
+}
+
+#[test]
+fn a_nacked_publish_does_not_reach_the_broker_and_later_confirms_keep_their_tags() {
+    let fixture = Fixture::new();
+    fixture.publish();
+    fixture.begin(ProcessFault::Nack);
+    let nack = Basic::Nack(basic::Nack { delivery_tag: 2, multiple: false, requeue: false });
+    assert_eq!(fixture.publish(), [vec![AMQPClass::Basic(nack)], vec![]]);
+    assert_eq!(fixture.publish()[1].len(), 1);
+    assert_eq!(fixture.send(Side::Broker, &[frame(&ack(1)), frame(&ack(2))].concat())[0], [ack(1), ack(3)]);
+}
+
+#[test]
+fn a_lost_confirm_or_ack_cuts_the_connection() {
+    for (fault, sender) in [(ProcessFault::LoseConfirm, Side::Broker), (ProcessFault::LoseAck, Side::Client)] {
+        let fixture = Fixture::new();
+        fixture.begin(fault);
+        let deliver = basic::Deliver { consumer_tag: "c".into(), delivery_tag: 1, ..Default::default() };
+        let mut delivery = frame(&AMQPClass::Basic(Basic::Deliver(deliver)));
+        codec::put_content(&mut delivery, 1, &[0, 0], b"", 4096);
+        assert_eq!((fixture.publish()[1].len(), fixture.send(Side::Broker, &delivery)[0].len()), (1, 1));
+        assert_eq!(fixture.send(sender, &frame(&ack(1))), [vec![], vec![]]);
+        assert_eq!(fixture.0.borrow_mut().advance(), Some(Ending::Cut));
+    }
+}
+
+#[test]
+fn a_cancelled_consumer_is_notified_after_the_broker_has_cancelled_it() {
+    let fixture = Fixture::new();
+    let cancel = |nowait| AMQPClass::Basic(Basic::Cancel(basic::Cancel { consumer_tag: "c".into(), nowait }));
+    assert_eq!(["other", "q"].map(|queue| fixture.0.borrow_mut().cancel_consumers(Some(queue))), [0, 1]);
+    assert_eq!(fixture.send(Side::Client, &[]), [vec![], vec![cancel(false)]]);
+    let reply = AMQPClass::Basic(Basic::CancelOk(basic::CancelOk { consumer_tag: "c".into() }));
+    assert_eq!(fixture.send(Side::Broker, &frame(&reply)), [vec![cancel(true)], vec![]]);
+}
+
+#[test]
+fn a_block_and_a_black_hole_delay_a_publish_and_only_the_block_is_announced() {
+    for (fault, announcements) in [(ProcessFault::Block, 1), (ProcessFault::BlackHole, 0)] {
+        let fixture = Fixture::new();
+        fixture.begin(fault);
+        assert_eq!(fixture.publish().map(|methods| methods.len()), [announcements, 0]);
+        fixture.1.interceptor.end_fault(0);
+        assert_eq!(fixture.send(Side::Client, &[]).map(|methods| methods.len()), [announcements, 1]);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn damaged_frames_in_any_chunks_do_not_end_the_relay(position in 0..60_usize, byte: u8, chunk in 1..20_usize) {
+        let mut bytes = publish("", "q", false, BasicProperties::default(), "body").repeat(2);
+        bytes[position] = byte;
+        let fixture = Fixture::new();
+        let relay = &mut *fixture.0.borrow_mut();
+        for part in bytes.chunks(chunk) {
+            relay.half(Side::Client).input.buffer.extend_from_slice(part);
+            prop_assert_eq!(relay.advance(), None);
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Turns the outcome of the user's checks into invariant results, and links the `message_id`s in their output.
+
+use std::{collections::BTreeMap, process::ExitStatus};
+
+use ferret_reports::{
+    CheckRecord, FaultRecord, InvariantResult, InvariantVerdict, LinkedMessage, WitnessEvent, WitnessKind,
+};
+use ferret_scenario::application::Check;
+
+use super::quiet::Activity;
+use crate::{
+    findings::holds,
+    ledger::{Account, Ledger},
+    recording::{Answer, Recording, Settlement},
+    services::launcher::{SharedOutput, describe_exit},
+};
+
+const LINKS_MAX: usize = 50;
+/// The number of events that are shown for one `message_id`.
+const EVENTS_MAX: usize = 24;
+
+/// The last run of a check.
+pub struct CheckRun {
+    pub check: Check,
+    /// The exit status, or why there is none.
+    pub status: Result<ExitStatus, String>,
+    pub output: SharedOutput,
+    /// Whether the check connected to the broker. It may then have consumed messages, so it is not repeated.
+    pub has_connected: bool,
+    /// The state of the application when the check began.
+    pub activity: Activity,
+}
+
+impl CheckRun {
+    pub fn has_failed(&self) -> bool {
+        self.status.as_ref().is_ok_and(|status| !status.success())
+    }
+
+    pub fn text(&self) -> Vec<String> {
+        self.output.borrow().lines().into_iter().map(|line| line.text).collect()
+    }
+
+    pub fn judge(&self, ledger: &Ledger<'_>, faults: &[FaultRecord]) -> (InvariantResult, CheckRecord) {
+        let Check { name, description, .. } = &self.check;
+        let (lines, tail) = (self.text(), self.output.borrow().tail());
+        let messages = linked_messages(&lines, ledger);
+        let promise = description.as_deref().unwrap_or("the check exits with status 0");
+        let mut result = InvariantResult { required: true, ..holds(name, promise, 1, "run of the check") };
+        let outcome = self.status.clone().map_or_else(|why| why, describe_exit);
+        match (&self.status, &self.activity) {
+            (Err(why), _) => {
+                (result.verdict, result.explanation) = (InvariantVerdict::Undecided, Some(format!("{why}{tail}")))
+            }
+            (Ok(_), Activity::Working) => {
+                result.verdict = InvariantVerdict::Undecided;
+                result.explanation = Some(format!(
+                    "the application never became quiet. Give a process that publishes forever `role = \"load\"`, or \
+                     raise `drain` under `[run]`. The check {outcome}{tail}"
+                ));
+            }
+            (Ok(status), _) if status.success() => {}
+            (Ok(_), activity) => {
+                let mut printed = lines.iter().filter(|line| !line.is_empty());
+                result.verdict = InvariantVerdict::Violated;
+                result.lost = printed.next_back().map(|line| line.trim().to_owned());
+                let tail = if printed.next().is_some() { tail.as_str() } else { "" };
+                let stall = match activity {
+                    Activity::Stalled(work) => format!(". When Ferret stopped waiting (`liveness`), {work}"),
+                    _ => String::new(),
+                };
+                result.explanation = Some(format!("the check {outcome}{stall}{tail}"));
+                result.witness = witness(messages.first(), faults);
+            }
+        }
+        (result, CheckRecord::new(name.clone(), outcome, lines, messages))
+    }
+}
+
+/// Returns the events of `message`, and the faults that had an effect.
+fn witness(message: Option<&LinkedMessage>, faults: &[FaultRecord]) -> Vec<WitnessEvent> {
+    let began = (0..).zip(faults).filter(|(_, fault)| fault.bit).filter_map(|(number, fault)| {
+        let (who, what) = ("fault".to_owned(), fault.description.clone());
+        Some(WitnessEvent { at_ns: fault.began_ns?, who, what, kind: WitnessKind::FaultBegan(number) })
+    });
+    let mut events: Vec<_> = message.iter().flat_map(|it| it.events.clone()).chain(began.take(EVENTS_MAX)).collect();
+    events.sort_by_key(|event| event.at_ns);
+    events
+}
+
+/// Finds the words of `lines` that are the `message_id` of a publish. The last line comes first.
+fn linked_messages(lines: &[String], ledger: &Ledger<'_>) -> Vec<LinkedMessage> {
+    let mut by_id: BTreeMap<&str, Vec<&Account<'_>>> = BTreeMap::new();
+    for account in &ledger.accounts {
+        account.message_id.iter().for_each(|id| by_id.entry(id).or_default().push(account));
+    }
+    let recording = ledger.evidence.recording;
+    let words =
+        lines.iter().rev().flat_map(|line| line.split(|c: char| c.is_whitespace() || "\"'`,;=()[]{}<>".contains(c)));
+    let found = words
+        .flat_map(|word| [word, word.trim_end_matches(['.', ':', '!'])])
+        .filter_map(|word| by_id.remove_entry(word));
+    let link = |(id, accounts): (&str, Vec<&Account<'_>>)| {
+        let accounts = accounts.iter().take(EVENTS_MAX);
+        let mut events: Vec<_> = accounts.clone().flat_map(|account| life(id, account, recording)).collect();
+        events.sort_by_key(|event| event.at_ns);
+        events.truncate(EVENTS_MAX);
+        LinkedMessage {
+            id: id.to_owned(),
+            names: accounts.map(|it| recording.message_name(it.index)).collect(),
+            events,
+        }
+    };
+    found.take(LINKS_MAX).map(link).collect()
+}
+
+fn life(id: &str, Account { publish, deliveries, .. }: &Account<'_>, recording: &Recording) -> Vec<WitnessEvent> {
+    let mut events = Vec::new();
+    let mut add = |at_ns, channel, what| {
+        events.push(WitnessEvent {
+            at_ns,
+            who: recording.client_name(channel).to_owned(),
+            what,
+            kind: WitnessKind::Client,
+        });
+    };
+    add(publish.at, publish.channel, format!("published {id} to {}", publish.address));
+    if let Some((at, answer)) = publish.answer {
+        let what = match answer {
+            _ if publish.returned => "had no route for",
+            Answer::Confirmed => "got the confirm of",
+            Answer::Nacked => "got a nack for",
+            Answer::RolledBack => "rolled back",
+            Answer::Interrupted => "lost its channel before the confirm of",
+        };
+        add(at, publish.channel, format!("{what} {id}"));
+    }
+    for delivery in deliveries {
+        let queue = recording.queue(delivery.queue);
+        if recording.connection(delivery.channel).is_drain {
+            add(delivery.at, delivery.channel, format!("found {id} still in queue {queue}"));
+            continue;
+        }
+        let flag = if delivery.redelivered { ", redelivered" } else { "" };
+        add(delivery.at, delivery.channel, format!("received {id} from queue {queue}{flag}"));
+        let Some((at, how)) = delivery.settled else { continue };
+        let what = match how {
+            Settlement::Acked if delivery.no_ack => format!("acked {id} automatically"),
+            Settlement::Acked => format!("acked {id}"),
+            Settlement::Rejected => format!("rejected {id}"),
+            Settlement::Requeued => format!("did not ack {id}, so it was requeued"),
+        };
+        add(at, delivery.channel, what);
+    }
+    events
+}

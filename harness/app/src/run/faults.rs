@@ -1,0 +1,181 @@
+//! Injects the faults of processes and of their connections, and passes fired triggers to the scheduler.
+
+use std::{mem, rc::Rc};
+
+use ferret_history::nanos;
+use ferret_run::engine::{ProcessStep, Scheduler};
+use ferret_scenario::application::{ProcessFault, Role};
+
+use crate::{
+    Signal,
+    proxy::{
+        interceptor::{Interceptor, Owner},
+        relay::Ending,
+    },
+    recording::Time,
+    services::instance::{Instance, State},
+};
+
+pub struct ProcessFaults {
+    interceptor: Rc<Interceptor>,
+    /// The clients of `--serve`, which have no process that Ferret knows.
+    served: Option<Rc<Owner>>,
+    /// The processes whose frames wait for a fault, and whether that fault had begun at the last poll.
+    held: Vec<(u32, Rc<Owner>, bool)>,
+    active: Vec<ActiveFault>,
+}
+
+struct ActiveFault {
+    step: ProcessStep,
+    /// The processes that the fault has affected, or whose connections it targets.
+    targets: Vec<Rc<Owner>>,
+    hits: u64,
+    /// When `churn` cuts the connections next.
+    next_cut: Time,
+}
+
+impl ProcessFaults {
+    pub fn new(interceptor: &Rc<Interceptor>, served: Option<Rc<Owner>>) -> Self {
+        Self { interceptor: Rc::clone(interceptor), served, held: Vec::new(), active: Vec::new() }
+    }
+
+    pub fn is_holding(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    /// Call this between two ticks.
+    pub fn poll(&mut self, scheduler: &mut Scheduler, instances: &mut [Instance]) {
+        let now = self.interceptor.recorder.now();
+        scheduler.take_armed().into_iter().for_each(|step| self.interceptor.arm(step));
+        for (fault, owner) in self.interceptor.take_fired() {
+            scheduler.fire(fault, (&owner.name, &owner.group));
+            self.held.push((fault, owner, false));
+        }
+        if let Some(heal) = scheduler.take_heal().filter(|_| !self.active.is_empty()) {
+            scheduler.set_effect(heal, true, "ended the faults of processes".to_owned());
+            mem::take(&mut self.active).into_iter().for_each(|fault| self.end(fault, scheduler, instances));
+        }
+        for step in scheduler.begin_process_steps() {
+            let fault = self.begin(now, step, instances);
+            self.active.push(fault);
+        }
+        for mut fault in mem::take(&mut self.active) {
+            if let Some(every) = fault.step.action.every.filter(|_| fault.next_cut <= now) {
+                (fault.hits, fault.next_cut) = (fault.hits + cut(&fault.targets), now + nanos(every));
+            }
+            match self.is_over(now, &fault) {
+                true => self.end(fault, scheduler, instances),
+                false => self.active.push(fault),
+            }
+        }
+        // A backend may apply a fault one tick after it has begun.
+        let is_applied =
+            |(fault, _, had_begun): &mut (u32, _, bool)| mem::replace(had_begun, !scheduler.is_pending(*fault));
+        self.held.extract_if(.., is_applied).for_each(|(_, owner, _)| owner.release());
+    }
+
+    /// Ends every fault, and fires no more triggers.
+    pub fn heal(&mut self, scheduler: &mut Scheduler, instances: &mut [Instance]) {
+        self.poll(scheduler, instances);
+        for (step, seen) in self.interceptor.disarm() {
+            let why = format!(
+                "its trigger never fired: it waits for {}, and the count reached {seen}",
+                step.trigger.describe()
+            );
+            scheduler.set_effect(step.fault, false, why);
+        }
+        mem::take(&mut self.active).into_iter().for_each(|fault| self.end(fault, scheduler, instances));
+        for (_, owner, _) in self.held.drain(..) {
+            owner.signal(Signal::Resume);
+            owner.release();
+        }
+    }
+
+    fn begin(&self, now: Time, step: ProcessStep, instances: &mut [Instance]) -> ActiveFault {
+        use ProcessFault::*;
+        let (kind, name, lasts) = (step.action.fault, step.action.process.as_deref(), step.ends.is_some());
+        let is_target =
+            |it: &&mut Instance| it.owner.is_named(name) && (name.is_some() || it.spec.role != Role::Helper);
+        let mut targets = Vec::new();
+        for instance in instances.iter_mut().filter(is_target) {
+            let is_affected = match kind {
+                Kill => instance.end(now, Signal::Kill, lasts.then_some(true), "was killed by a fault"),
+                Stop => instance.end(now, Signal::Terminate, lasts.then_some(true), "was stopped by a fault"),
+                Pause => instance.owner.signal(Signal::Pause),
+                Restart => !instance.is_alive() && instance.state != State::Waiting,
+                _ => true,
+            };
+            match kind {
+                _ if !is_affected => continue,
+                Kill | Stop => instance.held_down += 1,
+                Pause => instance.paused += 1,
+                Restart => (instance.state, instance.held_down) = (State::Due(now), 0),
+                _ => {}
+            }
+            targets.push(Rc::clone(&instance.owner));
+        }
+        let processes = targets.len() as u64;
+        targets.extend(self.served.clone().filter(|_| name.is_none()));
+        let cancel = |owner: &Rc<Owner>| owner.for_each_relay(|it| it.cancel_consumers(step.action.queue.as_deref()));
+        let hits = match kind {
+            Kill | Stop | Pause | Restart => processes,
+            Reset => cut(&targets),
+            Cancel => targets.iter().map(cancel).sum(),
+            Churn => 0,
+            BlackHole | Block | LoseConfirm | LoseAck | Nack => {
+                self.interceptor.begin_fault(step.fault, kind, &targets);
+                0
+            }
+        };
+        ActiveFault { step, targets, hits, next_cut: now }
+    }
+
+    fn is_over(&self, now: Time, ActiveFault { step, .. }: &ActiveFault) -> bool {
+        use ProcessFault::*;
+        match (step.ends, step.action.fault) {
+            (Some(ends), _) => ends.0 <= now,
+            (None, Kill | Stop | Restart | Reset | Cancel) => true,
+            (None, LoseConfirm | LoseAck | Nack) => self.interceptor.hits(step.fault) > 0,
+            (None, Pause | Churn | BlackHole | Block) => false,
+        }
+    }
+
+    fn end(&self, fault: ActiveFault, scheduler: &mut Scheduler, instances: &mut [Instance]) {
+        use ProcessFault::*;
+        let ActiveFault { step, targets, hits, .. } = fault;
+        let (kind, hits) = (step.action.fault, hits + self.interceptor.hits(step.fault));
+        self.interceptor.end_fault(step.fault);
+        for instance in instances.iter_mut().filter(|it| targets.iter().any(|owner| Rc::ptr_eq(owner, &it.owner))) {
+            match kind {
+                Kill | Stop => instance.held_down = instance.held_down.saturating_sub(1),
+                Pause => instance.paused -= 1,
+                _ => {}
+            }
+            if kind == Pause && instance.paused == 0 {
+                instance.owner.signal(Signal::Resume);
+            }
+        }
+        let names = targets.iter().map(|owner| owner.name.as_str()).collect::<Vec<_>>().join(", ");
+        let counted = |noun| format!("{hits} {noun}{}", if hits == 1 { "" } else { "s" });
+        let effect = match kind {
+            _ if hits == 0 => format!("nothing: {}", kind.no_effect()),
+            Kill => format!("killed {names}"),
+            Stop => format!("sent SIGTERM to {names}"),
+            Pause => format!("paused {names}"),
+            Restart => format!("started {names}"),
+            Reset | Churn => format!("cut {}", counted("connection")),
+            BlackHole => format!("delayed the data of {names}"),
+            LoseConfirm => "dropped a confirm and cut its connection".to_owned(),
+            LoseAck => "dropped an ack and cut its connection".to_owned(),
+            Nack => "nacked a publish".to_owned(),
+            Cancel => format!("cancelled {}", counted("consumer")),
+            Block => format!("blocked {}", counted("connection")),
+        };
+        scheduler.end_step(step.fault);
+        scheduler.set_effect(step.fault, hits > 0, effect);
+    }
+}
+
+fn cut(owners: &[Rc<Owner>]) -> u64 {
+    owners.iter().map(|owner| owner.for_each_relay(|relay| relay.end(Ending::Cut).into())).sum()
+}

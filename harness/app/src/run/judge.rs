@@ -1,0 +1,100 @@
+//! Computes the verdict of an application's run from its recording, its processes and its checks.
+
+use ferret_history::{History, Nanos};
+use ferret_reports::{ApplicationRecord, InvariantResult, InvariantVerdict, MessageLedger};
+use ferret_run::{RawRun, RunOptions, RunOutput};
+use ferret_scenario::application::ProtocolEvent;
+
+use super::AppRun;
+use crate::{
+    Ending,
+    findings::{findings, holds},
+    history::history,
+    intervals::Disturbances,
+    ledger::{Evidence, Ledger},
+    passwords::mask_scenario,
+    pauses::standstills,
+    topology::Topology,
+};
+
+pub struct Judged {
+    pub output: RunOutput,
+    pub observations: Observations,
+}
+
+/// The results that only the run of an application has.
+#[derive(Clone, Debug, Default)]
+pub struct Observations {
+    pub ledger: MessageLedger,
+    pub application: ApplicationRecord,
+    /// The protocol events of the scenario's processes, in order.
+    pub events: Vec<ProtocolEvent>,
+}
+
+impl AppRun<'_> {
+    /// Judges the run. `raw` has the cluster's history and the faults. With `interim`, the run goes on, so the
+    /// processes and the checks are not judged.
+    pub fn judge(&self, mut raw: RawRun, (seed, options): (u64, &RunOptions), interim: Option<Ending>) -> Judged {
+        let ending = interim.or(self.ending).unwrap_or(self.ending(true));
+        let (recording, exports) = (&*self.recorder.read(), self.interceptor.exports.borrow());
+        let disturbances = &Disturbances::of(&raw.faults, &raw.history);
+        let evidence = Evidence { recording, topology: Topology::of(recording, &exports, disturbances), disturbances };
+        let ledger = Ledger::of(&evidence);
+
+        let mut application = ApplicationRecord::default();
+        application.processes = self.services.records();
+        raw.found.extend(findings(&ledger, ending));
+        raw.found.extend(self.command_result().filter(|_| interim.is_none()));
+        for check in &self.checks {
+            let (result, record) = check.judge(&ledger, &raw.faults);
+            raw.found.push(result);
+            application.checks.push(record);
+        }
+
+        let History { clients, queues, mut events, .. } = history(&ledger);
+        events.append(&mut raw.history.events);
+        events.sort_by_key(|event| event.at);
+        raw.history = History { clients, queues, events, ..raw.history };
+        raw.stopped |= !self.is_complete;
+        let standstills = standstills(recording, Nanos(ending.at));
+        let mut output = ferret_run::evaluate_application(self.scenario, seed, options, raw, standstills);
+        output.record.scenario.text = mask_scenario(&self.scenario.text, &self.application);
+        Judged {
+            output,
+            observations: Observations { ledger: ledger.table(), application, events: self.interceptor.events() },
+        }
+    }
+
+    /// Returns the result of `app-command`, unless Ferret has started no command.
+    fn command_result(&self) -> Option<InvariantResult> {
+        let (recording, instances) = (self.recorder.read(), &self.services.instances);
+        let unit = if instances.len() > 1 { "commands" } else { "command" };
+        let result = holds("app-command", "the command exits successfully", instances.len().max(1), unit);
+        let failure =
+            self.services.start_failure.clone().or_else(|| instances.iter().find_map(|it| it.failure.clone()));
+        let is_connected = match self.application.processes.is_empty() {
+            true => recording.dials > 0,
+            false => self.attached.is_some() || instances.iter().any(|it| recording.clients.contains(&it.owner.name)),
+        };
+        let (verdict, why) = match (&recording.amqp_1_client, failure) {
+            (Some(client), _) => (
+                InvariantVerdict::Undecided,
+                format!(
+                    "{client} speaks AMQP 1.0, and Ferret follows only AMQP 0-9-1. Use a client library for AMQP 0-9-1"
+                ),
+            ),
+            (None, Some(failure)) => (InvariantVerdict::Violated, failure),
+            _ if instances.is_empty() => return None,
+            _ if is_connected || !self.is_complete => return Some(result),
+            _ => {
+                let subject = if self.attached.is_some() { "the command" } else { "the application" };
+                (
+                    InvariantVerdict::Violated,
+                    format!("{subject} never connected to the cluster: does it read AMQP_URL?"),
+                )
+            }
+        };
+        // A process that has failed explains the checks that fail after it, so it is listed first.
+        Some(InvariantResult { verdict, explanation: Some(why), required: !self.checks.is_empty(), ..result })
+    }
+}

@@ -1,0 +1,232 @@
+//! One run of an application: its state, and the loop that lets time pass. `phases` implements the phases, and `judge`
+//! computes the verdict.
+
+mod checks;
+mod faults;
+mod judge;
+mod phases;
+mod quiet;
+
+use std::{
+    cell::Cell,
+    env,
+    ffi::OsString,
+    rc::Rc,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use ferret_history::{Nanos, nanos};
+use ferret_run::engine::{BuiltinClients, Faults, PhaseResult};
+use ferret_scenario::{Scenario, application::Application};
+use ferret_workload::WorkloadState;
+
+pub use self::judge::{Judged, Observations};
+use self::{checks::CheckRun, faults::ProcessFaults, quiet::QuietDetector};
+use crate::{
+    Ending, Host, Variables,
+    client::Login,
+    drain::Drain,
+    intervals::Disturbances,
+    passwords::Secrets,
+    proxy::{
+        Proxy,
+        interceptor::{Interceptor, Owner},
+    },
+    recording::{Recorder, Time},
+    services::{Services, launcher::Launcher},
+    topology::{Definitions, Exports},
+};
+
+/// The drain waits at least this long for a missing message, even with a shorter `liveness`.
+const GRACE_MIN: Duration = Duration::from_secs(2);
+/// The owner of the connections of checks, setup commands and readiness probes.
+const TOOLS: &str = "checks and setup";
+
+/// Clients from the command line. They decide when the load ends.
+pub struct Attached<'a> {
+    /// The program and its arguments. If empty, the user starts the clients.
+    pub command: &'a [OsString],
+    /// Further names for Ferret's variables: `NAME` for `AMQP_URL`, or `NAME=AMQP_HOST`.
+    pub aliases: &'a [String],
+    /// The time after which the command gets SIGTERM.
+    pub lasts: Option<Duration>,
+}
+
+pub struct AppRun<'a> {
+    /// The addresses for the clients of [`Attached`].
+    pub variables: Variables,
+    /// Returns whether the caller has something to do. [`Self::run_load`] then returns early.
+    pub needs_attention: Box<dyn Fn() -> bool + 'a>,
+    /// False if the run was interrupted.
+    pub is_complete: bool,
+    scenario: &'a Scenario,
+    application: Application,
+    attached: Option<Attached<'a>>,
+    stop: &'a AtomicBool,
+    recorder: Rc<Recorder>,
+    interceptor: Rc<Interceptor>,
+    services: Services,
+    faults: ProcessFaults,
+    quiet: QuietDetector,
+    builtin: Option<Rc<WorkloadState>>,
+    checks: Vec<CheckRun>,
+    began: Time,
+    ending: Option<Ending>,
+}
+
+impl<'a> AppRun<'a> {
+    /// Prepares a run on a cluster that is ready.
+    ///
+    /// # Errors
+    /// The host's error, if it cannot open the ports.
+    pub async fn new<H: Host>(
+        host: &mut H,
+        scenario: &'a Scenario,
+        attached: Option<Attached<'a>>,
+        stop: &'a AtomicBool,
+    ) -> Result<Self, H::Error> {
+        let (application, run) = (scenario.application(), host.shared_cluster_run());
+        let recorder = Recorder::new(host.clock(), run.unwrap_or(1), run.is_none());
+        let export = host.definitions().await.or_else(|| Some(scenario.definitions_file().ok()??.0));
+        let before = export.map(|export| Rc::new(Definitions::read(export, &mut recorder.write())));
+        let interceptor = Interceptor::new(&recorder, Exports { before, after: None });
+        let proxy =
+            |name, is_one| Proxy { interceptor: Rc::clone(&interceptor), owner: Owner::new(name, name, is_one) };
+
+        let mut shared = host.open_ports(proxy(TOOLS, true))?;
+        shared.insert("FERRET_DATA".to_owned(), host.data_folder().display().to_string());
+        // Python buffers output to a pipe, and a killed process would lose it.
+        shared.insert("PYTHONUNBUFFERED".to_owned(), env::var("PYTHONUNBUFFERED").unwrap_or("1".to_owned()));
+        let (folder, secrets) = (scenario.working_directory(), Rc::new(Secrets::of(&application, &shared["AMQP_URL"])));
+        let launcher = Launcher { recorder: Rc::clone(&recorder), folder, variables: shared, secrets };
+        let mut services = Services::new(host, &application, launcher, &interceptor).await?;
+
+        let (mut variables, mut served) = (Variables::new(), None);
+        if let Some(Attached { command, aliases, .. }) = &attached {
+            let proxy = proxy("command", false);
+            variables = host.open_ports(proxy.clone())?;
+            for (name, of) in aliases.iter().map(|alias| alias.split_once('=').unwrap_or((alias, "AMQP_URL"))) {
+                variables.extend(variables.get(of).map(|value| (name.to_owned(), value.clone())));
+            }
+            match command.is_empty() {
+                true => served = Some(proxy.owner),
+                false => services.add_command(command, proxy.owner, variables.clone()),
+            }
+        }
+        let mut builtin = None;
+        if scenario.has_builtin_clients() && !application.processes.is_empty() {
+            // The proxy records these clients like any other, so their own history is not used.
+            let (history, clock) = (ferret_run::empty_history(scenario), host.clock());
+            let unused = ferret_history::recorder::Recorder::new(history, move || Nanos(clock()), |_| {});
+            let state = builtin.insert(BuiltinClients::initial_state(scenario, &Rc::new(unused)));
+            host.start_builtin_clients(proxy("built-in clients", true), state)?;
+        }
+        Ok(Self {
+            variables,
+            needs_attention: Box::new(|| false),
+            is_complete: true,
+            faults: ProcessFaults::new(&interceptor, served),
+            quiet: QuietDetector::new(nanos(application.quiet), nanos(scenario.run.liveness)),
+            checks: Vec::new(),
+            began: recorder.now(),
+            ending: None,
+            scenario,
+            application,
+            attached,
+            stop,
+            recorder,
+            interceptor,
+            services,
+            builtin,
+        })
+    }
+
+    /// Lets time pass until `done` holds or `limit` has passed. An interruption does not end the wait.
+    ///
+    /// # Errors
+    /// The host's error.
+    pub async fn wait<H: Host>(
+        &mut self,
+        host: &mut H,
+        (limit, faults): (Duration, Faults),
+        mut done: impl FnMut(&mut Self, &mut H) -> bool,
+    ) -> PhaseResult<H::Error> {
+        let end = self.recorder.now().saturating_add(nanos(limit));
+        loop {
+            self.faults.poll(host.scheduler(), &mut self.services.instances);
+            let is_calm = !host.scheduler().has_active_fault();
+            if !is_calm || self.faults.is_holding() {
+                self.quiet.disturb(self.recorder.now());
+            }
+            self.services.poll(host, is_calm);
+            if done(self, host) || self.recorder.now() >= end {
+                return Ok(());
+            }
+            host.advance(faults).await?;
+        }
+    }
+
+    /// Like [`Self::wait`], but also ends if the run is interrupted or cannot succeed.
+    async fn wait_while_viable<H: Host>(
+        &mut self,
+        host: &mut H,
+        how: (Duration, Faults),
+        mut done: impl FnMut(&mut Self, &mut H) -> bool,
+    ) -> PhaseResult<H::Error> {
+        self.wait(host, how, |run, host| !run.is_viable() || done(run, host)).await
+    }
+
+    fn is_viable(&mut self) -> bool {
+        // An interruption is the normal end of the load of `--serve`.
+        self.is_complete &= !self.stop.load(Ordering::Relaxed) || self.serves();
+        self.is_complete && self.services.start_failure.is_none() && self.recorder.read().amqp_1_client.is_none()
+    }
+
+    fn serves(&self) -> bool {
+        self.attached.as_ref().is_some_and(|attached| attached.command.is_empty())
+    }
+
+    /// Ends the faults of processes and connections.
+    pub fn heal(&mut self, host: &mut impl Host) {
+        self.faults.heal(host.scheduler(), &mut self.services.instances);
+    }
+
+    /// Returns an [`Ending`] at the current time.
+    pub fn ending(&self, is_cut_short: bool) -> Ending {
+        Ending { at: self.recorder.now(), is_cut_short, liveness: nanos(self.scenario.run.liveness) }
+    }
+
+    /// Reads the broker's definitions again, and empties the queues.
+    ///
+    /// # Errors
+    /// The host's error.
+    pub async fn empty_queues<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+        let after =
+            host.definitions().await.map(|export| Rc::new(Definitions::read(export, &mut self.recorder.write())));
+        let exports = Rc::new(Exports { before: self.interceptor.exports.borrow().before.clone(), after });
+        self.interceptor.exports.replace(Rc::clone(&exports));
+        let ((of_cluster, faults), (network, node, url)) = (host.snapshot(), host.admin_access());
+        let (disturbances, grace) = (Disturbances::of(&faults, &of_cluster), self.scenario.run.liveness.max(GRACE_MIN));
+        let drain = Drain {
+            recorder: Rc::clone(&self.recorder),
+            node,
+            network: Rc::clone(&network),
+            login: Login::of_url(&url),
+        };
+        let is_drained = Rc::new(Cell::new(false));
+        let flag = Rc::clone(&is_drained);
+        network.spawn(Box::pin(async move {
+            drain.run(&exports, &disturbances, nanos(grace)).await;
+            flag.set(true);
+        }));
+        self.wait(host, (Duration::MAX, Faults::Off), |_, _| is_drained.get()).await
+    }
+}
+
+impl Drop for AppRun<'_> {
+    /// Kills the processes. The proxy's tasks may outlive the run, and would keep them alive.
+    fn drop(&mut self) {
+        self.services.instances.iter().for_each(|instance| drop(instance.owner.child.take()));
+    }
+}

@@ -1,0 +1,217 @@
+//! The phases of a run with the user's application.
+//!
+//! An interruption skips the rest of the load and the checks. The cluster is still healed and drained, so that the
+//! ledger is complete.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use ferret_history::Nanos;
+use ferret_run::engine::{Faults, Halt, PhaseResult, Workload};
+use ferret_scenario::application::{Check, Role};
+use ferret_workload::Phase;
+
+use super::{AppRun, TOOLS, checks::CheckRun, quiet::Activity};
+use crate::{
+    Host, Variables,
+    services::{
+        instance::{Instance, State},
+        launcher::spawn,
+    },
+};
+
+/// A check that fails is repeated after this many times `quiet`, in case the application works without using the broker.
+const RECHECK_FACTOR: u32 = 3;
+/// A check whose output keeps changing is repeated at most this often.
+const RECHECKS_MAX: u32 = 4;
+/// After the checks, a process is killed this long after SIGTERM.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl<H: Host> Workload<H> for AppRun<'_> {
+    async fn start(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+        // A trigger that has fired holds a process until the timeline has begun.
+        let must_begin = |run: &mut Self| run.faults.is_holding() || (run.needs_attention)() || run.has_command_ended();
+        let is_ready = |run: &mut Self, _: &mut H| must_begin(run) || run.services.are_ready();
+        self.wait_while_viable(host, (Duration::MAX, Faults::Off), is_ready).await?;
+        let is_active =
+            |run: &mut Self, _: &mut H| must_begin(run) || run.recorder.read().is_active() || run.have_all_ended();
+        self.wait_while_viable(host, (H::START_TIMEOUT, Faults::Off), is_active).await?;
+        self.builtin.iter().for_each(|state| state.load_began.set(Some(Nanos(self.recorder.now()))));
+        Ok(())
+    }
+
+    async fn load(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+        self.run_load(host).await?;
+        self.end_load(host).await
+    }
+
+    async fn settle(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+        let began = self.recorder.now();
+        host.wait_for_nodes().await?;
+        if Duration::from_nanos(self.recorder.now() - began) > self.application.quiet / 4 {
+            self.quiet.disturb(self.recorder.now());
+        }
+        self.run_checks(host).await?;
+        if !self.application.processes.is_empty() {
+            self.ending = Some(self.ending(!self.services.under_test().all(Instance::is_over)));
+        }
+        self.builtin.iter().for_each(|state| state.phase.set(Phase::Done));
+        self.services.cancel_start();
+        for helpers in [false, true] {
+            self.retire(|role| (role == Role::Helper) == helpers);
+            let have_exited = |run: &mut Self, _: &mut H| {
+                !run.services.instances.iter().any(|it| matches!(it.state, State::Stopping(_)))
+            };
+            self.wait(host, (SHUTDOWN_TIMEOUT, Faults::Off), have_exited).await?;
+        }
+        self.services.instances.iter().for_each(|instance| _ = instance.owner.signal(crate::Signal::Kill));
+        let are_gone =
+            |run: &mut Self, _: &mut H| run.serves() || run.recorder.read().consumers.iter().all(|it| it.end.is_some());
+        self.wait(host, (SHUTDOWN_TIMEOUT, Faults::Off), are_gone).await
+    }
+
+    async fn drain(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+        self.empty_queues(host).await?;
+        host.wait_for_replicas(self.stop).await
+    }
+}
+
+impl AppRun<'_> {
+    /// Runs the timeline until the load is over, or until [`Self::needs_attention`].
+    ///
+    /// # Errors
+    /// The host's error.
+    pub async fn run_load<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+        let is_over = |run: &mut Self, host: &mut H| match run.attached {
+            _ if (run.needs_attention)() => true,
+            Some(_) => run.has_command_ended(),
+            None => run.load_left(host).is_zero() || !host.scheduler().has_timed_work() && run.has_finished_early(),
+        };
+        self.wait_while_viable(host, (Duration::MAX, Faults::On), is_over).await
+    }
+
+    /// Stops the sources of load, and ends the faults of processes.
+    ///
+    /// # Errors
+    /// The host's error.
+    pub async fn end_load<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+        let (now, has_exited) = (self.recorder.now(), self.services.command().is_some_and(|it| it.is_over()));
+        self.ending = Some(self.ending(!has_exited));
+        self.builtin.iter().for_each(|state| state.phase.set(Phase::Settle));
+        self.retire(|role| role == Role::Load);
+        if let Some(command) = self.services.command() {
+            command.retire(now);
+            let has_exited = |run: &mut Self, _: &mut H| run.services.command().is_none_or(|it| it.is_over());
+            self.wait(host, (Duration::MAX, Faults::On), has_exited).await?;
+        } else if self.interceptor.is_armed() || self.faults.is_holding() {
+            // An event comes earlier or later from run to run, so its step is not limited by `duration`.
+            let is_over = |run: &mut Self, host: &mut H| {
+                !host.scheduler().has_timed_work()
+                    && (!run.interceptor.is_armed() || run.activity() != Activity::Working)
+            };
+            self.wait_while_viable(host, (self.quiet_timeout(), Faults::On), is_over).await?;
+        }
+        self.heal(host);
+        Ok(())
+    }
+
+    fn load_left(&self, host: &mut impl Host) -> Duration {
+        let elapsed = host.scheduler().elapsed().unwrap_or_default();
+        (self.scenario.run.duration + host.timeline_delay()).saturating_sub(elapsed)
+    }
+
+    fn has_command_ended(&mut self) -> bool {
+        let Some(attached) = &self.attached else { return false };
+        attached.lasts.is_some_and(|lasts| Duration::from_nanos(self.recorder.now() - self.began) >= lasts)
+            || self.stop.load(Ordering::Relaxed)
+            || self.services.command().is_some_and(|command| command.is_over())
+    }
+
+    fn have_all_ended(&self) -> bool {
+        self.attached.is_none() && self.builtin.is_none() && self.services.under_test().all(Instance::is_over)
+    }
+
+    /// Returns whether a process has finished, and all that are left are consumers with nothing to do.
+    fn has_finished_early(&mut self) -> bool {
+        let only_consumes = |instance: &Instance| {
+            let recording = self.recorder.read();
+            instance.is_over()
+                || recording.consumers.iter().any(|it| recording.client_name(it.channel) == instance.owner.name)
+        };
+        self.have_all_ended()
+            || self.builtin.is_none()
+                && self.services.under_test().any(|instance| instance.state == State::Finished)
+                && self.services.under_test().all(only_consumes)
+                && self.activity() == Activity::Finished
+    }
+
+    fn activity(&mut self) -> Activity {
+        match self.builtin.is_none() && self.services.under_test().all(Instance::is_over) {
+            true => Activity::Finished,
+            false => self.quiet.activity(&self.interceptor, &self.services),
+        }
+    }
+
+    fn quiet_timeout(&self) -> Duration {
+        self.scenario.run.drain + self.scenario.run.liveness + self.application.quiet
+    }
+
+    fn retire(&mut self, is_chosen: impl Fn(Role) -> bool) {
+        let chosen = self.services.instances.iter_mut().filter(|instance| is_chosen(instance.spec.role));
+        chosen.for_each(|instance| instance.retire(self.recorder.now()));
+    }
+
+    async fn wait_until_quiet<H: Host>(&mut self, host: &mut H) -> Result<Activity, Halt<H::Error>> {
+        let is_quiet = |run: &mut Self, _: &mut H| run.activity() != Activity::Working;
+        self.wait_while_viable(host, (self.quiet_timeout(), Faults::Off), is_quiet).await?;
+        Ok(self.activity())
+    }
+
+    async fn run_checks<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+        for round in 0..=RECHECKS_MAX {
+            let activity = self.wait_until_quiet(host).await?;
+            let earlier = std::mem::take(&mut self.checks);
+            for check in self.application.checks.clone() {
+                let run = self.run_check(host, check, activity.clone()).await?;
+                self.checks.push(run);
+            }
+            let is_unchanged =
+                |(one, other): (&CheckRun, &CheckRun)| one.status == other.status && one.text() == other.text();
+            let is_final = !self.checks.iter().any(CheckRun::has_failed)
+                || self.checks.iter().any(|check| check.has_connected)
+                || activity != Activity::Finished
+                || self.services.under_test().all(Instance::is_over)
+                || round > 0 && self.checks.iter().zip(&earlier).all(is_unchanged);
+            if is_final || round == RECHECKS_MAX {
+                break;
+            }
+            // Ending the load early must not be the reason for a failure.
+            let skipped = if self.attached.is_none() { self.load_left(host) } else { Duration::ZERO };
+            let pause = skipped.max(RECHECK_FACTOR * self.application.quiet);
+            self.wait_while_viable(host, (pause, Faults::Off), |_, _| false).await?;
+        }
+        Ok(())
+    }
+
+    async fn run_check<H: Host>(
+        &mut self,
+        host: &mut H,
+        check: Check,
+        activity: Activity,
+    ) -> Result<CheckRun, Halt<H::Error>> {
+        let (output, connections) = (self.services.launcher.new_output(), self.recorder.read().clients.len());
+        let launch = self.services.launcher.prepare(&check.name, &check.command, &Variables::new(), &output);
+        let cut_short = || "the run ended before the check had finished".to_owned();
+        let status = match if self.is_viable() { spawn(host, launch) } else { Err(cut_short()) } {
+            Ok(child) => {
+                self.wait_while_viable(host, (check.timeout, Faults::Off), |_, _| child.status().is_some()).await?;
+                child.status().ok_or_else(|| match self.is_viable() {
+                    true => format!("the check did not finish within {:?}: raise its `timeout`", check.timeout),
+                    false => cut_short(),
+                })
+            }
+            Err(why) => Err(why),
+        };
+        let has_connected = self.recorder.read().clients[connections..].iter().any(|name| name == TOOLS);
+        Ok(CheckRun { check, status, output, has_connected, activity })
+    }
+}

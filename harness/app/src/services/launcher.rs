@@ -1,0 +1,79 @@
+//! Starts the scenario's commands with their variables, and collects their output.
+
+use std::{
+    cell::RefCell, env, ffi::OsString, os::unix::process::ExitStatusExt, path::PathBuf, process::ExitStatus, rc::Rc,
+};
+
+use ferret_scenario::application::Command;
+
+use super::output::Output;
+use crate::{Child, Host, Launch, Variables, passwords::Secrets, recording::Recorder};
+
+pub type SharedOutput = Rc<RefCell<Output>>;
+
+pub struct Launcher {
+    pub recorder: Rc<Recorder>,
+    pub folder: PathBuf,
+    /// The variables of every command. A process has its own addresses of the nodes.
+    pub variables: Variables,
+    pub secrets: Rc<Secrets>,
+}
+
+impl Launcher {
+    pub fn new_output(&self) -> SharedOutput {
+        Rc::new(Output::new(&self.secrets).into())
+    }
+
+    pub fn prepare(&self, name: &str, command: &Command, own: &Variables, output: &SharedOutput) -> Launch {
+        let mut variables = self.variables.clone();
+        variables.extend(own.clone());
+        let inherited = |name: &str| variables.get(name).cloned().or_else(|| env::var(name).ok());
+        let set: Variables = command.env.iter().map(|(name, value)| (name.clone(), expand(value, inherited))).collect();
+        variables.extend(set);
+        // Other variables are left for a shell that the command may start.
+        let words = command.words.iter().map(|word| OsString::from(expand(word, |name| variables.get(name).cloned())));
+        let (recorder, output) = (Rc::clone(&self.recorder), Rc::clone(output));
+        Launch {
+            name: name.to_owned(),
+            words: words.collect(),
+            env: variables,
+            folder: self.folder.clone(),
+            is_attached: false,
+            output: Rc::new(move |bytes| output.borrow_mut().write(recorder.now(), bytes)),
+        }
+    }
+}
+
+/// Starts a command. The error is a message for the user.
+pub fn spawn(host: &mut impl Host, launch: Launch) -> Result<Rc<dyn Child>, String> {
+    let what = format!("cannot start `{}` for {}", launch.words[0].display(), launch.name);
+    host.spawn(launch).map_err(|error| format!("{what}: {error}"))
+}
+
+/// Describes an exit as a predicate: "exited with status 1".
+pub fn describe_exit(status: ExitStatus) -> String {
+    match status.code() {
+        Some(code) => format!("exited with status {code}"),
+        None => format!("was ended by signal {}", status.signal().unwrap_or(0)),
+    }
+}
+
+/// Replaces each `${NAME}` that has a value.
+fn expand(text: &str, value_of: impl Fn(&str) -> Option<String>) -> String {
+    let mut parts = text.split("${");
+    let first = parts.next().map(str::to_owned);
+    let rest = parts.map(|part| {
+        let expanded = part.split_once('}').and_then(|(name, rest)| Some(value_of(name)? + rest));
+        expanded.unwrap_or_else(|| format!("${{{part}"))
+    });
+    first.into_iter().chain(rest).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_known_variables_are_expanded() {
+        let value_of = |name: &str| (name == "A").then(|| "${B}".to_owned());
+        assert_eq!(super::expand("x${A}/${B} $A ${A", value_of), "x${B}/${B} $A ${A");
+    }
+}

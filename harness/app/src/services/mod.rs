@@ -1,0 +1,228 @@
+//! Starts the application's processes in order, and restarts them by their policy.
+//!
+//! The helpers start first, then the application's `setup` runs, and then the other processes start. Each group also
+//! waits for its `depends-on`, and runs its own `setup`.
+
+pub mod instance;
+pub mod launcher;
+mod output;
+pub mod programs;
+
+use std::{ffi::OsString, ops::Range, rc::Rc};
+
+use ferret_reports::ProcessRecord;
+use ferret_scenario::application::{Application, Command, Process, Ready, Role};
+
+use self::{
+    instance::{Instance, State},
+    launcher::{Launcher, SharedOutput, describe_exit, spawn},
+};
+use crate::{
+    Child, Host, Variables,
+    proxy::{
+        Proxy,
+        interceptor::{Interceptor, Owner},
+    },
+    recording::{MILLISECOND, SECOND, Time},
+};
+
+/// The time for a group's setup and start.
+const READY_TIMEOUT: Time = 120 * SECOND;
+const PROBE_INTERVAL: Time = 100 * MILLISECOND;
+
+pub struct Services {
+    pub launcher: Launcher,
+    pub instances: Vec<Instance>,
+    /// Why the application could not start.
+    pub start_failure: Option<String>,
+    /// One for each of the scenario's processes, then one for the application's setup, then one for a command.
+    groups: Vec<Group>,
+}
+
+struct Group {
+    name: String,
+    instances: Range<usize>,
+    depends_on: Vec<usize>,
+    setup: Option<Command>,
+    setup_output: SharedOutput,
+    ready: Ready,
+    stage: Stage,
+    deadline: Time,
+}
+
+#[derive(Clone)]
+enum Stage {
+    Waiting,
+    SettingUp(Rc<dyn Child>),
+    /// The readiness is tested next at this time.
+    Starting(Time),
+    Probing(Rc<dyn Child>),
+    Ready,
+}
+
+impl Services {
+    /// Opens the ports of every process. Nothing starts before [`Self::poll`].
+    pub async fn new<H: Host>(
+        host: &mut H,
+        application: &Application,
+        launcher: Launcher,
+        interceptor: &Rc<Interceptor>,
+    ) -> Result<Self, H::Error> {
+        let mut services = Self { launcher, instances: Vec::new(), start_failure: None, groups: Vec::new() };
+        let processes = &application.processes;
+        for spec in processes.iter().cloned().map(Rc::new) {
+            let ports = host.free_ports(spec.count as usize).await?;
+            for (name, port) in spec.instances().into_iter().zip(ports) {
+                let owner = Owner::new(&name, &spec.name, true);
+                let mut variables =
+                    host.open_ports(Proxy { interceptor: Rc::clone(interceptor), owner: Rc::clone(&owner) })?;
+                let suffix = name.to_uppercase().replace(['-', '.'], "_");
+                services.launcher.variables.insert(format!("FERRET_PORT_{suffix}"), port.to_string());
+                variables.extend([("FERRET_PROCESS".to_owned(), name), ("FERRET_PORT".to_owned(), port.to_string())]);
+                let output = services.launcher.new_output();
+                if let Ready::Output(text) = &spec.ready {
+                    output.borrow_mut().awaited = Some(text.clone());
+                }
+                services.instances.push(Instance::new(&spec, owner, variables, output));
+            }
+            let after_setup = (spec.role != Role::Helper).then_some(processes.len());
+            services.add_group(&spec, spec.depends_on.iter().copied().chain(after_setup).collect());
+        }
+        let mut setup = Process::named("the application");
+        setup.setup.clone_from(&application.setup);
+        services
+            .add_group(&setup, (0..processes.len()).filter(|index| processes[*index].role == Role::Helper).collect());
+        Ok(services)
+    }
+
+    /// Adds the command after `--`. It starts when all processes are ready.
+    pub fn add_command(&mut self, words: &[OsString], owner: Rc<Owner>, variables: Variables) {
+        let spec = Rc::new(Process::named(&owner.name));
+        let mut instance = Instance::new(&spec, owner, variables, self.launcher.new_output());
+        instance.attached = Some(words.to_vec());
+        self.instances.push(instance);
+        self.add_group(&spec, (0..self.groups.len()).collect());
+    }
+
+    pub fn command(&mut self) -> Option<&mut Instance> {
+        self.instances.last_mut().filter(|instance| instance.attached.is_some())
+    }
+
+    /// Makes a group of the instances that are in none yet.
+    fn add_group(&mut self, spec: &Process, depends_on: Vec<usize>) {
+        self.groups.push(Group {
+            name: spec.name.clone(),
+            instances: self.groups.last().map_or(0, |last| last.instances.end)..self.instances.len(),
+            depends_on,
+            setup: spec.setup.clone(),
+            setup_output: self.launcher.new_output(),
+            ready: spec.ready.clone(),
+            stage: Stage::Waiting,
+            deadline: Time::MAX,
+        });
+    }
+
+    pub fn are_ready(&self) -> bool {
+        self.groups.iter().all(|group| matches!(group.stage, Stage::Ready))
+    }
+
+    /// Returns the processes other than helpers.
+    pub fn under_test(&self) -> impl Iterator<Item = &Instance> {
+        self.instances.iter().filter(|instance| instance.spec.role != Role::Helper)
+    }
+
+    pub fn poll(&mut self, host: &mut impl Host, is_calm: bool) {
+        for index in 0..self.groups.len() {
+            if self.start_failure.is_none() && !matches!(self.groups[index].stage, Stage::Ready) {
+                match self.next_stage(host, index) {
+                    Ok(stage) => self.groups[index].stage = stage,
+                    Err(why) => self.start_failure = Some(why),
+                }
+            }
+        }
+        self.instances.iter_mut().for_each(|instance| instance.poll(host, &self.launcher, is_calm));
+    }
+
+    /// Kills the setup commands and probes, and starts no further group.
+    pub fn cancel_start(&mut self) {
+        self.groups.iter_mut().for_each(|group| group.stage = Stage::Ready);
+    }
+
+    fn next_stage(&mut self, host: &mut impl Host, index: usize) -> Result<Stage, String> {
+        let now = self.launcher.recorder.now();
+        let may_start = self.groups[index].depends_on.iter().all(|it| matches!(self.groups[*it].stage, Stage::Ready));
+        let Group { name, instances, setup, setup_output, ready, stage, deadline, .. } = &mut self.groups[index];
+        let members = &mut self.instances[instances.clone()];
+        // A setup command or a probe gets the process's port, but its connections are not the process's.
+        let own = members.iter().take(1).flat_map(|it| it.variables.clone()).filter(|(it, _)| !it.starts_with("AMQP"));
+        let own: Variables = own.collect();
+        let mut run = |command, output: &SharedOutput| spawn(host, self.launcher.prepare(name, command, &own, output));
+        if let Some(failure) = members.iter().find_map(|member| member.failure.clone()) {
+            return Err(failure);
+        }
+        if now > *deadline {
+            let output =
+                members.first().filter(|it| it.state != State::Waiting).map_or(&*setup_output, |it| &it.output);
+            return Err(format!("{name} was not ready after {} s{}", READY_TIMEOUT / SECOND, output.borrow().tail()));
+        }
+        let start = |members: &mut [Instance]| {
+            members.iter_mut().filter(|it| it.state == State::Waiting).for_each(|it| it.state = State::Due(now));
+            Stage::Starting(now)
+        };
+        Ok(match (&*stage, &*ready) {
+            (Stage::Waiting, _) if may_start => {
+                *deadline = now + READY_TIMEOUT;
+                match setup {
+                    Some(command) => Stage::SettingUp(run(command, setup_output)?),
+                    None => start(members),
+                }
+            }
+            (Stage::SettingUp(child), _) => match child.status() {
+                Some(status) if status.success() => start(members),
+                Some(status) => {
+                    return Err(format!(
+                        "the setup of {name} {}{}",
+                        describe_exit(status),
+                        setup_output.borrow().tail()
+                    ));
+                }
+                None => stage.clone(),
+            },
+            (Stage::Starting(at), Ready::Command(probe)) if *at <= now => {
+                Stage::Probing(run(probe, &self.launcher.new_output())?)
+            }
+            (Stage::Probing(child), _) => match child.status() {
+                Some(status) if status.success() => Stage::Ready,
+                Some(_) => Stage::Starting(now + PROBE_INTERVAL),
+                None => stage.clone(),
+            },
+            (Stage::Starting(_), _) if members.iter().all(|member| is_ready(member, &self.launcher)) => Stage::Ready,
+            (Stage::Starting(_), _) if members.iter().all(Instance::is_over) => {
+                return Err(format!("{name} exited before it was ready{}", members[0].output.borrow().tail()));
+            }
+            _ => stage.clone(),
+        })
+    }
+
+    pub fn records(&self) -> Vec<ProcessRecord> {
+        let setups = self.groups.iter().filter(|group| group.setup.is_some());
+        let setups = setups.map(|it| {
+            ProcessRecord::new(format!("setup of {}", it.name), Vec::new(), it.setup_output.borrow().lines())
+        });
+        setups.chain(self.instances.iter().map(Instance::record)).collect()
+    }
+}
+
+fn is_ready(instance: &Instance, launcher: &Launcher) -> bool {
+    let recording = launcher.recorder.read();
+    match &instance.spec.ready {
+        Ready::Started => true,
+        Ready::Output(_) => instance.output.borrow().awaited.is_none(),
+        Ready::Consumes(queue) => recording.consumers.iter().any(|consumer| {
+            consumer.attached.is_some()
+                && *recording.queue(consumer.queue).name == **queue
+                && recording.client_name(consumer.channel) == instance.owner.name
+        }),
+        Ready::Command(_) => false,
+    }
+}

@@ -1,0 +1,120 @@
+//! Collects the output of a process as lines of text, in bounded memory.
+
+use std::{collections::VecDeque, mem, rc::Rc};
+
+use ferret_reports::OutputLine;
+use ferret_text::visible::escape_line;
+
+use crate::{passwords::Secrets, recording::Time};
+
+/// The first and the last lines of each process are kept.
+const HEAD_LINES: usize = 200;
+const TAIL_LINES: usize = 800;
+const LINE_CHARS_MAX: usize = 500;
+/// More than a kept line, so that a secret is masked before the line is cut.
+const LINE_BYTES_MAX: usize = 4_096;
+
+#[derive(Default)]
+pub struct Output {
+    secrets: Rc<Secrets>,
+    lines: VecDeque<(Time, Vec<u8>)>,
+    omitted: u64,
+    partial: (Time, Vec<u8>),
+    /// A text that the process has not printed yet.
+    pub awaited: Option<String>,
+}
+
+impl Output {
+    pub fn new(secrets: &Rc<Secrets>) -> Self {
+        Self { secrets: Rc::clone(secrets), ..Self::default() }
+    }
+
+    pub fn write(&mut self, now: Time, bytes: &[u8]) {
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let (at, line) = &mut self.partial;
+            *at = now;
+            line.extend_from_slice(&part[..part.len().min(LINE_BYTES_MAX - line.len())]);
+            self.awaited.take_if(|text| without_styles(line).contains(text.as_str()));
+            if part.ends_with(b"\n") {
+                self.end_line();
+            }
+        }
+    }
+
+    pub fn end_line(&mut self) {
+        if !self.partial.1.is_empty() {
+            self.lines.push_back(mem::take(&mut self.partial));
+        }
+        if self.lines.len() > HEAD_LINES + TAIL_LINES {
+            self.lines.remove(HEAD_LINES);
+            self.omitted += 1;
+        }
+    }
+
+    /// Returns the lines without control characters and secrets.
+    pub fn lines(&self) -> Vec<OutputLine> {
+        let line = |(at, bytes): &(Time, Vec<u8>)| {
+            let text = self.secrets.mask(without_styles(bytes).trim_end()).replace('\t', "    ");
+            let cut = text.char_indices().nth(LINE_CHARS_MAX).map(|(end, _)| format!("{}…", &text[..end]));
+            OutputLine { at_ns: *at, text: escape_line(&cut.unwrap_or(text)) }
+        };
+        let partial = Some(&self.partial).filter(|(_, bytes)| !bytes.is_empty());
+        let mut lines: Vec<OutputLine> = self.lines.iter().chain(partial).map(line).collect();
+        if self.omitted > 0 {
+            let text = format!("[{} lines omitted]", ferret_reports::grouped(self.omitted));
+            lines.insert(HEAD_LINES, OutputLine { at_ns: lines[HEAD_LINES].at_ns, text });
+        }
+        lines
+    }
+
+    /// Returns a sentence with the last lines, to follow another sentence. Empty if there is no output.
+    pub fn tail(&self) -> String {
+        const SHOWN: usize = 12;
+        let mut lines = self.lines();
+        lines.retain(|line| !line.text.is_empty());
+        let shown = lines.iter().skip(lines.len().saturating_sub(SHOWN)).flat_map(|line| ["\n  | ", &line.text]);
+        match lines.len() {
+            0 => String::new(),
+            ..=SHOWN => [". Its output:"].into_iter().chain(shown).collect(),
+            _ => [". Its last lines:"].into_iter().chain(shown).collect(),
+        }
+    }
+}
+
+/// Decodes a line, and removes the escape sequences for colours.
+fn without_styles(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    let mut parts = text.split("\x1b[");
+    let first = parts.next();
+    let rest = parts.flat_map(|part| {
+        match part.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';').strip_prefix('m') {
+            Some(text) => ["", text],
+            None => ["\x1b[", part],
+        }
+    });
+    first.into_iter().chain(rest).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_keeps_its_first_and_last_lines() {
+        let mut output = Output::default();
+        (0..5_000).for_each(|number| output.write(number, format!("{number}\n").as_bytes()));
+        output.write(5_000, &vec![b'x'; 1 << 20]);
+        let lines = output.lines();
+        assert_eq!([0, 200, 1_000].map(|index| &*lines[index].text), ["0", "[4,000 lines omitted]", "4999"]);
+        assert_eq!(lines[1_001].text.chars().count(), LINE_CHARS_MAX + 1);
+    }
+
+    #[test]
+    fn output_becomes_plain_text_without_passwords() {
+        let mut output = Output::default();
+        output.write(0, b"\x1b[31mred\x1b[0m amqp://app:hun");
+        output.write(1, b"ter2@host \x1b[2J\x07\xff\r\n");
+        let text = &output.lines()[0].text;
+        assert!(text.starts_with("red amqp://app:PASSWORD@host") && !text.contains(char::is_control), "{text}");
+    }
+}

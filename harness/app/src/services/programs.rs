@@ -1,0 +1,69 @@
+//! Finds the programs of a scenario before it runs, and detects changes to them.
+
+use std::{
+    collections::BTreeSet,
+    env,
+    ffi::OsStr,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use ferret_scenario::Scenario;
+use xxhash_rust::xxh3::Xxh3;
+
+/// Returns the file that a command in `folder` would run.
+pub fn find_program(program: &OsStr, folder: &Path) -> Option<PathBuf> {
+    let directories = match program.as_encoded_bytes().contains(&b'/') {
+        true => vec![PathBuf::new()],
+        false => env::split_paths(&env::var_os("PATH")?).collect(),
+    };
+    directories.into_iter().map(|directory| folder.join(directory).join(program)).find(|file| file.is_file())
+}
+
+/// Checks that the scenario's commands can start, as far as that is known before the run.
+///
+/// # Errors
+/// A message for the user.
+pub fn check_programs(scenario: &Scenario) -> Result<(), String> {
+    let (application, folder, path) = (scenario.application(), scenario.working_directory(), &scenario.path);
+    if application.commands().next().is_some() && !folder.is_dir() {
+        return Err(match path.starts_with("builtin:") {
+            true => format!("{path} needs its programs: write an example with `ferret new shop --template services`"),
+            false => format!("{path}: there is no folder {}. Correct `folder` under `[application]`", folder.display()),
+        });
+    }
+    let has_setup = application.setup.is_some() || application.processes.iter().any(|it| it.setup.is_some());
+    for command in application.commands() {
+        let program = &command.words[0];
+        let may_appear =
+            program.contains("${") || command.env.contains_key("PATH") || has_setup && program.contains('/');
+        if !may_appear && find_program(program.as_ref(), &folder).is_none() {
+            let remedy = match program {
+                _ if program.contains(' ') => {
+                    "Write each argument as its own item: [\"python3\", \"app.py\"]".to_owned()
+                }
+                _ if folder.join(program).is_file() => format!("Write `./{program}`"),
+                _ => format!("Install it, or give its path from {}", folder.display()),
+            };
+            return Err(format!("{path}: there is no program `{}`. {remedy}", crate::mask_urls_in(program)));
+        }
+    }
+    Ok(())
+}
+
+/// Hashes each command's program, the files that its arguments name, and the source files beside them and in the
+/// working directory. Libraries in other folders are not covered.
+pub fn programs_hash(scenario: &Scenario) -> String {
+    const SOURCES: [&str; 10] = ["py", "js", "mjs", "cjs", "ts", "rb", "php", "sh", "jar", "class"];
+    let (application, folder) = (scenario.application(), scenario.working_directory());
+    let words = application.commands().flat_map(|command| &command.words[1..]);
+    let mut files: BTreeSet<PathBuf> = words.map(|word| folder.join(word)).filter(|file| file.is_file()).collect();
+    let folders: BTreeSet<&Path> = files.iter().filter_map(|file| file.parent()).chain([&*folder]).collect();
+    let beside = folders.into_iter().flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path());
+    let is_source = |file: &PathBuf| file.is_file() && SOURCES.iter().any(|it| file.extension() == Some(it.as_ref()));
+    files.extend(beside.filter(is_source).collect::<Vec<_>>());
+    files.extend(application.commands().filter_map(|command| find_program(command.words[0].as_ref(), &folder)));
+    let mut hasher = Xxh3::new();
+    files.iter().for_each(|file| hasher.update(&fs::read(file).unwrap_or_default()));
+    format!("{:016x}", hasher.digest())
+}

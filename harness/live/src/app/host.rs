@@ -1,0 +1,187 @@
+//! Gives an application real ports and real processes.
+
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, RandomState},
+    io,
+    path::{Path, PathBuf},
+    rc::Rc,
+    time::Duration,
+};
+
+use ferret_app::{Child, Host, Launch, Network, Stream, Variables, amqp_variables, proxy::Proxy};
+use ferret_history::{History, nanos, recorder::Recorder};
+use ferret_reports::FaultRecord;
+use ferret_run::engine::{Backend, Faults, PhaseResult, Scheduler};
+use ferret_sim::LocalBoxFuture;
+use ferret_workload::WorkloadState;
+use serde_json::Value;
+use tokio::net::{TcpListener, TcpStream};
+use warren_platform::NodeId;
+
+use super::{command::LocalChild, process, tls::Tls};
+use crate::{LiveError, READY_TIMEOUT, backend::LiveBackend, builtin, cluster::free_ports, real::spawn};
+
+pub struct LiveHost {
+    pub backend: LiveBackend,
+    pub is_shared: bool,
+    pub control_url: String,
+    pub tls: Tls,
+    /// The folder of the nodes.
+    pub folder: PathBuf,
+    pub data: PathBuf,
+}
+
+/// The addresses at which clients reach the nodes through the faults of the network.
+struct Entrances(BTreeMap<NodeId, String>);
+
+impl Network for Entrances {
+    fn connect(&self, node: NodeId) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>> {
+        let connecting = TcpStream::connect(self.0[&node].clone());
+        Box::pin(async {
+            let stream = connecting.await?;
+            stream.set_nodelay(true).map(|()| Box::new(stream) as _)
+        })
+    }
+
+    fn spawn(&self, task: LocalBoxFuture<'static, ()>) {
+        spawn(task);
+    }
+}
+
+impl LiveHost {
+    fn network(&self) -> Rc<dyn Network> {
+        Rc::new(Entrances(self.backend.cluster.entrances.clone()))
+    }
+
+    /// Opens a port for the clients of `node`. The port also accepts TLS.
+    fn listen(&self, proxy: &Proxy, node: NodeId) -> io::Result<u16> {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+        listener.set_nonblocking(true)?;
+        let (port, listener) = (listener.local_addr()?.port(), TcpListener::from_std(listener)?);
+        let shared = (proxy.clone(), self.network(), self.tls.clone());
+        spawn(async move {
+            while let Ok((client, from)) = listener.accept().await {
+                let (proxy, network, tls) = shared.clone();
+                spawn(async move {
+                    // This fails only for a closed stream, which the first read reports.
+                    let _ = client.set_nodelay(true);
+                    let find_process = move || process::connected(from.port(), port);
+                    proxy.serve(tls.accept(client).await, (network, node), find_process).await;
+                });
+            }
+        });
+        Ok(port)
+    }
+
+    fn listen_for_all(&self, proxy: &Proxy) -> Result<Vec<u16>, LiveError> {
+        let ports = self.backend.cluster.nodes().into_iter().map(|node| self.listen(proxy, node));
+        ports.collect::<Result<_, _>>().map_err(LiveError::io("open a port"))
+    }
+}
+
+impl Host for LiveHost {
+    fn scheduler(&mut self) -> &mut Scheduler {
+        &mut self.backend.injector.scheduler
+    }
+
+    fn clock(&self) -> Box<dyn Fn() -> u64> {
+        let began = self.backend.began;
+        Box::new(move || nanos(began.elapsed()))
+    }
+
+    fn shared_cluster_run(&self) -> Option<u32> {
+        self.is_shared.then(|| RandomState::new().hash_one(std::process::id()) as u32)
+    }
+
+    fn admin_access(&self) -> (Rc<dyn Network>, NodeId, String) {
+        let (node, endpoint) = self.backend.endpoints().pop_first().expect("a cluster has a node");
+        (self.network(), node, endpoint.url(&self.backend.cluster.entrances[&node]))
+    }
+
+    fn open_ports(&mut self, proxy: Proxy) -> Result<Variables, LiveError> {
+        let (ports, endpoints) = (self.listen_for_all(&proxy)?, self.backend.endpoints());
+        let urls: Vec<String> =
+            endpoints.values().zip(&ports).map(|(it, port)| it.url(&format!("127.0.0.1:{port}"))).collect();
+        let secure: Vec<String> = urls.iter().map(|url| url.replacen("amqp://", "amqps://", 1)).collect();
+        let mut variables = amqp_variables(&urls, ports[0]);
+        let values =
+            [secure[0].clone(), secure.join(","), self.tls.authority.display().to_string(), self.control_url.clone()];
+        variables
+            .extend(["AMQPS_URL", "AMQPS_URLS", "AMQPS_CA", "FERRET_URL"].map(str::to_owned).into_iter().zip(values));
+        Ok(variables)
+    }
+
+    async fn free_ports(&mut self, count: usize) -> Result<Vec<u16>, LiveError> {
+        Ok(free_ports(count).await?.iter().filter_map(|address| address.rsplit_once(':')?.1.parse().ok()).collect())
+    }
+
+    fn data_folder(&self) -> &Path {
+        &self.data
+    }
+
+    fn start_builtin_clients(&mut self, proxy: Proxy, state: &Rc<WorkloadState>) -> Result<(), LiveError> {
+        let mut endpoints = self.backend.endpoints();
+        for (endpoint, port) in endpoints.values_mut().zip(self.listen_for_all(&proxy)?) {
+            endpoint.address = format!("127.0.0.1:{port}");
+        }
+        builtin::start_clients(&mut self.backend, builtin::platform(&self.folder)?, endpoints, state);
+        Ok(())
+    }
+
+    fn spawn(&mut self, launch: Launch) -> io::Result<Rc<dyn Child>> {
+        Ok(Rc::new(LocalChild::start(launch)?))
+    }
+
+    async fn wait_for_nodes(&mut self) -> PhaseResult<LiveError> {
+        let backend = &mut self.backend;
+        let (nodes, limit) = (backend.cluster.nodes(), backend.scenario.run.liveness.max(READY_TIMEOUT));
+        // A node may have been exiting when the heal saw it as running. Heal again, at most once for each node.
+        for _ in &nodes {
+            match backend.cluster.ready(&nodes, limit).await {
+                Err(LiveError::Ended { .. }) => backend.heal()?,
+                other => return Ok(other?),
+            }
+        }
+        Ok(backend.cluster.ready(&nodes, limit).await?)
+    }
+
+    async fn definitions(&mut self) -> Option<Value> {
+        self.backend.cluster.management.export().await.ok()
+    }
+
+    fn snapshot(&self) -> (History, Vec<FaultRecord>) {
+        let (history, faults) = self.backend.snapshot();
+        (History { nodes: self.backend.cluster.nodes(), ..history }, faults)
+    }
+}
+
+impl Backend for LiveHost {
+    type Error = LiveError;
+
+    const START_TIMEOUT: Duration = LiveBackend::START_TIMEOUT;
+
+    fn recorder(&self) -> &Recorder {
+        self.backend.recorder()
+    }
+
+    fn tick(&self) -> Duration {
+        self.backend.tick()
+    }
+
+    async fn advance(&mut self, faults: Faults) -> PhaseResult<LiveError> {
+        self.backend.advance(faults).await
+    }
+
+    fn begin_timeline(&mut self) {
+        self.backend.begin_timeline();
+    }
+
+    fn timeline_delay(&self) -> Duration {
+        self.backend.timeline_delay()
+    }
+
+    fn end_faults(&mut self) -> Result<(), LiveError> {
+        self.backend.end_faults()
+    }
+}

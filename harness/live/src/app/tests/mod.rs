@@ -1,6 +1,0 @@
-//! Tests of the ledger and the findings: scripted conversations, and generated applications on a real Warren node.
-
-mod fates;
-mod findings;
-mod generated;
-mod script;

@@ -1,0 +1,111 @@
+//! The part of the scheduler that an application's workload uses. The workload counts protocol events and injects the
+//! faults of processes, so a backend never sees those steps.
+
+use std::{mem, time::Duration};
+
+use ferret_history::{EventKind, Nanos, nanos};
+use ferret_scenario::{
+    DrawnStep, MessageCounter, Trigger, TriggerEvent,
+    application::{ProcessAction, ProtocolTrigger},
+    faults::format_duration,
+};
+
+use super::Scheduler;
+use crate::faults::triggers::describe_fired;
+
+/// A step that waits for a protocol event.
+pub struct ArmedStep {
+    pub fault: u32,
+    pub trigger: ProtocolTrigger,
+    /// The time between the event and [`Scheduler::fire`].
+    pub delay: Duration,
+    pub action: Option<ProcessAction>,
+}
+
+/// A fault for the workload to inject.
+pub struct ProcessStep {
+    pub fault: u32,
+    pub action: ProcessAction,
+    pub ends: Option<Nanos>,
+}
+
+impl Scheduler {
+    /// Returns the steps that wait for a protocol event, and that no earlier call has returned.
+    pub fn take_armed(&mut self) -> Vec<ArmedStep> {
+        let first = mem::replace(&mut self.armed, self.records.len() as u32);
+        let arm = |(fault, step): &(u32, DrawnStep)| {
+            let details = self.details[*fault as usize].clone();
+            let trigger = match self.scenario.steps[step.step].trigger.as_ref()? {
+                Trigger::Reached(kind, nth) => details.trigger.unwrap_or(ProtocolTrigger::after(*kind, *nth)),
+                Trigger::Happened(TriggerEvent::Redelivered(queue)) => {
+                    let mut trigger = ProtocolTrigger::after(MessageCounter::Delivered, 1);
+                    (trigger.filter.queue, trigger.filter.redelivered) = (Some(self.queue_name(*queue)), Some(true));
+                    trigger
+                }
+                Trigger::Happened(_) => return None,
+            };
+            Some(ArmedStep { fault: *fault, trigger, delay: step.at, action: details.action })
+        };
+        self.awaiting.iter().filter(|(fault, _)| *fault >= first).filter_map(arm).collect()
+    }
+
+    /// Makes an armed step due. If the step targets the `group` of the event's `process`, it targets only that process.
+    pub fn fire(&mut self, fault: u32, (process, group): (&str, &str)) {
+        let Some((_, mut step)) = self.awaiting.extract_if(.., |(other, _)| *other == fault).next() else { return };
+        let target = self.details[fault as usize].action.as_mut().and_then(|action| action.process.as_mut());
+        target.filter(|name| *name == group).into_iter().for_each(|name| process.clone_into(name));
+        step.at = self.elapsed().unwrap_or_default();
+        self.pending.insert(self.pending.partition_point(|(_, other)| other.at <= step.at), (fault, step));
+    }
+
+    /// Begins the faults of processes that [`Self::next_due`] has found due.
+    pub fn begin_process_steps(&mut self) -> Vec<ProcessStep> {
+        let due = mem::take(&mut self.due_for_processes);
+        let begin = |(fault, step): (u32, DrawnStep)| {
+            let (now, action) = (self.recorder.now(), self.details[fault as usize].action.clone()?);
+            let description = action.describe(step.lasts) + &self.trigger_clause(fault, &step);
+            let record = &mut self.records[fault as usize];
+            (record.description, record.began_ns) = (description, Some(now.0));
+            self.recorder.record(EventKind::FaultBegan { fault });
+            self.active.insert(fault, step.lasts.is_some());
+            Some(ProcessStep { fault, action, ends: step.lasts.map(|lasts| Nanos(now.0 + nanos(lasts))) })
+        };
+        due.into_iter().filter_map(begin).collect()
+    }
+
+    /// Returns the `heal` step that has begun since the last call.
+    pub fn take_heal(&mut self) -> Option<u32> {
+        self.heal.take()
+    }
+
+    /// Returns whether the step has a time and has not begun.
+    pub fn is_pending(&self, fault: u32) -> bool {
+        self.pending.iter().chain(&self.due_for_processes).any(|(other, _)| *other == fault)
+    }
+
+    pub fn has_active_fault(&self) -> bool {
+        !self.active.is_empty()
+    }
+
+    /// Returns whether a step will begin or end at a known time.
+    pub fn has_timed_work(&self) -> bool {
+        !self.pending.is_empty() || !self.due_for_processes.is_empty() || self.active.values().any(|ends| *ends)
+    }
+
+    /// Describes the step's trigger, as the end of the step's description.
+    pub(super) fn trigger_clause(&self, fault: u32, step: &DrawnStep) -> String {
+        let written = &self.scenario.steps[step.step];
+        match (&self.details[fault as usize].trigger, &written.trigger) {
+            (Some(trigger), _) => {
+                let delay = match written.at {
+                    at if at.max.is_zero() => "just".to_owned(),
+                    at if at.min == at.max => format_duration(at.min),
+                    at => format!("up to {}", format_duration(at.max)),
+                };
+                format!(", {delay} {} {}", trigger.moment.name(), trigger.describe())
+            }
+            (None, Some(trigger)) => format!(", {}", describe_fired(trigger, |queue| self.queue_name(queue))),
+            (None, None) => String::new(),
+        }
+    }
+}

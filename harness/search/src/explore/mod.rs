@@ -1,0 +1,248 @@
+//! Plans an exploration: the faults to try at the protocol events of a run.
+//!
+//! Events are equivalent if they have the same process, kind, queue and routing key, and so probably come from the same
+//! code. Every fault is tried at one early event of each class. The commonest faults are also tried at its first and
+//! its last event, where start-up and shutdown code runs.
+
+mod causes;
+mod probes;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use ferret_scenario::{
+    MessageCounter,
+    application::{Application, ProcessAction, ProcessFault, ProtocolEvent, ProtocolTrigger, Restart, Role},
+};
+
+pub use self::causes::causes;
+use self::probes::{PROBES, Probe};
+
+/// The position in its class of the event at which every fault is tried, if the class is long enough.
+const STEADY_POSITION: usize = 6;
+/// If a process uses more routing keys than this, they are taken to be data, and do not distinguish classes.
+const KEYS_MAX: usize = 12;
+
+/// One run of an exploration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Point {
+    /// The run's timeline.
+    pub steps: Vec<String>,
+    /// "billing acks a message from orders".
+    pub event: String,
+    /// "billing crashes just after it acks a message from orders".
+    pub condition: String,
+    pub group: String,
+    kind: MessageCounter,
+    /// An index into [`PROBES`].
+    probe: usize,
+    /// Whether this is the first or the last event of a longer class.
+    is_edge: bool,
+}
+
+impl Point {
+    /// Returns the column of the matrix.
+    pub fn fault(&self) -> &'static str {
+        PROBES[self.probe].label
+    }
+
+    /// Returns a name for files, such as `billing-ack-crash-after`.
+    pub fn slug(&self) -> String {
+        format!("{}-{}-{}", self.group, self.kind.noun(), self.fault().replace(' ', "-"))
+    }
+}
+
+pub struct Planner<'a> {
+    pub application: &'a Application,
+    pub can_kill_nodes: bool,
+}
+
+/// The equivalent events of a run.
+struct Class {
+    /// Selects a superset of the events.
+    trigger: ProtocolTrigger,
+    /// "acks a message from orders".
+    predicate: String,
+    /// Indexes into the run's events.
+    events: Vec<usize>,
+}
+
+impl Planner<'_> {
+    /// Returns the points for the `events` of a run without faults. Edges come last, in case the budget runs out.
+    pub fn first_faults(&self, events: &[ProtocolEvent]) -> Vec<Point> {
+        let mut points = Vec::new();
+        for class in classes(events) {
+            let (last, steady) = (class.events.len() - 1, STEADY_POSITION.min(class.events.len() / 2));
+            for position in BTreeSet::from([0, steady, last]) {
+                points.extend(self.points(events, &class, class.events[position], position != steady));
+            }
+        }
+        points.sort_by_key(|point| point.is_edge);
+        points
+    }
+
+    /// Returns the points that add a fault to `first`. `events` are from its run, in which its fault began at `began_ns`.
+    ///
+    /// The second fault comes at the affected process's next event of each class, and at each class of redeliveries.
+    pub fn second_faults(&self, first: &Point, events: &[ProtocolEvent], began_ns: u64) -> Vec<Point> {
+        if first.is_edge || !PROBES[first.probe].is_common {
+            return Vec::new();
+        }
+        let is_recovery =
+            |event: &ProtocolEvent| event.at_ns > began_ns && (event.group == first.group || event.redelivered);
+        let mut points = Vec::new();
+        for class in classes(events) {
+            let Some(index) = class.events.iter().find(|index| is_recovery(&events[**index])) else { continue };
+            points.extend(self.points(events, &class, *index, true).into_iter().map(|second| Point {
+                steps: [first.steps.clone(), second.steps].concat(),
+                event: format!("after a fault: {}", second.event),
+                condition: format!("{}, and then {}", first.condition, second.condition),
+                ..second
+            }));
+        }
+        points
+    }
+
+    /// Returns a sentence for each kind of point that the plan leaves out.
+    pub fn untested(&self, events: &[ProtocolEvent]) -> Vec<String> {
+        let mut notes = Vec::new();
+        for process in self.application.processes.iter().filter(|process| process.role != Role::Helper) {
+            let name = &process.name;
+            if !events.iter().any(|event| event.group == *name) {
+                notes.push(format!("{name} published and received nothing, so no fault targeted it"));
+            } else if process.restart == Restart::Never {
+                notes.push(format!("{name} was not crashed, because it has no `restart` policy"));
+            }
+        }
+        if !self.can_kill_nodes {
+            notes.push("no node was killed, because that needs `--kill` and `--start`".to_owned());
+        }
+        if self.application.checks.is_empty() {
+            notes.push(
+                "the scenario has no `[[checks]]`, so lost or repeated work inside a process is not seen".to_owned(),
+            );
+        }
+        notes
+    }
+
+    fn points(&self, events: &[ProtocolEvent], class: &Class, index: usize, is_edge: bool) -> Vec<Point> {
+        let event @ ProtocolEvent { group, .. } = &events[index];
+        let process = self.application.processes.iter().find(|it| it.name == *group && it.role != Role::Helper);
+        let Some(process) = process else { return Vec::new() };
+        let is_possible = |probe: &Probe| match probe.fault {
+            None => self.can_kill_nodes,
+            Some(ProcessFault::Kill | ProcessFault::Stop) => process.restart != Restart::Never,
+            Some(ProcessFault::Nack) => {
+                events.iter().any(|it| it.kind == MessageCounter::Confirmed && it.group == *group)
+            }
+            Some(_) => true,
+        };
+        let nth = events[..=index].iter().filter(|earlier| class.trigger.counts(earlier)).count() as u64;
+        let mut points = Vec::new();
+        for (number, probe) in PROBES.iter().enumerate() {
+            if probe.kind != event.kind || is_edge && !probe.is_common || !is_possible(probe) {
+                continue;
+            }
+            let trigger = ProtocolTrigger { moment: probe.moment, nth, ..class.trigger.clone() }.to_toml();
+            let action = match probe.fault {
+                Some(fault) => ProcessAction::new(fault, group).to_toml(),
+                None => format!("kill = {{ node = \"{}\" }}", event.node),
+            };
+            let lasts = probe.lasts.map(|lasts| format!(", for = \"{lasts}\"")).unwrap_or_default();
+            let work = working_time(events, index).as_millis() as u64;
+            for millis in probe.quarters.iter().map(|quarters| (work * quarters).div_ceil(4)).collect::<BTreeSet<_>>() {
+                let delay = if millis == 0 { String::new() } else { format!(", delay = \"{millis}ms\"") };
+                points.push(Point {
+                    steps: vec![format!("{{ {trigger}{delay}, {action}{lasts} }}")],
+                    event: format!("{group} {}", class.predicate),
+                    condition: (probe.condition)(group, &class.predicate),
+                    group: group.clone(),
+                    kind: event.kind,
+                    probe: number,
+                    is_edge,
+                });
+            }
+        }
+        points
+    }
+}
+
+/// Returns the time from an event until its process next publishes or acks, or else until its next event.
+fn working_time(events: &[ProtocolEvent], index: usize) -> Duration {
+    let (event, unknown) = (&events[index], Duration::from_millis(20));
+    let mut later =
+        events[index + 1..].iter().filter(|later| later.process == event.process && later.at_ns > event.at_ns);
+    let sent = later.clone().find(|later| matches!(later.kind, MessageCounter::Published | MessageCounter::Acked));
+    let time = sent.or(later.next()).map_or(unknown, |next| Duration::from_nanos(next.at_ns - event.at_ns));
+    time.max(Duration::from_millis(1))
+}
+
+/// Returns the classes in the order of their first events.
+fn classes(events: &[ProtocolEvent]) -> Vec<Class> {
+    let address_of =
+        |event: &ProtocolEvent| event.address.as_ref().map(|(exchange, key)| (pattern(exchange), pattern(key)));
+    let mut addresses: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for event in events {
+        addresses.entry((&event.group, event.kind)).or_default().insert(address_of(event));
+    }
+    let mut classes: BTreeMap<_, Class> = BTreeMap::new();
+    for (index, event) in events.iter().enumerate() {
+        let is_consuming = matches!(event.kind, MessageCounter::Delivered | MessageCounter::Acked);
+        let queue = event.queues.first().filter(|_| is_consuming).map(|queue| pattern(queue));
+        let count = addresses[&(&event.group, event.kind)].len();
+        let address =
+            address_of(event).map(|(exchange, key)| (exchange, if count > KEYS_MAX { "*".to_owned() } else { key }));
+        let class = classes.entry((&event.group, event.kind, queue.clone(), address.clone(), event.redelivered));
+        let new = || {
+            let mut trigger = ProtocolTrigger::after(event.kind, 1);
+            let (filter, is_literal) = (&mut trigger.filter, |name: &String| !name.contains('*'));
+            let (exchange, key) = address.clone().filter(|_| count > 1).unzip();
+            (filter.process, filter.redelivered) = (Some(event.group.clone()), event.redelivered.then_some(true));
+            [filter.queue, filter.exchange, filter.key] =
+                [queue.clone(), exchange, key].map(|it| it.filter(is_literal));
+            Class { trigger, predicate: predicate(event, queue, address, count > 1), events: Vec::new() }
+        };
+        class.or_insert_with(new).events.push(index);
+    }
+    let mut classes: Vec<Class> = classes.into_values().collect();
+    classes.sort_by_key(|class| class.events[0]);
+    classes
+}
+
+fn predicate(
+    event: &ProtocolEvent,
+    queue: Option<String>,
+    address: Option<(String, String)>,
+    names_key: bool,
+) -> String {
+    let ((exchange, key), queue) = (address.unwrap_or_default(), queue.unwrap_or("a queue".to_owned()));
+    let detail = if names_key && !exchange.is_empty() && !key.is_empty() { format!(" ({key})") } else { String::new() };
+    let target = if exchange.is_empty() { key } else { exchange };
+    let message = if event.redelivered { "a redelivered message" } else { "a message" };
+    match event.kind {
+        MessageCounter::Published => format!("publishes to {target}{detail}"),
+        MessageCounter::Confirmed => format!("gets a confirm from {target}{detail}"),
+        MessageCounter::Delivered => format!("receives {message} from {queue}{detail}"),
+        MessageCounter::Acked => format!("acks {message} from {queue}{detail}"),
+    }
+}
+
+/// Replaces the generated parts of a name, such as numbers and UUIDs, with `*`.
+fn pattern(name: &str) -> String {
+    if let Some(prefix) = ["amq.gen", "amq.rabbitmq.reply-to."].into_iter().find(|prefix| name.starts_with(prefix)) {
+        return format!("{prefix}*");
+    }
+    let has_digit = |text: &str| text.contains(|c: char| c.is_ascii_digit());
+    let replace = |part: &str| {
+        let word = part.trim_end_matches(|c: char| !c.is_alphanumeric());
+        let is_hex = word.chars().all(|c| c.is_ascii_hexdigit());
+        let is_generated =
+            has_digit(word) && (is_hex || word.len() >= 12) || is_hex && word.len() >= 4 && has_digit(name);
+        if is_generated { format!("*{}", &part[word.len()..]) } else { part.to_owned() }
+    };
+    name.split_inclusive(|c: char| !c.is_alphanumeric()).map(replace).collect()
+}

@@ -1,0 +1,78 @@
+//! Tests of the plan of an exploration, on generated events.
+
+use ferret_reports::Verdict;
+use ferret_scenario::Scenario;
+use warren_platform::NodeId;
+
+use super::*;
+
+fn scenario(restart: &str) -> Scenario {
+    let text = format!(
+        "version = 1\nname = 's'\nrun = {{ duration = '5s' }}\ncluster = {{ nodes = 1 }}\n\
+         processes = [{{ name = 'relay', command = ['true'], restart = '{restart}' }}]"
+    );
+    Scenario::parse("s.toml", &text).unwrap()
+}
+
+/// Returns all four events for each of `count` messages.
+fn events(count: u64, key: impl Fn(u64) -> String) -> Vec<ProtocolEvent> {
+    let event = |step: u64| ProtocolEvent {
+        at_ns: step * 8_000_000,
+        kind: MessageCounter::ALL[step as usize % 4],
+        process: "relay".to_owned(),
+        group: "relay".to_owned(),
+        node: NodeId(1),
+        queues: vec!["in \"quotes\"".to_owned()],
+        address: Some(("events".to_owned(), key(step / 4))),
+        redelivered: false,
+    };
+    (0..4 * count).map(event).collect()
+}
+
+#[test]
+fn the_number_of_points_follows_the_code_paths_and_not_the_messages() {
+    let planner = Planner { application: &scenario("always").application(), can_kill_nodes: true };
+    let count = |messages, key: fn(u64) -> String| planner.first_faults(&events(messages, key)).len();
+    let one_path = count(10, |_| "created".to_owned());
+    assert_eq!(count(1_000, |number| format!("created.{number}")), one_path);
+    assert_eq!(count(1_000, |number| "x".repeat(number as usize % 100)), one_path);
+    assert_eq!(count(1_000, |number| ["created", "paid"][number as usize % 2].to_owned()), 2 * one_path);
+}
+
+#[test]
+fn every_planned_timeline_is_valid() {
+    let (scenario, events) = (scenario("always"), events(20, |number| ["a.x", "b.x"][number as usize % 2].to_owned()));
+    let planner = Planner { application: &scenario.application(), can_kill_nodes: true };
+    let points = planner.first_faults(&events);
+    let pairs = planner.second_faults(&points[0], &events, events[50].at_ns);
+    assert!(!pairs.is_empty());
+    for point in points.iter().filter(|point| !point.is_edge).chain(&pairs) {
+        assert_eq!(scenario.with_steps(&point.steps, 1).unwrap().steps.len(), point.steps.len());
+    }
+}
+
+#[test]
+fn faults_that_cannot_be_tried_are_left_out_and_named() {
+    let planner = Planner { application: &scenario("never").application(), can_kill_nodes: false };
+    let events = events(3, |_| String::new());
+    assert!(planner.first_faults(&events).iter().all(|point| !point.steps[0].contains("kill")));
+    let notes = planner.untested(&events).concat();
+    assert!(["relay was not crashed", "no node was killed", "no `[[checks]]`"].iter().all(|it| notes.contains(it)));
+}
+
+#[test]
+fn failures_that_differ_only_in_ids_have_one_cause() {
+    let application = &scenario("always").application();
+    let points = Planner { application, can_kill_nodes: false }.first_faults(&events(3, |_| String::new()));
+    let runs =
+        ["order-1 was never billed", "order-2, order-3 were never billed", "order-1 was billed twice"].map(|why| {
+            ferret_reports::RunRecord {
+                verdict: Verdict::Undecided,
+                reasons: vec![why.into()],
+                ..ferret_run::sample_record()
+            }
+        });
+    let causes = causes(points.iter().zip(&runs), application);
+    assert_eq!(causes.iter().map(|cause| cause.points.len()).collect::<Vec<_>>(), [2, 1]);
+    assert_eq!(causes[0].sentence, "If relay crashes just before it publishes to events, order-1 was never billed.");
+}

@@ -1,0 +1,246 @@
+//! `ferret explore`: tries a fault at every kind of protocol event of an application.
+
+use std::{
+    io,
+    num::NonZeroUsize,
+    path::{Path, PathBuf},
+    slice,
+    time::Duration,
+};
+
+use clap::{Args, ValueHint, value_parser};
+use ferret_reports::{PlannedRun, RunRecord, SWEEP_VERSION, SkippedRuns, SweepRecord, SweptScenario, Verdict};
+use warren_types::text::quoted;
+
+use crate::{
+    cli::{
+        commands::{
+            live::{
+                broker_arg::BrokerArg,
+                masked::{Masked, scenario_path},
+            },
+            options::budget_parser,
+        },
+        exit,
+        files::{
+            artifacts::{Artifacts, Keep, Summary},
+            build_id,
+            layout::REPORT_FILE,
+            paths::Selection,
+        },
+        runner::{
+            explorer::{Exploration, Explorer},
+            interrupt::Interrupt,
+            sweep,
+            ticker::{Ticker, now},
+            trials::{self, Backend, Trials},
+        },
+        terminal::{
+            escape::CLEAR_LINE,
+            exploration::exploration,
+            invalid::{pluralize, report_invalid_as},
+            outcome,
+            refusal::refuse,
+            run_object::run_object,
+            streams::{MessageFormat, Streams},
+        },
+    },
+    live::{self, Broker, Commands, HttpApi},
+    scenario::Scenario,
+    search::results,
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  ferret new shop --template services && ferret explore shop.toml
+      Runs the scenario's [[processes]] once without faults. Then it runs them once for each
+      failure point: it cuts the connection, crashes the process or kills the node at a publish,
+      a confirm, a delivery or an ack. The scenario's own timeline is not used.
+  ferret explore shop.toml --depth 2 --budget 10m
+      Also tries a second fault while the application recovers from the first.
+  ferret explore shop.toml --broker rabbitmq
+      Uses the RabbitMQ that is installed here.
+
+Each run is saved with a scenario that repeats it. The matrix is also in exploration.json.
+
+Exit codes: as in `ferret run`. If the budget is spent before a failure is found: 5.";
+
+/// The interval between progress lines when standard error is not a terminal.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Try a fault at every publish, confirm, delivery and ack of your application
+#[derive(Debug, Args)]
+#[command(after_long_help = EXAMPLES, after_help = "See `ferret explore --help` for examples.")]
+pub(crate) struct ExploreArgs {
+    /// A scenario file with [[processes]]
+    #[arg(value_name = "SCENARIO", value_hint = ValueHint::FilePath, value_parser = scenario_path())]
+    path: PathBuf,
+    /// The number of faults in one run: 1 or 2
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u8).range(1..=2))]
+    depth: u8,
+    /// Stop starting runs after this time: 90s, 10m, 2h; the default unit is seconds
+    #[arg(long, value_name = "TIME", value_parser = budget_parser)]
+    budget: Option<Duration>,
+    /// Use real nodes and real time
+    #[arg(long)]
+    live: bool,
+    /// The broker of a live exploration: warren, rabbitmq, or the URLs of a running cluster
+    #[arg(long, value_name = "BROKER", value_parser = Masked(str::parse::<BrokerArg>))]
+    broker: Option<BrokerArg>,
+    /// The management API of your cluster, as http://USER:PASSWORD@HOST:15672
+    #[arg(long, value_name = "URL", value_parser = Masked(str::parse::<HttpApi>), requires = "broker")]
+    api: Option<HttpApi>,
+    /// The command that kills a node of your cluster; $NODE is the node's number
+    #[arg(long, value_name = "COMMAND", requires_all = ["start", "broker"])]
+    kill: Option<String>,
+    /// The command that restarts a killed node
+    #[arg(long, value_name = "COMMAND", requires = "kill")]
+    start: Option<String>,
+    /// The seed of every run
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u64).range(..=i64::MAX as u64))]
+    seed: u64,
+    /// The number of parallel runs. Use 1 if the runs share a port, a file or a database
+    #[arg(long, value_name = "N")]
+    jobs: Option<NonZeroUsize>,
+    /// The format of standard output
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = MessageFormat::Human)]
+    pub(crate) message_format: MessageFormat,
+    /// The output folder; the default is a new folder in target/ferret
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+}
+
+pub(crate) fn explore(args: &ExploreArgs, interrupt: &Interrupt, streams: &mut Streams<'_>) -> io::Result<u8> {
+    let (format, began) = (args.message_format, now());
+    let selection = Selection::read_for_any_clients(slice::from_ref(&args.path));
+    if !selection.is_valid() {
+        return report_invalid_as(&selection, format, streams).map(|_| exit::INVALID_SCENARIO);
+    }
+    let [scenario] = &selection.scenarios[..] else {
+        return refuse("this folder has several scenarios: name one file", exit::USAGE, format, streams);
+    };
+    let broker = match args.broker(scenario) {
+        Ok(broker) => broker,
+        Err(why) => return refuse(&why, exit::USAGE, format, streams),
+    };
+    let artifacts = &match Artifacts::create_clean(args.out.as_deref(), &[Path::new(&scenario.path)], streams)? {
+        Ok(artifacts) => artifacts,
+        Err(why) => return refuse(&why, exit::USAGE, format, streams),
+    };
+    let backend = Backend::Live(&broker);
+    let is_spent = &|| args.budget.is_some_and(|budget| began.elapsed() >= budget);
+    let trials =
+        &Trials { app: None, workers: backend.workers(args.jobs), keep: Keep::Failed, artifacts, interrupt, is_spent };
+    let (name, seed, depth, broker_options) = (&scenario.name, args.seed, args.depth, &args.broker_options());
+    let explorer = Explorer { scenario, name, seed, depth, backend, broker_options, trials };
+
+    let mut progress = Progress { format, finished: 0, failed: 0, ticker: Ticker::every(PROGRESS_INTERVAL) };
+    // A closed stream is reported when the result is printed.
+    let result = explorer.run(|run, folder, planned| _ = progress.show((run, folder), planned, streams));
+    if streams.progress {
+        write!(streams.err, "{CLEAR_LINE}")?;
+    }
+    let Exploration { record, runs, verdict } = match result {
+        Ok(exploration) => exploration,
+        Err(error) => return refuse(&error.to_string(), trials::exit_code(&error), format, streams),
+    };
+    let sweep = sweep_record(&runs, verdict);
+    artifacts.write_sweep(&sweep);
+    artifacts.write_summary(&runs, (&sweep, &SkippedRuns::default()), Summary::Exploration(&record));
+    if format == MessageFormat::Human {
+        write!(streams.out, "{}", exploration(&record, streams.out_style))?;
+        let failed: usize = record.causes.iter().map(|cause| cause.points.len()).sum();
+        let (verdict, points) = (outcome::verdict_name(verdict), pluralize(record.points.len() as u64, "point"));
+        writeln!(streams.out, "{verdict}: {failed} of {points} failed, in {:.0} s", began.elapsed().as_secs_f64())?;
+    }
+    artifacts.finish(verdict.exit_code(), format, streams)
+}
+
+impl ExploreArgs {
+    fn broker(&self, scenario: &Scenario) -> Result<Broker, String> {
+        if !scenario.has_processes() {
+            let path = &scenario.path;
+            return Err(format!("{path} has no `[[processes]]`. For an example: ferret new shop --template services"));
+        }
+        ferret_app::check_programs(scenario)?;
+        let chosen = self.broker.as_ref().unwrap_or(&BrokerArg::Warren);
+        let commands = Commands { kill: self.kill.clone(), start: self.start.clone(), ..Commands::default() };
+        let mut broker = chosen.broker(commands, None).map_err(|error| error.to_string())??;
+        if let Broker::Existing(endpoints, _) = &mut broker {
+            self.api.as_ref().map_or(Ok(()), live::check_api)?;
+            endpoints.iter_mut().for_each(|endpoint| endpoint.set_api(self.api.clone()));
+        }
+        let refusal =
+            chosen.node_count_error(slice::from_ref(scenario)).or_else(|| live::unsupported(scenario, &broker, true));
+        refusal.map_or(Ok(broker), Err)
+    }
+
+    fn broker_options(&self) -> String {
+        let (broker, api) = (self.broker.as_ref().map(ToString::to_string), self.api.as_ref().map(ToString::to_string));
+        let options = [("broker", &broker), ("api", &api), ("kill", &self.kill), ("start", &self.start)].into_iter();
+        let words: String =
+            options.filter_map(|(flag, value)| Some(format!(" --{flag} {}", quoted(value.as_ref()?)))).collect();
+        live::mask_urls_in(&words)
+    }
+}
+
+struct Progress {
+    format: MessageFormat,
+    finished: usize,
+    failed: usize,
+    ticker: Ticker,
+}
+
+impl Progress {
+    fn show(
+        &mut self,
+        (run, folder): (&RunRecord, &Path),
+        planned: usize,
+        streams: &mut Streams<'_>,
+    ) -> io::Result<()> {
+        let style = streams.out_style;
+        if self.format == MessageFormat::Json {
+            writeln!(streams.out, "{}", run_object(run, &folder.join(REPORT_FILE).to_string_lossy()))?;
+        } else if self.finished == 0 {
+            let place = run.broker.as_ref().map_or("in virtual time".to_owned(), |broker| format!("on {broker}"));
+            let (verdict, messages) =
+                (outcome::verdict_name(run.verdict), pluralize(run.messages.published, "message"));
+            writeln!(streams.out, "{} without faults, {place}: {verdict}, {messages}", run.scenario.name)?;
+            write!(streams.out, "{}{}", outcome::failure(run, style), outcome::warnings([run], false, style))?;
+        }
+        streams.out.flush()?;
+        self.failed += usize::from(self.finished > 0 && run.verdict != Verdict::Pass);
+        let line = format!("{} of {} failure points tried, {} failed", self.finished, planned - 1, self.failed);
+        self.finished += 1;
+        match streams.progress {
+            true => write!(streams.err, "{CLEAR_LINE}{line}").and_then(|()| streams.err.flush()),
+            false if self.ticker.poll_tick() => writeln!(streams.err, "{line}"),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Lists each run as a scenario of its own.
+fn sweep_record(runs: &[RunRecord], verdict: Verdict) -> SweepRecord {
+    let plan: Vec<PlannedRun> =
+        (0..).zip(runs).map(|(scenario, run)| PlannedRun { scenario, seed: run.seed }).collect();
+    let folders: Vec<String> = runs.iter().map(|run| run.scenario.name.clone()).collect();
+    let entry = |RunRecord { scenario, .. }: &RunRecord| SweptScenario {
+        name: scenario.name.clone(),
+        path: scenario.path.clone(),
+        text_hash: results::text_hash(&scenario.text),
+    };
+    SweepRecord {
+        version: SWEEP_VERSION,
+        build: build_id::build_label(),
+        request: "explore".to_owned(),
+        scenarios: runs.iter().map(entry).collect(),
+        runs: sweep::run_entries(runs, &plan, &folders),
+        results_hash: results::results_hash(runs),
+        plan,
+        open: false,
+        slice: None,
+        stopped: None,
+        verdict,
+    }
+}

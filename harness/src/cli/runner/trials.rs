@@ -1,0 +1,147 @@
+//! Runs scenarios side by side, on real processes or in the simulation, and writes each run's files.
+
+use std::{
+    path::PathBuf,
+    sync::{
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+        mpsc,
+    },
+    thread,
+};
+
+use ferret_app::Observations;
+use ferret_reports::RunRecord;
+
+use crate::{
+    cli::{
+        files::artifacts::{self, Artifacts, Keep},
+        runner::{interrupt::Interrupt, pool},
+    },
+    history::History,
+    live::{self, App, Broker, LiveError, Runner},
+    scenario::Scenario,
+};
+
+/// The stack size of a run's thread. Client futures are large, and the checkers recurse deeply.
+const STACK_BYTES: usize = 32 << 20;
+/// A live run of an application mostly waits.
+const LIVE_RUNS_PER_CORE: usize = 3;
+
+/// Simulates a scenario with a seed.
+pub(crate) type SimulateFn<'a> = dyn Fn(&Scenario, u64) -> (RunRecord, History, Option<Observations>) + Sync + 'a;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Backend<'a> {
+    Live(&'a Broker),
+    Simulation(&'a SimulateFn<'a>),
+}
+
+impl Backend<'_> {
+    /// Returns how many runs of an application can share the machine. Runs on an existing cluster would share queues.
+    pub(crate) fn workers(self, requested: Option<std::num::NonZeroUsize>) -> usize {
+        match (self, requested) {
+            (Self::Live(Broker::Existing(..)), _) => 1,
+            (Self::Live(Broker::Warren(_)), None) => LIVE_RUNS_PER_CORE * pool::workers(None).min(8),
+            (Self::Live(Broker::RabbitMq(_)), None) => pool::workers(None).min(4),
+            _ => pool::workers(requested),
+        }
+    }
+}
+
+pub(crate) struct Trial<'a> {
+    pub(crate) scenario: &'a Scenario,
+    pub(crate) seed: u64,
+    pub(crate) backend: Backend<'a>,
+    pub(crate) folder: PathBuf,
+    /// The command that repeats the run.
+    pub(crate) command: String,
+}
+
+pub(crate) struct Trials<'a> {
+    pub(crate) app: Option<&'a App<'a>>,
+    pub(crate) workers: usize,
+    pub(crate) keep: Keep,
+    pub(crate) artifacts: &'a Artifacts,
+    pub(crate) interrupt: &'a Interrupt,
+    /// No run starts once this returns true.
+    pub(crate) is_spent: &'a (dyn Fn() -> bool + Sync),
+}
+
+pub(crate) type Outcome = (RunRecord, Option<Observations>);
+
+impl Trials<'_> {
+    /// Runs a prefix of `trials`, and calls `finished` with the index and the outcome of each run as it ends. Returns
+    /// the outcomes in order.
+    ///
+    /// # Errors
+    /// The first error of a live run. No run starts after it.
+    pub(crate) fn run(
+        &self,
+        trials: &[Trial<'_>],
+        mut finished: impl FnMut(usize, &mut Outcome),
+    ) -> Result<Vec<Outcome>, LiveError> {
+        let (next, has_failed, (sender, receiver)) = (AtomicUsize::new(0), AtomicBool::new(false), mpsc::channel());
+        let take = || {
+            let must_stop = self.interrupt.asked() || self.artifacts.write_error().is_some() || (self.is_spent)();
+            let may_start = !must_stop && !has_failed.load(Ordering::Relaxed);
+            may_start.then(|| next.fetch_add(1, Ordering::Relaxed)).filter(|index| *index < trials.len())
+        };
+        let mut results = thread::scope(|scope| {
+            for sender in vec![sender; self.workers.min(trials.len())] {
+                let has_failed = &has_failed;
+                let work = move || {
+                    let mut runner = None;
+                    while let Some(index) = take() {
+                        let result = self.run_one(&trials[index], &mut runner);
+                        has_failed.fetch_or(result.is_err(), Ordering::Relaxed);
+                        // The receiver is gone only if another worker could not start.
+                        let _ = sender.send((index, result));
+                    }
+                    runner.into_iter().for_each(|(_, runner)| runner.clean_up());
+                };
+                let started =
+                    thread::Builder::new().name("trial".to_owned()).stack_size(STACK_BYTES).spawn_scoped(scope, work);
+                started.map_err(|source| LiveError::Io { what: "start a thread".to_owned(), source })?;
+            }
+            let report = |(index, mut result): (usize, Result<Outcome, LiveError>)| {
+                result.iter_mut().for_each(|outcome| finished(index, outcome));
+                (index, result)
+            };
+            Ok::<Vec<_>, LiveError>(receiver.into_iter().map(report).collect())
+        })?;
+        results.sort_by_key(|(index, _)| *index);
+        results.into_iter().map(|(_, result)| result).collect()
+    }
+
+    fn run_one<'a>(
+        &self,
+        trial: &Trial<'a>,
+        kept: &mut Option<(&'a Broker, Runner<'a>)>,
+    ) -> Result<Outcome, LiveError> {
+        let (mut record, history, observations) = match trial.backend {
+            Backend::Simulation(simulate) => simulate(trial.scenario, trial.seed),
+            Backend::Live(broker) => {
+                kept.take_if(|(other, _)| !std::ptr::eq(*other, broker)).into_iter().for_each(|(_, it)| it.clean_up());
+                let (_, runner) = match kept {
+                    Some(kept) => kept,
+                    None => kept.insert((broker, Runner::new(broker)?)),
+                };
+                let (scenario, nodes) =
+                    (live::supported_scenario(trial.scenario, broker, self.app.is_some()), trial.folder.join("nodes"));
+                let (live, observations) =
+                    runner.run_and_clean_up((&scenario, trial.seed), &nodes, self.app, self.interrupt.flag())?;
+                (live.record, live.history, observations)
+            }
+        };
+        record.replay.clone_from(&trial.command);
+        let written =
+            artifacts::write_run(&trial.folder, (&record, observations.as_ref()), (&history, None), self.keep);
+        self.artifacts.record_write(written);
+        Ok((record, observations))
+    }
+}
+
+/// Returns the exit code for a failed live run. A missing command or an unwritable folder is a usage error.
+pub(crate) fn exit_code(error: &LiveError) -> u8 {
+    if matches!(error, LiveError::Io { .. }) { crate::cli::exit::USAGE } else { crate::cli::exit::INTERNAL }
+}

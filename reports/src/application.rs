@@ -1,0 +1,77 @@
+//! The processes and the checks of an application's run.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::WitnessEvent;
+
+/// The output has no control characters and no known passwords. Long output keeps only its first and last lines.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ApplicationRecord {
+    pub processes: Vec<ProcessRecord>,
+    pub checks: Vec<CheckRecord>,
+    /// Facts about the run that are not part of its verdict.
+    #[serde(default)]
+    pub notes: Vec<String>,
+    /// Whether a second simulation gave the same run. Absent for a live run, and if the run was not repeated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replayable: Option<bool>,
+}
+
+/// A process or a setup command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ProcessRecord {
+    pub name: String,
+    /// One for each start. Empty for a setup command.
+    pub lives: Vec<ProcessLife>,
+    pub output: Vec<OutputLine>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ProcessLife {
+    pub from_ns: u64,
+    pub to_ns: Option<u64>,
+    /// How the process ended, such as "exited with status 1".
+    pub end: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OutputLine {
+    pub at_ns: u64,
+    pub text: String,
+}
+
+/// The last run of a check. Its verdict is that of the invariant of the same name.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct CheckRecord {
+    pub name: String,
+    /// How the check ended, such as "exited with status 1".
+    pub outcome: String,
+    pub output: Vec<String>,
+    pub messages: Vec<LinkedMessage>,
+}
+
+/// A `message_id` that a check printed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct LinkedMessage {
+    pub id: String,
+    /// The publishes with this id, such as `orders/17`.
+    pub names: Vec<String>,
+    /// Their publishes, confirms, deliveries and acks, in order.
+    pub events: Vec<WitnessEvent>,
+}
+
+impl ProcessRecord {
+    pub fn new(name: String, lives: Vec<ProcessLife>, output: Vec<OutputLine>) -> Self {
+        Self { name, lives, output }
+    }
+}
+
+impl CheckRecord {
+    pub fn new(name: String, outcome: String, output: Vec<String>, messages: Vec<LinkedMessage>) -> Self {
+        Self { name, outcome, output, messages }
+    }
+}

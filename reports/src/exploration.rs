@@ -1,0 +1,78 @@
+//! The result of `ferret explore`: the contents of `exploration.json`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Verdict;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ExplorationRecord {
+    pub scenario: String,
+    /// The broker of a live exploration. Absent in the simulation.
+    pub broker: Option<String>,
+    /// The number of protocol events in the run without faults.
+    pub events: u64,
+    /// One for each run with faults, in the order of the plan.
+    pub points: Vec<FailurePoint>,
+    /// The number of planned runs that the budget or an interruption prevented.
+    pub skipped: u64,
+    pub causes: Vec<FailureCause>,
+    /// What the exploration could not try, and why.
+    pub untested: Vec<String>,
+}
+
+/// One run of an exploration. The runs with the same `event` and `fault` form a cell of the matrix.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FailurePoint {
+    /// The row, such as "billing acks a message from orders".
+    pub event: String,
+    /// The column, such as "crash after".
+    pub fault: String,
+    /// The run's timeline. The last step is this point. Another step precedes it at depth 2.
+    pub steps: Vec<String>,
+    /// `vacuous` if the run did not reach the point.
+    pub verdict: Verdict,
+    /// The run's folder, relative to the folder of the results.
+    pub folder: String,
+}
+
+/// The failures that have the same process, kind of fault and consequence.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FailureCause {
+    /// "If billing crashes after it acks a message from orders, order-3 was never billed."
+    pub sentence: String,
+    /// The violated invariant or check. Empty for another verdict.
+    pub invariant: String,
+    /// The usual correction for a failure at this point.
+    pub remedy: String,
+    /// Indexes into [`ExplorationRecord::points`]. The sentence is about the first.
+    pub points: Vec<usize>,
+    /// The command that runs the saved scenario of the first point.
+    pub reproduce: String,
+}
+
+impl ExplorationRecord {
+    /// Returns the events, in the order of their first points.
+    pub fn rows(&self) -> Vec<&str> {
+        distinct(self.points.iter().map(|point| point.event.as_str()))
+    }
+
+    /// Returns the faults. Crashes come first.
+    pub fn columns(&self) -> Vec<&str> {
+        let mut faults = distinct(self.points.iter().map(|point| point.fault.as_str()));
+        faults.sort_by_key(|fault| !fault.starts_with("crash"));
+        faults
+    }
+
+    /// Returns the run that stands for a cell of the matrix: the worst failure, or else a pass, or else any.
+    pub fn cell(&self, event: &str, fault: &str) -> Option<&FailurePoint> {
+        let points = self.points.iter().rev().filter(|point| point.event == event && point.fault == fault);
+        points.max_by_key(|point| (!matches!(point.verdict, Verdict::Vacuous | Verdict::Incomplete), point.verdict))
+    }
+}
+
+fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut seen = std::collections::BTreeSet::new();
+    names.filter(|name| seen.insert(*name)).collect()
+}
