@@ -7,6 +7,8 @@
 pub mod cli;
 mod compat;
 
+pub use ferret_app as app;
+pub use ferret_bridge as bridge;
 pub use ferret_check as check;
 pub use ferret_explain as explain;
 pub use ferret_explain::export;

@@ -216,7 +216,7 @@ pub struct InvariantResult {
 }
 
 /// Invariants of the replication protocol. They are listed after violations that clients can observe.
-const REPLICATION_INVARIANTS: [&str; 7] = [
+pub const REPLICATION_INVARIANTS: [&str; 7] = [
     "one-leader-per-term",
     "log-matching",
     "committed-stays",

@@ -8,6 +8,7 @@
 //! application by the ledger.
 
 mod client;
+pub mod definitions;
 mod drain;
 mod findings;
 mod history;
@@ -30,7 +31,7 @@ mod tracker;
 pub use self::{
     findings::{Ending, REPEATS, UNCONFIRMED, were},
     host::{Child, Host, Launch, Network, OutputSink, Signal, Stream, Variables, amqp_variables},
-    passwords::{mask_passwords, mask_urls_in},
+    passwords::{mask_passwords, mask_scenario, mask_urls_in},
     recording::Process,
     run::{AppRun, Attached, Judged, Observations},
     services::programs::{check_programs, find_program, programs_hash},

@@ -1,5 +1,7 @@
 //! The simulation backend: builds the world of a scenario and steps it for the run engine.
 
+mod application;
+
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -53,8 +55,7 @@ pub struct RawRun {
     pub machines: Vec<String>,
     /// The brokers' log lines. Empty unless log capture is enabled.
     pub log: Vec<LogLine>,
-    /// The start of the load phase, in simulation time. All other times in this struct, except those in `log`, are
-    /// relative to it.
+    /// The start of the load phase, in simulation time. All other times in this struct are relative to it.
     pub load_began: Nanos,
     /// The invariants to check. `None` selects all that apply.
     pub owed: Option<&'static [Invariant]>,
@@ -79,12 +80,30 @@ pub(super) fn execute(
 ) -> RawRun {
     let mut backend = SimBackend { handover, ..SimBackend::new(scenario, seed, options, progress) };
     let mut clients = BuiltinClients { scenario, state: Rc::clone(&backend.workload_state), stop };
-    let polled = pin!(run_phases(&mut backend, &mut clients, progress)).poll(&mut Context::from_waker(Waker::noop()));
-    let Poll::Ready(result) = polled else { unreachable!("a simulated tick never suspends") };
-    RawRun { stopped: matches!(result, Ok(false)), failure: result.err(), ..backend.finish() }
+    let (result, log) = drive(options, run_phases(&mut backend, &mut clients, progress));
+    RawRun { stopped: matches!(result, Ok(false)), failure: result.err(), ..backend.finish().with_log(log) }
 }
 
-struct SimBackend<'a> {
+/// Completes a future that waits only for ticks of the simulation. Also returns the brokers' log, if it is requested.
+pub fn drive<T>(options: &RunOptions, phases: impl Future<Output = T>) -> (T, Vec<LogLine>) {
+    let complete = || match pin!(phases).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => result,
+        Poll::Pending => unreachable!("a simulated tick never suspends"),
+    };
+    if options.log { ferret_sim::capture_logs(complete) } else { (complete(), Vec::new()) }
+}
+
+impl RawRun {
+    /// Adds the log, whose times count from the start of the simulation.
+    #[must_use]
+    pub fn with_log(self, mut log: Vec<LogLine>) -> Self {
+        log.iter_mut().for_each(|line| line.at = line.at.since(self.load_began));
+        Self { log, ..self }
+    }
+}
+
+/// The simulated cluster of a scenario, with its built-in clients unless the scenario has processes.
+pub struct SimBackend<'a> {
     progress: &'a Progress,
     /// The run is interrupted this long after its load began.
     until: Option<Duration>,
@@ -110,9 +129,13 @@ struct SimBackend<'a> {
 type Applied = BTreeMap<(GroupId, NodeId), LogIndex>;
 
 impl<'a> SimBackend<'a> {
-    fn new(scenario: &Scenario, seed: u64, options: &RunOptions, progress: &'a Progress) -> Self {
+    pub fn new(scenario: &Scenario, seed: u64, options: &RunOptions, progress: &'a Progress) -> Self {
         let scenario = Rc::new(scenario.clone());
-        let (history, roles) = machines::initial_history(&scenario);
+        let ((mut history, roles), has_processes) = (machines::initial_history(&scenario), scenario.has_processes());
+if has_processes {
+    let History { nodes, queues, skewed_clocks, .. } = history;
+    history = History { nodes, queues, skewed_clocks, ..History::default() };
+}
         let view = Rc::new(RefCell::new(ClusterView::default()));
         let applied = Rc::new(RefCell::new(Applied::new()));
         let recorder_cell: Rc<RefCell<Option<Rc<Recorder>>>> = Rc::default();
@@ -127,21 +150,17 @@ impl<'a> SimBackend<'a> {
             }
         };
         let world = World::new(world_config(&scenario, seed, options), Rc::new(sink));
-        let clock = {
-            let world = world.clone();
-            move || world.now()
-        };
         let trace = {
             let world = world.clone();
             move |event: &Event| world.trace(None, event.at.0, stable_hash(&event.kind))
         };
-        let recorder = Rc::new(Recorder::new(history, clock, trace));
+        let recorder = Rc::new(Recorder::new(history, world.clock(), trace));
         *recorder_cell.borrow_mut() = Some(recorder.clone());
         world.set_sabotage(scenario.sabotage);
         world.set_chaos(scenario.run.chaos);
         let workload_state = BuiltinClients::initial_state(&scenario, &recorder);
         let nodes = nodes::add_nodes(&world, &scenario);
-        let (mut clients, controls) = machines::add_clients(&world, &scenario, &workload_state, &view);
+        let (mut clients, controls) = match has_processes { true => Default::default(), false => machines::add_clients(&world, &scenario, &workload_state, &view) };
         let (operator, operator_machine) = machines::add_operator(&world, &scenario);
         // Register the operator as a client, so that a black hole drops its packets too.
         clients.entry(OPERATOR.to_owned()).or_default().extend(operator_machine);
@@ -169,6 +188,18 @@ impl<'a> SimBackend<'a> {
             sampler,
             handover: None,
         }
+    }
+
+    /// Waits until the replicas agree.
+    ///
+    /// # Errors
+    /// If the simulation fails or is interrupted.
+    pub async fn converge(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+        self.wait(stop, CONVERGE_TIMEOUT, Faults::Off, Self::converged).await
+    }
+
+    fn elapsed(&self) -> Option<Duration> {
+        Some(Duration::from_nanos(self.world.now().since(self.workload_state.load_began.get()?).0))
     }
 
     /// Returns whether, in every Raft group, all cluster members have the same applied index.
@@ -229,7 +260,7 @@ impl<'a> SimBackend<'a> {
         self.slowed = slowed;
     }
 
-    fn finish(self) -> RawRun {
+    pub fn finish(self) -> RawRun {
         self.recorder.record(EventKind::Ended);
         let (trace_hash, trace_events) = self.world.trace_hash();
         let mut faults = self.nemesis.records();
@@ -289,7 +320,7 @@ impl Backend for SimBackend<'_> {
     }
 
     async fn advance(&mut self, faults: Faults) -> PhaseResult<SimError> {
-        if self.until.is_some() && self.nemesis.scheduler.elapsed() >= self.until {
+        if self.until.is_some() && self.elapsed() >= self.until {
             return Err(Halt::Interrupted);
         }
         match faults {
@@ -297,7 +328,7 @@ impl Backend for SimBackend<'_> {
             Faults::Off => self.nemesis.poll_admin_replies(),
         }
         self.step()?;
-        self.progress.set_virtual_time(self.nemesis.scheduler.elapsed().unwrap_or_default());
+        self.progress.set_virtual_time(self.elapsed().unwrap_or_default());
         Ok(())
     }
 
@@ -311,7 +342,7 @@ impl Backend for SimBackend<'_> {
     }
 
     async fn wait_for_replicas(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
-        self.wait(stop, CONVERGE_TIMEOUT, Faults::Off, Self::converged).await?;
+        self.converge(stop).await?;
         // The queues need time to requeue the messages that the last clients held.
         self.wait(stop, self.scenario.run.liveness / COOLDOWN_DIVISOR + self.tick(), Faults::Off, |_| false).await
     }

@@ -5,9 +5,6 @@ use std::rc::Rc;
 use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use warren_platform::{NodeId, Platform};
 
-/// The port on which simulated nodes accept AMQP connections.
-pub(super) const CLIENT_PORT: u16 = 5672;
-
 /// An environment that runs clients. It passes each client a platform at startup.
 pub trait ClientHost {
     type Platform: Platform;
@@ -30,7 +27,7 @@ impl ClientHost for World {
     }
 
     fn client_addresses(&self, _client: u32) -> Rc<dyn Fn(NodeId) -> String> {
-        Rc::new(|node| format!("{node}:{CLIENT_PORT}"))
+        Rc::new(crate::client_address)
     }
 
     fn unplug(client: &SimPlatform) {

@@ -43,7 +43,8 @@ use warren_platform::Sabotage;
 pub(crate) use warren_types::text::quoted;
 
 pub use self::{
-    backend::{RawRun, rebase_fault_times},
+    addresses::{client_address, cluster_address},
+backend::{RawRun, SimBackend, drive, rebase_fault_times},
     bare::{Bare, bare},
     client_host::ClientHost,
     cpu_time::thread_cpu,
@@ -86,6 +87,15 @@ pub struct RunOptions {
     pub spool: Option<&'static Path>,
 }
 
+impl RunOptions {
+/// Returns the scenario with these overrides, and with the steps that its swarm draws for `seed`.
+pub fn apply_to(&self, scenario: &Scenario, seed: u64) -> Scenario {
+    let mut scenario = scenario.clone();
+    scenario.sabotage = self.sabotage.or(scenario.sabotage);
+    scenario.run.client = self.client.unwrap_or(scenario.run.client);
+    scenario.drawn_by_swarm(seed)
+}}
+
 /// The results of a simulated run.
 pub struct RunOutput {
     pub record: RunRecord,
@@ -108,16 +118,14 @@ pub struct RunOutput {
 pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> RunOutput {
     #[expect(clippy::disallowed_methods, reason = "wall time is only reported; it does not affect the simulation")]
     let began = Instant::now();
-    let mut scenario = scenario.clone();
-    scenario.sabotage = options.sabotage.or(scenario.sabotage);
-    scenario.run.client = options.client.unwrap_or(scenario.run.client);
-    let scenario = scenario.drawn_by_swarm(seed);
+let scenario = options.apply_to(scenario, seed);
     let execute = |handover| {
         if scenario.has_processes() {
-            return Err(SimError::Engine("this function cannot run `[[processes]]`".to_owned()));
+            return Err(SimError::Engine("a scenario with `[[processes]]` needs `ferret::bridge::run`".to_owned()));
         }
         release_of(&scenario).map_err(SimError::Release)?;
-        simulate_with_watchdog(scenario.clone(), seed, *options, handover, stop, progress)
+        let (scenario, options) = (scenario.clone(), *options);
+on_simulation_thread(seed, stop, progress, move |stop, progress| (backend::execute(&scenario, seed, &options, handover, stop, progress), thread_cpu()))
     };
     let (raw, sink, sink_cpu) = match options.hold {
         Some(hold) => with_event_sink(&scenario, hold, options.spool, execute),
@@ -163,32 +171,18 @@ fn with_event_sink<T>(
 
 /// Runs the simulation on a thread that is abandoned if a tick times out. That thread cannot borrow from the caller, so
 /// `stop` and `progress` are relayed through shared copies.
-fn simulate_with_watchdog(
-    scenario: Scenario,
-    seed: u64,
-    options: RunOptions,
-    handover: Option<BatchSender>,
-    stop: &AtomicBool,
-    progress: &Progress,
-) -> Result<(RawRun, Option<Duration>), SimError> {
-    let shared = Arc::new((AtomicBool::new(false), Progress::default()));
+///
+/// # Errors
+/// If `work` panics, or a tick times out.
+pub fn on_simulation_thread<T: Send + 'static>(seed: u64, stop: &AtomicBool, progress: &Progress, work: impl FnOnce(&Arc<AtomicBool>, &Progress) -> T + Send + 'static) -> Result<T, SimError> {
+    let shared = Arc::new((Arc::new(AtomicBool::new(false)), Progress::default()));
     let relay = || {
         shared.0.store(stop.load(Ordering::Relaxed), Ordering::Relaxed);
         progress.set_virtual_time(shared.1.virtual_time());
         progress.enter(shared.1.phase());
     };
     let thread_shared = Arc::clone(&shared);
-    let simulate = move || {
-        let play = || backend::execute(&scenario, seed, &options, handover, &thread_shared.0, &thread_shared.1);
-        if !options.log {
-            return (play(), thread_cpu());
-        }
-        let (mut raw, log) = ferret_sim::capture_logs(play);
-        raw.log = log;
-        let zero = raw.load_began;
-        raw.log.iter_mut().for_each(|line| line.at = line.at.since(zero));
-        (raw, thread_cpu())
-    };
+    let simulate = move || work(&thread_shared.0, &thread_shared.1);
     relay();
     let raw = ferret_sim::run_watched(seed, TICK_TIMEOUT, simulate, relay);
     relay();
@@ -435,6 +429,9 @@ pub fn replay_command(
     }
     if let Some(client) = client {
         line += &format!(" --client {}", client.name());
+    }
+    if let Some(words) = scenario.command_line() {
+        line += &format!(" -- {}", words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" "));
     }
     line
 }

@@ -10,14 +10,15 @@ use serde_json::{Value as Json, json};
 use warren::node::{self, Config, Definitions};
 use warren_platform::NodeId;
 
-use super::client_host::CLIENT_PORT;
-use crate::addresses::cluster_address;
+use crate::addresses::{client_address, cluster_address};
 
 /// The log segment size. It is small so that short runs roll over and delete segments, and parallel runs use little
 /// memory.
 const SEGMENT_BYTES: u64 = 1 << 20;
 /// The delivery window of a consumer without a prefetch limit. It is small so that short queues exceed it.
 const DELIVERY_WINDOW: u32 = 16;
+/// The default delivery limit of RabbitMQ 4.
+const DELIVERY_LIMIT: u32 = 20;
 /// The memory cost of password hashing in KiB. The minimum is enough, because simulated passwords need no protection.
 const PASSWORD_MEMORY: u32 = 8;
 
@@ -92,12 +93,13 @@ pub fn release_of(scenario: &Scenario) -> Result<Option<Release>, String> {
 pub fn add_nodes(world: &World, scenario: &Scenario) -> BTreeMap<NodeId, MachineId> {
     let founders: Vec<NodeId> = scenario.cluster.node_ids().collect();
     let older = release_of(scenario).expect("the release is checked before the run");
+    let has_application = scenario.has_processes();
     let boot = |node: NodeId| {
         let plan = Rc::new(plan(scenario, node, &founders));
         let older = older.filter(|_| founders.contains(&node));
         move |platform: SimPlatform| match older.filter(|_| !platform.is_upgraded()) {
             Some(release) => (release.run)(platform, Rc::clone(&plan)),
-            None => run_current_release(platform, &plan),
+            None => run_current_release(platform, &plan, has_application),
         }
     };
     let add = |node: NodeId| (node, world.add_machine(&node.to_string(), node, boot(node)));
@@ -124,7 +126,7 @@ fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
     };
     NodePlan {
         node,
-        client_address: format!("{node}:{CLIENT_PORT}"),
+        client_address: client_address(node),
         peers: founders.iter().copied().chain([node]).map(|node| (node, cluster_address(node))).collect(),
         founders: founders.to_vec(),
         compact_after,
@@ -151,7 +153,7 @@ fn definitions_of(plan: &NodePlan) -> Option<Definitions> {
     wanted.then(|| Definitions::read(json.to_string().as_bytes()).expect("the scenario's policies are valid"))
 }
 
-fn run_current_release(platform: SimPlatform, plan: &NodePlan) -> LocalBoxFuture<'static, ()> {
+fn run_current_release(platform: SimPlatform, plan: &NodePlan, has_application: bool) -> LocalBoxFuture<'static, ()> {
     let node = plan.node;
     let mut config = Config::new(node, plan.client_address.clone(), plan.peers.clone());
     config.founders.clone_from(&plan.founders);
@@ -166,7 +168,8 @@ fn run_current_release(platform: SimPlatform, plan: &NodePlan) -> LocalBoxFuture
         // Logs can use four times the compaction threshold, so scale the threshold with the memory limit.
         config.compaction.bytes = config.compaction.bytes.min(memory / 8);
     }
-    config.clients.window = DELIVERY_WINDOW;
+    // An application gets the defaults of `warren serve`.
+match has_application { true => config.clients.delivery_limit = Some(DELIVERY_LIMIT), false => config.clients.window = DELIVERY_WINDOW }
     config.disk_min = plan.disk_min;
     if plan.disk_min > 0 {
         config.page_file_bytes = plan.segment_bytes;

@@ -165,7 +165,7 @@ impl Checker<'_> {
                 self.report_needs_application(&step.span);
             }
         }
-        let swarm = self.swarm(&file.swarm);
+        let swarm = self.swarm(&file.swarm, !file.processes.is_empty());
         let mut scenario = Scenario {
             name,
             description: file.description.0.map(|at| at.value).unwrap_or_default(),
@@ -206,7 +206,7 @@ impl Checker<'_> {
         scenario.expect = self.expect(&file.expect, &scenario);
         self.check_publisher_routes(&file.publishers, &scenario);
         self.check_admin_targets(&file.admins, &scenario);
-        self.check_swarm(&file.swarm, &scenario);
+        self.check_swarm(&file.swarm, &scenario, &application);
         (scenario, application)
     }
 

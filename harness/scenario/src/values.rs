@@ -237,7 +237,7 @@ pub mod names {
     use warren_platform::Sabotage;
 
     use super::{
-        super::{ChannelEnd, ClientKind, DisconnectMode, ExchangeKind, OnCancel, PANIC, QueueKind, Request, SwarmKind},
+        super::{ChannelEnd, ClientKind, DisconnectMode, ExchangeKind, OnCancel, PANIC, QueueKind, Request},
         Invariant, Names, Sometimes,
     };
 
@@ -279,7 +279,7 @@ pub mod names {
         ChannelEndName, "channel close mode", ChannelEnd::ALL.into_iter().map(ChannelEnd::name).collect();
         StopName, "stop mode", vec!["kill", "stop"];
         FreezeName, "kind of freeze", vec!["both", "wall"];
-        SwarmKindName, "fault", SwarmKind::ALL.into_iter().map(SwarmKind::name).collect();
+        SwarmKindName, "fault", crate::swarm::fault_names();
         InvariantName, "invariant", Invariant::names().collect();
         InvariantOrCheck, "invariant",
             Invariant::names().chain(LivenessCheck::all().map(LivenessCheck::name)).collect();

@@ -314,6 +314,12 @@ impl World {
         Nanos(self.0.shared.now())
     }
 
+    /// Returns [`Self::now`] as a function that does not keep the world alive.
+    pub fn clock(&self) -> impl Fn() -> Nanos + use<> {
+        let shared = Rc::clone(&self.0.shared);
+        move || Nanos(shared.now())
+    }
+
     fn machine(&self, machine: MachineId) -> Rc<Machine> {
         self.0.shared.machine(machine)
     }

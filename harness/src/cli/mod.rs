@@ -179,7 +179,7 @@ pub fn main<S: Simulate>(
         }
         CliCommand::New(args) => new::new(&args, streams),
         CliCommand::Run(args) => run::run(&args, simulate, interrupt, streams),
-        CliCommand::Explore(args) => explore::explore(&args, interrupt, streams),
+        CliCommand::Explore(args) => explore::explore(&args, simulate, interrupt, streams),
         CliCommand::Shrink(args) => shrink::shrink(&args, simulate, interrupt, streams),
         CliCommand::Replay(args) => replay::replay(&args, simulate, interrupt, streams),
         CliCommand::Explain(args) => explain::explain(&args, streams),

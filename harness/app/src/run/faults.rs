@@ -27,6 +27,7 @@ pub struct ProcessFaults {
 
 struct ActiveFault {
     step: ProcessStep,
+began: Time,
     /// The processes that the fault has affected, or whose connections it targets.
     targets: Vec<Rc<Owner>>,
     hits: u64,
@@ -93,7 +94,7 @@ impl ProcessFaults {
 
     fn begin(&self, now: Time, step: ProcessStep, instances: &mut [Instance]) -> ActiveFault {
         use ProcessFault::*;
-        let (kind, name, lasts) = (step.action.fault, step.action.process.as_deref(), step.ends.is_some());
+        let (kind, name, lasts) = (step.action.fault, step.action.process.as_deref(), step.lasts.is_some());
         let is_target =
             |it: &&mut Instance| it.owner.is_named(name) && (name.is_some() || it.spec.role != Role::Helper);
         let mut targets = Vec::new();
@@ -127,13 +128,13 @@ impl ProcessFaults {
                 0
             }
         };
-        ActiveFault { step, targets, hits, next_cut: now }
+        ActiveFault { step, began: now, targets, hits, next_cut: now }
     }
 
-    fn is_over(&self, now: Time, ActiveFault { step, .. }: &ActiveFault) -> bool {
+    fn is_over(&self, now: Time, ActiveFault { step, began, .. }: &ActiveFault) -> bool {
         use ProcessFault::*;
-        match (step.ends, step.action.fault) {
-            (Some(ends), _) => ends.0 <= now,
+        match (step.lasts, step.action.fault) {
+            (Some(lasts), _) => began + nanos(lasts) <= now,
             (None, Kill | Stop | Restart | Reset | Cancel) => true,
             (None, LoseConfirm | LoseAck | Nack) => self.interceptor.hits(step.fault) > 0,
             (None, Pause | Churn | BlackHole | Block) => false,

@@ -29,6 +29,8 @@ pub struct Observations {
     pub application: ApplicationRecord,
     /// The protocol events of the scenario's processes, in order.
     pub events: Vec<ProtocolEvent>,
+    /// The likely causes if two simulations of the run differ.
+    pub caveats: Vec<String>,
 }
 
 impl AppRun<'_> {
@@ -58,10 +60,11 @@ impl AppRun<'_> {
         raw.stopped |= !self.is_complete;
         let standstills = standstills(recording, Nanos(ending.at));
         let mut output = ferret_run::evaluate_application(self.scenario, seed, options, raw, standstills);
+output.record.replay = crate::mask_urls_in(&output.record.replay);
         output.record.scenario.text = mask_scenario(&self.scenario.text, &self.application);
         Judged {
             output,
-            observations: Observations { ledger: ledger.table(), application, events: self.interceptor.events() },
+            observations: Observations { ledger: ledger.table(), application, events: self.interceptor.events(), caveats: Vec::new() },
         }
     }
 

@@ -38,7 +38,7 @@ pub struct Nemesis {
     /// Nodes that a heal did not start, because a request to remove them is in flight.
     pending_removal: BTreeSet<NodeId>,
     /// The machines of each client group, by group name.
-    pub(super) clients: BTreeMap<String, Vec<MachineId>>,
+    pub(crate) clients: BTreeMap<String, Vec<MachineId>>,
     pub(crate) scheduler: Scheduler,
     /// The number of misdirected sectors on each node's disk at the last check.
     misdirected: BTreeMap<NodeId, u64>,
@@ -101,6 +101,11 @@ impl Nemesis {
             impairments: holds,
             operator,
         }
+    }
+
+    pub(crate) fn add_clients(&mut self, clients: BTreeMap<String, Vec<MachineId>>, controls: PublisherControls) {
+        self.clients.extend(clients);
+        self.impairments.controls.extend(controls);
     }
 
     /// Starts the timeline. Step times are relative to this call.
@@ -216,7 +221,7 @@ impl Nemesis {
     }
 
     /// Returns the nodes that belong to the cluster, whether they are running or down.
-    pub(super) fn cluster_nodes(&self) -> Vec<NodeId> {
+    pub(crate) fn cluster_nodes(&self) -> Vec<NodeId> {
         self.nodes.keys().copied().filter(|node| !self.absent.contains(node)).collect()
     }
 

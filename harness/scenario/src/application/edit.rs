@@ -9,7 +9,18 @@ use crate::{Problem, Scenario, swarm::put_steps};
 /// The top-level keys that only the scenario's text has.
 const TABLES: [&str; 3] = ["application", "processes", "checks"];
 
+/// The name of the process that [`with_command`] adds.
+const COMMAND_LINE: &str = "app";
+/// Marks a text that differs from its file by that process.
+const ADDED: &str = "# The last process is from the command line.";
+
 impl Scenario {
+    /// Returns the command that [`with_command`] has added, unless the scenario's own file has it.
+    pub fn command_line(&self) -> Option<Vec<String>> {
+        let process = self.text.contains(ADDED).then(|| self.application().processes.pop())??;
+        Some(process.command.words)
+    }
+
     /// Returns the scenario with `steps` (inline TOML tables) as its timeline, and with one seed. The swarm and the
     /// expectations that belonged to the old timeline are removed.
     ///
@@ -26,6 +37,9 @@ impl Scenario {
         // A step that does not parse becomes an empty table, which validation reports.
         let table = |step: &String| step.parse().ok().and_then(|value: Value| value.as_inline_table().cloned());
         put_steps(&mut file, false, steps.iter().map(|step| table(step).unwrap_or_default()).collect());
+        if let Some(sabotage) = self.sabotage {
+            file["sabotage"] = sabotage.name().into();
+        }
         let seeds = [("from", i64::try_from(seed).unwrap_or(i64::MAX)), ("count", 1)];
         file["run"]["seeds"] = InlineTable::from_iter(seeds).into();
         file["run"].as_inline_table_mut().into_iter().for_each(InlineTable::fmt);
@@ -48,7 +62,7 @@ impl Scenario {
             file["cluster"]["defined-by"] = from_copy(&Path::new(&self.path).with_file_name(name)).into();
         }
         let text = file.to_string();
-        text.split_inclusive('\n').filter(|line| !line.starts_with("#:schema")).collect()
+        text.split_inclusive('\n').filter(|line| !line.starts_with("#:schema") && !line.starts_with(ADDED)).collect()
     }
 
     /// Writes the tables of the application.
@@ -65,7 +79,7 @@ impl Scenario {
     }
 }
 
-/// Returns the scenario `text` with a process `app` that runs `command` in `folder`. The process replaces the built-in
+/// Returns the scenario `text` with a process that runs `command` in `folder`. The process replaces the built-in
 /// clients. Text that is not TOML is returned unchanged, for the parser to report.
 pub fn with_command(text: &str, command: &[String], folder: &Path) -> String {
     let Ok(mut file) = text.parse::<DocumentMut>() else { return text.to_owned() };
@@ -74,13 +88,13 @@ pub fn with_command(text: &str, command: &[String], folder: &Path) -> String {
     if !TABLES.iter().any(|key| file.contains_key(key)) {
         file["application"] = Table::from_iter([("folder", folder.to_string_lossy().as_ref())]).into();
     }
-    let process = Table::from_iter([("name", Value::from("app")), ("command", Array::from_iter(command).into())]);
+    let process = Table::from_iter([("name", Value::from(COMMAND_LINE)), ("command", Array::from_iter(command).into())]);
     match file.entry("processes").or_insert(ArrayOfTables::new().into()) {
         Item::ArrayOfTables(tables) => tables.push(process),
         Item::Value(Value::Array(tables)) => tables.push(process.into_inline_table()),
         _ => {}
     }
-    file.to_string()
+    format!("{file}\n{ADDED}\n")
 }
 
 /// Returns the path that leads from the folder `from` to `to`. It is absolute if they share only the root.

@@ -44,6 +44,8 @@ pub struct Application {
     pub programs_hash: Option<String>,
     /// The value and the position of each variable whose name marks it as a secret.
     pub secrets: Vec<(String, Range<usize>)>,
+    /// The faults of processes that `[swarm]` allows.
+    pub(crate) swarm_faults: Vec<ProcessFault>,
     /// By the start of [`Step::span`].
     pub(crate) steps: BTreeMap<usize, StepDetails>,
 }

@@ -72,3 +72,15 @@ fn a_copy_in_another_folder_has_the_same_working_directory() {
     assert_eq!(copy.application().folder, Path::new(".."));
     assert_eq!(copy.working_directory(), Path::new(".").canonicalize().unwrap());
 }
+
+#[test]
+fn a_swarm_draws_every_allowed_fault_and_crashes_only_processes_that_restart() {
+    let kinds = |rest: &str| {
+        let scenario = parse(&format!("{BILLING}{rest}")).unwrap();
+        let drawn = (1..40).map(|seed| scenario.clone().drawn_by_swarm(seed).application());
+        let actions = drawn.flat_map(|application| application.steps.into_values()).filter_map(|step| step.action);
+        actions.map(|action| action.fault.key()).collect::<std::collections::BTreeSet<_>>()
+    };
+    assert_eq!(kinds("restart = 'always'\n[swarm]").len(), 10);
+    assert_eq!(kinds("[swarm]\nfaults = ['kill', 'nack', 'block']\nwithout = ['block']"), ["nack"].into());
+}

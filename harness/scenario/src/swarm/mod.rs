@@ -15,6 +15,7 @@
 //!
 //! With [`combinations`], a seed also generates whole workloads and sequences of related faults.
 
+mod application;
 mod clients;
 mod combinations;
 mod draw;
@@ -29,12 +30,12 @@ use std::{collections::BTreeSet, time::Duration};
 pub use kind::Kind;
 pub(crate) use text::put_steps;
 
-use super::{Scenario, Spread, check::Checker, file::SwarmTable, trigger::span, values::Field};
+use super::{Scenario, Spread, application::{Application, ProcessFault}, check::Checker, file::SwarmTable, trigger::span, values::Field};
 
 /// The settings for random fault generation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Swarm {
-    /// The fault kinds that seeds choose from. Never empty.
+    /// The fault kinds that seeds choose from. Empty only if the scenario has processes.
     pub faults: BTreeSet<Kind>,
     /// The maximum number of faults per virtual minute. Each seed uses 25% to 100% of this rate.
     pub intensity: f64,
@@ -76,7 +77,7 @@ impl Scenario {
     pub fn drawn_by_swarm(self, seed: u64) -> Self {
         let Some(swarm) = &self.swarm else { return self };
         let concrete = |swarm: &Swarm| {
-            let text = if swarm.combinations {
+            let text = if self.has_processes() { application::draw(&self, swarm, seed) } else if swarm.combinations {
                 let (extended, drawn) = combinations::draw(&self, swarm, seed);
                 text::write(&extended, swarm, seed, &drawn)
             } else {
@@ -108,11 +109,31 @@ impl Swarm {
     }
 }
 
+/// Returns the names that `faults` and `without` accept.
+pub(crate) fn fault_names() -> Vec<&'static str> {
+    let of_processes = application::PROCESS_FAULTS.map(ProcessFault::key).into_iter().filter(|key| Kind::from_name(key).is_none());
+    Kind::ALL.into_iter().map(Kind::name).chain(of_processes).collect()
+}
+
+pub(crate) fn allowed_process_faults(field: &Field<SwarmTable>) -> Vec<ProcessFault> {
+    let is_allowed = |fault: &ProcessFault| field.value().is_none_or(|SwarmTable { faults, without, .. }| {
+        faults.value().is_none_or(|names| names.iter().any(|name| name.value.text == fault.key()))
+            && without.iter().all(|name| name.value.text != fault.key())
+    });
+    application::PROCESS_FAULTS.into_iter().filter(is_allowed).collect()
+}
+
 impl Checker<'_> {
     /// Reports swarm settings that conflict with the scenario or cannot generate a fault for any seed.
-    pub(super) fn check_swarm(&mut self, field: &Field<SwarmTable>, scenario: &Scenario) {
+    pub(super) fn check_swarm(&mut self, field: &Field<SwarmTable>, scenario: &Scenario, application: &Application) {
         let (Field(Some(at)), Some(swarm), true) = (field, &scenario.swarm, self.problems.is_empty()) else { return };
-        if swarm.combinations && scenario.run.duration < combinations::LOAD_MIN {
+        if !application.processes.is_empty() {
+            if swarm.combinations || swarm.clients || swarm.growth || !application::can_draw(scenario, swarm, application) {
+                let help = "remove `combinations`, `clients` and `growth`, and allow a fault such as `kill` or `reset`";
+                let message = "this swarm cannot generate faults for `[[processes]]`";
+                self.problems.add(&at.span, message, "these settings are for built-in clients", Some(help.to_owned()));
+            }
+        } else if swarm.combinations && scenario.run.duration < combinations::LOAD_MIN {
             let help = format!("write `duration = \"{}s\"` or more", combinations::LOAD_MIN.as_secs());
             self.problems.add(
                 &at.span,
@@ -139,7 +160,7 @@ impl Checker<'_> {
         }
     }
 
-    pub(super) fn swarm(&mut self, field: &Field<SwarmTable>) -> Option<Swarm> {
+    pub(super) fn swarm(&mut self, field: &Field<SwarmTable>, has_processes: bool) -> Option<Swarm> {
         let Field(Some(at)) = field else { return None };
         let SwarmTable { faults, without, intensity, lasts, weather, clients, growth, combinations } = &at.value;
         if combinations.or(false) {
@@ -160,7 +181,7 @@ impl Checker<'_> {
         }
         let shortest = Duration::from_millis(1);
         let lasts = self.duration_range(lasts, defaults.lasts, (shortest, Duration::from_secs(3_600)));
-        if kinds.is_empty() && !self.problems.any_within(&at.span) {
+        if kinds.is_empty() && !has_processes && !self.problems.any_within(&at.span) {
             let help = "list a kind under `faults` that is not under `without`, or remove both keys".to_owned();
             self.problems.add(&at.span, "all fault kinds are excluded", "no usable fault kind", Some(help));
         }

@@ -11,9 +11,19 @@ use crate::Scenario;
 /// Returns the scenario text with the generated values and without `[swarm]`. Comments and all other settings are
 /// preserved.
 pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &GeneratedTimeline) -> String {
+    write_with(scenario, swarm, seed, drawn, drawn.steps.iter().map(step_to_table).collect())
+}
+
+/// Like [`write`], if only steps were generated.
+pub(super) fn write_steps(scenario: &Scenario, swarm: &Swarm, seed: u64, steps: Vec<InlineTable>) -> String {
+    let settings = GeneratedTimeline { steps: Vec::new(), initial_nodes: None, spares: 0, baseline: None };
+    write_with(scenario, &Swarm { clients: false, ..swarm.clone() }, seed, &settings, steps)
+}
+
+fn write_with(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &GeneratedTimeline, steps: Vec<InlineTable>) -> String {
     let mut file: DocumentMut = scenario.text.parse().expect("it has been parsed before");
     file.remove("swarm");
-    let steps: Vec<InlineTable> = drawn.steps.iter().map(step_to_table).collect();
+    let count = steps.len();
     put_steps(&mut file, swarm.keeps, steps);
     if swarm.clients {
         clients::draw(scenario, seed).write(&mut file);
@@ -54,7 +64,7 @@ pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &Gener
     format!(
         "# Drawn by the swarm with seed {seed}: {} of {}.\n# The same run again, without the swarm: give this file to \
          `ferret run`.\n\n{}",
-        match drawn.steps.len() {
+        match count {
             1 => "1 step".to_owned(),
             count => format!("{count} steps"),
         },

@@ -14,6 +14,7 @@ mod goal;
 mod passes;
 mod simplify;
 mod size;
+mod steps;
 #[cfg(test)]
 mod tests;
 mod topology;
@@ -24,7 +25,7 @@ use ferret_history::{EventKind, History, Nanos};
 use ferret_reports::{InvariantResult, RunRecord};
 use ferret_scenario::Scenario;
 
-pub use self::{goal::Goal, size::Size};
+pub use self::{goal::Goal, size::Size, steps::shrink_steps};
 #[doc(hidden)]
 pub use crate::compat::shrink::*;
 

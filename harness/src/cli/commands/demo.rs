@@ -3,6 +3,8 @@
 //! Each stage prints a command line and runs it through the normal entry point, so the printed commands are known to
 //! work. If a command is too verbose for a new user, the demo hides its output and summarises its result files.
 
+mod application;
+
 use std::{
     env,
     ffi::OsString,
@@ -36,6 +38,8 @@ Examples:
   ferret demo
       Plants a bug in a cluster of three brokers, finds it, shrinks it, explains it, writes the
       report, and shows that the same seed without the bug passes. Takes half a minute.
+  ferret demo --application
+      Finds, shrinks and replays a mistake in an unmodified Python application.
   ferret demo --out my-demo
       Writes all results to the folder my-demo.
 
@@ -48,6 +52,9 @@ Exit codes: 0 success · 1 unexpected result · 2 the folder is in use · 5 inte
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret demo --help` for examples and exit codes.")]
 pub(crate) struct DemoArgs {
+    /// Find a mistake in a small Python application instead, in virtual time; needs python3
+#[arg(long)]
+application: bool,
     /// An empty or new output folder; the default is a new folder in target/ferret
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -82,11 +89,15 @@ pub(crate) fn demo(
         writeln!(streams.err, "ferret: {out} is not empty; name a new folder, or omit --out")?;
         return Ok(exit::USAGE);
     }
+    if args.application && let Some(why) = application::refusal() {
+        writeln!(streams.err, "ferret: {why}")?;
+        return Ok(exit::USAGE);
+    }
     // `artifacts` keeps the output folder locked until the demo ends.
     let artifacts = Artifacts::create(args.out.as_deref())?;
     let folder = artifacts.folder().to_owned();
     let mut demo = Demo { folder, args, call, interrupt, streams, stage: 0 };
-    match demo.run_stages() {
+    match if args.application { demo.run_application_stages() } else { demo.run_stages() } {
         Ok(()) => Ok(exit::PASS),
         Err(DemoError::Interrupted) => {
             writeln!(demo.streams.out, "\nstopped; partial results are in {}", demo.folder.shown())?;
@@ -156,8 +167,12 @@ impl Demo<'_, '_> {
              we try seeds until one fails.",
             BUG.describe()
         ))?;
+        self.find_seed(&["run", scenario, "--sabotage", BUG.name()])
+    }
+
+    fn find_seed(&mut self, command: &[&str]) -> Result<String, DemoError> {
         let found = self.output_path("found");
-        let args = ["run", scenario, "--sabotage", BUG.name(), "--seeds", SEEDS, "--max-fail", "1"];
+        let args = [command, &["--seeds", SEEDS, "--max-fail", "1"]].concat();
         self.run_command(&[&args[..], &["--out", &path_to_string(&found)]].concat(), Show::Nothing, Verdict::Violated)?;
         let style = self.streams.out_style;
         writeln!(self.streams.out)?;
@@ -251,7 +266,7 @@ impl Demo<'_, '_> {
         let jobs = self.args.jobs.map(|jobs| jobs.to_string());
         let mut line = vec!["ferret"];
         line.extend(args);
-        if let Some(jobs) = jobs.as_deref().filter(|_| args[0] != "explain") {
+        if let Some(jobs) = jobs.as_deref().filter(|_| !matches!(args[0], "explain" | "replay")) {
             line.extend(["--jobs", jobs]);
         }
         let shown: Vec<String> = line.iter().map(|word| quoted(word)).collect();

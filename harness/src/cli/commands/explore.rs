@@ -31,7 +31,7 @@ use crate::{
         runner::{
             explorer::{Exploration, Explorer},
             interrupt::Interrupt,
-            sweep,
+simulate::Simulate, simulation, sweep,
             ticker::{Ticker, now},
             trials::{self, Backend, Trials},
         },
@@ -81,7 +81,7 @@ pub(crate) struct ExploreArgs {
     /// Stop starting runs after this time: 90s, 10m, 2h; the default unit is seconds
     #[arg(long, value_name = "TIME", value_parser = budget_parser)]
     budget: Option<Duration>,
-    /// Use real nodes and real time
+    /// Use real nodes and real time; the default is virtual time, if this machine supports it
     #[arg(long)]
     live: bool,
     /// The broker of a live exploration: warren, rabbitmq, or the URLs of a running cluster
@@ -110,7 +110,7 @@ pub(crate) struct ExploreArgs {
     out: Option<PathBuf>,
 }
 
-pub(crate) fn explore(args: &ExploreArgs, interrupt: &Interrupt, streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn explore(args: &ExploreArgs, simulate: &impl Simulate, interrupt: &Interrupt, streams: &mut Streams<'_>) -> io::Result<u8> {
     let (format, began) = (args.message_format, now());
     let selection = Selection::read_for_any_clients(slice::from_ref(&args.path));
     if !selection.is_valid() {
@@ -127,7 +127,13 @@ pub(crate) fn explore(args: &ExploreArgs, interrupt: &Interrupt, streams: &mut S
         Ok(artifacts) => artifacts,
         Err(why) => return refuse(&why, exit::USAGE, format, streams),
     };
-    let backend = Backend::Live(&broker);
+    let (simulator, mut backend) = (trials::simulator(simulate, interrupt), Backend::Live(&broker));
+    if !args.live && args.broker.is_none() {
+        match simulation::refusal(scenario) {
+            Some(why) => writeln!(streams.err, "ferret: {why}\nferret: this exploration uses real time")?,
+            None => backend = Backend::Simulation(&*simulator),
+        }
+    }
     let is_spent = &|| args.budget.is_some_and(|budget| began.elapsed() >= budget);
     let trials =
         &Trials { app: None, workers: backend.workers(args.jobs), keep: Keep::Failed, artifacts, interrupt, is_spent };

@@ -12,7 +12,7 @@ use crate::{
         runner::{
             interrupt::Interrupt,
             run_thread::simulate_on_new_thread,
-            simulate::{Simulate, Simulated},
+            simulate::{Simulate, Simulated}, simulation,
         },
         terminal::{
             escape::Shown,
@@ -94,7 +94,7 @@ pub(crate) fn replay<S: Simulate>(
         writeln!(streams.err, "ferret: {path} is not a reproducer (it has no [repro]); use `ferret run {path}`")?;
         return Ok(exit::USAGE);
     };
-    if let Err(why) = release_of(scenario) {
+    if let Some(why) = simulation::refusal(scenario) {
         writeln!(streams.err, "ferret: {why}")?;
         return Ok(exit::USAGE);
     }
@@ -122,7 +122,17 @@ pub(crate) fn replay<S: Simulate>(
         writeln!(streams.out, "stopped at {:.3} s, as asked; nothing is judged", reached.as_secs_f64())?;
         return Ok(exit::PASS);
     }
-    report_outcome(repro, &simulated, streams)
+    let run_again = || simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &progress).0.record.trace_hash;
+    let trace = &simulated.record.trace_hash;
+    let application_change = match scenario.application().programs_hash {
+        Some(hash) if hash != crate::app::programs_hash(scenario) => Some("the application's code has changed since"),
+        // The hash covers neither libraries nor the environment. A change there gives a new trace that repeats.
+        Some(_) if *trace != repro.trace && repro.build == build_id() && !repro.was_edited(&scenario.text) && run_again() == *trace => {
+            Some("the application's libraries, files or environment have changed since")
+        }
+        _ => None,
+    };
+    report_outcome((repro, &scenario.text), application_change, &simulated, streams)
 }
 
 /// Prints the requested events and log lines in time order.
@@ -153,21 +163,20 @@ fn print_events<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut St
     Ok(())
 }
 
-fn report_outcome<S>(repro: &Repro, simulated: &Simulated<S>, streams: &mut Streams<'_>) -> io::Result<u8> {
+fn report_outcome<S>((repro, text): (&Repro, &str), application_change: Option<&str>, simulated: &Simulated<S>, streams: &mut Streams<'_>) -> io::Result<u8> {
     let record = &simulated.record;
     let style = streams.out_style;
     let same_trace = record.trace_hash == repro.trace;
     // If either build id is unknown, the builds cannot be compared.
     let unknown = [repro.build.as_str(), build_id()].iter().any(|build| matches!(*build, "" | "unknown"));
     let same_build = repro.build == build_id();
-    let edited = repro.was_edited(&record.scenario.text);
-    let goal = Goal::from_name(&repro.violates).expect("the name was validated when the file was parsed");
-    let still_violated = goal.is_shown_by(record);
+    let edited = repro.was_edited(text);
+let still_violated = record.violated().any(|result| result.name == repro.violates);
     writeln!(streams.out, "{}", outcome::run_line(record, record.scenario.name.len(), style))?;
     write!(streams.out, "{}", outcome::failure(record, style))?;
     write!(streams.out, "{}", outcome::warnings([record], false, style))?;
     let name = &repro.violates;
-    let mut changes = Vec::new();
+    let mut changes = Vec::from_iter(application_change.map(str::to_owned));
     if edited {
         changes.push("the file was edited since it was written".to_owned());
     }
@@ -204,7 +213,7 @@ fn report_outcome<S>(repro: &Repro, simulated: &Simulated<S>, streams: &mut Stre
             );
             (style.warning(&text), Verdict::Vacuous.exit_code())
         }
-        (_, false) if !same_build && record.verdict == Verdict::Pass => {
+        (_, false) if !changed.is_empty() && record.verdict == Verdict::Pass => {
             (style.good(&format!("{changed}: {name} is not violated any more")), exit::PASS)
         }
         // The run failed for another reason, and may not have reached the original violation.

@@ -33,7 +33,7 @@ use crate::{
             interrupt::Interrupt,
             limits::Limits,
             pool,
-            simulate::Simulate,
+            simulate::Simulate, simulation,
             sweep::{self, Sweep, SweepResult},
         },
         terminal::{
@@ -67,6 +67,10 @@ Examples:
       Replaces each timeline with faults generated from the seed: their kinds, number, targets,
       durations and network conditions. The steps are written to drawn.toml, next to the run's
       record; that file is a scenario that gives the same run.
+  ferret run shop.toml --swarm --seeds 1..500
+      Runs the scenario's [[processes]] in virtual time, and also draws faults for them.
+  ferret run builtin:live/first-node.toml -- python3 app.py
+      The short form for one process, which finds the cluster under AMQP_URL.
   ferret run scenarios/smoke --sabotage confirm-before-sync
       Plants a bug in every node. At least one run must fail, to prove the checkers. If no run
       detects it, the last run is vacuous: 104.
@@ -206,6 +210,9 @@ pub(crate) struct RunArgs {
     /// The time limit for shrinking each failure: 90s, 10m, 2h; the default unit is seconds
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = budget_parser, requires = "shrink")]
     shrink_budget: Duration,
+    /// Your application, which runs in virtual time in place of the scenario's built-in clients
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<String>,
 }
 
 /// Which bug to plant.
@@ -274,7 +281,11 @@ pub(crate) fn run<S: Simulate>(
                    each machine a different range and omit --partition";
         return refuse(why, exit::USAGE, format, streams);
     }
-    let mut selection = Selection::read(&args.paths);
+    // Catches `-- $COMMAND` with an empty shell variable.
+    if args.command.is_empty() && std::env::args_os().next_back().is_some_and(|last| last == "--") {
+        return refuse("no command after `--`", exit::USAGE, format, streams);
+    }
+    let mut selection = match &args.command[..] { [] => Selection::read(&args.paths), command => Selection::read_with_command(&args.paths, command, &std::env::current_dir()?) };
     if selection.is_empty() {
         return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, format, streams);
     }
@@ -320,7 +331,7 @@ pub(crate) fn run<S: Simulate>(
     if let Some(why) = refused {
         return refuse(&why, exit::USAGE, format, streams);
     }
-    if let Some(why) = missing_release_error(&selection.scenarios) {
+    if let Some(why) = unsupported_scenario_error(&selection.scenarios) {
         return refuse(&why, exit::USAGE, format, streams);
     }
     let seeds: Vec<Seeds> =
@@ -387,11 +398,10 @@ pub(crate) fn run<S: Simulate>(
     artifacts.finish(sweep_result.verdict().exit_code(), format, streams)
 }
 
-/// Returns an error message if a scenario starts from a Warren release that this build lacks. The message suggests a
-/// filter for the other scenarios.
-fn missing_release_error(scenarios: &[Scenario]) -> Option<String> {
+/// Returns an error message if a scenario cannot be simulated. The message suggests a filter for the others.
+fn unsupported_scenario_error(scenarios: &[Scenario]) -> Option<String> {
     let (lacking, why): (Vec<&Scenario>, Vec<String>) =
-        scenarios.iter().filter_map(|scenario| Some((scenario, release_of(scenario).err()?))).unzip();
+        scenarios.iter().filter_map(|scenario| Some((scenario, simulation::refusal(scenario)?))).unzip();
     let mut why = why.into_iter().next()?;
     if lacking.len() < scenarios.len() {
         let names: Vec<String> = lacking.iter().map(|scenario| format!("!name({})", scenario.name)).collect();
@@ -413,7 +423,7 @@ fn shrink_failures<S: Simulate>(
             break;
         }
         let (run, record) = (&sweep_result.record.runs[index], &sweep_result.records[index]);
-        if Goal::all_of(record).is_empty() {
+        if !shrink::is_shrinkable(record) {
             let (name, why) = (&record.scenario.name, shrink::unshrinkable_reason(record.verdict));
             let line = format!("not shrunk        {name}  seed {}: {why}", run.seed);
             let Streams { out, err, .. } = streams;
@@ -430,7 +440,7 @@ fn shrink_failures<S: Simulate>(
         let search = shrink::Search {
             scenario: &scenario,
             seed: run.seed,
-            parse_goal: None,
+            goal: None,
             budget: args.shrink_budget,
             workers: pool::workers(args.jobs),
             found_by: &record.replay,

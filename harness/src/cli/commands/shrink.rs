@@ -1,5 +1,7 @@
 //! `ferret shrink` and `ferret run --shrink`: reduce a failing run to a small scenario that fails the same way.
 
+mod application;
+
 use std::{
     io,
     num::NonZeroUsize,
@@ -26,14 +28,14 @@ use crate::{
             interrupt::Interrupt,
             pool,
             run_thread::simulate_on_new_thread,
-            simulate::Simulate,
+            simulate::Simulate, simulation,
             trial_runner::{PanicSilencer, TrialRunner},
         },
         terminal::{escape::Shown, invalid::report_invalid, outcome::verdict_name, streams::Streams, style::wrapped},
     },
     progress::Progress,
     run::{self, RunOptions, release_of},
-    scenario::{ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds},
+    scenario::{ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds, findings::is_finding},
     search::shrink::{self, Goal, Reproduction, ShrinkHints},
 };
 
@@ -69,9 +71,12 @@ pub(crate) struct ShrinkArgs {
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
 
-    /// The invariant that must stay violated (or `panic`); the default is the first violated invariant
-    #[arg(long, value_name = "NAME", value_parser = parse_goal)]
-    invariant: Option<Goal>,
+    /// The invariant or check that must stay violated (or `panic`); the default is the first violated invariant
+    #[arg(long, value_name = "NAME")]
+    invariant: Option<String>,
+    /// The seed is one of `ferret run --swarm`. With [[processes]], this is assumed if the seed passes otherwise
+#[arg(long)]
+swarm: bool,
 
     /// Plant a bug from `ferret hunt --list` in every node, overriding the scenario
     #[arg(long, value_name = "NAME", value_parser = sabotage_parser(), hide_possible_values = true)]
@@ -94,9 +99,13 @@ pub(crate) struct ShrinkArgs {
     jobs: Option<NonZeroUsize>,
 }
 
-fn parse_goal(text: &str) -> Result<Goal, String> {
-    let known: Vec<&str> = Invariant::ALL.map(Invariant::name).into_iter().chain([PANIC]).collect();
-    Goal::from_name(text).ok_or_else(|| format!("there is no invariant `{text}`; {}", suggestion(text, &known)))
+/// Returns a message if the scenario has no invariant of this name.
+fn unknown_goal_error(name: &str, scenario: &Scenario) -> Option<String> {
+    let checks = scenario.application().checks;
+    let mut known: Vec<&str> = Invariant::ALL.map(Invariant::name).into_iter().chain([PANIC]).collect();
+    known.extend(checks.iter().map(|check| check.name.as_str()));
+    let is_known = known.contains(&name) || Goal::from_name(name).is_some() || scenario.has_processes() && is_finding(name);
+    (!is_known).then(|| format!("there is no invariant `{name}`; {}", suggestion(name, &known)))
 }
 
 /// The inputs and limits for shrinking one failing run.
@@ -105,7 +114,7 @@ pub(crate) struct Search<'a> {
     pub(crate) scenario: &'a Scenario,
     pub(crate) seed: u64,
     /// The failure to preserve. `None` selects the run's first failure.
-    pub(crate) parse_goal: Option<Goal>,
+    pub(crate) goal: Option<&'a str>,
     pub(crate) budget: Duration,
     pub(crate) workers: usize,
     /// The command line that produced the failure.
@@ -134,20 +143,27 @@ pub(crate) fn shrink<S: Simulate>(
         return Ok(exit::USAGE);
     }
     let unsupported = args.client.and_then(|client| unsupported_step_error(client, scenario, false));
-    if let Some(why) = unsupported.or_else(|| release_of(scenario).err()) {
+    if let Some(why) = unsupported.or_else(|| simulation::refusal(scenario)).or_else(|| unknown_goal_error(args.invariant.as_ref()?, scenario)) {
         writeln!(streams.err, "ferret: {why}")?;
         return Ok(exit::USAGE);
     }
     let mut changed = scenario.clone();
     changed.sabotage = args.sabotage.or(scenario.sabotage);
     changed.run.client = args.client.unwrap_or(scenario.run.client);
+    let passes = |scenario| {
+        let (request, progress) = (RunOptions::default(), Progress::default());
+        simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &progress).0.record.verdict == Verdict::Pass
+    };
+    if args.swarm || changed.swarm.is_none() && changed.has_processes() && passes(&changed) {
+        changed.enable_swarm();
+    }
+    let found_by = run::replay_command(&changed, seed, args.sabotage, args.client);
     // Turn the swarm's faults for this seed into fixed steps, so that shrinking does not generate new ones.
     let changed = Scenario { swarm: None, ..changed.drawn_by_swarm(seed) };
-    let found_by = run::replay_command(scenario, seed, args.sabotage, args.client);
     let search = Search {
         scenario: &changed,
         seed,
-        parse_goal: args.invariant,
+        goal: args.invariant.as_deref(),
         budget: args.budget,
         workers: pool::workers(args.jobs),
         found_by: &found_by,
@@ -181,8 +197,11 @@ impl Search<'_> {
             writeln!(streams.out, "{name} with seed {seed}: interrupted before it was known to fail")?;
             return Ok(Err(Verdict::Incomplete));
         }
+        if self.scenario.has_processes() {
+            return self.shrink_application(first.record, (simulate, interrupt), streams, out);
+        }
         let shown = Goal::all_of(&first.record);
-        let Some(goal) = self.parse_goal.or(shown.first().copied()).filter(|goal| shown.contains(goal)) else {
+        let Some(goal) = self.goal.and_then(Goal::from_name).or(shown.first().copied()).filter(|goal| shown.contains(goal)) else {
             let why = self.explain_not_shrunk(&first.record, &shown);
             writeln!(streams.out, "{} with seed {}: {why}", self.scenario.name, self.seed)?;
             return Ok(Err(first.record.verdict));
@@ -229,7 +248,7 @@ impl Search<'_> {
 
     /// Explains why a run is not shrunk. `shown` lists the shrinkable failures that the run does have.
     fn explain_not_shrunk(&self, record: &RunRecord, shown: &[Goal]) -> String {
-        let wanted = match self.parse_goal {
+        let wanted = match self.goal.and_then(Goal::from_name) {
             None => "nothing is violated".to_owned(),
             Some(Goal::Panics) => "nothing panics".to_owned(),
             Some(goal) => format!("{} is not violated", goal.name()),
@@ -237,7 +256,7 @@ impl Search<'_> {
         match (shown.first(), record.verdict) {
             (Some(other), _) => format!("{wanted}, but {0} is: shrink it with --invariant {0}", other.name()),
             (None, Verdict::Pass) => format!("{wanted}, there is nothing to shrink"),
-            (None, Verdict::Violated) if self.parse_goal.is_none() => unshrinkable_reason(Verdict::Violated),
+            (None, Verdict::Violated) if self.goal.is_none() => unshrinkable_reason(Verdict::Violated),
             (None, verdict) => format!("{wanted}; {}", unshrinkable_reason(verdict)),
         }
     }
@@ -289,11 +308,19 @@ fn prepare_reproducer(mut scenario: Scenario, goal: Goal) -> Scenario {
     }
     scenario.tags.clear();
     scenario.repro = None;
-    scenario.expect = Expect::default();
+    // Naming this invariant changes the priorities that publishers use.
+    let priority = scenario.expect.invariants.take(&Invariant::QuorumPriority);
+    scenario.expect = Expect { invariants: priority.into_iter().collect(), ..Expect::default() };
     if let Goal::Violates(invariant) = goal {
         scenario.expect.invariants.insert(invariant);
     }
     scenario
+}
+
+/// Findings are shrunk only for an application, whose runs are those with `app-command`.
+pub(crate) fn is_shrinkable(record: &RunRecord) -> bool {
+    let has_application = record.invariants.iter().any(|result| result.name == "app-command" && result.checked > 0);
+    !Goal::all_of(record).is_empty() || has_application && record.violated().next().is_some()
 }
 
 /// Returns, for each scenario, the index of its first shrinkable failure, or of its first failure if none is
@@ -302,7 +329,7 @@ pub(crate) fn first_failures(records: &[RunRecord]) -> Vec<usize> {
     let mut firsts: Vec<(&str, bool, usize)> = Vec::new();
     for (index, record) in records.iter().enumerate() {
         let path = record.scenario.path.as_str();
-        let shrinkable = !Goal::all_of(record).is_empty();
+        let shrinkable = is_shrinkable(record);
         if !shrinkable && matches!(record.verdict, Verdict::Pass | Verdict::Incomplete) {
             continue;
         }

@@ -262,7 +262,7 @@ pub(crate) fn read_observations(folder: &Path) -> Option<Observations> {
         application: ApplicationRecord,
     }
     let Stored { ledger, application } = serde_json::from_str(&read_verbatim(&folder.join(RUN_FILE)).ok()?).ok()?;
-    Some(Observations { ledger, application, events: Vec::new() })
+    Some(Observations { ledger, application, ..Observations::default() })
 }
 
 fn remove_run(folder: &Path) {
@@ -302,11 +302,6 @@ pub(crate) fn update_record(folder: &Path, record: &RunRecord) -> io::Result<()>
 
 fn report_path(folder: &Path) -> PathBuf {
     folder.join(REPORT_FILE)
-}
-
-/// Writes the scenario that the swarm generated for a run. The file reproduces the run without `--swarm`.
-pub(crate) fn write_generated_scenario(path: &Path, record: &RunRecord) -> io::Result<()> {
-    write_file(path, &record.scenario.text)
 }
 
 fn write_json(folder: &Path, record: &RunRecord, observations: Option<&Observations>) -> io::Result<()> {

@@ -45,6 +45,15 @@ impl Selection {
         Self::read_with(paths, Scenario::parse_for_application)
     }
 
+    /// Loads scenarios, and gives each a process that runs `command` in `folder`.
+    pub(crate) fn read_with_command(paths: &[PathBuf], command: &[String], folder: &Path) -> Self {
+        Self::read_with(paths, |path, text| {
+            // Errors must refer to the lines of the file.
+            Scenario::parse_for_application(path, text)?;
+            Scenario::parse(path, &scenario::application::with_command(text, command, folder))
+        })
+    }
+
     fn read_with(paths: &[PathBuf], parse: impl Fn(&str, &str) -> Result<Scenario, Vec<Problem>>) -> Self {
         let mut selection = Self::default();
         let mut files: Vec<PathBuf> = Vec::new();

@@ -4,10 +4,10 @@ use std::{fmt::Display, time::Duration};
 
 use ferret_reports::{RunRecord, Verdict};
 
-use crate::{
+use crate::{app::Observations, bridge::mark_unreplayable,
     cli::runner::{
         interrupt::Interrupt,
-        run_thread::simulate_on_new_thread,
+        run_thread::{observe_on_new_thread, simulate_on_new_thread},
         simulate::{Simulate, Simulated},
     },
     history::{Event, History},
@@ -44,6 +44,50 @@ pub(crate) fn simulate_with_bug<S: Simulate>(
     (first.record, cpu)
 }
 
+/// Whether a run is repeated to verify that it is deterministic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verify {
+    /// Only an application's failure is repeated.
+    Failures,
+    /// The run is repeated. For an application a difference is only a warning, because it need not be Ferret's fault.
+    Sample,
+    /// The run is repeated, and fails if there is a difference.
+    Strictly,
+}
+
+/// Simulates a run, and repeats it as `verify` says.
+pub(crate) fn simulate_and_verify<S: Simulate>(simulate: &S, (scenario, seed, request): (&Scenario, u64, RunOptions), verify: Verify, interrupt: &Interrupt, progress: &Progress) -> (Simulated<S::Event>, Option<Observations>) {
+    let request = RunOptions { record_trace: verify != Verify::Failures, ..request };
+    let run = |request| observe_on_new_thread(simulate, scenario, seed, &request, interrupt, progress);
+    let (mut first, mut observations, _) = run(request);
+    let is_repeated = match &observations {
+        _ if verify == Verify::Strictly => true,
+        Some(it) if it.application.replayable == Some(false) => false,
+        Some(_) if matches!(first.record.verdict, Verdict::Violated | Verdict::Threshold) => true,
+        _ => verify == Verify::Sample,
+    };
+    let second = (is_repeated && !interrupt.asked()).then(|| run(RunOptions { spool: None, ..request }).0);
+    // An interrupted run cannot be compared with a complete run.
+    let Some(second) = second.filter(|_| !interrupt.asked()) else { return (first, observations) };
+    if verify == Verify::Strictly || observations.is_none() {
+        compare::<S>(&mut first, &second);
+    }
+    if let Some(observations) = observations.as_mut().filter(|it| it.application.replayable.is_none()) {
+        observations.application.replayable = Some(true);
+        if first.record.trace_hash != second.record.trace_hash {
+            let difference = history_difference(&first.history, &second.history);
+            let difference = difference.unwrap_or("the events are equal, but a process sent other bytes or exited otherwise".to_owned());
+            let source = match &observations.caveats[..] {
+                [] => "state outside FERRET_DATA that differs between runs".to_owned(),
+                caveats => caveats.join("; "),
+            };
+            let why = format!("A second run differed. The likely source: {source}. The first difference: {difference}");
+            mark_unreplayable(&mut first.record, observations, why);
+        }
+    }
+    (first, observations)
+}
+
 /// Compares two runs of one seed. If they differ, marks `first` as not deterministic and records the first difference.
 pub(crate) fn compare<S: Simulate>(first: &mut Simulated<S::Event>, second: &Simulated<S::Event>) {
     let machines = &first.machines;
@@ -70,7 +114,8 @@ pub(crate) fn compare<S: Simulate>(first: &mut Simulated<S::Event>, second: &Sim
     };
     first.record.verdict = Verdict::NotDeterministic.max(first.record.verdict);
     // The replay command needs this flag, because a single run cannot show nondeterminism.
-    first.record.replay += " --verify-determinism";
+    let replay = &mut first.record.replay;
+replay.insert_str(replay.find(" -- ").unwrap_or(replay.len()), " --verify-determinism");
     first.record.reasons.insert(0, reason);
 }
 

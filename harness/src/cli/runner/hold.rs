@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 
 use clap::Args;
 
-use crate::{
+use crate::{app::Observations,
     cli::runner::simulate::{Simulate, Simulated},
     progress::Progress,
     run::{Bare, RunOptions},
@@ -60,6 +60,9 @@ impl<S: Simulate> Simulate for WithEventLimit<'_, S> {
     ) -> Simulated<S::Event> {
         self.simulate.simulate(scenario, seed, &RunOptions { hold: self.hold, ..*request }, stop, progress)
     }
+
+fn observe(&self, scenario: &Scenario, seed: u64, request: &RunOptions, stop: &AtomicBool, progress: &Progress) -> (Simulated<S::Event>, Option<Observations>) {
+self.simulate.observe(scenario, seed, &RunOptions { hold: self.hold, ..*request }, stop, progress) }
 
     fn bare(&self, scenario: &Scenario, simulated: &Simulated<S::Event>) -> Option<Bare> {
         self.simulate.bare(scenario, simulated)

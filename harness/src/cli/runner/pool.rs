@@ -18,10 +18,10 @@ use warren::platform::Sabotage;
 
 use crate::{
     cli::{
-        files::artifacts::{self, Artifacts, Keep},
+        files::{artifacts::{self, Artifacts, Keep}, writing::write_file},
         runner::{
             detection::ExpectedDetection,
-            determinism,
+determinism::{Verify, simulate_and_verify},
             interrupt::Interrupt,
             limits::Limits,
             run_thread::simulate_on_new_thread,
@@ -51,8 +51,7 @@ pub(crate) struct Job<'a> {
     pub(crate) sabotage: Option<Sabotage>,
     /// The folder for the run's result files.
     pub(crate) folder: PathBuf,
-    /// Whether to run the job twice to verify determinism.
-    pub(crate) verify_determinism: bool,
+    pub(crate) verify: Verify,
 }
 
 /// A worker pool, with the settings shared by all its jobs.
@@ -166,31 +165,16 @@ impl<S: Simulate> Pool<'_, S> {
     }
 
     fn run_job(&self, job: &Job<'_>, progress: &Progress) -> RunRecord {
-        let mut first = self.simulate(job, true, progress);
-        if job.verify_determinism && !self.interrupt.asked() {
-            let second = self.simulate(job, false, progress);
-            // An interrupted run cannot be compared with a complete run.
-            if !self.interrupt.asked() {
-                determinism::compare::<S>(&mut first, &second);
-            }
-        }
+let (sabotage, spool) = (job.sabotage.or(self.request.sabotage), Some(self.artifacts.folder()));
+let run = (job.scenario, job.seed, RunOptions { sabotage, spool, ..self.request });
+let (mut first, observations) = simulate_and_verify(self.simulate, run, job.verify, self.interrupt, progress);
         self.expected_detection.judge_run(&mut first.record);
         let events = (&first.history, first.spool.as_ref());
-        self.artifacts.record_write(artifacts::write_run(&job.folder, (&first.record, None), events, self.keep));
+        self.artifacts.record_write(artifacts::write_run(&job.folder, (&first.record, observations.as_ref()), events, self.keep));
         if job.uses_swarm() && first.record.scenario.text != job.scenario.text {
-            self.artifacts
-                .record_write(artifacts::write_generated_scenario(&job.generated_scenario_path(), &first.record));
-        }
-        first.record
-    }
-
-    fn simulate(&self, job: &Job<'_>, spools: bool, progress: &Progress) -> Simulated<S::Event> {
-        let sabotage = job.sabotage.or(self.request.sabotage);
-        let spool = spools.then(|| self.artifacts.folder());
-        let request = RunOptions { sabotage, record_trace: job.verify_determinism, spool, ..self.request };
-        simulate_on_new_thread(self.simulate, job.scenario, job.seed, &request, self.interrupt, progress).0
-    }
-}
+let drawn = Scenario { text: first.record.scenario.text.clone(), ..job.scenario.clone() };
+self.artifacts.record_write(write_file(&job.generated_scenario_path(), drawn.text_for_folder(&job.folder)));
+} first.record } }
 
 impl Job<'_> {
     /// Returns whether the swarm generates this job's faults.

@@ -5,7 +5,7 @@ use std::{any::Any, thread, time::Duration};
 
 use ferret_reports::{RunRecord, Verdict};
 
-use crate::{
+use crate::{app::Observations,
     cli::runner::{
         interrupt::Interrupt,
         simulate::{Simulate, Simulated},
@@ -30,11 +30,17 @@ pub(crate) fn simulate_on_new_thread<S: Simulate>(
     interrupt: &Interrupt,
     progress: &Progress,
 ) -> (Simulated<S::Event>, Duration) {
+    let (simulated, _, spent) = observe_on_new_thread(simulate, scenario, seed, request, interrupt, progress);
+    (simulated, spent)
+}
+
+/// Like [`simulate_on_new_thread`], with the observations of an application.
+pub(crate) fn observe_on_new_thread<S: Simulate>(simulate: &S, scenario: &Scenario, seed: u64, request: &RunOptions, interrupt: &Interrupt, progress: &Progress) -> (Simulated<S::Event>, Option<Observations>, Duration) {
     let result = thread::scope(|scope| {
         let run = || {
-            let simulated = simulate.simulate(scenario, seed, request, interrupt.flag(), progress);
+            let (simulated, observations) = simulate.observe(scenario, seed, request, interrupt.flag(), progress);
             let spent = thread_cpu().map(|judging| judging + simulated.cpu.unwrap_or_default());
-            (simulated, spent)
+(simulated, observations, spent)
         };
         let name = format!("{} {}", scenario.name, seed);
         let thread = thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn_scoped(scope, run);
@@ -43,13 +49,13 @@ pub(crate) fn simulate_on_new_thread<S: Simulate>(
             .join()
             .map_err(|panic| describe_panic(&*panic))
     });
-    let (simulated, spent) = result.unwrap_or_else(|reason| {
+    let (simulated, observations, spent) = result.unwrap_or_else(|reason| {
         let record = internal_error_record(scenario, seed, request, reason);
         let history = History::default();
-        (Simulated::of(record, history), None)
+        (Simulated::of(record, history), None, None)
     });
     let wall = Duration::try_from_secs_f64(simulated.record.wall_seconds).unwrap_or_default();
-    (simulated, spent.unwrap_or(wall))
+    (simulated, observations, spent.unwrap_or(wall))
 }
 
 fn describe_panic(panic: &(dyn Any + Send)) -> String {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 
-use crate::{
+use crate::{app::{Judged, Observations}, bridge,
     cli::runner::simulate::{Simulate, Simulated},
     progress::Progress,
     run::{self, Bare, RunOptions, RunOutput},
@@ -24,10 +24,15 @@ impl Simulate for Simulation {
         stop: &AtomicBool,
         progress: &Progress,
     ) -> Simulated<TraceEvent> {
-        let RunOutput { record, trace, packets, machines, history, spool, log, cpu } =
-            run::run(scenario, seed, options, stop, progress);
-        Simulated { record, trace, packets, machines, history, spool, log, cpu }
-    }
+self.observe(scenario, seed, options, stop, progress).0 }
+
+fn observe(&self, scenario: &Scenario, seed: u64, request: &RunOptions, stop: &AtomicBool, progress: &Progress) -> (Simulated<TraceEvent>, Option<Observations>) {
+let (output, observations) = if scenario.has_processes() {
+    let Judged { output, observations } = bridge::run(scenario, seed, request, stop, progress);
+    (output, Some(observations))
+} else { (run::run(scenario, seed, request, stop, progress), None) };
+let RunOutput { record, trace, packets, machines, history, spool, log, cpu } = output;
+(Simulated { record, trace, packets, machines, history, spool, log, cpu }, observations) }
 
     fn bare(&self, scenario: &Scenario, simulated: &Simulated<TraceEvent>) -> Option<Bare> {
         run::bare(scenario, &simulated.trace, simulated.machines.len()).ok()
@@ -36,4 +41,9 @@ impl Simulate for Simulation {
     fn describe(event: &TraceEvent, machines: &[String]) -> String {
         event.describe(machines)
     }
+}
+
+/// Returns a message if this program, or this machine, cannot simulate the scenario.
+pub(crate) fn refusal(scenario: &Scenario) -> Option<String> {
+    run::release_of(scenario).err().or_else(|| scenario.has_processes().then(|| bridge::check_support(scenario))?.err())
 }

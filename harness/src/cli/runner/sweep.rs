@@ -18,6 +18,7 @@ use crate::{
         },
         runner::{
             detection::{ExpectedDetection, MATCHING},
+determinism::Verify,
             interrupt::Interrupt,
             limits::Limits,
             pool::{Job, Pool},
@@ -126,17 +127,13 @@ impl Sweep<'_> {
                 seed: run.seed,
                 sabotage,
                 folder,
-                verify_determinism: false,
+                verify: Verify::Failures,
             }
         };
         let mut jobs: Vec<Job<'_>> = planned.iter().rev().map(job).collect();
         jobs.reverse();
-        let every = match jobs.len() {
-            _ if self.verify_determinism => Some(1),
-            SAMPLING_RUNS_MIN.. => Some(SAMPLE_EVERY),
-            _ => None,
-        };
-        jobs.iter_mut().step_by(every.unwrap_or(usize::MAX)).for_each(|job| job.verify_determinism = every.is_some());
+if self.verify_determinism { jobs.iter_mut().for_each(|job| job.verify = Verify::Strictly); }
+else if jobs.len() >= SAMPLING_RUNS_MIN { jobs.iter_mut().step_by(SAMPLE_EVERY).for_each(|job| job.verify = Verify::Sample); }
         let pool = Pool {
             simulate,
             request: self.request,
@@ -161,7 +158,7 @@ impl Sweep<'_> {
         self.judge_after_early_stop(&mut records, (&planned, stopped), (&folders, artifacts), format, streams)?;
         let record = self.record(&records, &planned, &folders, stopped, build_id::build_label());
         artifacts.write_sweep(&record);
-        let twice = jobs.iter().take(records.len()).filter(|job| job.verify_determinism).count();
+        let twice = jobs.iter().take(records.len()).filter(|job| job.verify != Verify::Failures).count();
         // For an open seed range, only the finished runs count as planned.
         let planned = if self.open { &planned[..records.len()] } else { &planned[..] };
         let mut skipped = self.skipped_runs(&planned[records.len()..], stopped);

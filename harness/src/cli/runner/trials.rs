@@ -15,11 +15,11 @@ use ferret_reports::RunRecord;
 use crate::{
     cli::{
         files::artifacts::{self, Artifacts, Keep},
-        runner::{interrupt::Interrupt, pool},
+        runner::{determinism::{Verify, simulate_and_verify}, interrupt::Interrupt, pool, simulate::Simulate},
     },
     history::History,
     live::{self, App, Broker, LiveError, Runner},
-    scenario::Scenario,
+progress::Progress, run::RunOptions, scenario::Scenario,
 };
 
 /// The stack size of a run's thread. Client futures are large, and the checkers recurse deeply.
@@ -29,6 +29,15 @@ const LIVE_RUNS_PER_CORE: usize = 3;
 
 /// Simulates a scenario with a seed.
 pub(crate) type SimulateFn<'a> = dyn Fn(&Scenario, u64) -> (RunRecord, History, Option<Observations>) + Sync + 'a;
+
+/// Returns the function for [`Backend::Simulation`].
+pub(crate) fn simulator<'a, S: Simulate>(simulate: &'a S, interrupt: &'a Interrupt) -> Box<SimulateFn<'a>> {
+    Box::new(move |scenario, seed| {
+        let run = (scenario, seed, RunOptions::default());
+        let (simulated, observations) = simulate_and_verify(simulate, run, Verify::Failures, interrupt, &Progress::default());
+        (simulated.record, simulated.history, observations)
+    })
+}
 
 #[derive(Clone, Copy)]
 pub(crate) enum Backend<'a> {

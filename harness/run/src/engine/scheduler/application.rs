@@ -3,7 +3,7 @@
 
 use std::{mem, time::Duration};
 
-use ferret_history::{EventKind, Nanos, nanos};
+use ferret_history::EventKind;
 use ferret_scenario::{
     DrawnStep, MessageCounter, Trigger, TriggerEvent,
     application::{ProcessAction, ProtocolTrigger},
@@ -26,7 +26,7 @@ pub struct ArmedStep {
 pub struct ProcessStep {
     pub fault: u32,
     pub action: ProcessAction,
-    pub ends: Option<Nanos>,
+    pub lasts: Option<Duration>,
 }
 
 impl Scheduler {
@@ -68,7 +68,7 @@ impl Scheduler {
             (record.description, record.began_ns) = (description, Some(now.0));
             self.recorder.record(EventKind::FaultBegan { fault });
             self.active.insert(fault, step.lasts.is_some());
-            Some(ProcessStep { fault, action, ends: step.lasts.map(|lasts| Nanos(now.0 + nanos(lasts))) })
+            Some(ProcessStep { fault, action, lasts: step.lasts })
         };
         due.into_iter().filter_map(begin).collect()
     }

@@ -1,0 +1,243 @@
+//! Gives an application the simulated cluster, and processes in virtual time.
+
+use std::{
+    cell::Cell,
+    io,
+    path::{Path, PathBuf},
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use ferret_app::{Child, Host, Launch, Network, Variables, amqp_variables, definitions, proxy::Proxy};
+use ferret_history::{History, Nanos, recorder::Recorder};
+use ferret_reports::FaultRecord;
+use ferret_run::{
+    SimBackend, client_address, cluster_address,
+    engine::{Backend, Faults, Halt, PhaseResult, Scheduler},
+};
+use ferret_scenario::Scenario;
+use ferret_sim::SimPlatform;
+use ferret_supervisor::{Config, Supervisor};
+use ferret_workload::WorkloadState;
+use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use warren::operator::{Reply, Request, send_request};
+use warren_platform::{Listener, NodeId, Platform};
+
+use crate::{
+    Error,
+    machine::Machine,
+    programs::{Ports, Programs},
+};
+
+/// The time for the nodes to start, and for a request to their API.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
+pub struct SimHost<'a> {
+    pub backend: SimBackend<'a>,
+    pub programs: Rc<Programs>,
+    pub notes: Vec<String>,
+    scenario: &'a Scenario,
+    ports: Ports,
+    /// The machine of the supervisor and of Ferret's own clients.
+    admin: Rc<Machine>,
+    data: PathBuf,
+    stop: Arc<AtomicBool>,
+    /// When the cluster became ready.
+    zero: Nanos,
+}
+
+impl<'a> SimHost<'a> {
+    pub fn new(mut backend: SimBackend<'a>, scenario: &'a Scenario, config: Config) -> Result<Self, Error> {
+        let stop = Arc::clone(&config.stop);
+        let supervisor = Supervisor::new(config).map_err(|error| Error::Application(error.to_string()))?;
+        let (data, programs) = (supervisor.data_folder().to_owned(), Programs::new(supervisor));
+        let (admin, ports) = (Machine::add(&mut backend, "the harness"), Ports::default());
+        let shared = (Rc::clone(&programs), Rc::clone(&admin), Rc::clone(&ports));
+        admin.spawn(Box::pin(async move { shared.0.run(shared.1.platform(), shared.2).await }));
+        Ok(Self { backend, programs, notes: Vec::new(), scenario, ports, admin, data, stop, zero: Nanos(0) })
+    }
+
+    /// Waits for the nodes, and loads `[cluster] definitions`. The run's clock starts after that.
+    pub async fn start_cluster(&mut self) -> PhaseResult<Error> {
+        self.wait_for_nodes().await?;
+        let refused = |why: String| Error::Application(format!("cannot load `[cluster] definitions`: {why}"));
+        if let Some((file, _)) = self.scenario.definitions_file().map_err(|error| refused(error.to_string()))? {
+            let (import, removed) = definitions::for_test_cluster(&file);
+            let response = self.call_api("POST", "?skip-unsupported=true", import.to_string()).await?;
+            let response = response.map_err(|why| refused(definitions::mask_secrets(&why, &file)))?;
+            let skipped = removed.into_iter().chain(definitions::skipped_entries(&response));
+            self.notes.extend(skipped.map(|entry| format!("not loaded from `[cluster] definitions`: {entry}")));
+        }
+        self.zero = self.backend.start_clock();
+        Ok(())
+    }
+
+    async fn call_api(&mut self, method: &str, query: &str, body: String) -> Result<Result<Value, String>, Halt<Error>> {
+        let addresses: Vec<String> = self.backend.members().into_iter().map(cluster_address).collect();
+        let request = Request::Api { method: method.to_owned(), path: format!("/api/definitions{query}"), body: body.into() };
+        let call = async move |platform| send_request(&platform, &addresses, &request, CLUSTER_TIMEOUT).await;
+        Ok(match self.complete(call).await? {
+            Some(Ok(Reply::Api(..300, body))) => Ok(serde_json::from_slice(&body).unwrap_or_default()),
+            Some(Ok(Reply::Api(_, body))) => Err(String::from_utf8_lossy(&body).into_owned()),
+            _ => Err("the cluster did not answer".to_owned()),
+        })
+    }
+
+    /// Runs `task` on Ferret's machine, and lets time pass until it ends. Returns `None` if it takes too long.
+    async fn complete<T: 'static>(&mut self, task: impl AsyncFnOnce(SimPlatform) -> T + 'static) -> Result<Option<T>, Halt<Error>> {
+        let (result, admin) = (Rc::new(Cell::new(None)), Rc::clone(&self.admin));
+        let shared = Rc::clone(&result);
+        self.admin.spawn(Box::pin(async move { shared.set(Some(task(admin.platform()).await)) }));
+        self.wait(&AtomicBool::new(false), CLUSTER_TIMEOUT, Faults::Off, |_| Rc::strong_count(&result) == 1).await?;
+        Ok(result.take())
+    }
+
+    fn all_nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+        self.scenario.cluster.node_ids().chain(self.scenario.cluster.spare_ids())
+    }
+}
+
+impl Host for SimHost<'_> {
+    fn scheduler(&mut self) -> &mut Scheduler {
+        self.backend.scheduler()
+    }
+
+    fn clock(&self) -> Box<dyn Fn() -> u64> {
+        let (clock, zero) = (self.backend.clock(), self.zero);
+        Box::new(move || clock().since(zero).0)
+    }
+
+    fn shared_cluster_run(&self) -> Option<u32> {
+        None
+    }
+
+    fn admin_access(&self) -> (Rc<dyn Network>, NodeId, String) {
+        (self.admin.clone(), self.backend.members()[0], url(5672))
+    }
+
+    fn open_ports(&mut self, proxy: Proxy) -> Result<Variables, Error> {
+        // The suffix keeps the name apart from those of built-in clients and of the operator.
+        let (machine, mut ports) = (Machine::add(&mut self.backend, &format!("{}.app", proxy.name())), Vec::new());
+        for node in self.all_nodes() {
+            let port = self.programs.supervisor.borrow_mut().listen().map_err(port_error)?;
+            self.ports.borrow_mut().insert(port, (proxy.clone(), Rc::clone(&machine), node));
+            ports.push(port);
+        }
+        Ok(amqp_variables(&ports.iter().copied().map(url).collect::<Vec<_>>(), ports[0]))
+    }
+
+    async fn free_ports(&mut self, count: usize) -> Result<Vec<u16>, Error> {
+        (0..count).map(|_| self.programs.supervisor.borrow_mut().free_port().map_err(port_error)).collect()
+    }
+
+    fn data_folder(&self) -> &Path {
+        &self.data
+    }
+
+    fn start_builtin_clients(&mut self, proxy: Proxy, state: &Rc<WorkloadState>) -> Result<(), Error> {
+        let machine = Machine::add(&mut self.backend, "proxy");
+        let address = |node: NodeId| format!("proxy:{}", 5672 + node.0);
+        for node in self.all_nodes() {
+            let (proxy, own) = (proxy.clone(), Rc::clone(&machine));
+            machine.spawn(Box::pin(async move {
+                let mut listener = own.platform().listen(&address(node)).await.expect("the port is free");
+                while let Ok((client, _)) = listener.accept().await {
+                    own.spawn(Box::pin(proxy.clone().serve(client, (own.clone(), node), || None)));
+                }
+            }));
+        }
+        self.backend.add_builtin_clients(state, address);
+        Ok(())
+    }
+
+    fn spawn(&mut self, launch: Launch) -> io::Result<Rc<dyn Child>> {
+        self.programs.spawn(launch)
+    }
+
+    async fn wait_for_nodes(&mut self) -> PhaseResult<Error> {
+        for node in self.backend.members() {
+            let probe = async move |platform: SimPlatform| {
+                while greet(&platform, node).await.is_err() {
+                    platform.sleep(PROBE_INTERVAL).await;
+                }
+            };
+            if self.complete(probe).await?.is_none() && self.backend.members().contains(&node) {
+                let why = format!("{node} did not accept clients within {CLUSTER_TIMEOUT:?}, so the application cannot be judged");
+                return Err(Error::Application(why).into());
+            }
+        }
+        Ok(())
+    }
+
+    async fn definitions(&mut self) -> Option<Value> {
+        // A failure of the simulation is reported again by the next tick.
+        self.call_api("GET", "", String::new()).await.ok()?.ok()
+    }
+
+    fn snapshot(&self) -> (History, Vec<FaultRecord>) {
+        self.backend.snapshot()
+    }
+}
+
+impl Backend for SimHost<'_> {
+    type Error = Error;
+
+    const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+    fn recorder(&self) -> &Recorder {
+        self.backend.recorder()
+    }
+
+    fn tick(&self) -> Duration {
+        self.backend.tick()
+    }
+
+    async fn advance(&mut self, faults: Faults) -> PhaseResult<Error> {
+        self.backend.advance(faults).await.map_err(simulation_error)?;
+        match &*self.programs.failure.borrow() {
+            _ if self.stop.load(Ordering::Relaxed) => Err(Halt::Interrupted),
+            Some(why) => Err(Error::Application(why.clone()).into()),
+            None => Ok(()),
+        }
+    }
+
+    fn begin_timeline(&mut self) {
+        self.backend.begin_timeline();
+    }
+
+    fn end_faults(&mut self) -> Result<(), Error> {
+        self.backend.end_faults().map_err(Error::Simulation)
+    }
+
+    async fn wait_for_replicas(&mut self, stop: &AtomicBool) -> PhaseResult<Error> {
+        self.backend.converge(stop).await.map_err(simulation_error)
+    }
+}
+
+/// Succeeds if the node answers the start of an AMQP handshake.
+async fn greet(platform: &SimPlatform, node: NodeId) -> io::Result<u8> {
+    let mut stream = platform.connect(&client_address(node)).await?;
+    stream.write_all(&warren::amqp::codec::PROTOCOL_HEADER).await?;
+    stream.read_u8().await
+}
+
+fn url(port: u16) -> String {
+    format!("amqp://guest:guest@127.0.0.1:{port}")
+}
+
+fn port_error(error: io::Error) -> Error {
+    Error::Application(format!("cannot open a port: {error}"))
+}
+
+fn simulation_error(halt: Halt<ferret_sim::SimError>) -> Halt<Error> {
+    match halt {
+        Halt::Interrupted => Halt::Interrupted,
+        Halt::Failed(error) => Error::Simulation(error).into(),
+    }
+}

@@ -1,0 +1,217 @@
+//! Steps the supervisor from a task of the simulation, and presents its processes and connections to `ferret-app`.
+//!
+//! The task sleeps until a timer of a process is due, or until something is sent to a process. Every byte that passes
+//! and every exit enters the trace. Output does not.
+
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    future::poll_fn,
+    io, mem,
+    os::unix::process::ExitStatusExt,
+    pin::Pin,
+    process::ExitStatus,
+    rc::Rc,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+
+use ferret_app::{Child, Launch, Network, OutputSink, Signal, proxy::Proxy};
+use ferret_sim::{SimPlatform, without_watchdog};
+use ferret_supervisor::{ConnectionId, Event, ProcessId, Supervisor};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    sync::Notify,
+};
+use warren_platform::{NodeId, Platform};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::machine::Machine;
+
+pub struct Programs {
+    pub supervisor: RefCell<Supervisor>,
+    /// Why the supervisor has stopped.
+    pub failure: RefCell<Option<String>>,
+    state: RefCell<State>,
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    processes: BTreeMap<ProcessId, (OutputSink, Option<ExitStatus>)>,
+    readers: BTreeMap<ConnectionId, Waker>,
+    writers: BTreeMap<ConnectionId, Waker>,
+}
+
+/// The proxy, the machine and the node behind each bridged port.
+pub type Ports = Rc<RefCell<BTreeMap<u16, (Proxy, Rc<Machine>, NodeId)>>>;
+
+pub struct Summary {
+    pub cpu: Duration,
+    pub outside: Vec<String>,
+    pub caveats: Vec<String>,
+}
+
+impl Programs {
+    pub fn new(supervisor: Supervisor) -> Rc<Self> {
+        let (failure, state, changed) = Default::default();
+        Rc::new(Self { supervisor: supervisor.into(), failure, state, changed })
+    }
+
+    pub fn summary(&self) -> Summary {
+        let supervisor = self.supervisor.borrow();
+        Summary { cpu: supervisor.cpu_time(), outside: supervisor.outside(), caveats: supervisor.caveats() }
+    }
+
+    pub fn spawn(self: &Rc<Self>, launch: Launch) -> io::Result<Rc<dyn Child>> {
+        let id = self.change(|supervisor| supervisor.spawn(&launch.name, &launch.words, &launch.env, &launch.folder))?;
+        self.state.borrow_mut().processes.insert(id, (launch.output, None));
+        Ok(Rc::new(Process { programs: Rc::clone(self), id }))
+    }
+
+    pub async fn run(self: Rc<Self>, platform: SimPlatform, ports: Ports) {
+        loop {
+            let now = Duration::from_nanos(platform.nanos().0);
+            let step = match without_watchdog(|| self.supervisor.borrow_mut().step(now)) {
+                Ok(step) => step,
+                Err(error) => return drop(self.failure.replace(Some(error.to_string()))),
+            };
+            step.events.into_iter().for_each(|event| self.dispatch(event, &platform, &ports));
+            mem::take(&mut self.state.borrow_mut().writers).into_values().for_each(Waker::wake);
+            // The proxy must see a frame before its process goes on, so that a crash can come right after the frame.
+            yield_to_woken_tasks().await;
+            match step.next.map(|next| next.saturating_sub(now)) {
+                Some(Duration::ZERO) => {}
+                Some(wait) => tokio::select! {
+                    biased;
+                    () = self.changed.notified() => {}
+                    () = platform.sleep(wait.min(Duration::from_secs(86_400))) => {}
+                },
+                None => self.changed.notified().await,
+            }
+        }
+    }
+
+    fn dispatch(self: &Rc<Self>, event: Event, platform: &SimPlatform, ports: &Ports) {
+        let State { processes, readers, .. } = &mut *self.state.borrow_mut();
+        match event {
+            Event::Connected { port, connection: id } => {
+                let ((proxy, machine, node), programs) = (ports.borrow()[&port].clone(), Rc::clone(self));
+                Rc::clone(&machine).spawn(Box::pin(async move {
+                    let connection = Connection { programs, id, platform: machine.platform() };
+                    proxy.serve(connection, (machine, node), || None).await;
+                }));
+            }
+            Event::Readable(id) => readers.remove(&id).into_iter().for_each(Waker::wake),
+            Event::Output(id, bytes) => processes.get(&id).into_iter().for_each(|(output, _)| output(&bytes)),
+            Event::Exited(id, status) => {
+                platform.trace(0, status.into_raw().cast_unsigned().into());
+                processes.entry(id).and_modify(|(_, exit)| *exit = Some(status));
+            }
+        }
+    }
+
+    /// Calls `act`, and makes the task step the supervisor.
+    fn change<T>(&self, act: impl FnOnce(&mut Supervisor) -> T) -> T {
+        self.changed.notify_one();
+        act(&mut self.supervisor.borrow_mut())
+    }
+}
+
+/// Moves the calling task to the end of the run queue.
+async fn yield_to_woken_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+struct Process {
+    programs: Rc<Programs>,
+    id: ProcessId,
+}
+
+impl Child for Process {
+    fn signal(&self, signal: Signal) {
+        let signal = match signal {
+            Signal::Terminate => ferret_supervisor::Signal::Terminate,
+            Signal::Kill => ferret_supervisor::Signal::Kill,
+            Signal::Pause => ferret_supervisor::Signal::Pause,
+            Signal::Resume => ferret_supervisor::Signal::Resume,
+        };
+        self.programs.change(|supervisor| supervisor.signal(self.id, signal));
+    }
+
+    fn status(&self) -> Option<ExitStatus> {
+        self.programs.state.borrow().processes[&self.id].1
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.signal(Signal::Kill);
+        self.programs.state.borrow_mut().processes.remove(&self.id);
+    }
+}
+
+/// The proxy's end of a connection from a process.
+struct Connection {
+    programs: Rc<Programs>,
+    id: ConnectionId,
+    platform: SimPlatform,
+}
+
+impl Connection {
+    fn passed(&self, bytes: &[u8]) {
+        self.platform.trace(bytes.len() as u64, xxh3_64(bytes));
+        self.programs.changed.notify_one();
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let readers = &mut self.programs.state.borrow_mut().readers;
+        // While a waker is registered, the supervisor has not reported new data.
+        if !readers.contains_key(&self.id) {
+            let space = buffer.initialize_unfilled();
+            match self.programs.supervisor.borrow_mut().read(self.id, space) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                read => return Poll::Ready(read.inspect(|count| self.passed(&space[..*count])).map(|count| buffer.advance(count))),
+            }
+        }
+        readers.insert(self.id, cx.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match self.programs.supervisor.borrow_mut().write(self.id, bytes) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                self.programs.state.borrow_mut().writers.insert(self.id, cx.waker().clone());
+                Poll::Pending
+            }
+            written => Poll::Ready(written.inspect(|count| self.passed(&bytes[..*count]))),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.programs.state.borrow_mut().readers.remove(&self.id);
+        self.programs.change(|supervisor| supervisor.close(self.id));
+    }
+}

@@ -1,0 +1,73 @@
+//! The parts of the simulation backend that an application's run needs.
+
+use std::rc::Rc;
+
+use ferret_history::{History, Nanos};
+use ferret_reports::FaultRecord;
+use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
+use ferret_workload::WorkloadState;
+use warren_platform::NodeId;
+
+use super::{SimBackend, rebase_fault_times};
+use crate::{ClientHost, engine::Scheduler, machines};
+
+impl SimBackend<'_> {
+    pub fn scheduler(&mut self) -> &mut Scheduler {
+        &mut self.nemesis.scheduler
+    }
+
+    /// Returns the cluster's current members.
+    pub fn members(&self) -> Vec<NodeId> {
+        self.nemesis.cluster_nodes()
+    }
+
+    /// Returns the simulation's clock. It does not keep the world alive, so a task may own it.
+    pub fn clock(&self) -> impl Fn() -> Nanos + use<> {
+        self.world.clock()
+    }
+
+    /// Makes the current time the origin of the run's times, and returns it.
+    pub fn start_clock(&self) -> Nanos {
+        self.workload_state.load_began.set(Some(self.world.now()));
+        self.world.now()
+    }
+
+    /// Adds a machine that the faults of the network reach.
+    pub fn add_client(&mut self, name: &str, boot: impl Fn(SimPlatform) -> LocalBoxFuture<'static, ()> + 'static) {
+        // No step can name this group.
+        self.nemesis.clients.entry(String::new()).or_default().push(self.world.add_client(name, boot));
+    }
+
+    /// Adds the scenario's built-in clients, which reach each node at `address`.
+    pub fn add_builtin_clients(&mut self, state: &Rc<WorkloadState>, address: fn(NodeId) -> String) {
+        let (clients, controls) = machines::add_clients(&Redirected(&self.world, address), &self.scenario, state, &self.view);
+        self.nemesis.add_clients(clients, controls);
+    }
+
+    /// Returns a copy of the history and of the fault records so far.
+    pub fn snapshot(&self) -> (History, Vec<FaultRecord>) {
+        let zero = self.workload_state.load_began.get().unwrap_or_default();
+        let (mut history, mut faults) = (self.recorder.with(History::clone), self.nemesis.scheduler.records());
+        history.rebase_time(zero);
+        faults.iter_mut().for_each(|fault| rebase_fault_times(fault, zero));
+        (history, faults)
+    }
+}
+
+struct Redirected<'a>(&'a World, fn(NodeId) -> String);
+
+impl ClientHost for Redirected<'_> {
+    type Platform = SimPlatform;
+
+    fn add(&self, name: &str, boot: impl Fn(SimPlatform) -> LocalBoxFuture<'static, ()> + 'static) -> MachineId {
+        self.0.add_client(name, boot)
+    }
+
+    fn client_addresses(&self, _client: u32) -> Rc<dyn Fn(NodeId) -> String> {
+        Rc::new(self.1)
+    }
+
+    fn unplug(client: &SimPlatform) {
+        client.unplug();
+    }
+}

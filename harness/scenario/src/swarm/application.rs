@@ -1,0 +1,136 @@
+//! Draws the faults for a scenario with processes: a few faults of the cluster at random times, and more faults of
+//! processes, most of them at protocol events.
+//!
+//! The draw does not know which events a process has, so some steps never begin. Early events are likelier than late
+//! ones, because short runs have only those. No fault loses synced data, and no process is crashed unless it restarts.
+
+use rand::RngExt;
+use rand_pcg::Pcg64;
+
+use super::{Swarm, sampling::Sampling, text};
+use crate::{
+    MessageCounter::{self, Acked, Confirmed, Delivered, Published},
+    Scenario,
+    application::{
+        Application, Moment, Process, ProcessAction,
+        ProcessFault::{self, *},
+        ProtocolTrigger, Restart, Role,
+    },
+};
+
+const STREAM: u128 = 0x7072_6f63_6573_7365;
+/// The limit on each of the two kinds of steps.
+const STEPS_MAX: u64 = 100;
+
+/// The key and the table of each fault of the cluster, and whether it has a duration. `NODE` stands for its target.
+const CLUSTER_FAULTS: [(&str, &str, bool); 9] = [
+    ("kill", "node = NODE", true),
+    ("power-loss", "node = NODE", true),
+    ("pause", "node = NODE", true),
+    ("black-hole", "node = NODE", true),
+    ("reset", "node = NODE", false),
+    ("disk-stall", "node = \"majority\"", true),
+    ("partition", "isolate = NODE", true),
+    ("latency", "from = NODE, to = \"all\", add = \"20ms..200ms\"", true),
+    ("loss", "from = NODE, to = \"all\", share = 0.2", true),
+];
+/// The faults from this index on need a second node.
+const FIRST_LINK_FAULT: usize = 6;
+
+/// The faults of processes that a swarm can draw.
+pub(crate) const PROCESS_FAULTS: [ProcessFault; 10] =
+    [Kill, Stop, Pause, Reset, BlackHole, LoseConfirm, LoseAck, Nack, Cancel, Block];
+
+/// Returns the text of the scenario with the steps of `seed`.
+pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> String {
+    let application = scenario.application();
+    let mut draw = Draw { rng: Pcg64::new(seed.into(), STREAM), swarm, millis: scenario.run.duration.as_millis() as u64 };
+    let of_cluster = cluster_faults(scenario, swarm);
+    let mut of_processes = process_faults(&application);
+    // Each seed leaves out some kinds, which could otherwise hide the effect of the others.
+    let omitted: Vec<ProcessFault> = PROCESS_FAULTS.into_iter().filter(|_| draw.rng.one_in(3)).collect();
+    if of_processes.iter().any(|(_, fault)| !omitted.contains(fault)) {
+        of_processes.retain(|(_, fault)| !omitted.contains(fault));
+    }
+    let most = ((swarm.intensity * draw.millis as f64 / 60_000.0) as u64).clamp(1, STEPS_MAX);
+    // A run in which no fault has an effect fails, and these faults always have one.
+    let certain: Vec<_> = of_cluster.iter().copied().filter(|(key, ..)| ["kill", "power-loss"].contains(key)).collect();
+    let mut steps = Vec::from_iter(draw.rng.one_of(&certain).map(|fault| draw.cluster_step(fault)));
+    for _ in 0..draw.rng.random_range(u64::from(certain.is_empty())..=most) {
+        steps.extend(draw.rng.one_of(&of_cluster).map(|fault| draw.cluster_step(fault)));
+    }
+    let most = (most + 4 * application.processes.len() as u64).min(STEPS_MAX);
+    for _ in 0..draw.rng.random_range(most.div_ceil(3)..=most) {
+        steps.extend(draw.rng.one_of(&of_processes).map(|(process, fault)| draw.process_step(process, fault)));
+    }
+    let table = |step: &String| format!("{{ {step}, may-miss = true }}").parse().ok().and_then(|it: toml_edit::Value| it.as_inline_table().cloned());
+    text::write_steps(scenario, swarm, seed, steps.iter().map(|step| table(step).expect("a drawn step is a table")).collect())
+}
+
+pub(super) fn can_draw(scenario: &Scenario, swarm: &Swarm, application: &Application) -> bool {
+    !cluster_faults(scenario, swarm).is_empty() || !process_faults(application).is_empty()
+}
+
+fn cluster_faults(scenario: &Scenario, swarm: &Swarm) -> Vec<(&'static str, &'static str, bool)> {
+    let possible = if scenario.cluster.nodes > 1 { &CLUSTER_FAULTS[..] } else { &CLUSTER_FAULTS[..FIRST_LINK_FAULT] };
+    let is_allowed = |key| swarm.faults.iter().any(|kind| kind.name() == key);
+    possible.iter().copied().filter(|(key, ..)| is_allowed(*key)).collect()
+}
+
+/// Lists a pair several times if it should be likelier.
+fn process_faults(application: &Application) -> Vec<(&Process, ProcessFault)> {
+    let processes = application.processes.iter().filter(|process| process.role != Role::Helper);
+    let pairs = processes.flat_map(|process| application.swarm_faults.iter().map(move |fault| (process, *fault)));
+    let weight = |(process, fault): (&Process, ProcessFault)| match fault {
+        Kill | Stop if process.restart == Restart::Never => 0,
+        Kill => 6,
+        Reset => 2,
+        _ => 1,
+    };
+    pairs.flat_map(|pair| std::iter::repeat_n(pair, weight(pair))).collect()
+}
+
+struct Draw<'a> {
+    rng: Pcg64,
+    swarm: &'a Swarm,
+    /// The duration of the load.
+    millis: u64,
+}
+
+impl Draw<'_> {
+    fn cluster_step(&mut self, (key, table, lasts): (&str, &str, bool)) -> String {
+        // `AMQP_URL` names the first node.
+        let table = table.replace("NODE", self.rng.pick(["\"n1\"", "\"any\""]));
+        format!("{}, {key} = {{ {table} }}{}", self.time(), if lasts { self.duration() } else { String::new() })
+    }
+
+    fn process_step(&mut self, process: &Process, fault: ProcessFault) -> String {
+        let (moment, kind) = match fault {
+            LoseConfirm => (Moment::Before, Confirmed),
+            LoseAck => (Moment::Before, Acked),
+            Nack | Block => (Moment::Before, Published),
+            Cancel => (Moment::After, Delivered),
+            _ => (self.rng.pick([Moment::Before, Moment::After]), self.rng.pick(MessageCounter::ALL)),
+        };
+        let limit = self.rng.pick([8, 8, self.millis / 20]);
+        let mut trigger = ProtocolTrigger { moment, ..ProtocolTrigger::after(kind, self.rng.log_uniform(1, limit)) };
+        trigger.filter.process = Some(process.name.clone());
+        let start = match (moment, self.rng.random_range(0..4)) {
+            (Moment::After, 0) => self.time(),
+            (Moment::After, 1) => format!("{}, delay = \"{}ms\"", trigger.to_toml(), self.rng.log_uniform(1, 99)),
+            _ => trigger.to_toml(),
+        };
+        let lasts = if fault.accepts_for() && fault != Kill { self.duration() } else { String::new() };
+        format!("{start}, {}{lasts}", ProcessAction::new(fault, &process.name).to_toml())
+    }
+
+    /// The time is within the first three quarters of the load, so that the fault has time to act.
+    fn time(&mut self) -> String {
+        format!("at = \"{}ms\"", self.rng.random_range(0..self.millis * 3 / 4))
+    }
+
+    fn duration(&mut self) -> String {
+        let [min, max] = [self.swarm.lasts.min, self.swarm.lasts.max].map(|bound| bound.as_millis() as u64);
+        format!(", for = \"{}ms\"", self.rng.log_uniform(min, max.min(self.millis).max(min)))
+    }
+}

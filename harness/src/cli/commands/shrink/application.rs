@@ -1,0 +1,101 @@
+//! Shrinks the failing run of an application to the steps that the failure needs.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    path::{Path, PathBuf},
+    thread,
+};
+
+use ferret_reports::{RunRecord, Verdict};
+use warren_types::text::quoted;
+
+use super::{Search, unshrinkable_reason};
+use crate::{
+    cli::{
+        files::{build_id::build_id, writing::write_file},
+        runner::{interrupt::Interrupt, run_thread::simulate_on_new_thread, simulate::Simulate, ticker::now},
+        terminal::{escape::Shown, invalid::pluralize, streams::Streams, style::wrapped},
+    },
+    progress::Progress,
+    run::RunOptions,
+    scenario::{Repro, Scenario, Step},
+    search::shrink::shrink_steps,
+};
+
+impl Search<'_> {
+    /// Like [`Self::run`]. `first` is the scenario's run.
+    pub(super) fn shrink_application<S: Simulate>(
+        &self,
+        first: RunRecord,
+        (simulate, interrupt): (&S, &Interrupt),
+        streams: &mut Streams<'_>,
+        out: &Path,
+    ) -> io::Result<Result<PathBuf, Verdict>> {
+        let (name, seed, began) = (&self.scenario.name, self.seed, now());
+        let Some(goal) = first.violated().map(|it| it.name.clone()).find(|it| self.goal.is_none_or(|goal| goal == it)) else {
+            let why = match first.violated().next() {
+                Some(other) => format!("another invariant is violated: shrink it with --invariant {}", other.name),
+                None if first.verdict == Verdict::Pass => "nothing is violated, there is nothing to shrink".to_owned(),
+                None => format!("{}: {}", unshrinkable_reason(first.verdict), first.reasons.join("; ")),
+            };
+            writeln!(streams.out, "{name} with seed {seed}: {why}")?;
+            return Ok(Err(first.verdict));
+        };
+        let reproduce = &|steps: &[String]| {
+            let scenario = self.scenario.with_steps(steps, seed).ok()?;
+            let (options, progress) = (RunOptions::default(), Progress::default());
+            let record = simulate_on_new_thread(simulate, &scenario, seed, &options, interrupt, &progress).0.record;
+            let fails = record.violated().any(|result| result.name == goal);
+            (fails && !interrupt.asked()).then_some(record)
+        };
+        let has_effect = |step: &&Step| first.faults.iter().any(|fault| fault.step == step.number && fault.bit);
+        let write = |step: &Step| self.scenario.step(&Step { may_miss: step.may_miss && !has_effect(&step), ..step.clone() });
+        let all: Vec<String> = self.scenario.steps.iter().map(write).collect();
+        let effective: Vec<String> = self.scenario.steps.iter().filter(has_effect).map(write).collect();
+
+        let (mut best, mut tried, before) = (first.clone(), BTreeSet::new(), all.len());
+        let mut first_failing = |candidates: Vec<Vec<String>>| {
+            let mut fresh = candidates.into_iter().filter(|steps| tried.insert(steps.clone())).peekable();
+            while !interrupt.asked() && began.elapsed() < self.budget && fresh.peek().is_some() {
+                let found = thread::scope(|scope| {
+                    let start = |steps: Vec<String>| scope.spawn(move || Some((reproduce(&steps)?, steps)));
+                    let runs: Vec<_> = fresh.by_ref().take(self.workers).map(start).collect();
+                    runs.into_iter().find_map(|run| run.join().ok().flatten())
+                });
+                if let Some((record, steps)) = found {
+                    best = record;
+                    return Some(steps);
+                }
+            }
+            None
+        };
+        let steps = shrink_steps(first_failing(vec![effective]).unwrap_or(all), first_failing);
+        let is_exact = reproduce(&steps).is_some_and(|again| again.trace_hash == best.trace_hash);
+        self.write_reproducer(&steps, (&goal, &best), out)?;
+
+        let (faults, runs, seconds) = (pluralize(before as u64, "fault"), tried.len() + 1, began.elapsed().as_secs_f64());
+        writeln!(streams.out, "shrunk            {name}  seed {seed}: {faults} → {} ({runs} runs in {seconds:.0} s)", steps.len())?;
+        let (style, reason) = (streams.out_style, best.violated().find(|it| it.name == goal).map(|it| it.reason()));
+        writeln!(streams.out, "{}", style.bad(&wrapped("  still violated: ", &reason.unwrap_or_default(), style.width)))?;
+        steps.iter().try_for_each(|step| writeln!(streams.out, "  {step}"))?;
+        let file = quoted(&out.shown());
+        if !is_exact && !interrupt.asked() {
+            writeln!(streams.out, "  a second run differed; for the difference: ferret run {file} --verify-determinism")?;
+        }
+        writeln!(streams.out, "  replay: ferret replay {file}")?;
+        Ok(Ok(out.to_owned()))
+    }
+
+    fn write_reproducer(&self, steps: &[String], (goal, record): (&str, &RunRecord), out: &Path) -> io::Result<()> {
+        let scenario: Scenario = self.scenario.with_steps(steps, self.seed).map_err(|problems| io::Error::other(format!("{problems:?}")))?;
+        let mut text = scenario.text_for_folder(out.parent().unwrap_or(Path::new(""))) + "\n[repro]\n";
+        let programs = ferret_app::programs_hash(&scenario);
+        let values = [goal, &record.trace_hash, build_id(), &programs, self.found_by];
+        for (key, value) in ["violates", "trace", "build", "programs", "found-by"].into_iter().zip(values) {
+            text += &format!("{key} = {}\n", toml::Value::from(value));
+        }
+        let faults = pluralize(steps.len() as u64, "fault");
+        write_file(out, format!("# Violates {goal} with {faults}.\n\n{text}text-hash = \"{}\"\n", Repro::hash_of(&text)))
+    }
+}
