@@ -9,6 +9,7 @@ use ferret::{
     run::engine::Support,
     scenario::{
         self, Scenario, SwarmKind, TRIGGER_EVENTS,
+application::ProcessFault,
         faults::{Capability, Fault, GROUPS},
     },
 };
@@ -20,6 +21,8 @@ const FAULTS_INTRO: &str = r#"A fault is the action of a step in a scenario's ti
 
 A step also has [keys for its start and duration](scenario-keys.md#timelinesteps). A step fails the run if it had no
 effect or its trigger never fired, unless it has `may-miss = true`.
+
+The [faults of the application](faults-application.md) work on every backend.
 
 ## Backends
 
@@ -39,6 +42,16 @@ them out. The tables below use two conditions:
 
 const GROUP_INTRO: &str = "[Faults](faults.md) lists all faults, and the backends that support them. Durations, sizes \
                            and ranges are strings [with a unit](scenario-keys.md#value-types).\n";
+
+const APPLICATION_INTRO: &str = r#"These faults target one of the scenario's [processes](processes.md), on every backend. `process` names a group, or one
+process of it such as `billing-2`. `stop` and the last five faults can omit `process`, and then target the whole
+application, including a command after `--`.
+
+After `kill` or `stop` with `for`, the process is started when the step ends. Without `for`, its `restart` policy applies.
+
+| fault | effect | example |
+|---|---|---|
+"#;
 
 const KEYS_INTRO: &str = r#"This page lists every key of a scenario file. `ferret schema` prints the same keys as a JSON schema for editors.
 
@@ -77,6 +90,12 @@ fn the_page_of_faults_is_current() {
         let title = format!("{}{} faults", group[..1].to_uppercase(), &group[1..]);
         assert_current(&format!("faults-{group}.md"), &title, &page);
     }
+}
+
+#[test]
+fn the_page_of_application_faults_is_current() {
+    let rows = ProcessFault::ALL.map(|fault| format!("| `{}` | {} | `{}` |\n", fault.key(), fault.summary(), fault.example()));
+    assert_current("faults-application.md", "Faults of the application", &(APPLICATION_INTRO.to_owned() + &rows.concat()));
 }
 
 #[test]
@@ -300,7 +319,7 @@ fn properties<'a>(path: &str, table: &'a Value) -> Vec<(&'a str, &'a Value, bool
 }
 
 fn is_fault(path: &str, key: &str) -> bool {
-    path == "timeline.steps" && GROUPS.iter().flat_map(|(_, faults)| *faults).any(|fault| fault.key == key)
+    path == "timeline.steps" && (GROUPS.iter().flat_map(|(_, faults)| *faults).any(|fault| fault.key == key) || ProcessFault::ALL.map(ProcessFault::key).contains(&key))
 }
 
 /// Returns the meaning of a key that has no description in the schema.

@@ -31,6 +31,7 @@ mod replay;
 mod reproducer;
 mod scenario_errors;
 mod serve;
+mod services;
 mod shells;
 mod style;
 mod swarm;

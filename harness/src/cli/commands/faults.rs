@@ -12,7 +12,7 @@ use crate::{
         terminal::{streams::Streams, style::wrapped},
     },
     faults::{CATALOGUE, CatalogueEntry, TRIGGERS},
-    scenario::{TRIGGER_EVENTS, schema},
+    scenario::{TRIGGER_EVENTS, application::ProcessFault, schema},
 };
 
 const EXAMPLES: &str = "\
@@ -49,6 +49,12 @@ pub(crate) fn faults(streams: &mut Streams<'_>) -> io::Result<u8> {
             writeln!(streams.out, "{}", wrapped("      with ", &description, width))?;
         }
     }
+    writeln!(streams.out, "\nfor an application")?;
+    for fault in ProcessFault::ALL {
+        writeln!(streams.out, "  {:<16} {}\n      {}", fault.key(), fault.summary(), fault.example())?;
+    }
+    let example = r#"{ before = { acked = 3, process = "billing" }, kill = { process = "billing" } }"#;
+    writeln!(streams.out, "  {:<16} like `after`, but the event's frames wait for the fault\n      {example}", "before")?;
     writeln!(streams.out, "\nin any step")?;
     for key in COMMON_STEP_KEYS {
         let description = fields.describe_key(key);

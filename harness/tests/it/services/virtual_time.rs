@@ -1,0 +1,71 @@
+//! Tests of what only an application in virtual time has: seeds, replay, and the limits of the supervisor.
+
+use std::net::TcpListener;
+
+use super::{CRASH_AFTER_ACK, Shop};
+
+#[test]
+#[ignore = "second tier: many runs"]
+fn the_correct_application_passes_a_swarm_and_every_seed_repeats() {
+    let line = "ferret run shop.toml --swarm --seeds 1..12 --verify-determinism";
+    Shop::with("").expect(line, 0, "12 of them run twice without a difference");
+}
+
+#[test]
+#[ignore = "second tier: many runs"]
+fn the_demo_finds_shrinks_replays_and_verifies_the_fix() {
+    let output = Shop::with("").run("ferret demo --application", 0);
+    for text in ["was never billed", "→ 1 (", "reproduced to the byte", "the application's code has changed"] {
+        assert!(output.contains(text), "{text}: {output}");
+    }
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_failure_can_be_explained_compared_exported_and_merged() {
+    let shop = Shop::with_steps(CRASH_AFTER_ACK).replace("shop.py", "(\"MISTAKE\")", "('MISTAKE', 'ack-early')");
+    for part in [1, 2] {
+        shop.run(&format!("ferret run shop.toml --seeds 1..2 --partition slice:{part}/2 --out {part}"), 100);
+    }
+    shop.run("ferret merge 1 2", 100);
+    assert_eq!(shop.record()["application"]["replayable"], true);
+    shop.expect("ferret explain 1", 0, "order-2");
+    shop.run("ferret diff 1 2", 0);
+    for format in ["pcap", "perfetto", "history", "events", "openmetrics"] {
+        shop.run(&format!("ferret export 1 --format {format} --out export.{format}"), 0);
+    }
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn the_invariants_of_the_broker_are_checked_too() {
+    let shop = Shop::with_steps("{ after = { confirmed = 3 }, power-loss = { node = 'all' }, for = '100ms' }");
+    shop.run("ferret run shop.toml", 0);
+    shop.expect("ferret run shop.toml --sabotage skip-sync", 100, "durability is violated");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn state_outside_the_run_makes_a_failure_not_replayable() {
+    let counter = "open('runs', 'a').write('x'); time.sleep(os.path.getsize('runs') / 10); main(sys";
+    let shop = Shop::with_steps(CRASH_AFTER_ACK).replace("shop.py", "main(sys", counter);
+    shop.expect("MISTAKE=ack-early ferret run shop.toml", 100, "The first difference");
+    assert_eq!(shop.record()["application"]["replayable"], false);
+    shop.run("ferret run shop.toml --verify-determinism", 103);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_connection_to_another_server_is_reported_with_its_address() {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = server.local_addr().unwrap().port();
+    let connect = format!("import socket; socket.create_connection(('127.0.0.1', {port})).close(); main(sys");
+    Shop::with("").replace("shop.py", "main(sys", &connect).expect("ferret run shop.toml", 0, &format!("127.0.0.1:{port}"));
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_busy_loop_ends_the_run_and_names_its_process() {
+    let shop = Shop::with("[[processes]]\nname = 'spinner'\ncommand = ['sh', '-c', 'while :; do :; done']");
+    shop.expect("ferret run shop.toml", 102, "spinner");
+}
