@@ -13,7 +13,7 @@ pub struct ExplorationRecord {
     pub broker: Option<String>,
     /// The number of protocol events in the run without faults.
     pub events: u64,
-    /// One for each run with faults, in the order of the plan.
+    /// One for each run with faults, row by row.
     pub points: Vec<FailurePoint>,
     /// The number of planned runs that the budget or an interruption prevented.
     pub skipped: u64,

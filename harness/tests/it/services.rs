@@ -201,7 +201,7 @@ fn an_exploration_names_the_failure_point_and_saves_a_reproducer() {
     let shop = Shop::with("");
     for option in ["", "--live"] {
         let sentence = "acks a message from orders, so that the ack is lost, billed-exactly-once fails: order-3 was billed";
-        shop.expect(&format!("MISTAKE=twice ferret explore shop.toml {option}"), 100, sentence);
+        shop.expect(&format!("MISTAKE=twice ferret explore shop.toml --max-fail 1 {option}"), 100, sentence);
         let exploration: Value = serde_json::from_str(&shop.result("exploration.json")).unwrap();
         let reproduce = exploration["causes"][0]["reproduce"].as_str().unwrap();
         shop.run(&format!("MISTAKE=twice {reproduce}"), 100);

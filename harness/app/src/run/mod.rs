@@ -72,6 +72,8 @@ pub struct AppRun<'a> {
     builtin: Option<Rc<WorkloadState>>,
     checks: Vec<CheckRun>,
     began: Time,
+    /// Until this time, a fault can be the reason why a process keeps failing.
+    calm_from: Time,
     ending: Option<Ending>,
 }
 
@@ -130,6 +132,7 @@ impl<'a> AppRun<'a> {
             quiet: QuietDetector::new(nanos(application.quiet), nanos(scenario.run.liveness)),
             checks: Vec::new(),
             began: recorder.now(),
+calm_from: 0,
             ending: None,
             scenario,
             application,
@@ -155,11 +158,12 @@ impl<'a> AppRun<'a> {
         let end = self.recorder.now().saturating_add(nanos(limit));
         loop {
             self.faults.poll(host.scheduler(), &mut self.services.instances);
-            let is_calm = !host.scheduler().has_active_fault();
-            if !is_calm || self.faults.is_holding() {
-                self.quiet.disturb(self.recorder.now());
+            let now = self.recorder.now();
+            if host.scheduler().has_active_fault() || self.faults.is_holding() {
+                self.quiet.disturb(now);
+                self.calm_from = now + nanos(self.scenario.run.liveness);
             }
-            self.services.poll(host, is_calm);
+            self.services.poll(host, now >= self.calm_from);
             if done(self, host) || self.recorder.now() >= end {
                 return Ok(());
             }

@@ -106,7 +106,7 @@ impl AppRun<'_> {
             // An event comes earlier or later from run to run, so its step is not limited by `duration`.
             let is_over = |run: &mut Self, host: &mut H| {
                 !host.scheduler().has_timed_work()
-                    && (!run.interceptor.is_armed() || run.activity() != Activity::Working)
+                    && (!run.interceptor.is_armed() || host.scheduler().has_active_fault() || run.activity() != Activity::Working)
             };
             self.wait_while_viable(host, (self.quiet_timeout(), Faults::On), is_over).await?;
         }

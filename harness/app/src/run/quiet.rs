@@ -60,7 +60,8 @@ impl QuietDetector {
         }
         self.examined = recording.seen.len();
         let silence = now.saturating_sub(self.silent_since);
-        if silence < self.quiet {
+        // A crash loop must end, by a recovery or as a failure, before the run can be judged.
+        if silence < self.quiet || services.instances.iter().any(|instance| instance.is_looping(now)) {
             return Activity::Working;
         }
         if now >= self.valid_until {

@@ -78,6 +78,12 @@ impl Instance {
         matches!(self.state, State::Running | State::Stopping(_))
     }
 
+    /// Returns whether the process has failed repeatedly without progress, and has not stayed up since.
+    pub fn is_looping(&self, now: Time) -> bool {
+        let is_young = self.lives.last().is_some_and(|life| life.to_ns.is_some() || now < life.from_ns + BACKOFF_MAX);
+        self.failures >= FAILURES_MAX / 2 && !self.is_over() && is_young
+    }
+
     pub fn is_over(&self) -> bool {
         matches!(self.state, State::Finished | State::Down)
     }
@@ -123,7 +129,7 @@ impl Instance {
         let has_failed = self.state == State::Running && !status.success();
         let is_looping = has_failed && self.owner.progress.get() == self.progress_at_start;
         // During a fault the count still grows, for the backoff, but stays well below the limit.
-        self.failures = if is_looping { (self.failures + 1).min(if is_calm { FAILURES_MAX } else { 3 }) } else { 0 };
+        self.failures = if is_looping { (self.failures + 1).min(if is_calm { FAILURES_MAX } else { FAILURES_MAX / 2 }) } else { 0 };
         let by_policy = match self.spec.restart {
             Restart::Never => false,
             Restart::OnFailure => !status.success(),

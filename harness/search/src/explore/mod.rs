@@ -37,6 +37,8 @@ pub struct Point {
     /// "billing crashes just after it acks a message from orders".
     pub condition: String,
     pub group: String,
+    /// The index of the first event of the class. It orders the rows of the matrix.
+    pub row: usize,
     kind: MessageCounter,
     /// An index into [`PROBES`].
     probe: usize,
@@ -72,7 +74,7 @@ struct Class {
 }
 
 impl Planner<'_> {
-    /// Returns the points for the `events` of a run without faults. Edges come last, in case the budget runs out.
+    /// Returns the points for the `events` of a run without faults. The likeliest failures come first.
     pub fn first_faults(&self, events: &[ProtocolEvent]) -> Vec<Point> {
         let mut points = Vec::new();
         for class in classes(events) {
@@ -81,7 +83,7 @@ impl Planner<'_> {
                 points.extend(self.points(events, &class, class.events[position], position != steady));
             }
         }
-        points.sort_by_key(|point| point.is_edge);
+        points.sort_by_key(|point| (point.is_edge, point.probe));
         points
     }
 
@@ -161,7 +163,7 @@ impl Planner<'_> {
                     event: format!("{group} {}", class.predicate),
                     condition: (probe.condition)(group, &class.predicate),
                     group: group.clone(),
-                    kind: event.kind,
+                    row: class.events[0], kind: event.kind,
                     probe: number,
                     is_edge,
                 });

@@ -4,7 +4,7 @@ use std::{
     io,
     num::NonZeroUsize,
     path::{Path, PathBuf},
-    slice,
+slice, sync::atomic::{AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -81,6 +81,9 @@ pub(crate) struct ExploreArgs {
     /// Stop starting runs after this time: 90s, 10m, 2h; the default unit is seconds
     #[arg(long, value_name = "TIME", value_parser = budget_parser)]
     budget: Option<Duration>,
+    /// Stop starting runs after N failures
+#[arg(long, value_name = "N")]
+max_fail: Option<NonZeroUsize>,
     /// Use real nodes and real time; the default is virtual time, if this machine supports it
     #[arg(long)]
     live: bool,
@@ -134,13 +137,14 @@ pub(crate) fn explore(args: &ExploreArgs, simulate: &impl Simulate, interrupt: &
             None => backend = Backend::Simulation(&*simulator),
         }
     }
-    let is_spent = &|| args.budget.is_some_and(|budget| began.elapsed() >= budget);
+let failed = &AtomicUsize::new(0);
+let is_spent = &|| args.budget.is_some_and(|budget| began.elapsed() >= budget) || args.max_fail.is_some_and(|most| failed.load(Relaxed) >= most.get());
     let trials =
         &Trials { app: None, workers: backend.workers(args.jobs), keep: Keep::Failed, artifacts, interrupt, is_spent };
     let (name, seed, depth, broker_options) = (&scenario.name, args.seed, args.depth, &args.broker_options());
     let explorer = Explorer { scenario, name, seed, depth, backend, broker_options, trials };
 
-    let mut progress = Progress { format, finished: 0, failed: 0, ticker: Ticker::every(PROGRESS_INTERVAL) };
+    let mut progress = Progress { format, finished: 0, failed, ticker: Ticker::every(PROGRESS_INTERVAL) };
     // A closed stream is reported when the result is printed.
     let result = explorer.run(|run, folder, planned| _ = progress.show((run, folder), planned, streams));
     if streams.progress {
@@ -190,14 +194,14 @@ impl ExploreArgs {
     }
 }
 
-struct Progress {
+struct Progress<'a> {
     format: MessageFormat,
     finished: usize,
-    failed: usize,
+    failed: &'a AtomicUsize,
     ticker: Ticker,
 }
 
-impl Progress {
+impl Progress<'_> {
     fn show(
         &mut self,
         (run, folder): (&RunRecord, &Path),
@@ -215,8 +219,8 @@ impl Progress {
             write!(streams.out, "{}{}", outcome::failure(run, style), outcome::warnings([run], false, style))?;
         }
         streams.out.flush()?;
-        self.failed += usize::from(self.finished > 0 && run.verdict != Verdict::Pass);
-        let line = format!("{} of {} failure points tried, {} failed", self.finished, planned - 1, self.failed);
+        self.failed.fetch_add(usize::from(self.finished > 0 && run.verdict != Verdict::Pass), Relaxed);
+        let line = format!("{} of {} failure points tried, {} failed", self.finished, planned - 1, self.failed.load(Relaxed));
         self.finished += 1;
         match streams.progress {
             true => write!(streams.err, "{CLEAR_LINE}{line}").and_then(|()| streams.err.flush()),

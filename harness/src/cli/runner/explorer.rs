@@ -83,6 +83,10 @@ impl Explorer<'_> {
             }
         }
 
+        let mut tried: Vec<_> = points.into_iter().zip(runs.split_off(runs.len().min(1))).collect();
+        tried.sort_by_key(|(point, _)| (point.steps.len(), point.row));
+        let (points, with_faults): (Vec<_>, Vec<_>) = tried.into_iter().unzip();
+        runs.extend(with_faults);
         let explored = || points.iter().zip(runs.iter().skip(1));
         record.broker = runs.first().and_then(|run: &RunRecord| run.broker.clone());
         record.skipped = (scenarios.len() - runs.len()) as u64;
