@@ -216,10 +216,11 @@ impl Cluster {
     /// Returns the resident memory in bytes and the data directory of each node, ordered by id. The entry of an
     /// external node is `None`.
     pub fn resource_usage(&self) -> Vec<Option<(u64, &Path)>> {
-        let mut groups: BTreeMap<u32, u64> = BTreeMap::new();
+        let children = self.hosts.values().filter_map(|host| match host { Host::Managed { running, .. } => running.as_ref(), Host::External { .. } => None });
+        let mut groups: BTreeMap<u32, u64> = children.map(|child| (child.id(), 0)).collect();
         for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
             if let Some(group) = process_group_of(&process.path()) {
-                *groups.entry(group).or_default() += memory_of(&process.path()).unwrap_or(0);
+                groups.entry(group).and_modify(|memory| *memory += memory_of(&process.path()).unwrap_or(0));
             }
         }
         let sizes = self.hosts.values().map(|host| match host {

@@ -20,6 +20,12 @@ fn the_application_tutorial_works_as_written() {
     assert!(follow("your-application.md") >= 4);
 }
 
+#[test]
+#[ignore = "second tier: makes many runs, and installs pika"]
+fn the_services_tutorial_works_as_written() {
+    assert!(follow("your-services.md") >= 4);
+}
+
 /// Returns the number of commands that were run.
 fn follow(page: &str) -> usize {
     let text = fs::read_to_string(workspace_root().join("docs/learn").join(page)).expect("the page exists");
