@@ -2,14 +2,16 @@
 
 import time
 
-import broker
-from mistakes import MISTAKE
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.spec import Basic, BasicProperties
+
+import broker
+from mistakes import MISTAKE
 from store import sql
 
 
 def bill(channel: BlockingChannel, delivery: Basic.Deliver, properties: BasicProperties, body: bytes) -> None:
+    assert delivery.delivery_tag is not None
     if MISTAKE == "skip-redelivered" and delivery.redelivered:
         return channel.basic_ack(delivery.delivery_tag)
     if MISTAKE == "ack-early":

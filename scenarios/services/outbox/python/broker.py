@@ -6,10 +6,11 @@ import time
 from collections.abc import Callable
 
 import pika
-from mistakes import MISTAKE
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.adapters.utils.connection_workflow import AMQPConnectorException
 from pika.exceptions import AMQPError
+
+from mistakes import MISTAKE
 
 
 def run(work: Callable[[BlockingChannel], None]) -> None:
@@ -35,7 +36,7 @@ def run(work: Callable[[BlockingChannel], None]) -> None:
         time.sleep(delay)
 
 
-def publish(channel: BlockingChannel, queue: str, order: str | None, body: bytes) -> None:
+def publish(channel: BlockingChannel, queue: str, order: str, body: bytes) -> None:
     """In confirm mode, waits for the confirm, and raises an error after a nack or a return."""
     properties = pika.BasicProperties(message_id=order, delivery_mode=2)
     channel.basic_publish("", queue, body, properties, mandatory=MISTAKE != "unroutable")

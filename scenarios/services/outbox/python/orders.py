@@ -1,9 +1,10 @@
 """The order service: stores each order with its message in one transaction, and publishes from that outbox."""
 
-import broker
-from mistakes import MISTAKE
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.exceptions import NackError, UnroutableError
+
+import broker
+from mistakes import MISTAKE
 from store import ORDER_COUNT, sql
 
 MARK_SENT = "update outbox set sent = true where id = :id"

@@ -1,9 +1,10 @@
 """The relay: forwards each order to billing with the same id, and acks it after the confirm."""
 
-import broker
-from mistakes import MISTAKE
 from pika.adapters.blocking_connection import BlockingChannel
 from pika.spec import Basic, BasicProperties
+
+import broker
+from mistakes import MISTAKE
 
 
 def relay(channel: BlockingChannel) -> None:
@@ -12,9 +13,10 @@ def relay(channel: BlockingChannel) -> None:
 
 
 def forward(channel: BlockingChannel, delivery: Basic.Deliver, properties: BasicProperties, body: bytes) -> None:
+    assert delivery.delivery_tag is not None
     if MISTAKE == "relay-ack-early":
         channel.basic_ack(delivery.delivery_tag)
-    broker.publish(channel, "billing", properties.message_id, body)
+    broker.publish(channel, "billing", str(properties.message_id), body)
     if MISTAKE != "relay-ack-early":
         channel.basic_ack(delivery.delivery_tag)
 
