@@ -1,8 +1,8 @@
-//! `ferret new`: creates a scenario file from a template.
+//! `ferret new`: creates a scenario file, and its application if it has one, from a template.
 
 use std::{
     fs::File,
-    io::{self, ErrorKind, Write},
+    io::{self, Write},
     path::{Component, Path, PathBuf, absolute},
 };
 
@@ -32,12 +32,14 @@ Examples:
       Writes orders.toml: workers take jobs from a queue while nodes fail. Run it, then change it.
   ferret new night/upgrade --template rolling-restart
       Writes night/upgrade.toml, from another template.
+  ferret new shop --template services
+      Writes shop.toml, and a small Python application with a check in shop/, for `ferret explore`.
 
   ferret new shop --definitions broker.json
       Writes shop.toml for the queues and exchanges of your broker, from the file of
       `rabbitmqctl export_definitions broker.json`.
 
-Templates: work-queue, retry, routing, lock, full-disk, rolling-restart.
+Templates: work-queue, retry, routing, lock, full-disk, rolling-restart, services.
 An existing file is never overwritten. `ferret faults` lists the available faults. For
 completion in your editor: ferret schema > scenario.schema.json, and this as the file's first line:
   #:schema ./scenario.schema.json
@@ -79,6 +81,8 @@ enum Template {
     FullDisk,
     /// All nodes are restarted, one after the other, as in an upgrade
     RollingRestart,
+    /// Two Python services and a check, to replace with your own application
+    Services,
 }
 
 impl Template {
@@ -93,6 +97,22 @@ impl Template {
             Self::RollingRestart => {
                 ("rolling-restart", include_str!("../../../scenarios/templates/rolling-restart.toml"))
             }
+            // The extension keeps it out of `ferret run builtin:templates`, where its programs could not start.
+            Self::Services => ("services", include_str!("../../../scenarios/templates/services/scenario.toml.in")),
+        }
+    }
+
+    /// Returns the names and texts of the application's files. They go into a folder with the scenario's name.
+    fn programs(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Self::Services => &[
+                ("orders.py", include_str!("../../../scenarios/templates/services/orders.py")),
+                ("billing.py", include_str!("../../../scenarios/templates/services/billing.py")),
+                ("check.py", include_str!("../../../scenarios/templates/services/check.py")),
+                ("broker.py", include_str!("../../../scenarios/templates/services/broker.py")),
+                ("store.py", include_str!("../../../scenarios/templates/services/store.py")),
+            ],
+            _ => &[],
         }
     }
 
@@ -102,7 +122,9 @@ impl Template {
         let (own, text) = self.text();
         let text =
             text.split_once('\n').filter(|(first, _)| first.starts_with("#:schema")).map_or(text, |(_, rest)| rest);
-        text.replacen(&format!("name = \"{own}\""), &format!("name = {}", toml::Value::from(name)), 1)
+        ["name", "folder"].iter().fold(text.to_owned(), |text, key| {
+            text.replacen(&format!("{key} = \"{own}\""), &format!("{key} = {}", toml::Value::from(name)), 1)
+        })
     }
 }
 
@@ -134,19 +156,28 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
     if gate::is_policy(&path) {
         return refused(&format!("{} would be taken for a gate's policy; choose another name", path.shown()), streams);
     }
-    make_folder(path.parent().unwrap_or(Path::new("")))?;
-    match File::create_new(&path) {
-        Ok(mut file) => file.write_all(text.as_bytes()).map_err(io_context("write", &path))?,
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            return refused(&format!("{} already exists; choose another name", path.shown()), streams);
-        }
-        Err(error) => return Err(io_context("write", &path)(error)),
+    let folder = path.with_file_name(&name);
+    let mut files = vec![(path.clone(), text.as_str())];
+    files.extend(args.template.programs().iter().map(|(file, text)| (folder.join(file), *text)));
+    if let Some((file, _)) = files.iter().find(|(file, _)| file.symlink_metadata().is_ok()) {
+        return refused(&format!("{} already exists; choose another name", file.shown()), streams);
     }
-    writeln!(streams.out, "wrote {}", path.shown())?;
+    // The scenario comes last, so that it does not exist if its application cannot be written.
+    for (file, text) in files.iter().rev() {
+        make_folder(file.parent().unwrap_or(Path::new("")))?;
+        File::create_new(file).and_then(|mut new| new.write_all(text.as_bytes())).map_err(io_context("write", file))?;
+    }
+    for (file, _) in &files {
+        writeln!(streams.out, "wrote {}", file.shown())?;
+    }
     for note in notes {
         writeln!(streams.out, "note: {note}")?;
     }
-    writeln!(streams.out, "next: ferret run {} --seeds 1..20", quoted(&path.shown()))?;
+    if matches!(args.template, Template::Services) {
+        writeln!(streams.out, "next: pip install pika\nthen: ferret explore {}", quoted(&path.shown()))?;
+    } else {
+        writeln!(streams.out, "next: ferret run {} --seeds 1..20", quoted(&path.shown()))?;
+    }
     Ok(exit::PASS)
 }
 
@@ -169,5 +200,44 @@ fn with_toml(name: &Path) -> PathBuf {
         name.to_owned()
     } else {
         name.with_added_extension("toml")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::cli::Style;
+
+    fn new_services(folder: &Path) -> io::Result<u8> {
+        let args = NewArgs { name: folder.join("shop"), template: Template::Services, definitions: None, vhost: None };
+        let (out, err) = (&mut Vec::<u8>::new(), &mut Vec::<u8>::new());
+        new(&args, &mut Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false })
+    }
+
+    #[test]
+    fn the_services_template_comes_with_the_programs_that_it_names() {
+        let folder = tempfile::tempdir().unwrap();
+        assert_eq!(new_services(folder.path()).unwrap(), exit::PASS);
+        let path = folder.path().join("shop.toml");
+        let scenario = Scenario::parse(&path.to_string_lossy(), &fs::read_to_string(&path).unwrap()).unwrap();
+        let (application, programs) = (scenario.application(), scenario.working_directory());
+        assert_eq!(application.commands().filter(|command| programs.join(&command.words[1]).is_file()).count(), 4);
+    }
+
+    #[test]
+    fn nothing_is_written_if_one_file_exists() {
+        for existing in ["shop.toml", "shop/check.py", "shop"] {
+            let folder = tempfile::tempdir().unwrap();
+            let file = folder.path().join(existing);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(&file, "mine").unwrap();
+            assert_ne!(new_services(folder.path()).ok(), Some(exit::PASS), "{existing}");
+            assert_eq!(fs::read_to_string(&file).unwrap(), "mine");
+            for parent in [folder.path(), file.parent().unwrap()] {
+                assert_eq!(fs::read_dir(parent).unwrap().count(), 1, "{existing}");
+            }
+        }
     }
 }
