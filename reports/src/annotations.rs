@@ -3,9 +3,9 @@
 //! They use the syntax of workflow commands. Line breaks and `%` are escaped everywhere, and `,` and `:` in property
 //! values. This is not URL encoding: the runner decodes only these sequences, so non-ASCII text must stay as it is.
 
-use std::fmt::Write;
+use std::{fmt::Write, slice};
 
-use crate::{GateRecord, RunRecord, ScenarioWarning, Verdict, escape::clip, finding};
+use crate::{GateRecord, RunRecord, ScenarioWarning, Verdict, escape::clip, finding, quoted};
 
 /// GitHub shows ten errors per step and silently drops the rest.
 const ANNOTATIONS_MAX: usize = 10;
@@ -34,19 +34,27 @@ pub fn render_annotations(runs: &[RunRecord], gate: Option<&GateRecord>) -> Stri
         let word = run.verdict.word();
         let more = if matching > 1 { format!(" (and {} more seeds)", matching - 1) } else { String::new() };
         let title = format!("{word}: {} seed {}{more}", run.scenario.name, run.seed);
-        let message = format!("{}\nReplay: {}", finding::reasons(run).join("\n"), run.replay);
+        let message = with_replay(&finding::reasons(run), &format!("\nReplay: {}", run.replay));
         lines.push(error(&run.scenario.path, line, &title, &message));
     }
     if let Some(gate) = gate {
         for check in gate.checks.iter().filter(|check| check.verdict != Verdict::Pass) {
             let replay = check.replay.as_ref().map(|replay| format!("\nReplay: {replay}")).unwrap_or_default();
             let title = format!("{}: {}", check.verdict.word(), check.name);
-            lines.push(error(&gate.policy, check.line, &title, &format!("{}{replay}", check.finding)));
+            lines.push(error(&gate.policy, check.line, &title, &with_replay(slice::from_ref(&check.finding), &replay)));
         }
     }
     let warnings = ScenarioWarning::all(runs).iter().map(warning).collect();
     limited("error", lines, "failures are in the summary")
         + &limited("warning", warnings, "warnings are in the summary")
+}
+
+/// Joins `reasons`, and shortens them so that `replay` fits in the message.
+fn with_replay(reasons: &[String], replay: &str) -> String {
+    // One character is for the ellipsis.
+    let room = MESSAGE_CHARACTERS_MAX.saturating_sub(replay.chars().count() + 1).max(MESSAGE_CHARACTERS_MAX / 2);
+    let reasons: Vec<String> = reasons.iter().map(|reason| quoted::shorten(reason, room)).collect();
+    clip(&reasons.join("\n"), room) + replay
 }
 
 fn warning(warning: &ScenarioWarning<'_>) -> String {

@@ -66,6 +66,15 @@ pub(crate) fn markdown_code_block(text: &str) -> String {
     format!("{fence}sh\n{text}\n{fence}\n")
 }
 
+/// A fenced block for the output of a process.
+///
+/// Each line begins with `|`, so it cannot close the block, or be a workflow command if a CI step prints the file. The
+/// older form of a command, `##[name]`, is valid anywhere in a line, so it gets a space.
+pub(crate) fn markdown_output(lines: &[&str]) -> String {
+    let text = show_controls(&lines.join("\n")).replace('\n', "\n| ").replace("##[", "## [");
+    format!("```text\n| {text}\n```")
+}
+
 /// Truncates `text` to `limit` characters, and appends an ellipsis if it was longer.
 pub(crate) fn clip(text: &str, limit: usize) -> String {
     match text.char_indices().nth(limit) {

@@ -3,7 +3,7 @@
 use crate::{
     InvariantResult, InvariantVerdict, RunRecord, SkippedRuns, Verdict,
     quantity::{count, list, plural},
-    violated,
+    quoted, violated,
 };
 
 /// The summary that follows the verdict: "13 invariants hold under 3 faults".
@@ -116,6 +116,16 @@ pub(crate) fn reasons(run: &RunRecord) -> Vec<String> {
         count(messages.published),
         count(messages.delivered)
     )]
+}
+
+/// The reasons for a format that also lists the explanations. Output that an explanation quotes is left out.
+pub(crate) fn brief_reasons(run: &RunRecord) -> Vec<String> {
+    let explanations = || run.invariants.iter().filter_map(|result| result.explanation.as_ref());
+    let brief = |reason: String| match explanations().any(|explanation| reason.ends_with(explanation)) {
+        true => quoted::without_output(&reason).to_owned(),
+        false => reason,
+    };
+    reasons(run).into_iter().map(brief).collect()
 }
 
 /// Sorts invariants for display, the most severe result first.

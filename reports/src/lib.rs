@@ -18,7 +18,9 @@ mod junit;
 mod ledger;
 mod load;
 mod markdown;
+mod matrix;
 mod quantity;
+mod quoted;
 mod record;
 mod store;
 mod sweep;
@@ -37,14 +39,16 @@ pub use finding::{lock_overlaps, remarks};
 pub use gate::*;
 pub use history::{HistoryOperation, HistoryRecord};
 pub use html::{
-    LinkedRun, POLICY as PAGE_POLICY, is_history_html, rejudge_run_html, render_application_html, render_calls_html,
-    render_difference_html, render_history_html, render_load_html, render_overview_html, render_run_html,
-    render_scenario_html, render_store_html,
+    LinkedRun, POLICY as PAGE_POLICY, add_remedy_html, is_history_html, rejudge_run_html, render_application_html,
+    render_calls_html, render_difference_html, render_exploration_html, render_history_html, render_load_html,
+    render_overview_html, render_run_html, render_scenario_html, render_store_html,
 };
-pub use junit::{render_gate_junit, render_junit};
+pub use junit::{render_exploration_junit, render_gate_junit, render_junit};
 pub use ledger::{Fate, MessageFate, MessageLedger, RunFile};
 pub use load::*;
-pub use markdown::{MARKDOWN_BYTES_MAX, render_gate_markdown, render_markdown};
+pub use markdown::{
+    MARKDOWN_BYTES_MAX, render_exploration_markdown, render_exploration_summary, render_gate_markdown, render_markdown,
+};
 pub use quantity::{count as grouped, duration as took, size};
 pub use record::*;
 pub use store::*;

@@ -33,6 +33,10 @@ const RUN_SCRIPT: &str = concat!(
     include_str!("page/run.js"),
 );
 
+/// The style of the pages that can show an application, and the additional script of its run.
+const APPLICATION_STYLE: &str = include_str!("page/application.css");
+const APPLICATION_SCRIPT: &str = include_str!("page/processes.js");
+
 /// The additional style and script of the `ferret serve` pages.
 const STORE_STYLE: &str = include_str!("page/store.css");
 const STORE_SCRIPT: &str = include_str!("page/store.js");
@@ -44,6 +48,7 @@ pub const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Run,
+    Application,
     Overview,
     History,
     Store,
@@ -63,10 +68,12 @@ pub(super) fn bar(home: &str, title: Markup, search: Markup, buttons: Markup) ->
 
 /// Renders a complete document. Maud escapes only markup, so control characters are made visible here, for all pages.
 pub(super) fn page(title: &str, kind: Kind, body: Markup) -> String {
-    let script = match kind {
-        Kind::Run => RUN_SCRIPT,
-        Kind::Store => STORE_SCRIPT,
-        Kind::Overview | Kind::History => "",
+    let (style, script) = match kind {
+        Kind::Run => ("", RUN_SCRIPT),
+        Kind::Application => (APPLICATION_STYLE, &*format!("{APPLICATION_SCRIPT}{RUN_SCRIPT}")),
+        Kind::Store => (STORE_STYLE, STORE_SCRIPT),
+        Kind::Overview => (APPLICATION_STYLE, ""),
+        Kind::History => ("", ""),
     };
     let page = html! {
         // `is_history_html` matches the doctype in lower case, and `maud::DOCTYPE` is in upper case.
@@ -78,7 +85,7 @@ pub(super) fn page(title: &str, kind: Kind, body: Markup) -> String {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (show_controls(title)) " · Ferret" }
-                style { "\n" (PreEscaped(STYLE)) @if kind == Kind::Store { (PreEscaped(STORE_STYLE)) } }
+                style { "\n" (PreEscaped(STYLE)) (PreEscaped(style)) }
             }
             body {
                 (PreEscaped(show_controls(&body.into_string())))

@@ -4,6 +4,8 @@
 //! templates here render everything that is readable without JavaScript. The script (`page/*.js`) draws the lanes and
 //! charts from the packed events and implements the message search.
 
+mod application;
+mod exploration;
 mod history;
 mod layout;
 mod ledger;
@@ -21,6 +23,8 @@ mod sweep;
 mod tables;
 mod witness;
 
+use application::Application;
+pub use exploration::render_exploration_html;
 pub use history::{is_history_html, render_history_html};
 pub use layout::POLICY;
 pub use load::render_load_html;
@@ -28,8 +32,8 @@ use maud::{Markup, Render, html};
 pub use store::{render_calls_html, render_difference_html, render_scenario_html, render_store_html};
 
 use crate::{
-    EventLog, InvariantResult, InvariantVerdict, MessageLedger, Publish, RunRecord, SkippedRuns, Verdict, finding,
-    quantity::instant,
+    ApplicationRecord, EventLog, InvariantResult, InvariantVerdict, MessageLedger, Publish, RunRecord, SkippedRuns,
+    Verdict, finding, quantity::instant, quoted,
 };
 
 /// A run in an overview, with the URL of its page relative to the overview.
@@ -41,21 +45,35 @@ pub struct LinkedRun<'a> {
 
 /// Renders the page of one run, with its events embedded.
 pub fn render_run_html(run: &RunRecord, events: &EventLog) -> String {
-    run_page(run, &run::Events::of(run, events))
+    run_page(run, &run::Events::of(run, events), None)
 }
 
 /// Renders the page of an application's run. The ledger replaces the loss map, which ignores TTLs and length limits.
-pub fn render_application_html(run: &RunRecord, events: &EventLog, ledger: &MessageLedger) -> String {
+pub fn render_application_html(
+    run: &RunRecord,
+    events: &EventLog,
+    ledger: &MessageLedger,
+    application: &ApplicationRecord,
+) -> String {
     let mut events = run::Events::of(run, events);
     events.losses = ledger::table(ledger);
-    run_page(run, &events)
+    run_page(run, &events, Some(&Application { record: application.clone(), remedy: None }))
 }
 
-/// Renders a run's page again after its verdict changed, reusing the events in `page`.
+/// Renders a run's page again after its verdict changed, reusing the events, processes and checks in `page`.
 ///
 /// Returns `None` if `page` does not have the structure that [`render_run_html`] produces.
 pub fn rejudge_run_html(page: &str, run: &RunRecord) -> Option<String> {
-    regions::refill(&run_page(run, &run::Events::default()), page)
+    let application = Application::embedded_in(page).ok()?;
+    regions::refill(&run_page(run, &run::Events::default(), application.as_ref()), page)
+}
+
+/// Adds the remedy from an exploration to the page of a failed run. A finding's own remedy takes precedence.
+///
+/// Returns `None` if `page` does not have the structure that [`render_application_html`] produces.
+pub fn add_remedy_html(page: &str, run: &RunRecord, remedy: &str) -> Option<String> {
+    let application = Application { remedy: Some(remedy.to_owned()), ..Application::embedded_in(page).ok()?? };
+    regions::refill(&run_page(run, &run::Events::default(), Some(&application)), page)
 }
 
 /// Renders the overview of a sweep: its `verdict`, the failures by cause, and the results of each seed.
@@ -65,9 +83,10 @@ pub fn render_overview_html(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdic
     layout::page(&title, layout::Kind::Overview, overview::overview(runs, unmade, verdict))
 }
 
-fn run_page(run: &RunRecord, events: &run::Events) -> String {
+fn run_page(run: &RunRecord, events: &run::Events, application: Option<&Application>) -> String {
     let title = format!("{}: {}", run.verdict.word(), run.scenario.name);
-    layout::page(&title, layout::Kind::Run, run::body(run, events))
+    let kind = if application.is_some() { layout::Kind::Application } else { layout::Kind::Run };
+    layout::page(&title, kind, run::body(run, events, application))
 }
 
 /// The CSS class that colours a verdict.
@@ -123,6 +142,17 @@ fn icon(tone: &str) -> Markup {
 
 fn badge(verdict: Verdict) -> Markup {
     html! { span.badge.(tone(verdict)) { (verdict_icon(verdict)) (verdict.word()) } }
+}
+
+/// A reason or an explanation, followed by the output that it quotes.
+fn paragraph(text: &str) -> Markup {
+    let (prose, output) = quoted::split(text);
+    html! { p.why { (run::sentence(prose)) } (output_block(output.iter())) }
+}
+
+/// Lines that a process or a check printed. Empty if there are none.
+fn output_block(lines: impl ExactSizeIterator<Item = impl Render>) -> Markup {
+    html! { @if lines.len() > 0 { pre.output tabindex="0" { (join(lines, "\n")) } } }
 }
 
 /// A column header.

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 
-use super::{LinkedRun, badge, excess, join, layout, run::sentence, sweep, tone, verdict_icon, witness};
+use super::{LinkedRun, badge, excess, join, layout, paragraph, sweep, tone, verdict_icon, witness};
 use crate::{
     RunRecord, ScenarioWarning, SkippedRuns, Verdict, finding,
     quantity::{count, plural, seconds, speed},
+    quoted,
 };
 
 /// The maximum number of seeds that are listed for one cause.
@@ -39,7 +40,7 @@ pub(super) fn overview(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdict: Ve
 }
 
 /// Lists each warning once per scenario.
-fn warnings(runs: &[&RunRecord]) -> Markup {
+pub(super) fn warnings(runs: &[&RunRecord]) -> Markup {
     let warnings = ScenarioWarning::all(runs.iter().copied());
     html! {
         @if !warnings.is_empty() {
@@ -48,7 +49,7 @@ fn warnings(runs: &[&RunRecord]) -> Markup {
                 @for warning in warnings {
                     article.cause.warn {
                         h3 { (warning.run.scenario.name) ": " (warning.title()) }
-                        p.why { (sentence(&warning.result.warning_text())) }
+                        (paragraph(&warning.result.warning_text()))
                     }
                 }
             }
@@ -87,7 +88,7 @@ fn causes(runs: &[LinkedRun<'_>]) -> Markup {
                         (plural(cause.runs.len(), "run")) " in " (scenarios(&cause.runs))
                         (other_violations(&cause.runs))
                     }
-                    p.why { (sentence(&finding::reasons(example)[0])) }
+                    (paragraph(&finding::reasons(example)[0]))
                     (replay(example))
                     @if let Some(first) = example.violated().next() {
                         (witness::diagram(example, &first.witness, None))
@@ -120,11 +121,16 @@ fn chips(runs: &[LinkedRun<'_>]) -> Markup {
 }
 
 pub(super) fn replay(run: &RunRecord) -> Markup {
+    command(run.replay_label(), &run.replay)
+}
+
+/// A command with a button that copies it.
+pub(super) fn command(label: &str, command: &str) -> Markup {
     html! {
         div.replay {
-            span.label { (run.replay_label()) }
-            code { (run.replay) }
-            button type="button" data-copy=(run.replay) { "Copy" }
+            span.label { (label) }
+            code { (command) }
+            button type="button" data-copy=(command) { "Copy" }
         }
     }
 }
@@ -136,7 +142,7 @@ fn cause(run: &RunRecord) -> String {
         return format!("{:?} {}", run.verdict, first.name);
     }
     let mut words = String::new();
-    for c in finding::reasons(run)[0].chars() {
+    for c in quoted::without_output(&finding::reasons(run)[0]).chars() {
         match c {
             c if c.is_ascii_digit() && words.ends_with('#') => {}
             c if c.is_ascii_digit() => words.push('#'),

@@ -4,8 +4,10 @@ use maud::{Markup, PreEscaped, html};
 use serde_json::json;
 
 use super::{
-    badge, join, layout, losses, outcomes, overview, recovery, regions::region, result_icon, result_tone, stalls,
-    tables, tone, witness,
+    application::{self, Application},
+    badge, join, layout, losses, outcomes, overview, recovery,
+    regions::region,
+    result_icon, result_tone, stalls, tables, tone, witness,
 };
 use crate::{
     EventLog, InvariantResult, InvariantVerdict, PrunedSummary, Quantiles, RunRecord,
@@ -16,7 +18,7 @@ use crate::{
 };
 
 /// The run number in element ids, such as `run-1-fault-2`.
-const NUMBER: usize = 1;
+pub(super) const NUMBER: usize = 1;
 
 /// The parts of the page that are rendered from the event log.
 #[derive(Default)]
@@ -77,18 +79,26 @@ fn pruned_summary(run: &RunRecord, gaps: &PrunedSummary) -> serde_json::Value {
     })
 }
 
-pub(super) fn body(run: &RunRecord, events: &Events) -> Markup {
+pub(super) fn body(run: &RunRecord, events: &Events, application: Option<&Application>) -> Markup {
     html! {
         (bar(run))
         main.run #top {
-            header.hero.(tone(run.verdict)) {
-                h1 { (badge(run.verdict)) " " (sentence_case(&finding::headline(run))) }
-                (reasons(run))
+            @if let Some(application) = application {
+                (application::first_screen(run, application))
+            } @else {
+                header.hero.(tone(run.verdict)) {
+                    h1 { (badge(run.verdict)) " " (sentence_case(&finding::headline(run))) }
+                    (reasons(run))
+                }
+                section.identity { (parameters(run, None)) (overview::replay(run)) }
+                (witness::witnesses(run, NUMBER))
             }
-            (identity(run))
-            (witness::witnesses(run, NUMBER))
             section.life #life hidden aria-live="polite" {}
             (timeline(run))
+            @if let Some(Application { record, .. }) = application {
+                (application::log(run, record))
+                (application::checks(run, record))
+            }
             (tables::faults(run, NUMBER))
             (tables::chaos(run))
             (region(&events.losses))
@@ -106,6 +116,7 @@ pub(super) fn body(run: &RunRecord, events: &Events) -> Markup {
         (PreEscaped("<script type=\"application/json\" id=record>"))
         (json_in_script(&lanes(run)))
         (PreEscaped("</script>"))
+        @if let Some(application) = application { (application.embed()) }
         (region(&events.data))
     }
 }
@@ -163,32 +174,35 @@ fn reasons(run: &RunRecord) -> Markup {
     }
 }
 
-/// The parameters of the run and its replay command.
-fn identity(run: &RunRecord) -> Markup {
+/// The parameters of the run. `replayable` says whether a second simulation gave the same run.
+pub(super) fn parameters(run: &RunRecord, replayable: Option<bool>) -> Markup {
     html! {
-        section.identity {
-            dl {
-                div { dt { "Scenario" } dd { (run.scenario.name) } }
-                div { dt { "Seed" } dd { (run.seed) } }
-                @if let Some(bug) = &run.sabotage { div.sabotage { dt { "Planted bug" } dd { code { (bug) } } } }
-                @if let Some(broker) = &run.broker {
-                    div { dt { "Broker" } dd { (broker) } }
-                    div { dt { "Duration" } dd { (seconds(run.wall_seconds)) } }
-                } @else {
-                    div {
-                        dt { "Simulated" }
-                        dd {
-                            (seconds(run.virtual_seconds)) " in " (seconds(run.wall_seconds))
-                            @if let Some(ratio) = speed(run.virtual_seconds, run.wall_seconds) { " (" (ratio) ")" }
-                        }
-                    }
-                    div {
-                        dt { "Trace hash" }
-                        dd { code title={ "over " (count(run.trace_events)) " events" } { (run.trace_hash) } }
+        dl {
+            div { dt { "Scenario" } dd { (run.scenario.name) } }
+            div { dt { "Seed" } dd { (run.seed) } }
+            @if let Some(bug) = &run.sabotage { div.sabotage { dt { "Planted bug" } dd { code { (bug) } } } }
+            @if let Some(broker) = &run.broker {
+                div { dt { "Broker" } dd { (broker) } }
+                div { dt { "Duration" } dd { (seconds(run.wall_seconds)) } }
+            } @else {
+                div {
+                    dt { "Simulated" }
+                    dd {
+                        (seconds(run.virtual_seconds)) " in " (seconds(run.wall_seconds))
+                        @if let Some(ratio) = speed(run.virtual_seconds, run.wall_seconds) { " (" (ratio) ")" }
                     }
                 }
+                div {
+                    dt { "Trace hash" }
+                    dd { code title={ "over " (count(run.trace_events)) " events" } { (run.trace_hash) } }
+                }
             }
-            (overview::replay(run))
+            @if let Some(replayable) = replayable {
+                div {
+                    dt { "Replays" }
+                    @if replayable { dd { "exactly" } } @else { dd.state.warn { "no: a second run differed" } }
+                }
+            }
         }
     }
 }
@@ -308,7 +322,7 @@ pub(super) fn sentence(text: &str) -> String {
 }
 
 /// Capitalizes `text`, unless its first word has a non-letter and is therefore probably an identifier.
-fn sentence_case(text: &str) -> String {
+pub(super) fn sentence_case(text: &str) -> String {
     let first = text.split_whitespace().next().unwrap_or("");
     if !first.chars().all(char::is_alphabetic) {
         return text.to_owned();

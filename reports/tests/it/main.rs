@@ -1,5 +1,7 @@
 //! Renderings of realistic, hostile and degenerate records.
 
+mod application;
+mod exploration;
 mod gate;
 mod html;
 mod junit;

@@ -3,7 +3,8 @@
 //! ```text
 //! DIR/sweep.json                              the plan, the finished runs and the build
 //! DIR/gate.json                               the results of the policy's checks
-//! DIR/report.html                             an index of all runs, or the report of the only run
+//! DIR/exploration.json                        the failure points and the causes of an exploration
+//! DIR/report.html                             an index of all runs, an exploration, or the report of the only run
 //! DIR/junit.xml, summary.md                   summaries of all runs
 //! DIR/SCENARIO/seed-N/run.json                the run record
 //! DIR/SCENARIO/seed-N/history.jsonl.gz        a header line, then one event per line
@@ -22,8 +23,9 @@ use clap::ValueEnum;
 use ferret_app::Observations;
 use ferret_reports::{
     ApplicationRecord, ExplorationRecord, GateRecord, LinkedRun, MessageLedger, RunFile, RunRecord, SkippedRuns,
-    SweepRecord, SweptRun, Verdict, rejudge_run_html, render_application_html, render_gate_junit, render_gate_markdown,
-    render_junit, render_markdown, render_overview_html, render_run_html,
+    SweepRecord, SweptRun, Verdict, add_remedy_html, rejudge_run_html, render_application_html,
+    render_exploration_html, render_exploration_junit, render_exploration_summary, render_gate_junit,
+    render_gate_markdown, render_junit, render_markdown, render_overview_html, render_run_html,
 };
 
 use crate::{
@@ -198,7 +200,10 @@ impl Artifacts {
             Summary::Exploration(exploration) => {
                 let json = serde_json::to_vec_pretty(exploration).map_err(io::Error::other)?;
                 write_file(&self.folder.join(EXPLORATION_FILE), json)?;
-                (render_junit(records, unmade), render_markdown(records, unmade, *verdict))
+                (
+                    render_exploration_junit(exploration, records, *verdict),
+                    render_exploration_summary(exploration, records, *verdict),
+                )
             }
             Summary::Gate(gate) => {
                 let json = serde_json::to_vec_pretty(gate).map_err(io::Error::other)?;
@@ -210,6 +215,11 @@ impl Artifacts {
         write_file(&self.folder.join("junit.xml"), junit)?;
         write_file(&self.folder.join("summary.md"), markdown)?;
         let pages: Vec<String> = runs.iter().map(|run| format!("{}/{REPORT_FILE}", run.folder)).collect();
+        let mut linked = records.iter().zip(&pages).map(|(record, page)| LinkedRun { record, page });
+        if let Summary::Exploration(exploration) = summary {
+            write_file(&self.report(), render_exploration_html(exploration, *verdict, linked.next(), "."))?;
+            return self.add_remedies(exploration, records);
+        }
         // Use the only run's report as the top-level report if its verdict equals the sweep's verdict.
         if let ([page], [record]) = (&pages[..], records)
             && record.verdict == *verdict
@@ -217,8 +227,18 @@ impl Artifacts {
             let page = self.folder.join(page);
             write_file(&self.report(), fs::read(&page).map_err(io_context("read", &page))?)?;
         } else {
-            let linked = records.iter().zip(&pages).map(|(record, page)| LinkedRun { record, page });
             write_file(&self.report(), render_overview_html(&linked.collect::<Vec<_>>(), unmade, *verdict))?;
+        }
+        Ok(())
+    }
+
+    /// Adds each cause's remedy to the report of its first point. `runs` has the run without faults, and then the run
+    /// of each point.
+    pub(crate) fn add_remedies(&self, exploration: &ExplorationRecord, runs: &[RunRecord]) -> io::Result<()> {
+        for cause in exploration.causes.iter().filter(|cause| !cause.remedy.is_empty()) {
+            let point = cause.points[0];
+            let folder = self.folder.join(&exploration.points[point].folder);
+            update_report(&folder, |page| add_remedy_html(page, &runs[point + 1], &cause.remedy))?;
         }
         Ok(())
     }
@@ -282,8 +302,10 @@ fn try_write_run(
 ) -> io::Result<()> {
     write_json(folder, record, observations)?;
     let log = event_log(events.0);
-    let page = observations
-        .map_or_else(|| render_run_html(record, &log), |it| render_application_html(record, &log, &it.ledger));
+    let page = observations.map_or_else(
+        || render_run_html(record, &log),
+        |it| render_application_html(record, &log, &it.ledger, &it.application),
+    );
     write_file(&report_path(folder), page)?;
     if keep == Keep::Failed && record.verdict == Verdict::Pass {
         return Ok(());
@@ -294,9 +316,12 @@ fn try_write_run(
 /// Updates a run's `run.json` and report after its verdict has changed.
 pub(crate) fn update_record(folder: &Path, record: &RunRecord) -> io::Result<()> {
     write_json(folder, record, read_observations(folder).as_ref())?;
+    update_report(folder, |page| rejudge_run_html(page, record))
+}
+
+fn update_report(folder: &Path, update: impl FnOnce(&str) -> Option<String>) -> io::Result<()> {
     let page = read_verbatim(&report_path(folder)).map_err(io_context("read", &report_path(folder)))?;
-    let page = rejudge_run_html(&page, record)
-        .ok_or_else(|| io::Error::other("the run's report was not written by Ferret"))?;
+    let page = update(&page).ok_or_else(|| io::Error::other("the run's report was not written by Ferret"))?;
     write_file(&report_path(folder), page)
 }
 

@@ -8,10 +8,10 @@ const PIXELS_PER_BAR = 1.5;
 /** From afar, so many pixels are one column: single ones only show the beat between the load and the screen. */
 const COLUMN = 3;
 
-function clientLane(run, layout, tables, index, client, select) {
+function clientLane(run, layout, tables, index, client, select, shown = index.operations[client]) {
   const { publishes, receipts } = tables;
   const { name, role, connections } = run.clients[client];
-  const { isPublisher, rows, from, to, slots, others, longest } = index.operations[client];
+  const { isPublisher, rows, from, to, slots, others, longest } = shown;
   const spans = connections.map(([start, end, node]) => ({ from: start / 1e6, to: (end ?? run.end) / 1e6, node }));
   const publishOf = (row) => isPublisher ? row : receipts.publish[row] - 1;
 

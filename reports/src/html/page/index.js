@@ -96,16 +96,17 @@ async function buildIndex(run, layout, tables) {
   index.bySource = grouped(replicas.rows, (row) => replicas.source[row], layout.sources.length, replicas.at);
   await breathe();
 
-  index.operations = [];
-  for (let client = 0; client < clients; client++) {
-    const published = index.published[client];
-    const isPublisher = published.rows.length > 0;
-    const { rows, at } = isPublisher ? published : index.received[client];
+  index.operationsOf = (client, isPublisher) => {
+    const { rows, at } = isPublisher ? index.published[client] : index.received[client];
     const ends = isPublisher ? outcomeAt : settledAt;
     const isOther = isPublisher
       ? (row) => publishes.outcome[row] !== OUTCOME.confirmed
       : (row) => (receipts.how[row] & 1) !== 0;
-    index.operations.push({ isPublisher, ...operations(rows, at, Float64Array.from(rows, (row) => ends[row]), isOther) });
+    return { isPublisher, ...operations(rows, at, Float64Array.from(rows, (row) => ends[row]), isOther) };
+  };
+  index.operations = [];
+  for (let client = 0; client < clients; client++) {
+    index.operations.push(index.operationsOf(client, index.published[client].rows.length > 0));
     await breathe();
   }
 

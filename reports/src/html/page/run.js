@@ -22,6 +22,9 @@ function emptyTables() {
 async function openRun() {
   const run = parsed("record");
   const layout = parsed("layout") ?? EMPTY;
+  const application = parsed("application")?.record;
+  const log = document.getElementById("log");
+  if (log && matchMedia("(max-width: 720px)").matches && !/^#(log|output-)/.test(location.hash)) log.open = false;
   // The first screen is there already: let the browser show it before anything else.
   await new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve)));
   const tables = layout.tables ? await decode(layout, document.getElementById("events").textContent) : emptyTables();
@@ -31,6 +34,10 @@ async function openRun() {
   ink.refresh();
 
   const view = new View(run.end / 1e6);
+  // A long run lacks its early events, but its load began at 0.
+  const active = application && activeSpan(run, [tables.publishes.at, tables.receipts.at, layout.gaps ? [0] : []]);
+  if (active) view.set(...active);
+  const openingSpan = view.span;
   const section = document.getElementById("timeline");
   const host = document.getElementById("panels");
   const life = document.getElementById("life");
@@ -71,6 +78,19 @@ async function openRun() {
   const links = linkLanes(run, layout, tables);
   const shownLinks = (all) => all || links.length <= LINKS_WITHOUT_ASKING ? links : links.filter((lane) => lane.disturbed);
   panels.add("cluster", "Cluster", [["band", "a fault at work"], ["fill n0", "who leads, by the node's colour"]], [faultLane(run, openFault), phaseLane(run), ...groups.map((group) => leaderLane(run, group))], { axis: true });
+  const processes = application?.processes ?? [];
+  const clientKeys = [["fill busy", "confirmed, or delivered afresh"], ["fill other", "unknown or refused, or redelivered"], ["under n1", "connected to that node"]];
+  /** The operations of a process. If it both consumes and publishes, its deliveries are above its publishes. */
+  const traffic = (name) => run.clients.flatMap((lane, client) => {
+    if (lane.name !== name) return [];
+    const own = index.operations[client];
+    const rows = own.isPublisher && index.received[client].rows.length > 0 ? [index.operationsOf(client, false), own] : [own];
+    return rows.map((shown) => clientLane(run, layout, tables, index, client, select, shown));
+  });
+  if (processes.length > 0) {
+    panels.add("processes", "Processes", [["running", "running"], ["tick", "killed or exited"], ["tick n2", "a line of output"], ...clientKeys],
+      processes.map((process, position) => processLane(process, position, traffic(process.name), ink.colours)), { axis: true, gaps });
+  }
   // Of real nodes, only their size is known.
   const seenInside = tables.disks.syncs.some((syncs) => syncs > 0);
   if (seenInside) {
@@ -81,8 +101,9 @@ async function openRun() {
   }
   const linkPanel = links.length === 0 ? undefined
     : panels.add("links", "Links", [["fill busy", "packets"], ["fill warn", "held up"], ["fill other", "dropped"]], shownLinks(false));
-  panels.add("clients", "Clients", [["fill busy", "confirmed, or delivered afresh"], ["fill other", "unknown or refused, or redelivered"], ["under n1", "connected to that node"]],
-    run.clients.map((_, client) => clientLane(run, layout, tables, index, client, select)), { axis: true, gaps });
+  const clients = run.clients.map((_, client) => clientLane(run, layout, tables, index, client, select))
+    .filter((lane) => !processes.some((process) => process.name === lane.name));
+  if (clients.length > 0) panels.add("clients", "Clients", clientKeys, clients, { axis: true, gaps });
   const quantiles = [["line n0", "p50"], ["dashed n1", "p99"], ["dotted faint", "max"], ["point", "a message, when near"]];
   panels.add("confirm", "Publish to confirm", [...quantiles, ["vote other", "no answer"], ["block", "unavailable"]], latencyChart(run, layout, index, index.confirmLatency, { unanswered: true, select, gaps, steps: gaps?.confirms }));
   panels.add("delivery", "Publish to delivery", quantiles, latencyChart(run, layout, index, index.deliveryLatency, { unanswered: false, select, gaps, steps: gaps?.deliveries }));
@@ -124,7 +145,7 @@ async function openRun() {
   });
 
   const stepFault = (by) => {
-    const isWhole = view.span > view.end * 0.99;
+    const isWhole = view.span > view.end * 0.99 || view.span === openingSpan;
     const middle = isWhole ? (by > 0 ? -Infinity : Infinity) : (view.from + view.to) / 2;
     const starts = run.faults.filter((fault) => fault.from !== null).sort((a, b) => a.from - b.from);
     const centre = (fault) => (fault.from + (fault.to ?? run.end)) / 2e6;
@@ -159,13 +180,15 @@ async function openRun() {
   // The same link again is no change of the address.
   document.addEventListener("click", (event) => {
     const link = event.target.closest?.("a[href^='#']");
-    if (link && link.hash === location.hash) follow();
+    if (link && link.hash === location.hash) { reveal(); follow(); }
   });
   for (const button of document.querySelectorAll("[data-fault]")) {
     button.addEventListener("click", () => showFault(run.faults[Number(button.dataset.fault) - 1]));
   }
+  // An application's page opens only a message that its main finding names.
+  const focus = application ? [...document.querySelectorAll("#diagnosis p")].map((it) => it.textContent) : run.focus;
   if (location.hash) follow();
-  else for (const text of run.focus) {
+  else for (const text of focus) {
     const [name] = MESSAGE_NAME.exec(text) ?? [];
     const row = name ? index.findMessage(name) : -1;
     if (row < 0) continue;
@@ -180,7 +203,7 @@ async function openRun() {
 
 /** Names of messages in sentences become links to them. */
 function linkMessages(index) {
-  for (const place of document.querySelectorAll(".why, .more li, .witness > p, .witness summary p, .witness td.what")) {
+  for (const place of document.querySelectorAll(".why, .more li, .witness > p, .facts p, .witness summary p, .witness td.what")) {
     const walker = document.createTreeWalker(place, NodeFilter.SHOW_TEXT);
     const texts = [];
     while (walker.nextNode()) texts.push(walker.currentNode);

@@ -16,6 +16,7 @@ use crate::{
     StoreFilter, StoredInvocation, StoredRun, Verdict,
     escape::{clip, url_component},
     quantity::{count, plural, seconds},
+    quoted,
 };
 
 /// The maximum number of scenarios, of causes, and of runs per cause in one list item.
@@ -108,6 +109,8 @@ fn item(call: &StoredInvocation) -> Markup {
         0 => plural(call.runs.len(), "run"),
         failed => format!("{failed} of {} failed", plural(call.runs.len(), "run")),
     };
+    // The other runs of an exploration are variants of the first run's scenario.
+    let named = call.runs.get(..1).filter(|_| call.request == "explore").unwrap_or(&call.runs);
     let seeds = seeds_of(call.runs.iter().map(|run| run.seed));
     html! {
         li.call {
@@ -120,7 +123,7 @@ fn item(call: &StoredInvocation) -> Markup {
                     " " @if !call.request.is_empty() { code { (call.request) } }
                 }
                 p.what {
-                    (scenario_links(&call.runs))
+                    (scenario_links(named))
                     " " span.faint { (seeds) " · " (outcome) " · " (seconds(wall)) " of runs" }
                 }
                 (failures(&failed))
@@ -159,7 +162,7 @@ fn failures(failed: &[&StoredRun]) -> Markup {
     for run in failed {
         let violated: Vec<&str> = run.violated().collect();
         let cause = match (&violated[..], run.reasons.first()) {
-            ([], Some(reason)) => clip(reason, 110),
+            ([], Some(reason)) => clip(quoted::without_output(reason), 110),
             ([], None) => run.verdict.word().to_lowercase(),
             // Further violations usually follow from the first.
             ([only], _) => format!("{only} violated"),

@@ -3,10 +3,13 @@
 //! A run that did not pass is a `failure`, even if it is undecided. A bug in the harness is an `error`. Only planned
 //! runs that were not executed are `skipped`. There are no timestamps or random ids, so the output is reproducible.
 
+mod exploration;
+
 use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
 use quick_junit::{NonSuccessKind, Property, Report, TestCase, TestCaseStatus, TestSuite, XmlString};
 
+pub use self::exploration::render_exploration_junit;
 use crate::{
     GateCheck, GateRecord, InvariantVerdict, RunRecord, SkippedRuns, Verdict, escape::show_controls, finding,
     title::Titles,
@@ -63,9 +66,12 @@ fn render(runs: &[RunRecord], unmade: &SkippedRuns, gate: Option<&GateRecord>) -
     for run in &unmade.runs {
         add((&run.scenario, &run.path), Seed { seed: run.seed, run: None });
     }
+    serialize(gate.map(gate_suite).into_iter().chain(suites.iter().map(|suite| scenario_suite(suite, &unmade.why))))
+}
+
+fn serialize(suites: impl IntoIterator<Item = TestSuite>) -> String {
     let mut report = Report::new("ferret");
-    report.add_test_suites(gate.map(gate_suite));
-    report.add_test_suites(suites.iter().map(|suite| scenario_suite(suite, &unmade.why)));
+    report.add_test_suites(suites);
     report.set_time(total(report.test_suites.iter().filter_map(|suite| suite.time)));
     let xml = report.to_string().expect("writing to memory cannot fail");
     xml.replace(LINE_FEED_PLACEHOLDER, "&#10;").replace(TAB_PLACEHOLDER, "&#9;")
@@ -132,8 +138,7 @@ fn group_status(runs: &[&RunRecord], planned: usize, skip_reason: &str) -> TestC
 
 fn seed_case(suite: &Suite<'_>, Seed { seed, run }: Seed<'_>, skip_reason: &str) -> TestCase {
     let status = match run {
-        Some(run) if run.verdict == Verdict::Pass => TestCaseStatus::success(),
-        Some(run) => failure(run.verdict, &finding::headline(run), &details(run)),
+        Some(run) => run_status(run),
         None => skipped(&format!("not run: {skip_reason}")),
     };
     let mut case = test_case(&suite.title, &format!("seed {seed}"), suite.path, status);
@@ -151,9 +156,16 @@ fn seed_case(suite: &Suite<'_>, Seed { seed, run }: Seed<'_>, skip_reason: &str)
     case
 }
 
+fn run_status(run: &RunRecord) -> TestCaseStatus {
+    match run.verdict {
+        Verdict::Pass => TestCaseStatus::success(),
+        verdict => failure(verdict, &finding::headline(run), &details(run)),
+    }
+}
+
 /// The body of a failure: the reasons, each invariant that did not hold with its witness, and the replay command.
 fn details(run: &RunRecord) -> String {
-    let mut out = finding::reasons(run).join("\n");
+    let mut out = finding::brief_reasons(run).join("\n");
     for invariant in finding::by_severity(&run.invariants) {
         if matches!(invariant.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous) {
             continue;

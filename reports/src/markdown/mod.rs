@@ -1,12 +1,16 @@
 //! Markdown for the summary page of a CI step.
 
+mod exploration;
+
 use std::{collections::BTreeSet, fmt::Write};
 
+pub use self::exploration::{render_exploration_markdown, render_exploration_summary};
 use crate::{
     GateRecord, InvariantVerdict, RunRecord, ScenarioWarning, SkippedRuns, Verdict,
-    escape::{clip, markdown, markdown_code, markdown_code_block},
+    escape::{clip, markdown, markdown_code, markdown_code_block, markdown_output},
     finding,
     quantity::{count, instant, seconds},
+    quoted,
     title::Titles,
 };
 
@@ -59,7 +63,12 @@ fn gate_summary(gate: &GateRecord) -> String {
     for check in gate.checks.iter().take(ROWS_MAX) {
         let replay = check.replay.as_ref().map(|replay| format!(" {}", code(replay))).unwrap_or_default();
         let (name, word) = (cell(&check.name), check.verdict.word());
-        let _ = writeln!(out, "| {} | {name} | {word} | {}{replay} |", symbol(check.verdict), cell(&check.finding));
+        let _ = writeln!(
+            out,
+            "| {} | {name} | {word} | {}{replay} |",
+            symbol(check.verdict),
+            cell(quoted::without_output(&check.finding))
+        );
     }
     note_omitted(&mut out, gate.checks.len(), "checks", "gate.json");
     if !gate.moves.is_empty() {
@@ -126,7 +135,12 @@ fn warnings(runs: &[RunRecord], titles: &Titles<'_>) -> String {
     }
     let items = warnings.iter().map(|warning| {
         let scenario = titles.of(&warning.run.scenario.name, &warning.run.scenario.path);
-        format!("- **{}**, {}: {}\n", cell(&scenario), cell(&warning.title()), text(&warning.result.warning_text()))
+        format!(
+            "- **{}**, {}: {}\n",
+            cell(&scenario),
+            cell(&warning.title()),
+            explained(&warning.result.warning_text())
+        )
     });
     let mut out = "\n### ⚠️ Warnings\n\n".to_owned();
     let omitted = push_while(&mut out, items, WARNINGS_BYTES_MAX);
@@ -223,8 +237,8 @@ fn details(run: &RunRecord, titles: &Titles<'_>) -> String {
         run.seed,
         text(&finding::headline(run))
     );
-    for reason in finding::reasons(run).iter().take(10) {
-        let _ = writeln!(out, "- {}", text(reason));
+    for reason in finding::brief_reasons(run).iter().take(10) {
+        let _ = writeln!(out, "- {}", explained(reason));
     }
     let _ =
         write!(out, "\n{}:\n\n{}", run.replay_label(), markdown_code_block(&clip(&run.replay, TEXT_CHARACTERS_MAX)));
@@ -234,7 +248,7 @@ fn details(run: &RunRecord, titles: &Titles<'_>) -> String {
         }
         let _ = write!(out, "\n**{}** {}", text(&invariant.name), invariant.verdict.word());
         if let Some(explanation) = &invariant.explanation {
-            let _ = write!(out, ": {}", text(explanation));
+            let _ = write!(out, ": {}", explained(explanation));
         }
         out.push('\n');
         if invariant.witness.is_empty() {
@@ -258,6 +272,14 @@ fn details(run: &RunRecord, titles: &Titles<'_>) -> String {
         }
     }
     out
+}
+
+/// Formats an explanation. The output that it quotes becomes a code block, so a line break must follow.
+fn explained(explanation: &str) -> String {
+    match quoted::split(&quoted::shorten(explanation, TEXT_CHARACTERS_MAX)) {
+        (prose, output) if output.is_empty() => markdown(prose),
+        (prose, output) => format!("{}\n\n{}", markdown(prose), markdown_output(&output)),
+    }
 }
 
 fn text(text: &str) -> String {

@@ -1,0 +1,149 @@
+//! The page of an exploration: the causes of its failures, the matrix of events by faults, and what was not tested.
+
+use maud::{Markup, html};
+
+use super::{LinkedRun, badge, column, icon, layout, overview, paragraph, run::sentence, tone, witness};
+use crate::{
+    ExplorationRecord, FailureCause, FailurePoint, Verdict,
+    escape::url_component,
+    finding,
+    matrix::{Cell, LEGEND, PointOutcome},
+    quantity::plural,
+};
+
+/// Renders the page of an exploration.
+///
+/// `baseline` is the run without faults. `root` is the URL of the folder of the results, relative to the page and
+/// without a final slash: `.` if the page is in that folder.
+pub fn render_exploration_html(
+    record: &ExplorationRecord,
+    verdict: Verdict,
+    baseline: Option<LinkedRun<'_>>,
+    root: &str,
+) -> String {
+    let failed_baseline = baseline.filter(|run| run.record.verdict != Verdict::Pass);
+    let title = html! { (record.scenario) " " span.seed { "exploration" } };
+    let body = html! {
+        (layout::bar("#top", title, html! { span.search {} }, Markup::default()))
+        main.overview.exploration #top {
+            header.hero.(tone(verdict)) {
+                h1 {
+                    (badge(verdict)) " "
+                    @if failed_baseline.is_some() { (record.scenario) " does not pass without faults" }
+                    @else { (record.headline()) }
+                }
+                @if failed_baseline.is_none() { (scope(record, baseline)) }
+            }
+            @if let Some(run) = failed_baseline { (baseline_failure(run)) }
+            @if !record.causes.is_empty() {
+                section #causes {
+                    h2 { (plural(record.causes.len(), "cause")) }
+                    @for it in &record.causes { (cause(record, it, root)) }
+                }
+            }
+            @if !record.points.is_empty() { (matrix(record, root)) }
+            @if !record.untested.is_empty() {
+                section #untested {
+                    h2 { "Not tested" }
+                    ul.more { @for note in &record.untested { li { (sentence(note)) } } }
+                }
+            }
+            (overview::warnings(baseline.map(|run| run.record).as_slice()))
+        }
+    };
+    layout::page(&format!("{}: exploration of {}", verdict.word(), record.scenario), layout::Kind::Overview, body)
+}
+
+fn scope(record: &ExplorationRecord, baseline: Option<LinkedRun<'_>>) -> Markup {
+    html! {
+        p.why {
+            "Explored " @if let Some(broker) = &record.broker { "on " (broker) } @else { "in the simulation" } ". The "
+            @if let Some(run) = baseline { a href=(run.page) { "run without faults" } } @else { "run without faults" }
+            " had " (plural(record.events as usize, "protocol event")) "."
+        }
+    }
+}
+
+fn baseline_failure(LinkedRun { record, page }: LinkedRun<'_>) -> Markup {
+    html! {
+        article.cause.(tone(record.verdict)) #baseline {
+            @for reason in finding::reasons(record) { (paragraph(&reason)) }
+            @if let Some(first) = record.violated().next() { (witness::diagram(record, &first.witness, None)) }
+            (overview::replay(record))
+            p.seeds { a href=(page) { "Open the run" } }
+        }
+    }
+}
+
+fn cause(record: &ExplorationRecord, cause: &FailureCause, root: &str) -> Markup {
+    let points: Vec<&FailurePoint> = cause.points.iter().filter_map(|index| record.points.get(*index)).collect();
+    html! {
+        article.cause.(points.first().map_or("bad", |point| tone(point.verdict))) {
+            h3 { (cause.sentence) }
+            @if !cause.remedy.is_empty() { p.why { b { "Usual fix: " } (sentence(&cause.remedy)) } }
+            (overview::command("Reproduce", &cause.reproduce))
+            @if let Some((first, others)) = points.split_first() {
+                p.seeds { a href=(page_of(first, root)) { "Open the run" } }
+                @if !others.is_empty() {
+                    details {
+                        summary { (plural(others.len(), "more point")) " with this cause" }
+                        (point_list(others, root))
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn point_list(points: &[&FailurePoint], root: &str) -> Markup {
+    html! {
+        ul.more {
+            @for point in points {
+                li {
+                    a href=(page_of(point, root)) { (point.event) ": " (point.fault) }
+                    @for step in &point.steps { " " code { (step) } }
+                }
+            }
+        }
+    }
+}
+
+/// On a narrow screen each row becomes a list, in which `data-fault` labels the cells.
+fn matrix(record: &ExplorationRecord, root: &str) -> Markup {
+    let faults = record.columns();
+    html! {
+        section #matrix {
+            h2 { "Events by faults" }
+            div.scroll { table {
+                thead { tr { (column("Event")) @for fault in &faults { (column(fault)) } } }
+                tbody {
+                    @for event in record.rows() {
+                        tr {
+                            th scope="row" { (event) }
+                            @for fault in &faults {
+                                td data-fault=(fault) {
+                                    @if let Some(it) = record.summarize_cell(event, fault) { (cell(&it, root)) }
+                                }
+                            }
+                        }
+                    }
+                }
+            } }
+            p.caption { (LEGEND) }
+        }
+    }
+}
+
+fn cell(Cell { outcome, point, label }: &Cell<'_>, root: &str) -> Markup {
+    let tone = match outcome {
+        PointOutcome::Untested => "void",
+        PointOutcome::Passed => "good",
+        PointOutcome::Failed => "bad",
+    };
+    html! { a.chip.(tone) href=(page_of(point, root)) title=(point.steps.join("\n")) { (icon(tone)) (label) } }
+}
+
+fn page_of(point: &FailurePoint, root: &str) -> String {
+    let segments: Vec<String> = point.folder.split('/').map(url_component).collect();
+    format!("{root}/{}/report.html", segments.join("/"))
+}

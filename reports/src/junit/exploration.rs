@@ -1,0 +1,58 @@
+//! JUnit XML for an exploration: a case for the run without faults, one for each point, and one for the verdict.
+
+use std::collections::BTreeMap;
+
+use quick_junit::TestCaseStatus;
+
+use super::{content, details, duration, failure, run_status, serialize, skipped, test_case, test_suite};
+use crate::{ExplorationRecord, RunRecord, Verdict, matrix::PointOutcome};
+
+/// Renders an exploration as JUnit XML. `runs` has the run without faults, and then the run of each point.
+///
+/// A point that was not reached is skipped. The case `verdict` fails unless `verdict` is a pass, so an exploration
+/// that tested too little does not pass.
+pub fn render_exploration_junit(record: &ExplorationRecord, runs: &[RunRecord], verdict: Verdict) -> String {
+    let title = format!("explore {}", record.scenario);
+    let file = runs.first().map_or("", |run| &run.scenario.path);
+    let case = |name: &str, run: Option<&RunRecord>, status| {
+        let mut case = test_case(&title, name, file, status);
+        case.set_time(duration(run.map_or(0.0, |run| run.wall_seconds)));
+        case
+    };
+    let mut cases = Vec::from_iter(runs.first().map(|run| case("without faults", Some(run), run_status(run))));
+    // CI systems merge cases that share a name. The steps would differ between explorations: they have measured delays.
+    let mut numbers = BTreeMap::new();
+    for (index, point) in record.points.iter().enumerate() {
+        let number = numbers.entry((&point.event, &point.fault)).and_modify(|number| *number += 1).or_insert(1);
+        let (name, run) = (format!("{}: {} ({number})", point.event, point.fault), runs.get(index + 1));
+        cases.push(case(&name, run, point_status(record, index, run)));
+    }
+    let untested: String = record.untested.iter().flat_map(|note| ["Not tested: ", note, "\n"]).collect();
+    let mut overall = case("verdict", None, TestCaseStatus::success());
+    match verdict {
+        Verdict::Pass => _ = overall.set_system_out(content(&untested)),
+        _ => overall.status = failure(verdict, &record.headline(), &untested),
+    }
+    serialize([test_suite(&title, cases.into_iter().chain([overall]))])
+}
+
+fn point_status(record: &ExplorationRecord, index: usize, run: Option<&RunRecord>) -> TestCaseStatus {
+    let point = &record.points[index];
+    match record.outcome(index) {
+        PointOutcome::Passed => TestCaseStatus::success(),
+        PointOutcome::Untested if point.verdict == Verdict::Incomplete => skipped("the run was stopped early"),
+        PointOutcome::Untested => skipped("the run did not reach this point"),
+        PointOutcome::Failed => {
+            let cause = record.cause_of(index);
+            let summary = match cause {
+                Some(cause) if cause.points.first() == Some(&index) => cause.sentence.clone(),
+                Some(cause) => format!("probably the same cause as: {}", cause.sentence),
+                None => "the run does not pass".to_owned(),
+            };
+            let mut parts = vec![format!("Steps: {}", point.steps.join(", "))];
+            parts.extend(cause.filter(|it| !it.remedy.is_empty()).map(|it| format!("Usual fix: {}", it.remedy)));
+            parts.extend(run.map(details));
+            failure(point.verdict, &summary, &parts.join("\n\n"))
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Tests of the page, the summary and the JUnit file of an exploration.
+
+use ferret_reports::{
+    ExplorationRecord, FailureCause, FailurePoint, LinkedRun, RunRecord,
+    Verdict::{self, Incomplete, Pass, Vacuous, Violated},
+    render_exploration_html, render_exploration_junit, render_exploration_markdown, render_exploration_summary,
+};
+
+use crate::{
+    application::{HOSTILE, assert_once_in_order, failed},
+    sample,
+};
+
+/// An exploration of one event. The points at the indexes `failures` share a cause.
+fn explored(points: &[(&str, Verdict)], failures: &[usize]) -> ExplorationRecord {
+    let mut record = ExplorationRecord::default();
+    (record.scenario, record.untested) = ("shop".into(), vec!["nodes were not killed".into()]);
+    for (index, &(fault, verdict)) in points.iter().enumerate() {
+        let (event, folder) = ("billing acks".into(), format!("shop.{index}/seed-1"));
+        record.points.push(FailurePoint { event, fault: fault.into(), steps: vec!["{}".into()], verdict, folder });
+    }
+    record.causes.extend((!failures.is_empty()).then(|| FailureCause {
+        sentence: "If billing crashes, an order is lost.".into(),
+        invariant: "billed-once".into(),
+        remedy: "Ack last".into(),
+        points: failures.to_vec(),
+        reproduce: "ferret live drawn.toml".into(),
+    }));
+    record
+}
+
+/// Returns the page, the summary and the JUnit file.
+fn render(record: &ExplorationRecord, baseline: RunRecord, verdict: Verdict) -> [String; 3] {
+    let runs = [baseline];
+    [
+        render_exploration_html(record, verdict, Some(LinkedRun { record: &runs[0], page: "baseline.html" }), ".."),
+        render_exploration_summary(record, &runs, verdict),
+        render_exploration_junit(record, &runs, verdict),
+    ]
+}
+
+#[test]
+fn causes_precede_the_matrix_and_the_untested_points() {
+    let record = explored(&[("crash", Pass), ("crash", Violated), ("cut", Vacuous), ("nack", Pass)], &[1]);
+    let [page, summary, junit] = render(&record, sample::passing(1), Violated);
+    for text in [&page, &summary] {
+        let parts = ["fails at 1 of 4", "an order is lost", "Ack last", "Reproduce", "failed 1/2", "were not killed"];
+        assert_once_in_order(text, &parts);
+    }
+    assert_eq!(page.matches("href=\"../shop.1/seed-1/report.html\"").count(), 2, "the cause and the cell");
+    assert!(summary.contains("| billing acks | ❌ failed 1/2 | ⚠️ untested | ok |"), "{summary}");
+    assert_once_in_order(&junit, &["without faults", "crash (1)", "crash (2)", "Ack last", "cut (1)", "<skipped"]);
+    assert_eq!(junit.matches("<failure").count(), 2, "the point and the verdict");
+}
+
+#[test]
+fn junit_fails_exactly_if_the_verdict_does_not_pass() {
+    let record = explored(&[("crash", Pass), ("cut", Vacuous), ("nack", Incomplete)], &[]);
+    for verdict in Verdict::ALL {
+        let [.., junit] = render(&record, sample::passing(1), verdict);
+        assert_eq!(junit.contains("<failure") || junit.contains("<error"), verdict != Pass, "{junit}");
+        assert_eq!(junit.matches("<skipped").count(), 2);
+        assert!(junit.contains("nodes were not killed"));
+    }
+}
+
+#[test]
+fn points_that_were_not_tested_do_not_count_as_passes() {
+    let mut record = explored(&[("crash", Pass), ("crash", Vacuous)], &[]);
+    record.skipped = 3;
+    assert_once_in_order(&render_exploration_markdown(&record), &["1 of 5 failure points; 4 not tested", "ok 1/2"]);
+}
+
+#[test]
+fn a_vacuous_run_with_a_cause_is_a_failure() {
+    let record = explored(&[("crash", Pass), ("crash", Vacuous)], &[1]);
+    let [page, _, junit] = render(&record, sample::passing(1), Vacuous);
+    assert!(page.contains("failed 1/2") && !junit.contains("<skipped"));
+}
+
+#[test]
+fn a_failed_run_without_faults_is_shown() {
+    let (run, _) = failed(&["9 of 10 billed", "one is missing"]);
+    for text in render(&explored(&[], &[]), run.clone(), Violated) {
+        assert!(text.contains("9 of 10 billed") && text.contains(&run.replay), "{text}");
+    }
+}
+
+#[test]
+fn hostile_text_stays_text() {
+    let mut record = explored(&[(HOSTILE, Violated), (HOSTILE, Violated)], &[0, 1, 99]);
+    let (point, cause) = (&mut record.points[1], &mut record.causes[0]);
+    let texts = [&mut point.event, &mut point.steps[0], &mut point.folder, &mut cause.sentence, &mut cause.remedy];
+    for text in texts.into_iter().chain([&mut record.scenario, &mut record.untested[0]]) {
+        *text = HOSTILE.into();
+    }
+    for text in render(&record, sample::passing(1), Violated) {
+        assert!(text.contains("&lt;img") && !text.contains("<img") && !text.contains('\u{1b}'), "{text}");
+        assert!(!text.lines().any(|line| line.trim_start().starts_with("::")), "{text}");
+    }
+}
+
+#[test]
+fn a_large_summary_says_how_much_it_omits() {
+    let mut record = explored(&[("crash", Violated)], &[0]);
+    record.causes = vec![record.causes[0].clone(); 5_000];
+    let summary = render_exploration_markdown(&record);
+    assert!(summary.len() < 130_000 && summary.contains("more causes._") && summary.contains("were not killed"));
+}
