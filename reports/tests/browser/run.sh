@@ -8,8 +8,9 @@ here=$(dirname "$0")
 root=$(cd "$here/../../.." && pwd)
 ferret=${1:-$root/target/release/ferret}
 python=$root/target/browser/bin/python
-if [ ! -x "$python" ]; then
+if ! "$python" -c "import pika, selenium" 2>/dev/null; then
     python3 -m venv "$root/target/browser"
-    "$python" -m pip install --quiet --disable-pip-version-check selenium==4.51.0
+    "$python" -m pip install --quiet --disable-pip-version-check selenium==4.51.0 pika==1.5.2
 fi
-exec "$python" "$here/report_test.py" --ferret "$ferret" --scenarios "$root/scenarios" ${SCREENSHOTS:+--screenshots "$SCREENSHOTS"}
+"$python" "$here/report_test.py" --ferret "$ferret" --scenarios "$root/scenarios" ${SCREENSHOTS:+--screenshots "$SCREENSHOTS"}
+exec "$python" -B "$here/application_test.py" --ferret "$ferret" ${SCREENSHOTS:+--screenshots "$SCREENSHOTS"}
