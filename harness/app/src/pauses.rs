@@ -106,8 +106,9 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
                 if CloseReason::parse(reason) == CloseReason::AppConnectionLost && !spans[*client].work.is_empty() {
                     progress.paused_since.get_or_insert(*at);
                 } else if progress.unconfirmed == 0 {
-                    // The client has no pending work, so it is not paused.
-                    progress.paused_since = None;
+                    // The client has no pending work. A pause that began on an earlier connection still counts.
+                    progress.paused_since.take_if(|since| *since >= spans[*client].opened);
+                    progress.end_pause(*at, Some(*client));
                 }
             }
             Seen::Event(_) => {}
@@ -120,7 +121,7 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
             progress.paused_since.take_if(|since| progress.unconfirmed > 0 && ended.0 < since.0 + LAG);
             progress.end_pause(ended, None);
             let (from, to, on) = progress.longest?;
-            let went_on_as = on.filter(|on| *on != client).map(|on| state.clients[on].clone());
+            let went_on_as = on.filter(|on| *on != client).map(|on| state.clients[on].clone()).filter(|name| *name != state.clients[client]);
             let client = state.clients[client].clone();
             Some(Standstill { client, from_ns: from.0, to_ns: to.0, went_on: on.is_some(), went_on_as })
         })

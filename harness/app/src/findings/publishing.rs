@@ -33,7 +33,8 @@ pub(super) fn check(ledger: &Ledger<'_>, ending: Ending) -> Vec<InvariantResult>
 /// The publishes that share a `message_id` or a body.
 #[derive(Default)]
 struct Copies<'a> {
-    last_by_id: BTreeMap<&'a str, usize>,
+    /// The last publish of each id to each address, and (`None`) to any. A relay forwards an id to another address.
+    last_by_id: BTreeMap<(&'a str, Option<&'a Address>), usize>,
     /// The last publish of each body, and how often it was accepted.
     by_body: BTreeMap<(u64, &'a Address), (usize, usize)>,
     /// The last publish of each body to any address.
@@ -45,7 +46,7 @@ impl<'a> Copies<'a> {
         let mut copies = Self::default();
         for account in ledger.accounts.iter().filter(|account| account.entries[0].outcome != Outcome::RolledBack) {
             let Account { index, publish, .. } = *account;
-            copies.last_by_id.extend(account.message_id.as_deref().map(|id| (id, index)));
+            copies.last_by_id.extend(account.message_id.iter().flat_map(|id| [None, Some(&*publish.address)].map(|to| ((id.as_str(), to), index))));
             copies.last_by_body.insert(publish.body.hash, index);
             let (last, accepted) = copies.by_body.entry((publish.body.hash, &publish.address)).or_default();
             *last = index;
@@ -59,7 +60,7 @@ impl<'a> Copies<'a> {
     fn retry(&self, ledger: &'a Ledger<'_>, account: &'a Account<'_>) -> Result<Option<usize>, ()> {
         let (publish, is_later) = (account.publish, |index: &usize| *index > account.index);
         if let Some(index) =
-            account.message_id.as_deref().and_then(|id| self.last_by_id.get(id).copied()).filter(is_later)
+            account.message_id.as_deref().and_then(|id| self.last_by_id.get(&(id, Some(&*publish.address).filter(|_| !account.deliveries.is_empty()))).copied()).filter(is_later)
         {
             return Ok(Some(index));
         }
@@ -226,6 +227,6 @@ fn repeats<'a>(ledger: &'a Ledger<'_>, copies: &Copies<'a>) -> InvariantResult {
         recording,
         cases,
         |count| format!("{} delivered twice", were(count)),
-        "This is normal after a lost connection. Make the consumer idempotent",
+        "This is normal after a lost connection. The consumer must be idempotent",
     )
 }

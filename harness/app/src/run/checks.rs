@@ -29,6 +29,8 @@ pub struct CheckRun {
     pub has_connected: bool,
     /// The state of the application when the check began.
     pub activity: Activity,
+    /// A consumer that was no longer running, and how it had ended.
+    pub ended_consumer: Option<String>,
 }
 
 impl CheckRun {
@@ -68,7 +70,8 @@ impl CheckRun {
                     Activity::Stalled(work) => format!(". When Ferret stopped waiting (`liveness`), {work}"),
                     _ => String::new(),
                 };
-                result.explanation = Some(format!("the check {outcome}{stall}{tail}"));
+                let ended = self.ended_consumer.as_ref().map(|end| format!(". Before that, {end}")).unwrap_or_default();
+result.explanation = Some(format!("the check {outcome}{ended}{stall}{tail}"));
                 result.witness = witness(messages.first(), faults);
             }
         }
@@ -79,7 +82,7 @@ impl CheckRun {
 /// Returns the events of `message`, and the faults that had an effect.
 fn witness(message: Option<&LinkedMessage>, faults: &[FaultRecord]) -> Vec<WitnessEvent> {
     let began = (0..).zip(faults).filter(|(_, fault)| fault.bit).filter_map(|(number, fault)| {
-        let (who, what) = ("fault".to_owned(), fault.description.clone());
+        let (who, what) = ("faults".to_owned(), fault.description.clone());
         Some(WitnessEvent { at_ns: fault.began_ns?, who, what, kind: WitnessKind::FaultBegan(number) })
     });
     let mut events: Vec<_> = message.iter().flat_map(|it| it.events.clone()).chain(began.take(EVENTS_MAX)).collect();

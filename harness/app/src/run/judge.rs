@@ -46,10 +46,13 @@ impl AppRun<'_> {
         let mut application = ApplicationRecord::default();
         application.processes = self.services.records();
         raw.found.extend(findings(&ledger, ending));
-        raw.found.extend(self.command_result().filter(|_| interim.is_none()));
-        for check in &self.checks {
+        let command = self.command_result().filter(|_| interim.is_none());
+        let has_failed = command.as_ref().is_some_and(|result| result.verdict == InvariantVerdict::Violated);
+        raw.found.extend(command);
+        for check in self.checks.iter().filter(|_| self.services.start_failure.is_none()) {
             let (result, record) = check.judge(&ledger, &raw.faults);
-            raw.found.push(result);
+            // Required results are listed first, and a process that has failed explains the checks that fail after it.
+raw.found.push(InvariantResult { required: !has_failed, ..result });
             application.checks.push(record);
         }
 
@@ -60,6 +63,9 @@ impl AppRun<'_> {
         raw.stopped |= !self.is_complete;
         let standstills = standstills(recording, Nanos(ending.at));
         let mut output = ferret_run::evaluate_application(self.scenario, seed, options, raw, standstills);
+if self.services.start_failure.is_some() {
+// The other reasons only say that nothing happened.
+output.record.reasons.truncate(1); }
 output.record.replay = crate::mask_urls_in(&output.record.replay);
         output.record.scenario.text = mask_scenario(&self.scenario.text, &self.application);
         Judged {
@@ -97,7 +103,6 @@ output.record.replay = crate::mask_urls_in(&output.record.replay);
                 )
             }
         };
-        // A process that has failed explains the checks that fail after it, so it is listed first.
         Some(InvariantResult { verdict, explanation: Some(why), required: !self.checks.is_empty(), ..result })
     }
 }

@@ -33,7 +33,7 @@ impl<H: Host> Workload<H> for AppRun<'_> {
         let is_ready = |run: &mut Self, _: &mut H| must_begin(run) || run.services.are_ready();
         self.wait_while_viable(host, (Duration::MAX, Faults::Off), is_ready).await?;
         let is_active =
-            |run: &mut Self, _: &mut H| must_begin(run) || run.recorder.read().is_active() || run.have_all_ended();
+            |run: &mut Self, _: &mut H| must_begin(run) || run.has_started_work() || run.have_all_ended();
         self.wait_while_viable(host, (H::START_TIMEOUT, Faults::Off), is_active).await?;
         self.builtin.iter().for_each(|state| state.load_began.set(Some(Nanos(self.recorder.now()))));
         Ok(())
@@ -126,6 +126,13 @@ impl AppRun<'_> {
             || self.services.command().is_some_and(|command| command.is_over())
     }
 
+    /// Returns whether the application uses the broker, and no process is still loading its code.
+    fn has_started_work(&self) -> bool {
+        let recording = self.recorder.read();
+        let is_loading = |it: &Instance| it.owner.is_one_process && !recording.clients.contains(&it.owner.name) && it.is_busy();
+        recording.is_active() && !self.services.under_test().any(is_loading)
+    }
+
     fn have_all_ended(&self) -> bool {
         self.attached.is_none() && self.builtin.is_none() && self.services.under_test().all(Instance::is_over)
     }
@@ -212,6 +219,10 @@ impl AppRun<'_> {
             Err(why) => Err(why),
         };
         let has_connected = self.recorder.read().clients[connections..].iter().any(|name| name == TOOLS);
-        Ok(CheckRun { check, status, output, has_connected, activity })
+        let recording = self.recorder.read();
+        let has_consumed = |it: &&Instance| recording.consumers.iter().any(|one| recording.client_name(one.channel) == it.owner.name);
+        let ended = self.services.under_test().filter(|it| it.is_over()).filter(has_consumed);
+        let ended_consumer = ended.filter_map(|it| Some(format!("{} {}", it.owner.name, it.lives.last()?.end.as_ref()?))).next();
+        Ok(CheckRun { ended_consumer, check, status, output, has_connected, activity })
     }
 }

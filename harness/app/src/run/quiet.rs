@@ -76,7 +76,8 @@ impl QuietDetector {
                 (Some(work), earlier) => {
                     let since = earlier.filter(|(earlier, _)| *earlier == work).map_or(self.silent_since, |it| it.1);
                     self.unfinished = Some((work.clone(), since));
-                    if now - since >= self.liveness { Activity::Stalled(work) } else { Activity::Working }
+                    // On a busy machine, a process can be slow without being stuck.
+if now - since >= self.liveness && !services.under_test().any(Instance::is_busy) { Activity::Stalled(work) } else { Activity::Working }
                 }
             };
         }
@@ -96,11 +97,10 @@ fn unfinished_work(interceptor: &Interceptor, services: &Services) -> Option<Str
     if services.under_test().all(Instance::is_over) && recording.consumers.iter().all(|it| it.end.is_some()) {
         return None;
     }
-    let is_busy = |it: &&Instance| it.owner.child.borrow().as_ref().is_some_and(|child| child.is_busy());
     let of_process = |it: &Instance| Some(format!("{} {}", it.owner.name, unfinished_recovery(recording, it)?));
     (services.instances.iter().find_map(of_process))
         .or_else(|| unfinished_message(interceptor, recording))
-        .or_else(|| services.under_test().find(is_busy).map(|it| format!("{} was computing", it.owner.name)))
+        .or_else(|| services.under_test().find(|it| it.is_busy()).map(|it| format!("{} was computing", it.owner.name)))
 }
 
 /// Returns what the process has not done yet after its start or after an interruption.

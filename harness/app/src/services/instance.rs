@@ -84,6 +84,10 @@ impl Instance {
         self.failures >= FAILURES_MAX / 2 && !self.is_over() && is_young
     }
 
+    pub fn is_busy(&self) -> bool {
+        self.owner.child.borrow().as_ref().is_some_and(|child| child.is_busy())
+    }
+
     pub fn is_over(&self) -> bool {
         matches!(self.state, State::Finished | State::Down)
     }

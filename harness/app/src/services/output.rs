@@ -75,7 +75,7 @@ impl Output {
         let shown = lines.iter().skip(lines.len().saturating_sub(SHOWN)).flat_map(|line| ["\n  | ", &line.text]);
         match lines.len() {
             0 => String::new(),
-            ..=SHOWN => [". Its output:"].into_iter().chain(shown).collect(),
+            1..=SHOWN => [". Its output:"].into_iter().chain(shown).collect(),
             _ => [". Its last lines:"].into_iter().chain(shown).collect(),
         }
     }

@@ -37,8 +37,7 @@ pub fn causes<'a>(
 /// Returns the first violated invariant, and a clause that describes the failure.
 fn consequence<'a>(run: &'a RunRecord, application: &Application) -> (&'a str, String) {
     let first_sentence = |text: &str| text.split(". ").flat_map(str::lines).next().unwrap_or_default().to_owned();
-    // A process that has given up explains the checks that fail after it.
-    let Some(result) = run.violated().find(|result| result.name == "app-command").or(run.violated().next()) else {
+    let Some(result) = run.violated().next() else {
         return ("", first_sentence(run.reasons.first().map_or("the run does not pass", String::as_str)));
     };
     let name = &result.name;
