@@ -117,7 +117,7 @@ fn name(sweep: &SweepRecord, scenario: u32, seed: u64) -> String {
 }
 
 /// Returns an error message suffix that explains missing runs: a part stopped early, or a slice is absent.
-fn why_missing(parts: &[Part]) -> String {
+pub(crate) fn why_missing(parts: &[Part]) -> String {
     if let Some(cut) = parts.iter().find(|part| part.sweep.stopped.is_some()) {
         return format!("; {} stopped early", cut.folder);
     }

@@ -1,8 +1,10 @@
 //! Tests for `ferret gate` with a fake simulator: policies, verdicts, baselines and every exit code.
 
 mod baselines;
+mod entries;
 mod existing_runs;
 mod invalid_input;
+mod real_processes;
 
 use std::{fs, path::Path};
 

@@ -107,7 +107,7 @@ fn pluralize(count: usize, what: &str) -> String {
 }
 
 /// Formats the first name and the number of remaining names. Returns `None` for an empty list.
-fn summarize_names(names: &[String]) -> Option<String> {
+pub(super) fn summarize_names(names: &[String]) -> Option<String> {
     let (first, rest) = names.split_first()?;
     Some(if rest.is_empty() { first.clone() } else { format!("{first} (and {} more)", rest.len()) })
 }

@@ -7,18 +7,19 @@ use ferret_scenario::{At, Field, Metric, Name, names};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
-use super::{baseline, policy};
+use super::{baseline, entry::EntryBroker, policy};
 
 /// A gate policy: the scenarios and seeds to run, and the requirements on their combined results.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
-#[schemars(extend("required" = ["version", "name", "scenarios"]))]
+#[schemars(extend("required" = ["version", "name"]))]
 pub(super) struct File {
     /// The version of this format: 1.
     pub(super) version: Field<u32>,
     /// The gate's name, shown in reports.
     pub(super) name: Field<String>,
-    /// Scenario files, or folders to search for them, relative to the policy's folder.
+    /// Scenario files to simulate, or folders to search for them, relative to the policy's folder. Required unless the
+    /// policy has `[[live]]` or `[[explore]]`.
     #[schemars(extend("minItems" = 1))]
     pub(super) scenarios: Field<Vec<At<String>>>,
     /// A filter that selects scenarios, such as `tag(gate) & !name(soak)`. Default: all.
@@ -36,6 +37,51 @@ pub(super) struct File {
     /// Planted bugs that must be caught, to prove that the gate can fail.
     pub(super) planted: Vec<At<PlantedTable>>,
     pub(super) baseline: Field<BaselineTable>,
+    pub(super) live: Vec<At<LiveTable>>,
+    pub(super) explore: Vec<At<ExploreTable>>,
+}
+
+/// Scenarios to run on real processes, as `ferret live` does.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["scenarios"]))]
+pub(super) struct LiveTable {
+    /// Scenario files or folders, relative to the policy's folder.
+    #[schemars(extend("minItems" = 1))]
+    pub(super) scenarios: Field<Vec<At<String>>>,
+    /// The broker to start. Default: warren.
+    pub(super) broker: Field<EntryBroker>,
+    /// The number of runs of each scenario. All must pass. Default: 1.
+    #[schemars(range(min = 1, max = 1000))]
+    pub(super) repeat: Field<u32>,
+    /// The program and arguments of an application that replaces the built-in clients. It runs in the current folder.
+    #[schemars(extend("minItems" = 1))]
+    pub(super) command: Field<Vec<String>>,
+    /// The number of parallel runs. Default: 1.
+    #[schemars(range(min = 1))]
+    pub(super) jobs: Field<usize>,
+}
+
+/// Scenarios in which to try every failure point, as `ferret explore` does.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["scenarios"]))]
+pub(super) struct ExploreTable {
+    /// Scenario files or folders, relative to the policy's folder. Each scenario needs `[[processes]]`.
+    #[schemars(extend("minItems" = 1))]
+    pub(super) scenarios: Field<Vec<At<String>>>,
+    /// The number of faults in one run. Default: 1.
+    #[schemars(range(min = 1, max = 2))]
+    pub(super) depth: Field<u8>,
+    /// The wall time for each scenario. If failure points remain after it, the gate is incomplete.
+    pub(super) budget: Field<String>,
+    /// Whether to use real nodes and real time. `broker` implies it.
+    pub(super) live: Field<bool>,
+    /// The broker of a live exploration. Default: warren.
+    pub(super) broker: Field<EntryBroker>,
+    /// The number of parallel runs. Use 1 if the runs share a port, a file or a database.
+    #[schemars(range(min = 1))]
+    pub(super) jobs: Field<usize>,
 }
 
 /// Requirements on all runs together, in addition to each scenario's expectations.

@@ -10,7 +10,9 @@ use warren_platform::Sabotage;
 use super::{
     Policy,
     comparison::Comparison,
+    edits::Edits,
     policy::{Planted, WithLine},
+    unit::{self, Unit},
 };
 #[doc(hidden)]
 pub use crate::compat::gate_judge::*;
@@ -51,18 +53,34 @@ pub struct PlantedBugResult {
 /// Evaluates every check of `policy`, and returns the results with the overall verdict.
 pub fn judge(policy: &Policy, evidence: Evidence<'_>) -> GateRecord {
     let records = evidence.records;
-    let mut checks = vec![runs(policy, &evidence)];
-    checks.extend(evidence.sabotage.map(|(bug, detections)| check_bug_detected(policy, bug, detections, records)));
+    judge_with_units(policy, evidence, (&[], records), None)
+}
+
+/// Evaluates a policy with live runs and explorations. `evidence` has only the simulated sweep. `records` has its runs
+/// and those of `units`.
+pub fn judge_with_units(
+    policy: &Policy,
+    evidence: Evidence<'_>,
+    (units, records): (&[Unit], &[RunRecord]),
+    edits: Option<&Edits>,
+) -> GateRecord {
+    let mut checks = Vec::from_iter((units.is_empty() || evidence.planned > 0).then(|| runs(policy, &evidence)));
+    checks.extend(unit::checks(units));
+    checks.extend(evidence.sabotage.map(|(bug, count)| check_bug_detected(policy, bug, count, evidence.records)));
     checks.extend(policy.thresholds.iter().map(|threshold| check_threshold(threshold, records)));
     checks.extend(policy.sometimes.iter().map(|sometimes| check_sometimes(sometimes, records)));
     checks.extend(
         policy.planted.iter().zip(evidence.planted).map(|(planted, result)| check_planted_bug(planted, result)),
     );
     if let (Some(baseline), Some(comparison)) = (&policy.baseline, &evidence.comparison) {
+        let mut finding = edits.map_or_else(|| comparison.finding(), |edits| edits.finding(comparison));
+        if !units.is_empty() {
+            finding += "; live runs and explorations are not compared";
+        }
         checks.push(GateCheck {
             name: "baseline".to_owned(),
             verdict: comparison.verdict(),
-            finding: comparison.finding(),
+            finding,
             line: baseline.line,
             replay: None,
         });
@@ -101,10 +119,7 @@ fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
     let failed = records.iter().filter(|record| record.verdict != Verdict::Pass);
     // Select the first run with the worst verdict.
     let worst = failed.rev().max_by_key(|record| record.verdict);
-    if let Some(worst) = worst {
-        let reason = worst.reasons.first().and_then(|reason| reason.lines().next()).unwrap_or("no reason was given");
-        finding += &format!("; {} seed {}: {reason}", worst.scenario.name, worst.seed);
-    }
+    finding.extend(worst.map(describe_failure));
     GateCheck {
         name: "runs".to_owned(),
         verdict: evidence.runs,
@@ -114,14 +129,19 @@ fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
     }
 }
 
+/// Names a failed run and its first reason, as a suffix for a finding.
+pub(super) fn describe_failure(run: &RunRecord) -> String {
+    let reason = run.reasons.first().and_then(|reason| reason.lines().next()).unwrap_or("no reason was given");
+    format!("; {} seed {}: {reason}", run.scenario.name, run.seed)
+}
+
 /// Checks that the extra runs for the baseline comparison also pass. Returns `None` if there are none.
 fn check_extra_runs(more: &[RunRecord], line: u32) -> Option<GateCheck> {
     let passed = more.iter().filter(|record| record.verdict == Verdict::Pass).count();
     let worst = more.iter().rev().max_by_key(|record| record.verdict)?;
     let mut finding = format!("{passed} of {} more runs pass, made to distinguish a change from chance", more.len());
     if worst.verdict != Verdict::Pass {
-        let reason = worst.reasons.first().and_then(|reason| reason.lines().next()).unwrap_or("no reason was given");
-        finding += &format!("; {} seed {}: {reason}", worst.scenario.name, worst.seed);
+        finding += &describe_failure(worst);
     }
     let replay = (worst.verdict != Verdict::Pass).then(|| worst.replay.clone());
     Some(GateCheck { name: "more seeds".to_owned(), verdict: worst.verdict, finding, line, replay })

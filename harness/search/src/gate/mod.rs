@@ -8,10 +8,13 @@ pub use ferret_scenario::is_policy;
 
 pub mod baseline;
 pub mod comparison;
+pub mod edits;
+pub mod entry;
 mod file;
 pub mod judge;
 pub mod policy;
 mod rank_sum;
+pub mod unit;
 
 pub use baseline::{Baseline, Tolerance};
 pub use policy::Policy;

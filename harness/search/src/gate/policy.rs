@@ -13,6 +13,7 @@ use warren_platform::Sabotage;
 
 use super::{
     Tolerance, baseline,
+    entry::Entry,
     file::{BaselineTable, File, PlantedTable},
     schema,
 };
@@ -79,8 +80,23 @@ impl Policy {
     /// Parses and validates a policy. Paths in it are relative to the folder of `path`.
     ///
     /// # Errors
-    /// Returns all errors, in file order.
+    /// Returns all errors, in file order. `[[live]]` and `[[explore]]` are errors here, because the caller would
+    /// skip them: use [`Self::parse_with_entries`].
     pub fn parse(path: &str, text: &str) -> Result<Self, Vec<Problem>> {
+        let (policy, entries) = Self::parse_with_entries(path, text)?;
+        if entries.is_empty() {
+            return Ok(policy);
+        }
+        let (mut problems, help) = (Problems::new(path, text), Some("use `ferret gate`".to_owned()));
+        problems.add(&(0..0), "this program cannot run `[[live]]` or `[[explore]]`", "in this policy", help);
+        Err(problems.into_sorted())
+    }
+
+    /// Parses and validates a policy with its `[[live]]` and `[[explore]]` entries.
+    ///
+    /// # Errors
+    /// Returns all errors, in file order.
+    pub fn parse_with_entries(path: &str, text: &str) -> Result<(Self, Vec<Entry>), Vec<Problem>> {
         let mut problems = Problems::new(path, text);
         if let Some(key) = find_scenario_key(text) {
             let span = text.find(key).map_or(0..0, |at| at..at + key.len());
@@ -92,8 +108,10 @@ impl Policy {
             return Err(problems.into_sorted());
         };
         let folder = Path::new(path).parent().unwrap_or(Path::new(""));
-        let policy = Validator { problems: &mut problems, text, folder }.policy(path, file);
-        if problems.is_empty() { Ok(policy) } else { Err(problems.into_sorted()) }
+        let mut validator = Validator { problems: &mut problems, text, folder };
+        let entries = validator.entries(&file);
+        let policy = validator.policy(path, file);
+        if problems.is_empty() { Ok((policy, entries)) } else { Err(problems.into_sorted()) }
     }
 }
 
@@ -105,9 +123,9 @@ fn find_scenario_key(text: &str) -> Option<&'static str> {
 
 /// Converts the raw tables into a [`Policy`]. An invalid value is reported and replaced by a placeholder, so that
 /// validation can continue.
-struct Validator<'a> {
-    problems: &'a mut Problems,
-    text: &'a str,
+pub(super) struct Validator<'a> {
+    pub(super) problems: &'a mut Problems,
+    pub(super) text: &'a str,
     folder: &'a Path,
 }
 
@@ -149,12 +167,12 @@ impl Validator<'_> {
         }
     }
 
-    fn line(&self, span: &Range<usize>) -> u32 {
+    pub(super) fn line(&self, span: &Range<usize>) -> u32 {
         line_of(self.text, span.start)
     }
 
     /// Resolves a list of paths and reports any that do not exist. Returns `None` if the key is absent.
-    fn paths(&mut self, field: &Field<Vec<At<String>>>) -> Option<Vec<PathBuf>> {
+    pub(super) fn paths(&mut self, field: &Field<Vec<At<String>>>) -> Option<Vec<PathBuf>> {
         let Field(Some(at)) = field else { return None };
         let mut paths = Vec::new();
         for one in &at.value {
@@ -203,7 +221,7 @@ impl Validator<'_> {
         }
     }
 
-    fn budget(&mut self, field: &Field<String>) -> Option<Duration> {
+    pub(super) fn budget(&mut self, field: &Field<String>) -> Option<Duration> {
         let Field(Some(at)) = field else { return None };
         budget(&at.value)
             .map_err(|wrong| self.problems.add(&at.span, "invalid duration", wrong.label, Some(wrong.help)))

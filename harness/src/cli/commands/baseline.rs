@@ -9,7 +9,7 @@ use crate::{
     cli::{
         commands::{
             gate::{
-                check_no_overrides,
+                existing::check_no_overrides,
                 inputs::{ErrorOutput, read_baseline},
                 table,
             },
@@ -23,7 +23,7 @@ use crate::{
             streams::{MessageFormat, Streams},
         },
     },
-    gate::{Baseline, Tolerance, baseline, comparison},
+    gate::{Baseline, Tolerance, baseline, comparison, edits::Edits},
 };
 
 const EXAMPLES: &str = "\
@@ -76,16 +76,16 @@ enum Action {
         /// How much worse than the baseline a metric may be
         #[arg(long, value_name = "PERCENT", default_value = "10%", value_parser = baseline::parse_percent)]
         tolerance: f64,
+        /// Also compare scenarios that were edited after the baseline was saved
+        #[arg(long)]
+        compare_edited: bool,
     },
 }
 
 pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
     let (Action::Save { run, .. } | Action::Compare { run, .. }) = &args.action;
-    let read = merge::read(run).and_then(|(sweep, records)| {
-        check_no_overrides(run, &sweep)?;
-        Ok((sweep, records))
-    });
-    let (sweep, records) = match read {
+    let read = merge::read(run).and_then(|stored| check_no_overrides(run, &stored.sweep).map(|()| stored));
+    let merge::StoredRuns { sweep, records, units } = match read {
         Ok(read) => read,
         Err(why) => {
             writeln!(streams.err, "ferret: {why}")?;
@@ -96,6 +96,14 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> io::Re
         let why = format!("{} is part {} of {}: merge all parts first", run.shown(), slice.part, slice.of);
         writeln!(streams.err, "ferret: {why}")?;
         return Ok(exit::INCOMPLETE);
+    }
+    if !units.is_empty() {
+        let note = "baselines do not cover live runs and explorations: limit their metrics with `[expect] thresholds`";
+        if sweep.plan.is_empty() {
+            writeln!(streams.err, "ferret: {} has no simulated sweep, and {note}", run.shown())?;
+            return Ok(exit::INCOMPLETE);
+        }
+        writeln!(streams.out, "note: {note}")?;
     }
     match &args.action {
         Action::Save { file, .. } => {
@@ -115,16 +123,17 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> io::Re
             writeln!(streams.out, "{}: {}", describe_size(&saved), file.shown())?;
             Ok(exit::PASS)
         }
-        Action::Compare { file, tolerance, .. } => {
-            let saved =
+        Action::Compare { file, tolerance, compare_edited, .. } => {
+            let mut saved =
                 match read_baseline(file, ErrorOutput { format: MessageFormat::Human, annotate: false }, streams)? {
                     Ok(saved) => saved,
                     Err(code) => return Ok(code),
                 };
             let tolerance = Tolerance { usual: *tolerance, ..Tolerance::default() };
+            let edits = Edits::resolve(&mut saved, &records, *compare_edited);
             let comparison = comparison::compare(&saved, &records, &tolerance);
             write!(streams.out, "{}", table::format_changes(&comparison.moves, streams.out_style))?;
-            writeln!(streams.out, "{}: {}", verdict_name(comparison.verdict()), comparison.finding())?;
+            writeln!(streams.out, "{}: {}", verdict_name(comparison.verdict()), edits.finding(&comparison))?;
             Ok(comparison.verdict().exit_code())
         }
     }

@@ -1,6 +1,9 @@
 //! `ferret check`: validates scenario and policy files without running them.
 
-use std::{io, path::PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use clap::Args;
 use ferret_reports::Verdict;
@@ -8,7 +11,10 @@ use warren_types::text::quoted;
 
 use crate::{
     cli::{
-        commands::gate::inputs::{ErrorOutput, read_policy},
+        commands::gate::{
+            entries,
+            inputs::{ErrorOutput, read_policy},
+        },
         exit,
         files::paths::Selection,
         terminal::{
@@ -31,6 +37,7 @@ Examples:
 
 Each error is shown with its line and how to fix it, up to 20 per file.
 Settings that can lose messages, such as classic queues and automatic acks, get a warning.
+So does a missing program, but a policy's [[live]] and [[explore]] entries must be able to run here.
 Exit codes: 0 all are valid; 3 some are not, or a folder has none; 4 no scenario was found at all;
 100 every run would fail, by a finding that `[expect] findings` sets to \"fail\".";
 
@@ -48,13 +55,7 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u
         args.paths.iter().cloned().partition(|path| path.is_file() && gate::is_policy(path));
     let mut valid = true;
     for path in &policies {
-        let audience = ErrorOutput { format: MessageFormat::Human, annotate: false };
-        match read_policy(path, audience, streams)? {
-            Ok(_) => {
-                writeln!(streams.out, "{}  {}  a policy for `ferret gate`", streams.out_style.good("ok"), path.shown())?
-            }
-            Err(_) => valid = false,
-        }
+        valid &= check_policy(path, streams)?;
     }
     if paths.is_empty() {
         return Ok(if valid { exit::PASS } else { exit::INVALID_SCENARIO });
@@ -73,9 +74,10 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u
         let nodes = pluralize(scenario.cluster.nodes, "node");
         writeln!(
             streams.out,
-            "{}  {}  {nodes}, {steps}, {:?}",
+            "{}  {}  {nodes}, {}{steps}, {:?}",
             if fails { streams.out_style.bad("fails") } else { streams.out_style.good("ok") },
             scenario.path,
+            describe_application(scenario),
             scenario.run.duration
         )?;
         if scenario.needs_application() {
@@ -85,6 +87,10 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u
                 quoted(&scenario.path)
             )?;
         }
+        // The scenario may be meant for another machine, so it is still valid.
+        if let Err(why) = ferret_app::check_programs(scenario) {
+            writeln!(streams.out, "    warning: {}", visible::escape_line(&why))?;
+        }
         write!(streams.out, "{risks}")?;
         for lost in scenario.lost_letters() {
             writeln!(streams.out, "    note: {}", visible::escape_line(&lost))?;
@@ -92,6 +98,29 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u
     }
     report_invalid(&selection, streams)?;
     Ok(if valid && selection.is_valid() { code } else { exit::INVALID_SCENARIO })
+}
+
+/// Returns whether the policy is valid, and its live runs and explorations can start on this machine.
+fn check_policy(path: &Path, streams: &mut Streams<'_>) -> io::Result<bool> {
+    let audience = ErrorOutput { format: MessageFormat::Human, annotate: false };
+    let Ok((policy, entries)) = read_policy(path, audience, streams)? else { return Ok(false) };
+    let Ok(tasks) = entries::load(&entries, &[], audience, streams)? else { return Ok(false) };
+    if entries::brokers(&policy, &tasks, audience, streams)?.is_err() {
+        return Ok(false);
+    }
+    writeln!(streams.out, "{}  {}  a policy for `ferret gate`", streams.out_style.good("ok"), path.shown())?;
+    Ok(true)
+}
+
+/// Formats the numbers of processes and checks, if there are any. Each instance of a process counts.
+fn describe_application(scenario: &Scenario) -> String {
+    let application = scenario.application();
+    let checks = pluralize(application.checks.len() as u64, "check");
+    match application.processes.iter().map(|process| u64::from(process.count)).sum::<u64>() {
+        0 if application.checks.is_empty() => String::new(),
+        1 => format!("1 process, {checks}, "),
+        processes => format!("{processes} processes, {checks}, "),
+    }
 }
 
 /// Returns a paragraph for each setting that can lose messages, and whether any such setting would fail every run.

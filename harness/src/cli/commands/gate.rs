@@ -1,39 +1,42 @@
 //! `ferret gate`: runs the checks in a policy file and combines them into one verdict and exit code.
 
+pub(crate) mod entries;
+pub(crate) mod existing;
 pub(crate) mod inputs;
 mod more_seeds;
+mod output;
 mod planted;
 pub(crate) mod table;
+pub(crate) mod unit_files;
+mod unit_runner;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    borrow::Cow,
     io,
     num::NonZeroUsize,
     path::{Path, PathBuf},
 };
 
 use clap::{Args, ValueEnum};
-use ferret_reports::{GateRecord, RunRecord, Slice, SweepRecord, SweptScenario, Verdict, render_annotations};
-use serde_json::json;
+use ferret_reports::{RunRecord, SkippedRuns, Slice, Stopped, SweepRecord, Verdict};
 use warren::platform::Sabotage;
 
 use crate::{
     cli::{
         commands::{
             gate::{
+                existing::{import_runs, import_units, load_existing_runs},
                 inputs::{ErrorOutput, read_baseline, read_policy, select, select_all},
                 more_seeds::{FinalComparison, MoreSeeds},
                 planted::HuntTarget,
-                table::table,
+                unit_runner::UnitRunner,
             },
-            merge,
             options::sabotage_parser,
         },
         exit,
         files::{
             artifacts::{Artifacts, Keep, Summary},
             build_id,
-            layout::folder_names,
         },
         runner::{
             detection::{self, ExpectedDetection},
@@ -42,12 +45,10 @@ use crate::{
             limits::Limits,
             pool,
             simulate::Simulate,
-            sometimes,
             sweep::{self, Sweep, SweepResult},
         },
         terminal::{
             escape::Shown,
-            outcome,
             refusal::refuse,
             streams::{MessageFormat, Streams},
         },
@@ -55,14 +56,13 @@ use crate::{
     gate::{
         Baseline, Policy,
         comparison::{self, Comparison},
+        edits::Edits,
         judge::{self, Evidence, PlantedBugResult},
+        unit::Unit,
     },
     run::{RunOptions, release_of},
     scenario::Scenario,
-    search::{
-        plan::{SeedRange, Seeds, seed_range},
-        results,
-    },
+    search::plan::{SeedRange, Seeds, seed_range},
 };
 
 const EXAMPLES: &str = "\
@@ -81,6 +81,12 @@ A policy:
   bug = \"confirm-before-sync\"              # must be caught; proves that the gate can fail
   seeds = \"1..5\"
   caught-by = [\"durability\"]
+  [[live]]                                 # as `ferret live`
+  scenarios = [\"shop.toml\"]
+  broker = \"rabbitmq\"
+  repeat = 3
+  [[explore]]                              # as `ferret explore`
+  scenarios = [\"shop.toml\"]
   [baseline]
   file = \"gate.baseline.json\"              # from `ferret baseline save`
   tolerance = \"10%\"
@@ -104,7 +110,7 @@ Examples:
 
 A metric has regressed if its mean over the seeds is worse than the baseline's by more than the
 tolerance, and the difference is significant (p <= 0.001). If there are too few runs to decide,
-the gate runs more seeds of that scenario.
+the gate runs more seeds of that scenario. Live runs and explorations are not compared.
 
 Writes the files of `ferret run` and gate.json; summary.md and junit.xml begin with the policy's
 checks. Append summary.md to $GITHUB_STEP_SUMMARY to see it there.
@@ -140,9 +146,13 @@ pub(crate) struct GateArgs {
     seeds: Option<SeedRange>,
 
     /// Plant a bug from `ferret hunt --list` in every node, which must make the gate fail; skips the policy's own
-    /// planted bugs
+    /// planted bugs, live runs and explorations
     #[arg(long, value_name = "NAME", value_parser = sabotage_parser(), hide_possible_values = true)]
     sabotage: Option<Sabotage>,
+
+    /// Also compare scenarios that were edited after the baseline was saved
+    #[arg(long)]
+    compare_edited: bool,
 
     /// Also print CI annotations on standard output, mixed with the human-readable text
     #[arg(long, value_name = "FOR", value_enum)]
@@ -206,10 +216,18 @@ pub(crate) fn gate<S: Simulate>(
         return Ok(exit::USAGE);
     }
     let audience = ErrorOutput { format, annotate: args.annotate == Some(Annotate::Github) };
-    let policy = match read_policy(&path, audience, streams)? {
+    let (policy, mut entries) = match read_policy(&path, audience, streams)? {
         Ok(policy) => policy,
         Err(code) => return Ok(code),
     };
+    if policy.scenarios.is_empty() && (args.sabotage.is_some() || args.seeds.is_some()) {
+        let why = "--sabotage and --seeds apply to the policy's top-level `scenarios`, and it has none: omit them";
+        return refuse(why, exit::USAGE, format, streams);
+    }
+    if args.sabotage.is_some() && !entries.is_empty() {
+        writeln!(streams.err, "note: --sabotage skips the policy's live runs and explorations")?;
+        entries.clear();
+    }
     let policy = Policy { seeds: args.seeds.or(policy.seeds), ..policy };
     let selection = match select(&policy, audience, streams)? {
         Ok(selection) => selection,
@@ -224,7 +242,17 @@ pub(crate) fn gate<S: Simulate>(
             Err(code) => return Ok(code),
         }
     }
-    let baseline = match &policy.baseline {
+    let tasks = match entries::load(&entries, &selection.scenarios, audience, streams)? {
+        Ok(tasks) => tasks,
+        Err(code) => return Ok(code),
+    };
+    // Judging existing runs needs neither the brokers nor the application.
+    let tasks_to_run = if args.from.is_some() { &[] } else { &tasks[..] };
+    let brokers = match entries::brokers(&policy, tasks_to_run, audience, streams)? {
+        Ok(brokers) => brokers,
+        Err(code) => return Ok(code),
+    };
+    let mut baseline = match &policy.baseline {
         Some(baseline) => match read_baseline(&baseline.what.file, audience, streams)? {
             Ok(baseline) => Some(baseline),
             Err(code) => return Ok(code),
@@ -248,6 +276,7 @@ pub(crate) fn gate<S: Simulate>(
             return refuse(&why, exit::INVALID_SCENARIO, format, streams);
         }
     };
+    let all = all.chain(tasks.iter().map(|task| &task.scenario));
     let mut inputs: Vec<&Path> = all.map(|scenario| Path::new(scenario.path.as_str())).collect();
     inputs.extend(args.from.as_deref());
     let artifacts = match Artifacts::create_clean(args.out.as_deref(), &inputs, streams)? {
@@ -271,33 +300,29 @@ pub(crate) fn gate<S: Simulate>(
         keep: args.keep,
         verbose: false,
     };
-    let sweep_result = match earlier {
-        Some(earlier) => import_runs(&sweep, earlier, args.from.as_deref().unwrap_or(Path::new("")), &artifacts),
-        None => sweep.run(simulate, interrupt, &artifacts, args.message_format, streams)?,
+    let mut units: Vec<Unit> = tasks.iter().flat_map(entries::Task::units).collect();
+    let sweep_result = match earlier.zip(args.from.as_deref()) {
+        Some((earlier, from)) => {
+            import_units(&tasks, &mut units, &earlier.units, from, &artifacts);
+            import_runs(&sweep, (earlier.sweep, earlier.records), from, &artifacts)
+        }
+        None => {
+            let result = sweep.run(simulate, interrupt, &artifacts, format, streams)?;
+            // If Ferret is killed during the units, the folder must show that they are missing.
+            unit_files::write(&result.record, &units, &result.records, &artifacts);
+            let failed = result.records.iter().filter(|record| record.verdict != Verdict::Pass).count().into();
+            let (sweep, artifacts) = (&sweep, &artifacts);
+            let runner = UnitRunner { simulate, sweep, interrupt, artifacts, format, jobs_max: args.jobs, failed };
+            tasks.iter().zip(&brokers).try_for_each(|task| runner.run(task, &mut units, streams))?;
+            result
+        }
     };
+    unit_files::judge_sometimes(&mut units, &artifacts);
+    let (records, whole, skipped) = combine((&sweep, &sweep_result), &units, interrupt, &artifacts);
     if args.partition.is_some() {
-        artifacts.write_summary(
-            &sweep_result.records,
-            (&sweep_result.record, &sweep_result.skipped_runs),
-            Summary::Runs,
-        );
-        if args.annotate == Some(Annotate::Github) {
-            write!(streams.out, "{}", render_annotations(&sweep_result.records, None))?;
-        }
-        if args.message_format == MessageFormat::Human {
-            writeln!(
-                streams.out,
-                "\n{}",
-                outcome::summary(
-                    &sweep_result.records,
-                    sweep_result.planned,
-                    sweep_result.verified_runs,
-                    streams.out_style
-                )
-            )?;
-            sweep.notes(&sweep_result).iter().try_for_each(|note| writeln!(streams.out, "{note}"))?;
-        }
-        return artifacts.finish(sweep_result.verdict().exit_code(), format, streams);
+        artifacts.write_summary(&records, (&whole, &skipped), Summary::Runs);
+        output::print_partition(args, (&policy, &sweep), (&sweep_result, &units), streams)?;
+        return artifacts.finish(whole.verdict.exit_code(), format, streams);
     }
     let mut planted = Vec::new();
     if args.sabotage.is_none() && artifacts.write_error().is_none() {
@@ -322,42 +347,37 @@ pub(crate) fn gate<S: Simulate>(
     // Extra seeds are comparable only if the existing runs used this build and no planted bug. They are also pointless
     // once the verdict is worse than a regression.
     let same = args.sabotage.is_none() && sweep_result.record.build == build_id::build_label();
-    let more =
-        (same && sweep_result.verdict() <= Verdict::Regression && artifacts.write_error().is_none()).then_some(&more);
+    let more = (same && whole.verdict <= Verdict::Regression && artifacts.write_error().is_none()).then_some(&more);
+    let edits = baseline.as_mut().map(|baseline| Edits::resolve(baseline, &sweep_result.records, args.compare_edited));
     let extended = baseline.map(|baseline| compare(&policy, &baseline, &sweep_result.records, more));
     let (comparison, more) = extended.map(|extended| (extended.comparison, extended.records)).unzip();
     let more = more.unwrap_or_default();
-    let record =
-        judge::judge(&policy, Evidence { sabotage, more: &more, ..evidence(&sweep_result, &planted, comparison) });
-    artifacts.write_summary(
-        &sweep_result.records,
-        (&sweep_result.record, &sweep_result.skipped_runs),
-        Summary::Gate(&record),
-    );
-    print_verdict(args, &record, &sweep_result, streams)?;
+    let results_hash = whole.results_hash.clone();
+    let evidence = Evidence { sabotage, more: &more, results_hash, ..evidence(&sweep_result, &planted, comparison) };
+    let record = judge::judge_with_units(&policy, evidence, (&units, &records), edits.as_ref());
+    artifacts.write_summary(&records, (&whole, &skipped), Summary::Gate(&record));
+    output::print_verdict(args, &record, (&sweep_result, &units), streams)?;
     artifacts.finish(record.verdict.exit_code(), format, streams)
 }
 
-fn print_verdict(
-    args: &GateArgs,
-    record: &GateRecord,
-    sweep_result: &SweepResult,
-    streams: &mut Streams<'_>,
-) -> io::Result<()> {
-    if args.annotate == Some(Annotate::Github) {
-        write!(streams.out, "{}", render_annotations(&sweep_result.records, Some(record)))?;
+/// Adds the units to `sweep.json`. Returns all runs, the record of the whole, and the runs that were not made.
+fn combine<'a>(
+    (sweep, simulated): (&Sweep<'_>, &'a SweepResult),
+    units: &[Unit],
+    interrupt: &Interrupt,
+    artifacts: &Artifacts,
+) -> (Cow<'a, [RunRecord]>, SweepRecord, SkippedRuns) {
+    let mut records = Cow::from(&simulated.records);
+    unit_files::runs(units).for_each(|run| records.to_mut().push(run.clone()));
+    let (mut record, mut skipped) = (simulated.record.clone(), simulated.skipped_runs.clone());
+    let unfinished = unit_files::skipped(&record, units);
+    if skipped.runs.is_empty() && !unfinished.is_empty() {
+        record.stopped = sweep.limits.stop_reason.get().copied().or(interrupt.asked().then_some(Stopped::Interrupt));
+        skipped = sweep.skipped_runs(&[], record.stopped);
     }
-    match args.message_format {
-        MessageFormat::Json => writeln!(streams.out, "{}", json!({ "gate": record })),
-        MessageFormat::Human => {
-            // Runs that this command made have printed their warnings already.
-            if args.from.is_some() {
-                write!(streams.out, "{}", outcome::warnings(&sweep_result.records, true, streams.out_style))?;
-            }
-            write!(streams.out, "\n{}", table(record, streams.out_style))?;
-            writeln!(streams.out, "results: {}", record.results_hash)
-        }
-    }
+    skipped.runs.extend(unfinished);
+    let whole = unit_files::write(&record, units, &records, artifacts);
+    (records, whole, skipped)
 }
 
 fn compare<S: Simulate>(
@@ -390,90 +410,6 @@ fn evidence<'a>(
         build: sweep_result.record.build.clone(),
         results_hash: sweep_result.record.results_hash.clone(),
     }
-}
-
-/// The `ferret run` options that do not change the behaviour of a run.
-const NEUTRAL_OPTIONS: [&str; 2] = ["", "--verify-determinism"];
-
-/// Returns an error if the runs in `folder` used options that override their scenarios.
-pub(crate) fn check_no_overrides(folder: &Path, sweep: &SweepRecord) -> Result<(), String> {
-    if NEUTRAL_OPTIONS.contains(&sweep.request.as_str()) {
-        return Ok(());
-    }
-    let (folder, options) = (folder.shown(), &sweep.request);
-    Err(format!(
-        "the runs in {folder} were made with {options}, but gates and baselines need simulated runs of the \
-         unmodified scenarios: repeat them with plain `ferret run`"
-    ))
-}
-
-/// Loads the runs for `--from`. Returns an error if they cannot be evaluated against `policy`.
-fn load_existing_runs(from: &Path, policy: &Policy) -> Result<(SweepRecord, Vec<RunRecord>), String> {
-    let (sweep, records) = merge::read_complete(from)?;
-    let folder = from.shown();
-    check_no_overrides(from, &sweep)?;
-    // The planted bugs run on this build, so catching them proves nothing about runs from another build.
-    let current_build = build_id::build_label();
-    if !policy.planted.is_empty() && (sweep.build != current_build || current_build.ends_with("unknown")) {
-        let made = &sweep.build;
-        return Err(format!(
-            "the runs in {folder} were made by {made}, but the planted bugs would run on {current_build}: use the \
-             program that made the runs"
-        ));
-    }
-    Ok((sweep, records))
-}
-
-/// Builds a sweep result from existing runs, in plan order, and copies their files to the output folder. Runs that are
-/// not in the plan are ignored.
-fn import_runs(
-    sweep: &Sweep<'_>,
-    (earlier, made): (SweepRecord, Vec<RunRecord>),
-    from: &Path,
-    artifacts: &Artifacts,
-) -> SweepResult {
-    let mut known = BTreeMap::new();
-    let mut existing_seeds = BTreeSet::new();
-    for (index, run) in earlier.runs.iter().enumerate() {
-        let SweptScenario { name, text_hash, .. } = &earlier.scenarios[run.scenario as usize];
-        known.entry((name.as_str(), text_hash.as_str(), run.seed)).or_insert(index);
-        existing_seeds.insert((name.as_str(), run.seed));
-    }
-    let hashes: Vec<String> = sweep.scenarios.iter().map(|scenario| results::text_hash(&scenario.text)).collect();
-    let names: Vec<&str> = sweep.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
-    let folders = folder_names(&names);
-    let (mut records, mut present, mut missing, mut edited) = (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
-    for planned in &sweep.plan {
-        let scenario = planned.scenario as usize;
-        let Some(&index) = known.get(&(names[scenario], hashes[scenario].as_str(), planned.seed)) else {
-            missing.push(*planned);
-            // If name and seed match but the text hash does not, the scenario was edited after the run.
-            if existing_seeds.contains(&(names[scenario], planned.seed)) {
-                edited.insert(sweep.scenarios[scenario].path.clone());
-            }
-            continue;
-        };
-        let to = artifacts.run_folder(&folders[scenario], planned.seed);
-        artifacts.record_write(merge::copy_run(&from.join(&earlier.runs[index].folder), &to));
-        records.push(made[index].clone());
-        present.push(*planned);
-    }
-    // Evaluate the `sometimes` conditions again: the original sweep may have had a different set of seeds.
-    sometimes::judge_all(&present, &mut records, &folders, artifacts);
-    let mut record = sweep.record(&records, &present, &folders, None, earlier.build);
-    record.request = earlier.request;
-    record.verdict = sweep::verdict(&records, sweep.plan.len(), None, false);
-    artifacts.write_sweep(&record);
-    let mut unmade = sweep.skipped_runs(&missing, earlier.stopped);
-    let edited: Vec<String> = edited.into_iter().collect();
-    if !edited.is_empty() {
-        let since = crate::gate::judge::edited_since(&edited);
-        unmade.why = match earlier.stopped {
-            Some(_) => format!("{}; {since}", unmade.why),
-            None => since,
-        };
-    }
-    SweepResult { records, record, planned: sweep.plan.len(), skipped_runs: unmade, verified_runs: 0, edited }
 }
 
 fn seeds_of(policy: &Policy, scenario: &Scenario, stored: &[u64]) -> Seeds {

@@ -10,6 +10,10 @@ use ferret_reports::{RunRecord, SkippedRuns, SweepRecord};
 
 use crate::{
     cli::{
+        commands::gate::{
+            table::format_checks,
+            unit_files::{self, SweepFile},
+        },
         exit,
         files::{
             artifacts::{Artifacts, Summary},
@@ -25,6 +29,7 @@ use crate::{
             streams::{MessageFormat, Streams},
         },
     },
+    gate::unit::{self, Unit},
     search::{
         parts::{self, Part},
         results,
@@ -70,17 +75,19 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
         Ok(exit::INCOMPLETE)
     };
     let mut parts = Vec::new();
-    let mut all = Vec::new();
+    let (mut all, mut all_units) = (Vec::new(), Vec::new());
     for folder in &args.runs {
         match read_complete(folder) {
-            Ok((sweep, records)) => {
+            Ok(StoredRuns { sweep, records, units }) => {
                 parts.push(Part { folder: folder.shown(), sweep });
                 all.push(records);
+                all_units.push(units);
             }
             Err(why) => return refuse(streams, why),
         }
     }
-    let joined = match parts::join(&parts) {
+    let joined = parts::join(&parts).and_then(|runs| Ok((runs, unit::join(&parts, &all_units)?)));
+    let (joined, joined_units) = match joined {
         Ok(joined) => joined,
         Err(refusal) => return refuse(streams, refusal.to_string()),
     };
@@ -117,46 +124,71 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
         ..first.clone()
     };
     artifacts.write_sweep(&record);
-    artifacts.write_summary(&records, (&record, &SkippedRuns::default()), Summary::Runs);
+    joined_units.iter().for_each(|(part, unit)| unit_files::copy(unit, &args.runs[*part], &artifacts));
+    let mut units: Vec<Unit> = joined_units.into_iter().map(|(_, unit)| unit.clone()).collect();
+    unit_files::judge_sometimes(&mut units, &artifacts);
+    records.extend(unit_files::runs(&units).cloned());
+    let record = unit_files::write(&record, &units, &records, &artifacts);
+    let skipped = SkippedRuns { why: "a part stopped early".to_owned(), runs: unit_files::skipped(&record, &units) };
+    artifacts.write_summary(&records, (&record, &skipped), Summary::Runs);
+    records.truncate(joined.len());
     let style = streams.out_style;
     for record in records.iter().filter(|record| record.verdict != ferret_reports::Verdict::Pass) {
         writeln!(streams.out, "{}", outcome::run_line(record, 0, style))?;
         write!(streams.out, "{}", outcome::failure(record, style))?;
     }
     write!(streams.out, "{}", outcome::warnings(&records, true, style))?;
-    writeln!(streams.out, "{} parts: {}", parts.len(), outcome::summary(&records, records.len(), 0, style))?;
+    if !records.is_empty() {
+        writeln!(streams.out, "{} parts: {}", parts.len(), outcome::summary(&records, records.len(), 0, style))?;
+    }
+    write!(streams.out, "{}", format_checks(&unit::checks(&units), style))?;
     writeln!(streams.out, "results: {}", record.results_hash)?;
-    artifacts.finish(verdict.exit_code(), MessageFormat::Human, streams)
+    artifacts.finish(record.verdict.exit_code(), MessageFormat::Human, streams)
+}
+
+/// The contents of an output folder.
+pub(crate) struct StoredRuns {
+    /// The simulated sweep. Its verdict and hash also cover `units`.
+    pub(crate) sweep: SweepRecord,
+    pub(crate) records: Vec<RunRecord>,
+    /// A gate's live runs and explorations.
+    pub(crate) units: Vec<Unit>,
 }
 
 /// Reads and validates the sweep in `folder`, and returns it with its run records in order.
-pub(crate) fn read(folder: &Path) -> Result<(SweepRecord, Vec<RunRecord>), String> {
-    let sweep: SweepRecord = read_json(&folder.join(layout::SWEEP_FILE))?;
+pub(crate) fn read(folder: &Path) -> Result<StoredRuns, String> {
+    read_with(folder, |_, _| None)
+}
+
+/// `run_error` checks the folder of each run.
+fn read_with(folder: &Path, run_error: fn(&Path, &RunRecord) -> Option<String>) -> Result<StoredRuns, String> {
+    let SweepFile { mut sweep, entries } = read_json(&folder.join(layout::SWEEP_FILE))?;
     if sweep.version != ferret_reports::SWEEP_VERSION {
         return Err(format!("{} has version {}, which is not known", folder.shown(), sweep.version));
     }
-    validate_references(&sweep).map_err(|why| format!("{}: {why}", folder.join(layout::SWEEP_FILE).shown()))?;
+    let invalid = |why| format!("{}: {why}", folder.join(layout::SWEEP_FILE).shown());
+    validate_references(&sweep).map_err(invalid)?;
     let record = |run: &ferret_reports::SweptRun| read_json(&folder.join(&run.folder).join(layout::RUN_FILE));
-    let records: Vec<RunRecord> = sweep.runs.iter().map(record).collect::<Result<_, _>>()?;
+    let mut records: Vec<RunRecord> = sweep.runs.iter().map(record).collect::<Result<_, _>>()?;
+    let modified = || format!("the files in {} were modified after the sweep: its hash differs", folder.shown());
     if results::results_hash(&records) != sweep.results_hash {
-        return Err(format!("the files in {} were modified after the sweep: its hash differs", folder.shown()));
+        return Err(modified());
     }
-    Ok((sweep, records))
+    let mut made = sweep.runs.iter().zip(&records);
+    made.find_map(|(run, record)| run_error(&folder.join(&run.folder), record)).map_or(Ok(()), Err)?;
+    let units = entries.map_or(Some(Vec::new()), |it| it.detach(&mut sweep, &mut records)).ok_or_else(modified)?;
+    // No simulated run may refer to the scenario of a unit.
+    validate_references(&sweep).map_err(invalid)?;
+    Ok(StoredRuns { sweep, records, units })
 }
 
 /// Reads a sweep like [`read`], and also checks each run's report and history. Callers that copy the runs link to every
 /// report and rewrite some.
-pub(crate) fn read_complete(folder: &Path) -> Result<(SweepRecord, Vec<RunRecord>), String> {
-    let (sweep, records) = read(folder)?;
-    let mut pages = sweep.runs.iter().map(|run| folder.join(&run.folder).join(layout::REPORT_FILE));
-    if let Some(page) = pages.find(|page| !page.is_file()) {
-        return Err(format!("{} is missing: copy the entire folder", page.shown()));
-    }
-    let mut made = sweep.runs.iter().zip(&records);
-    match made.find_map(|(run, record)| history_error(&folder.join(&run.folder), record)) {
-        Some(why) => Err(why),
-        None => Ok((sweep, records)),
-    }
+pub(crate) fn read_complete(folder: &Path) -> Result<StoredRuns, String> {
+    read_with(folder, |run, record| match run.join(layout::REPORT_FILE) {
+        page if page.is_file() => history_error(run, record),
+        page => Some(format!("{} is missing: copy the entire folder", page.shown())),
+    })
 }
 
 /// Checks that every run has a valid scenario index and a folder inside the sweep's folder.

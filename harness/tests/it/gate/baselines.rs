@@ -166,3 +166,21 @@ fn an_invalid_baseline_can_be_overwritten() {
     assert_eq!(workspace.ferret(&["baseline", "save", "@base", "@base.json"], &good()).code, exit::PASS);
     assert_eq!(workspace.read("base.json"), saved);
 }
+
+#[test]
+fn an_edited_scenario_is_named_and_compared_only_on_request() {
+    let workspace = ten_seeds();
+    workspace.write("s/a.toml", &(named("first") + "\n# edited\n"));
+    assert_eq!(gate(&workspace, &[], &good()).code, 104);
+    let finding = baseline_check(&workspace).1;
+    assert!(finding.contains("first was edited") && finding.ends_with("add --compare-edited"), "{finding}");
+    let compare = ["baseline", "compare", "@out", "@base.json", "--compare-edited"];
+    assert_eq!([4, 5].map(|words| workspace.ferret(&compare[..words], &good()).code), [104, exit::PASS]);
+
+    assert_eq!(gate(&workspace, &["--compare-edited"], &good()).code, exit::PASS);
+    assert!(baseline_check(&workspace).1.ends_with("was compared anyway"));
+    gate(&workspace, &["--compare-edited"], &FakeSimulator { slower: 1, ..good() });
+    assert_eq!(baseline_check(&workspace).0, Verdict::Regression);
+    workspace.write("s/b.toml", &named("first"));
+    assert_eq!(gate(&workspace, &["--compare-edited"], &good()).code, 104, "a namesake is new, not edited");
+}

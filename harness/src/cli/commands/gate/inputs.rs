@@ -24,7 +24,7 @@ use crate::{
             streams::{MessageFormat, Streams},
         },
     },
-    gate::{Baseline, Policy},
+    gate::{Baseline, Policy, entry::Entry},
     scenario::Problem,
 };
 
@@ -37,7 +37,7 @@ pub(crate) struct ErrorOutput {
 }
 
 impl ErrorOutput {
-    fn annotate(self, errors: &[FileError], streams: &mut Streams<'_>) -> io::Result<()> {
+    pub(super) fn annotate(self, errors: &[FileError], streams: &mut Streams<'_>) -> io::Result<()> {
         if self.annotate { write!(streams.out, "{}", render_file_errors(errors)) } else { Ok(()) }
     }
 }
@@ -47,7 +47,7 @@ pub(crate) fn read_policy(
     path: &Path,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
-) -> io::Result<Result<Policy, u8>> {
+) -> io::Result<Result<(Policy, Vec<Entry>), u8>> {
     let text = match read_text(path) {
         Ok(text) => text,
         Err(error) => {
@@ -61,7 +61,7 @@ pub(crate) fn read_policy(
             return Ok(Err(exit::INVALID_SCENARIO));
         }
     };
-    match Policy::parse(&path.to_string_lossy(), &text) {
+    match Policy::parse_with_entries(&path.to_string_lossy(), &text) {
         Ok(policy) => Ok(Ok(policy)),
         Err(problems) => {
             for problem in &problems {
@@ -102,6 +102,9 @@ pub(crate) fn select(
     streams: &mut Streams<'_>,
 ) -> io::Result<Result<Selection, u8>> {
     let paths = &policy.scenarios;
+    if paths.is_empty() {
+        return Ok(Ok(Selection::default()));
+    }
     let mut selection = match select_all(paths, error_output, streams)? {
         Ok(selection) => selection,
         Err(code) => return Ok(Err(code)),
@@ -122,7 +125,15 @@ pub(crate) fn select_all(
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
 ) -> io::Result<Result<Selection, u8>> {
-    let selection = Selection::read(paths);
+    validate(Selection::read(paths), error_output, streams)
+}
+
+/// Reports an empty or invalid selection, and returns its exit code.
+pub(super) fn validate(
+    selection: Selection,
+    error_output: ErrorOutput,
+    streams: &mut Streams<'_>,
+) -> io::Result<Result<Selection, u8>> {
     if selection.is_empty() {
         return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, error_output.format, streams).map(Err);
     }

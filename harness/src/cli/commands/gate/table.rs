@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use ferret_reports::{GateRecord, MetricMove, Verdict};
+use ferret_reports::{GateCheck, GateRecord, MetricMove, Verdict};
 use warren_types::table::align;
 
 use crate::cli::terminal::{
@@ -24,11 +24,16 @@ pub(crate) fn table(record: &GateRecord, style: Style) -> String {
         if record.verdict == Verdict::Pass { style.good(&headline) } else { style.bad(&headline) },
         record.checks.len()
     );
-    let width = record.checks.iter().map(|check| check.name.chars().count()).max().unwrap_or(0);
-    for check in &record.checks {
+    text + &format_checks(&record.checks, style) + &format_changes(&record.moves, style)
+}
+
+pub(crate) fn format_checks(checks: &[GateCheck], style: Style) -> String {
+    let mut text = String::new();
+    let width = checks.iter().map(|check| check.name.chars().count()).max().unwrap_or(0);
+    for check in checks {
         let word = format!("{:<17}", verdict_name(check.verdict));
         let lead = format!("  {word} {:<width$}  ", check.name);
-        let line = wrapped(&lead, &check.finding, style.width.max(lead.len() + 40));
+        let line = wrapped(&lead, &crate::visible::escape_line(&check.finding), style.width.max(lead.len() + 40));
         let painted = if check.verdict == Verdict::Pass { style.good(&word) } else { style.bad(&word) };
         let _ = writeln!(text, "{}", line.replacen(&word, &painted, 1));
         if check.verdict != Verdict::Pass
@@ -37,7 +42,7 @@ pub(crate) fn table(record: &GateRecord, style: Style) -> String {
             let _ = writeln!(text, "  {:17} {:width$}  {replay}", "", "");
         }
     }
-    text + &format_changes(&record.moves, style)
+    text
 }
 
 /// Formats the metrics that differ from the baseline. Returns an empty string if there are none.

@@ -1,0 +1,53 @@
+//! Finds the scenarios that were edited after a baseline was saved.
+
+use std::collections::BTreeSet;
+
+use ferret_reports::RunRecord;
+
+use super::{
+    Baseline,
+    comparison::{Comparison, KnownTexts, summarize_names},
+};
+
+/// The scenarios that a baseline has with another text.
+pub struct Edits {
+    names: Vec<String>,
+    are_compared: bool,
+}
+
+impl Edits {
+    /// Finds the edited scenarios. With `compare`, changes `baseline` so that it applies to their new texts. A name
+    /// with several unmatched texts is left alone, because it is not known which of them belong together.
+    pub fn resolve(baseline: &mut Baseline, records: &[RunRecord], compare: bool) -> Self {
+        let known = KnownTexts::of(baseline);
+        let key = |RunRecord { scenario, .. }: &RunRecord| {
+            (scenario.name.clone(), known.hash(&scenario.name, &scenario.text))
+        };
+        let now: BTreeSet<_> = records.iter().map(key).collect();
+        let was: BTreeSet<_> = baseline.runs.iter().map(|run| (run.scenario.clone(), run.text_hash.clone())).collect();
+        let mut names = Vec::new();
+        for name in now.difference(&was).map(|(name, _)| name).collect::<BTreeSet<_>>() {
+            let [old, new] = [was.difference(&now), now.difference(&was)]
+                .map(|texts| texts.filter(|(other, _)| other == name).collect::<Vec<_>>());
+            let ([(_, old)], [(_, new)]) = (&old[..], &new[..]) else { continue };
+            names.push(name.clone());
+            for run in baseline.runs.iter_mut().filter(|run| compare && run.scenario == *name && run.text_hash == *old)
+            {
+                run.text_hash.clone_from(new);
+            }
+        }
+        Self { names, are_compared: compare }
+    }
+
+    /// Describes a comparison like [`Comparison::finding`], and distinguishes edited scenarios from new ones.
+    pub fn finding(&self, comparison: &Comparison) -> String {
+        let mut rest = comparison.clone();
+        rest.unknown.retain(|name| !self.names.contains(name));
+        let Some(names) = summarize_names(&self.names) else { return rest.finding() };
+        let outcome = match self.are_compared {
+            true => "and was compared anyway",
+            false => "so it was not compared: save the baseline again, or add --compare-edited",
+        };
+        format!("{}; {names} was edited after the baseline was saved, {outcome}", rest.finding())
+    }
+}

@@ -1,0 +1,175 @@
+//! Loads the scenarios of a policy's `[[live]]` and `[[explore]]` entries, and checks that they can run here.
+
+use std::{io, path::Path};
+
+use ferret_reports::FileError;
+use serde_json::json;
+
+use crate::{
+    cli::{
+        commands::{
+            gate::inputs::{ErrorOutput, validate},
+            live::broker_arg::BrokerArg,
+        },
+        exit,
+        files::{layout::folder_names, paths::Selection},
+        terminal::{escape::Shown, refusal::refuse, streams::Streams},
+    },
+    gate::{
+        Policy,
+        entry::{Entry, EntryBroker, Mode},
+        unit::{Unit, UnitState},
+    },
+    live::{self, Broker, Commands},
+    scenario::Scenario,
+    search::results::text_hash,
+    visible::escape_line,
+};
+
+/// One scenario of an entry.
+pub(crate) struct Task<'a> {
+    pub(super) entry: &'a Entry,
+    pub(super) scenario: Scenario,
+    /// The name of its units, which is unique in the gate.
+    pub(super) name: String,
+}
+
+/// Loads the entries' scenarios, and names them apart from the `simulated` ones. Returns an exit code if any is
+/// invalid.
+pub(crate) fn load<'a>(
+    entries: &'a [Entry],
+    simulated: &[Scenario],
+    error_output: ErrorOutput,
+    streams: &mut Streams<'_>,
+) -> io::Result<Result<Vec<Task<'a>>, u8>> {
+    let mut tasks = Vec::new();
+    for entry in entries {
+        let selection = match &entry.mode {
+            Mode::Live { command, .. } if !command.is_empty() => Selection::read_for_application(&entry.scenarios),
+            _ => Selection::read_for_any_clients(&entry.scenarios),
+        };
+        let suffix = match (&entry.mode, broker_arg(entry).label()) {
+            (Mode::Live { .. }, broker) => broker.to_owned(),
+            (Mode::Explore { live: true, .. }, broker) => format!("explore-{broker}"),
+            (Mode::Explore { .. }, _) => "explore".to_owned(),
+        };
+        let task = |scenario: Scenario| Task { entry, name: format!("{}.{suffix}", scenario.name), scenario };
+        match validate(selection, error_output, streams)? {
+            Ok(selection) => tasks.extend(selection.scenarios.into_iter().map(task)),
+            Err(code) => return Ok(Err(code)),
+        }
+    }
+    let names = simulated.iter().map(|scenario| &scenario.name).chain(tasks.iter().map(|task| &task.name));
+    let unique = folder_names(&names.map(String::as_str).collect::<Vec<_>>()).split_off(simulated.len());
+    tasks.iter_mut().zip(unique).for_each(|(task, name)| task.name = name);
+    Ok(Ok(tasks))
+}
+
+/// Returns the broker of each task. If any task cannot run in full, reports why and returns an exit code.
+pub(crate) fn brokers(
+    policy: &Policy,
+    tasks: &[Task<'_>],
+    error_output: ErrorOutput,
+    streams: &mut Streams<'_>,
+) -> io::Result<Result<Vec<Broker>, u8>> {
+    let (mut brokers, mut errors) = (Vec::new(), Vec::new());
+    for task in tasks {
+        let broker = broker_arg(task.entry).broker(Commands::default(), None)?;
+        let obstacles = broker.as_ref().map_or_else(|why| vec![why.clone()], |broker| task.obstacles(broker));
+        errors.extend(obstacles.into_iter().map(|message| FileError {
+            file: policy.path.clone(),
+            line: task.entry.line,
+            title: "Cannot run".to_owned(),
+            message,
+        }));
+        brokers.extend(broker);
+    }
+    errors.dedup();
+    error_output.annotate(&errors, streams)?;
+    for FileError { file, line, message, .. } in &errors {
+        let why = format!("{}:{line}: {}", file.shown(), escape_line(message));
+        refuse(&why, exit::INVALID_SCENARIO, error_output.format, streams)?;
+    }
+    Ok(if errors.is_empty() { Ok(brokers) } else { Err(exit::INVALID_SCENARIO) })
+}
+
+fn broker_arg(entry: &Entry) -> BrokerArg {
+    match entry.broker {
+        EntryBroker::Warren => BrokerArg::Warren,
+        EntryBroker::RabbitMq => BrokerArg::RabbitMq,
+    }
+}
+
+impl Task<'_> {
+    /// Returns the task's units, without results.
+    pub(super) fn units(&self) -> impl Iterator<Item = Unit> {
+        let (count, settings) = match &self.entry.mode {
+            Mode::Live { repeat, command } => (*repeat, json!({ "command": command })),
+            Mode::Explore { depth, .. } => (1, json!({ "depth": depth })),
+        };
+        let input_hash = text_hash(&format!("{settings}{}", self.scenario.text));
+        (1..=u64::from(count)).map(move |seed| Unit {
+            name: self.name.clone(),
+            seed,
+            path: self.scenario.path.clone(),
+            line: self.entry.line,
+            is_exploration: matches!(self.entry.mode, Mode::Explore { .. }),
+            input_hash: input_hash.clone(),
+            state: UnitState::Missing,
+            runs: Vec::new(),
+        })
+    }
+
+    /// Returns the options of `ferret live` that select the broker, after a space.
+    pub(super) fn broker_options(&self) -> &'static str {
+        if self.entry.broker == EntryBroker::RabbitMq { " --broker rabbitmq" } else { "" }
+    }
+
+    /// Lists the reasons why the task cannot run. A gate skips nothing, because it would pass with less than it names.
+    fn obstacles(&self, broker: &Broker) -> Vec<String> {
+        let (scenario, path) = (&self.scenario, &self.scenario.path);
+        let mut found = Vec::from_iter(ferret_app::check_programs(scenario).err());
+        let mut has_app = scenario.has_processes();
+        match &self.entry.mode {
+            Mode::Live { command, .. } => {
+                has_app |= !command.is_empty();
+                found.extend(live_obstacles(scenario, command, broker));
+            }
+            Mode::Explore { .. } if has_app => {}
+            Mode::Explore { .. } => found.push(format!(
+                "{path} has no `[[processes]]` to explore. For an example: ferret new shop --template services"
+            )),
+        }
+        found.extend(
+            live::unsupported_thresholds(scenario)
+                .map(|limit| format!("{path}: a live run cannot measure {}. Remove the limit", limit.metric.name())),
+        );
+        found.extend(
+            scenario.from.iter().map(|from| format!("{path} begins with Warren {from}: use `ferret live --from`")),
+        );
+        found.extend(live::unsupported(scenario, broker, has_app).map(|why| format!("{path}: {why}")));
+        found
+    }
+}
+
+fn live_obstacles(scenario: &Scenario, command: &[String], broker: &Broker) -> Vec<String> {
+    let (path, mut found) = (&scenario.path, Vec::new());
+    match command.first() {
+        None if scenario.needs_application() => {
+            found.push(format!("{path} needs an application: add `command = [\"PROGRAM\", …]` to the entry"));
+        }
+        Some(program) if ferret_app::find_program(program.as_ref(), Path::new(".")).is_none() => found.push(format!(
+            "there is no program `{}`. Install it, or give its path from the current folder",
+            live::mask_urls_in(program)
+        )),
+        _ => {}
+    }
+    found.extend(scenario.steps.iter().filter_map(|step| {
+        let why = live::refusal(scenario, step, broker, !command.is_empty())?;
+        Some(format!("{path}:{}: not possible with this broker: {why}. Remove the step", step.line))
+    }));
+    if scenario.swarm.is_some() {
+        found.push(format!("{path}: `[swarm]` needs the simulation. Move the file to the top-level `scenarios`"));
+    }
+    found
+}

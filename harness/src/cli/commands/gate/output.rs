@@ -1,0 +1,93 @@
+//! Prints the result of a gate, or of one of its partitions.
+
+use std::io;
+
+use ferret_reports::{GATE_VERSION, GateRecord, RunRecord, render_annotations};
+use serde_json::json;
+
+use super::{Annotate, GateArgs, table, unit_files};
+use crate::{
+    cli::{
+        runner::sweep::{Sweep, SweepResult},
+        terminal::{
+            outcome,
+            streams::{MessageFormat, Streams},
+        },
+    },
+    gate::{
+        Policy,
+        unit::{self, Unit},
+    },
+};
+
+pub(super) fn print_verdict(
+    args: &GateArgs,
+    record: &GateRecord,
+    (simulated, units): (&SweepResult, &[Unit]),
+    streams: &mut Streams<'_>,
+) -> io::Result<()> {
+    print_for_programs(args, record, (simulated, units), streams)?;
+    match args.message_format {
+        MessageFormat::Json => writeln!(streams.out, "{}", json!({ "gate": record })),
+        MessageFormat::Human => {
+            // Runs that this command made have printed their warnings already.
+            if args.from.is_some() {
+                write!(streams.out, "{}", outcome::warnings(listed_runs(simulated, units), true, streams.out_style))?;
+            }
+            write!(streams.out, "\n{}", table::table(record, streams.out_style))?;
+            writeln!(streams.out, "results: {}", record.results_hash)
+        }
+    }
+}
+
+pub(super) fn print_partition(
+    args: &GateArgs,
+    (policy, sweep): (&Policy, &Sweep<'_>),
+    (simulated, units): (&SweepResult, &[Unit]),
+    streams: &mut Streams<'_>,
+) -> io::Result<()> {
+    let own: Vec<Unit> = unit_files::in_partition(&simulated.record, units).cloned().collect();
+    let record = GateRecord {
+        version: GATE_VERSION,
+        name: policy.name.clone(),
+        policy: policy.path.clone(),
+        build: simulated.record.build.clone(),
+        verdict: simulated.verdict(),
+        checks: unit::checks(&own),
+        moves: Vec::new(),
+        results_hash: simulated.record.results_hash.clone(),
+    };
+    print_for_programs(args, &record, (simulated, &own), streams)?;
+    if args.message_format == MessageFormat::Json {
+        return Ok(());
+    }
+    if !sweep.plan.is_empty() {
+        let SweepResult { records, planned, verified_runs, .. } = simulated;
+        writeln!(streams.out, "\n{}", outcome::summary(records, *planned, *verified_runs, streams.out_style))?;
+        sweep.notes(simulated).iter().try_for_each(|note| writeln!(streams.out, "{note}"))?;
+    }
+    if !units.is_empty() {
+        writeln!(streams.out, "\nthis part has {} of {} live runs and explorations", own.len(), units.len())?;
+    }
+    write!(streams.out, "{}", table::format_checks(&record.checks, streams.out_style))
+}
+
+/// Prints the annotations or the JSON lines of the explorations, if requested.
+fn print_for_programs(
+    args: &GateArgs,
+    record: &GateRecord,
+    (simulated, units): (&SweepResult, &[Unit]),
+    streams: &mut Streams<'_>,
+) -> io::Result<()> {
+    if args.annotate == Some(Annotate::Github) {
+        let runs: Vec<RunRecord> = listed_runs(simulated, units).cloned().collect();
+        write!(streams.out, "{}", render_annotations(&runs, Some(record)))?;
+    }
+    let mut explorations = units.iter().filter_map(Unit::exploration).filter(|_| args.format() == MessageFormat::Json);
+    explorations.try_for_each(|exploration| writeln!(streams.out, "{}", json!({ "exploration": exploration })))
+}
+
+/// Omits the runs of failure points, because the causes summarise them.
+fn listed_runs<'a>(simulated: &'a SweepResult, units: &'a [Unit]) -> impl Iterator<Item = &'a RunRecord> {
+    simulated.records.iter().chain(units.iter().filter_map(|unit| unit.runs.first()))
+}

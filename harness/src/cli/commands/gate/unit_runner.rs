@@ -1,0 +1,194 @@
+//! Runs a gate's live scenarios and explorations. They run one after another, so that none disturbs another's timing.
+
+use std::{
+    ffi::OsString,
+    io,
+    num::NonZeroUsize,
+    path::Path,
+    sync::atomic::{AtomicUsize, Ordering},
+    time::Duration,
+};
+
+use ferret_reports::{RunRecord, Verdict};
+use warren_types::text::quoted;
+
+use crate::{
+    cli::{
+        commands::gate::entries::Task,
+        files::{artifacts::Artifacts, layout::REPORT_FILE},
+        runner::{
+            explorer::{Exploration, Explorer},
+            interrupt::Interrupt,
+            limits::Limits,
+            reporter::HEARTBEAT,
+            simulate::Simulate,
+            sweep::Sweep,
+            ticker::Ticker,
+            trials::{Backend, Trial, Trials},
+        },
+        terminal::{
+            escape::CLEAR_LINE,
+            exploration::exploration,
+            outcome,
+            run_object::run_object,
+            streams::{MessageFormat, Streams},
+        },
+    },
+    gate::{
+        entry::Mode,
+        unit::{Unit, UnitState},
+    },
+    live::{self, App, Broker},
+    scenario::Scenario,
+};
+
+pub(super) struct UnitRunner<'a, S> {
+    pub(super) simulate: &'a S,
+    /// The simulated runs. The units share their limits and their partition.
+    pub(super) sweep: &'a Sweep<'a>,
+    pub(super) interrupt: &'a Interrupt,
+    pub(super) artifacts: &'a Artifacts,
+    pub(super) format: MessageFormat,
+    pub(super) jobs_max: Option<NonZeroUsize>,
+    /// The number of failures so far. An exploration counts once.
+    pub(super) failed: AtomicUsize,
+}
+
+/// Chooses where an exploration runs.
+fn exploration_backend<'a, S: Simulate>(_simulate: &'a S, _live: bool, broker: &'a Broker) -> Backend<'a> {
+    Backend::Live(broker)
+}
+
+impl<S: Simulate> UnitRunner<'_, S> {
+    /// Runs the units of `task` that are in this partition, and stores their results in `units`.
+    pub(super) fn run(
+        &self,
+        (task, broker): (&Task<'_>, &Broker),
+        units: &mut [Unit],
+        streams: &mut Streams<'_>,
+    ) -> io::Result<()> {
+        let placed = (self.sweep.plan.len()..).zip(units);
+        let held = placed.filter(|(place, _)| self.sweep.slice.is_none_or(|slice| slice.holds(*place)));
+        let mut units: Vec<&mut Unit> = held.map(|(_, unit)| unit).filter(|unit| unit.name == task.name).collect();
+        if units.is_empty() || self.interrupt.asked() || self.is_spent() {
+            return Ok(());
+        }
+        match &task.entry.mode {
+            Mode::Live { command, .. } => self.run_live((task, broker), command, &mut units, streams),
+            Mode::Explore { depth, budget, live } => {
+                let backend = exploration_backend(self.simulate, *live, broker);
+                self.explore((task, backend), (*depth, *budget), units[0], streams)?;
+            }
+        }
+        streams.out.flush()
+    }
+
+    fn run_live(
+        &self,
+        (task, broker): (&Task<'_>, &Broker),
+        command: &[String],
+        units: &mut [&mut Unit],
+        streams: &mut Streams<'_>,
+    ) {
+        let scenario = &Scenario { name: task.name.clone(), ..task.scenario.clone() };
+        let trial = |seed| Trial {
+            scenario,
+            seed,
+            backend: Backend::Live(broker),
+            folder: self.artifacts.run_folder(&task.name, seed),
+            command: rerun_command(task, command, seed),
+        };
+        let runs: Vec<Trial<'_>> = units.iter().map(|unit| trial(unit.seed)).collect();
+        let words: Vec<OsString> = command.iter().map(OsString::from).collect();
+        let app = App { command: &words, variables: &[], lasts: None };
+        let (workers, is_spent) = (task.entry.jobs.map_or(1, NonZeroUsize::get), || self.is_spent());
+        let trials = Trials { app: (!words.is_empty()).then_some(&app), ..self.trials(workers, &is_spent) };
+        let result = trials.run(&runs, |index, (run, _)| {
+            self.count(run.verdict);
+            self.print_run(run, &runs[index].folder, streams);
+            (units[index].state, units[index].runs) = (UnitState::Ran, vec![run.clone()]);
+        });
+        if let Err(error) = result {
+            for unit in units.iter_mut().filter(|unit| !unit.has_started()) {
+                unit.state = UnitState::Error(live::mask_urls_in(&error.to_string()));
+            }
+        }
+    }
+
+    fn explore(
+        &self,
+        (task, backend): (&Task<'_>, Backend<'_>),
+        (depth, budget): (u8, Option<Duration>),
+        unit: &mut Unit,
+        streams: &mut Streams<'_>,
+    ) -> io::Result<()> {
+        let own_limits = Limits::new(budget, None);
+        let is_spent = || self.is_spent() || own_limits.is_past_deadline();
+        let trials = &self.trials(backend.workers(task.entry.jobs), &is_spent);
+        let (Task { scenario, name, .. }, broker_options) = (task, task.broker_options());
+        let explorer = Explorer { scenario, name, seed: unit.seed, depth, backend, broker_options, trials };
+        let mut heartbeat = Ticker::every(HEARTBEAT);
+        let result = explorer.run(|run, folder, planned| {
+            if unit.runs.is_empty() || self.format == MessageFormat::Json {
+                self.print_run(run, folder, streams);
+            }
+            let line = format!("{name}: {} of {} failure points tried", unit.runs.len(), planned - 1);
+            // A failure to write the progress line must not stop the exploration.
+            let _ = match streams.progress {
+                true => write!(streams.err, "{CLEAR_LINE}{line}").and_then(|()| streams.err.flush()),
+                false if heartbeat.poll_tick() => writeln!(streams.err, "{line}"),
+                false => Ok(()),
+            };
+            // A violation still counts if a later run ends the exploration with an error.
+            unit.runs.push(run.clone());
+        });
+        match result {
+            Ok(Exploration { record, runs, verdict }) => {
+                (unit.state, unit.runs) = (UnitState::Explored { verdict, exploration: record }, runs);
+            }
+            Err(error) => unit.state = UnitState::Error(live::mask_urls_in(&error.to_string())),
+        }
+        self.count(unit.verdict());
+        if streams.progress {
+            write!(streams.err, "{CLEAR_LINE}")?;
+        }
+        match unit.exploration().filter(|_| self.format == MessageFormat::Human) {
+            Some(record) => write!(streams.out, "{}", exploration(record, streams.out_style)),
+            None => Ok(()),
+        }
+    }
+
+    fn trials<'a>(&'a self, workers: usize, is_spent: &'a (dyn Fn() -> bool + Sync)) -> Trials<'a> {
+        let workers = self.jobs_max.map_or(workers, |most| workers.min(most.get()));
+        let Self { artifacts, interrupt, .. } = self;
+        Trials { app: None, workers, keep: self.sweep.keep, artifacts, interrupt, is_spent }
+    }
+
+    fn is_spent(&self) -> bool {
+        self.sweep.limits.reached(self.failed.load(Ordering::Relaxed))
+    }
+
+    fn count(&self, verdict: Verdict) {
+        self.failed.fetch_add(usize::from(verdict != Verdict::Pass), Ordering::Relaxed);
+    }
+
+    fn print_run(&self, run: &RunRecord, folder: &Path, streams: &mut Streams<'_>) {
+        let style = streams.out_style;
+        let text = match self.format {
+            MessageFormat::Json => format!("{}\n", run_object(run, &folder.join(REPORT_FILE).to_string_lossy())),
+            MessageFormat::Human => {
+                let (line, failure) = (outcome::run_line(run, 0, style), outcome::failure(run, style));
+                format!("{line}\n{failure}{}", outcome::invariants(&[run], false, style))
+            }
+        };
+        // A closed stream is reported when the verdict is printed.
+        let _ = write!(streams.out, "{text}").and_then(|()| streams.out.flush());
+    }
+}
+
+fn rerun_command(task: &Task<'_>, command: &[String], seed: u64) -> String {
+    let mut words = vec![format!("ferret live {} --seed {seed}{}", quoted(&task.scenario.path), task.broker_options())];
+    words.extend(command.first().map(|_| "--".to_owned()));
+    words.extend(command.iter().map(|word| quoted(word)));
+    live::mask_urls_in(&words.join(" "))
+}

@@ -1,0 +1,97 @@
+//! Tests for gates that make live runs and explorations, with the real executable.
+
+use std::process::Command;
+
+use super::{
+    entries::{CLIENTS, HEAD},
+    *,
+};
+
+/// Runs `ferret` in the workspace, checks its exit code, and returns its output.
+#[track_caller]
+fn ferret_with(workspace: &Workspace, args: &str, mistake: Option<&str>, code: i32) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
+    command.args(args.split(' ')).envs(mistake.map(|name| ("MISTAKE", name))).current_dir(workspace.path(""));
+    let output = command.output().expect("ferret starts");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{args}: {text}");
+    text
+}
+
+#[track_caller]
+fn ferret(workspace: &Workspace, args: &str, code: i32) -> String {
+    ferret_with(workspace, args, None, code)
+}
+
+fn shop(keys: &str) -> Workspace {
+    let shop = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/services/shop.toml");
+    Workspace::new(&[("gate.toml", &format!("{HEAD}[[explore]]\nscenarios = ['{shop}']\n{keys}"))])
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn sharded_live_runs_pass_only_if_all_are_present_and_current() {
+    let policy =
+        format!("{HEAD}scenarios = ['a.toml']\nseeds = '1..1'\n[[live]]\nscenarios = ['a.toml']\nrepeat = 2\n");
+    let here = &Workspace::new(&[("a.toml", CLIENTS), ("gate.toml", &policy)]);
+    ferret(here, "gate --partition slice:1/2 --out 1", 0);
+    let lines = ferret(here, "gate --partition slice:2/2 --out 2 --message-format json", 0);
+    assert_eq!(lines.matches(r#""scenario":"plain.warren""#).count(), 1, "{lines}");
+    assert!(ferret(here, "merge 1", 5).contains("plain.warren seed 1; there is no slice:2/2"));
+    assert!(ferret(here, "merge 1 2 2", 5).contains("both hold plain.warren seed 1"));
+    assert!(ferret(here, "gate --from 1", 5).contains("1 of 2 live runs pass, 1 not made"));
+    ferret(here, "merge 2 1 --out whole", 0);
+    assert!(ferret(here, "gate --from whole --out out", 0).contains("2 of 2 live runs pass"));
+    assert!(here.read("out/junit.xml").contains("<testsuite name=\"plain.warren\" tests=\"2\""));
+    assert!(ferret(here, "baseline save out base.json", 0).contains("thresholds`\n1 runs, "));
+
+    here.write("gate.toml", &format!("{policy}[expect]\nthresholds.'confirm.p99' = '> 100s'"));
+    assert!(ferret(here, "gate --from whole", 99).contains("crossed in 3 of 3 runs"));
+    here.write("gate.toml", &format!("{policy}command = ['true']"));
+    assert!(ferret(here, "gate --from whole", 5).contains("edited"));
+    here.write("2/sweep.json", &here.read("2/sweep.json").replace("\"missing\"", "\"ran\""));
+    assert!(ferret(here, "merge 1 2", 5).contains("modified"));
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_live_scenario_must_meet_its_conditions_and_its_command_must_succeed() {
+    let policy = format!("{HEAD}[[live]]\nscenarios = ['a.toml']\n");
+    let scenario = format!("{CLIENTS}expect.sometimes = ['redelivered']");
+    let here = &Workspace::new(&[("a.toml", &scenario), ("gate.toml", &policy)]);
+    assert!(ferret(here, "gate --out out", 104).contains("`redelivered`"));
+    assert!(ferret(here, "baseline save out base.json", 5).contains("no simulated sweep"));
+    here.write("gate.toml", &format!("{policy}command = ['false', 'amqp://me:hunter2@localhost']"));
+    let output = ferret(here, "gate --out out", 100) + &here.read("out/sweep.json");
+    assert!(output.contains("ferret live a.toml --seed 1 -- false") && !output.contains("hunter2"), "{output}");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn each_cause_of_a_sharded_exploration_is_annotated_once_and_can_be_reproduced() {
+    let here = &shop("");
+    let part = ferret_with(here, "gate --partition slice:1/2 --out parts/1 --annotate github", Some("ack-early"), 100);
+    ferret(here, "gate --partition slice:2/2 --out parts/2", 0);
+    ferret(here, "merge parts/2", 5);
+    ferret(here, "merge parts/1 parts/2 --out whole", 100);
+    fs::remove_dir_all(here.path("parts")).unwrap();
+    let judged = ferret(here, "gate --from whole --out out --annotate github", 100);
+    let record: GateRecord = serde_json::from_str(&here.read("out/gate.json")).unwrap();
+    for output in [part, judged] {
+        assert_eq!(["::error", "::If "].map(|text| output.matches(text).count()), [record.checks.len(); 2], "{output}");
+    }
+    assert!(here.read("out/junit.xml").contains("message=\"If ") && here.read("out/summary.md").contains("| If "));
+    assert!(ferret(here, "gate --from whole --message-format json", 100).starts_with("{\"exploration\":"));
+    let reproduce = record.checks[0].replay.as_ref().unwrap();
+    ferret_with(here, reproduce.strip_prefix("ferret ").unwrap(), Some("ack-early"), 100);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn an_exploration_that_exceeds_its_budget_never_passes() {
+    let here = &shop("budget = '100ms'\nlive = true");
+    ferret(here, "gate --out out", 5);
+    assert!(here.read("out/gate.json").contains("planned runs were not made"));
+    ferret(here, "merge out --out whole", 5);
+    ferret(here, "gate --from whole", 5);
+}
