@@ -80,7 +80,7 @@ fn each_cause_of_a_sharded_exploration_is_annotated_once_and_can_be_reproduced()
     for output in [part, judged] {
         assert_eq!(["::error", "::If "].map(|text| output.matches(text).count()), [record.checks.len(); 2], "{output}");
     }
-    assert!(here.read("out/junit.xml").contains("message=\"If ") && here.read("out/summary.md").contains("| If "));
+    assert!(here.read("out/junit.xml").contains("If billing ") && here.read("out/summary.md").contains("| If "));
     assert!(ferret(here, "gate --from whole --message-format json", 100).starts_with("{\"exploration\":"));
     let reproduce = record.checks[0].replay.as_ref().unwrap();
     ferret_with(here, reproduce.strip_prefix("ferret ").unwrap(), Some("ack-early"), 100);
