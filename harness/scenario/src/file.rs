@@ -45,6 +45,7 @@ pub(super) struct File {
     pub(super) lockers: Vec<At<LockersTable>>,
     pub(super) subscribers: Vec<At<SubscribersTable>>,
     pub(super) admins: Vec<At<AdminsTable>>,
+    /// Settings for all processes and checks.
     pub(super) application: ApplicationTable,
     #[schemars(length(max = 200))]
     pub(super) processes: Vec<At<ProcessTable>>,

@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// A check that fails is repeated after this many times `quiet`, in case the application works without using the broker.
+/// A failed check is repeated after this many times `quiet`, in case the application works without using the broker.
 const RECHECK_FACTOR: u32 = 3;
 /// A check whose output keeps changing is repeated at most this often.
 const RECHECKS_MAX: u32 = 4;

@@ -87,7 +87,7 @@ impl Planner<'_> {
         points
     }
 
-    /// Returns the points that add a fault to `first`. `events` are from its run, in which its fault began at `began_ns`.
+    /// Returns the points that add a fault to `first`. `events` are from its run, whose fault began at `began_ns`.
     ///
     /// The second fault comes at the affected process's next event of each class, and at each class of redeliveries.
     pub fn second_faults(&self, first: &Point, events: &[ProtocolEvent], began_ns: u64) -> Vec<Point> {

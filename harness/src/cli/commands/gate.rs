@@ -44,7 +44,7 @@ use crate::{
             interrupt::Interrupt,
             limits::Limits,
             pool,
-            simulate::Simulate,
+            simulate::Simulate, simulation,
             sweep::{self, Sweep, SweepResult},
         },
         terminal::{
@@ -260,7 +260,7 @@ pub(crate) fn gate<S: Simulate>(
         None => None,
     };
     let all = bug_selections.iter().flatten().chain([&selection]).flat_map(|selection| &selection.scenarios);
-    if let Some(why) = all.clone().find_map(|scenario| release_of(scenario).err()) {
+    if let Some(why) = all.clone().find_map(simulation::refusal) {
         return refuse(&why, exit::USAGE, format, streams);
     }
     let earlier = match args.from.as_deref().map(|from| load_existing_runs(from, &policy)).transpose() {

@@ -192,6 +192,9 @@ for fault in faults {
         let at = fault.began_ns.unwrap_or(0) as f64 / 1e9;
         text += &format!("  {:<15} {at:.1} s: {}\n", "fault", fault.description);
     }
+    for condition in record.sometimes.iter().filter(|condition| condition.required && condition.count == 0) {
+        text += &format!("  {:<15} {} (`ferret live` does not require `sometimes`)\n", "not seen", condition.name);
+    }
     text += &outcome::failure(record, style);
     text.extend(observations.iter().map(|observations| application_summary(record, observations, style)));
     text + &format_metrics(&[record], style) + &outcome::invariants(&[record], verbose, style)

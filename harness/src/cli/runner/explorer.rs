@@ -13,7 +13,7 @@ use crate::{
         },
         runner::trials::{Backend, Trial, Trials},
     },
-    live::LiveError,
+    live::{LiveError, unsupported_thresholds},
     scenario::{Scenario, faults::Capability},
     search::explore::{Planner, Point, causes},
 };
@@ -89,6 +89,10 @@ impl Explorer<'_> {
         runs.extend(with_faults);
         let explored = || points.iter().zip(runs.iter().skip(1));
         record.broker = runs.first().and_then(|run: &RunRecord| run.broker.clone());
+        if let Backend::Live(_) = self.backend {
+            let unmeasured = unsupported_thresholds(self.scenario).map(|limit| limit.metric.name());
+            record.untested.extend(unmeasured.map(|name| format!("a live run cannot measure {name}, which has a limit")));
+        }
         record.skipped = (scenarios.len() - runs.len()) as u64;
         record.points = explored().map(|(point, run)| failure_point(point, run)).collect();
         record.causes = causes(explored(), application);

@@ -24,7 +24,7 @@ fn ferret(workspace: &Workspace, args: &str, code: i32) -> String {
 }
 
 fn shop(keys: &str) -> Workspace {
-    let shop = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/services/shop.toml");
+    let shop = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios/services/demo/shop.toml");
     Workspace::new(&[("gate.toml", &format!("{HEAD}[[explore]]\nscenarios = ['{shop}']\n{keys}"))])
 }
 

@@ -135,6 +135,7 @@ impl Task<'_> {
                 has_app |= !command.is_empty();
                 found.extend(live_obstacles(scenario, command, broker));
             }
+Mode::Explore { .. } if has_app && self.is_simulated() => return found,
             Mode::Explore { .. } if has_app => {}
             Mode::Explore { .. } => found.push(format!(
                 "{path} has no `[[processes]]` to explore. For an example: ferret new shop --template services"
@@ -149,6 +150,11 @@ impl Task<'_> {
         );
         found.extend(live::unsupported(scenario, broker, has_app).map(|why| format!("{path}: {why}")));
         found
+    }
+
+    /// An exploration uses virtual time where it can.
+    pub(super) fn is_simulated(&self) -> bool {
+        matches!(self.entry.mode, Mode::Explore { live: false, .. }) && crate::cli::runner::simulation::refusal(&self.scenario).is_none()
     }
 }
 

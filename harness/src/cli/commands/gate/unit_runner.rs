@@ -24,7 +24,7 @@ use crate::{
             simulate::Simulate,
             sweep::Sweep,
             ticker::Ticker,
-            trials::{Backend, Trial, Trials},
+            trials::{Backend, Trial, Trials, simulator},
         },
         terminal::{
             escape::CLEAR_LINE,
@@ -54,11 +54,6 @@ pub(super) struct UnitRunner<'a, S> {
     pub(super) failed: AtomicUsize,
 }
 
-/// Chooses where an exploration runs.
-fn exploration_backend<'a, S: Simulate>(_simulate: &'a S, _live: bool, broker: &'a Broker) -> Backend<'a> {
-    Backend::Live(broker)
-}
-
 impl<S: Simulate> UnitRunner<'_, S> {
     /// Runs the units of `task` that are in this partition, and stores their results in `units`.
     pub(super) fn run(
@@ -75,8 +70,9 @@ impl<S: Simulate> UnitRunner<'_, S> {
         }
         match &task.entry.mode {
             Mode::Live { command, .. } => self.run_live((task, broker), command, &mut units, streams),
-            Mode::Explore { depth, budget, live } => {
-                let backend = exploration_backend(self.simulate, *live, broker);
+            Mode::Explore { depth, budget, .. } => {
+                let simulator = simulator(self.simulate, self.interrupt);
+let backend = if task.is_simulated() { Backend::Simulation(&*simulator) } else { Backend::Live(broker) };
                 self.explore((task, backend), (*depth, *budget), units[0], streams)?;
             }
         }
@@ -144,6 +140,7 @@ impl<S: Simulate> UnitRunner<'_, S> {
         });
         match result {
             Ok(Exploration { record, runs, verdict }) => {
+self.artifacts.record_write(self.artifacts.add_remedies(&record, &runs));
                 (unit.state, unit.runs) = (UnitState::Explored { verdict, exploration: record }, runs);
             }
             Err(error) => unit.state = UnitState::Error(live::mask_urls_in(&error.to_string())),
