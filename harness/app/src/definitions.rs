@@ -24,9 +24,9 @@ pub fn skipped_entries(response: &Value) -> impl Iterator<Item = String> {
 }
 
 pub fn remove_secrets(export: &mut Value) {
-        for user in list(export, "users").iter_mut().filter_map(Value::as_object_mut) {
-            user.retain(|field, _| !SECRETS.contains(&field.as_str()));
-        }
+    for user in list(export, "users").iter_mut().filter_map(Value::as_object_mut) {
+        user.retain(|field, _| !SECRETS.contains(&field.as_str()));
+    }
 }
 
 /// The list called `name` of a JSON object. It is created if it is missing.

@@ -121,7 +121,10 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
             progress.paused_since.take_if(|since| progress.unconfirmed > 0 && ended.0 < since.0 + LAG);
             progress.end_pause(ended, None);
             let (from, to, on) = progress.longest?;
-            let went_on_as = on.filter(|on| *on != client).map(|on| state.clients[on].clone()).filter(|name| *name != state.clients[client]);
+            let went_on_as = on
+                .filter(|on| *on != client)
+                .map(|on| state.clients[on].clone())
+                .filter(|name| *name != state.clients[client]);
             let client = state.clients[client].clone();
             Some(Standstill { client, from_ns: from.0, to_ns: to.0, went_on: on.is_some(), went_on_as })
         })

@@ -38,7 +38,7 @@ use crate::{
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
-pub struct SimHost<'a> {
+pub(crate) struct SimHost<'a> {
     pub backend: SimBackend<'a>,
     pub programs: Rc<Programs>,
     pub notes: Vec<String>,
@@ -78,9 +78,15 @@ impl<'a> SimHost<'a> {
         Ok(())
     }
 
-    async fn call_api(&mut self, method: &str, query: &str, body: String) -> Result<Result<Value, String>, Halt<Error>> {
+    async fn call_api(
+        &mut self,
+        method: &str,
+        query: &str,
+        body: String,
+    ) -> Result<Result<Value, String>, Halt<Error>> {
         let addresses: Vec<String> = self.backend.members().into_iter().map(cluster_address).collect();
-        let request = Request::Api { method: method.to_owned(), path: format!("/api/definitions{query}"), body: body.into() };
+        let request =
+            Request::Api { method: method.to_owned(), path: format!("/api/definitions{query}"), body: body.into() };
         let call = async move |platform| send_request(&platform, &addresses, &request, CLUSTER_TIMEOUT).await;
         Ok(match self.complete(call).await? {
             Some(Ok(Reply::Api(..300, body))) => Ok(serde_json::from_slice(&body).unwrap_or_default()),
@@ -90,7 +96,10 @@ impl<'a> SimHost<'a> {
     }
 
     /// Runs `task` on Ferret's machine, and lets time pass until it ends. Returns `None` if it takes too long.
-    async fn complete<T: 'static>(&mut self, task: impl AsyncFnOnce(SimPlatform) -> T + 'static) -> Result<Option<T>, Halt<Error>> {
+    async fn complete<T: 'static>(
+        &mut self,
+        task: impl AsyncFnOnce(SimPlatform) -> T + 'static,
+    ) -> Result<Option<T>, Halt<Error>> {
         let (result, admin) = (Rc::new(Cell::new(None)), Rc::clone(&self.admin));
         let shared = Rc::clone(&result);
         self.admin.spawn(Box::pin(async move { shared.set(Some(task(admin.platform()).await)) }));
@@ -168,7 +177,9 @@ impl Host for SimHost<'_> {
                 }
             };
             if self.complete(probe).await?.is_none() && self.backend.members().contains(&node) {
-                let why = format!("{node} did not accept clients within {CLUSTER_TIMEOUT:?}, so the application cannot be judged");
+                let why = format!(
+                    "{node} did not accept clients within {CLUSTER_TIMEOUT:?}, so the application cannot be judged"
+                );
                 return Err(Error::Application(why).into());
             }
         }

@@ -116,17 +116,22 @@ fn execute(
     }
     let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {
         let white_box: Vec<Invariant> = REPLICATION_INVARIANTS.into_iter().filter_map(Invariant::from_name).collect();
-        raw.found = ferret_check::check(&raw.history, &CheckConfig { liveness_bound: scenario.run.liveness }, &white_box);
+        raw.found =
+            ferret_check::check(&raw.history, &CheckConfig { liveness_bound: scenario.run.liveness }, &white_box);
         // These events number queues and clients as the scenario does, and the application's history does not.
         raw.history.events.retain(|event| {
-            !matches!(event.kind, EventKind::VoterChanged { .. } | EventKind::FaultHits { victim: Victim::Client(_), .. })
+            !matches!(
+                event.kind,
+                EventKind::VoterChanged { .. } | EventKind::FaultHits { victim: Victim::Client(_), .. }
+            )
         });
         run.judge(raw, (seed, options), None)
     });
     let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu), ..output };
     (observations.application.notes, observations.caveats) = (notes, programs.caveats);
     if !programs.outside.is_empty() {
-        let why = format!("{}. Start that server in `[[processes]]`, with `role = \"helper\"`", programs.outside.join(", "));
+        let why =
+            format!("{}. Start that server in `[[processes]]`, with `role = \"helper\"`", programs.outside.join(", "));
         mark_unreplayable(&mut output.record, &mut observations, why);
     }
     if let Err(error @ Error::Application(_)) = result {

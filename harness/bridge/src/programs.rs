@@ -64,7 +64,8 @@ impl Programs {
     }
 
     pub fn spawn(self: &Rc<Self>, launch: Launch) -> io::Result<Rc<dyn Child>> {
-        let id = self.change(|supervisor| supervisor.spawn(&launch.name, &launch.words, &launch.env, &launch.folder))?;
+        let id =
+            self.change(|supervisor| supervisor.spawn(&launch.name, &launch.words, &launch.env, &launch.folder))?;
         self.state.borrow_mut().processes.insert(id, (launch.output, None));
         Ok(Rc::new(Process { programs: Rc::clone(self), id }))
     }
@@ -181,7 +182,11 @@ impl AsyncRead for Connection {
             let space = buffer.initialize_unfilled();
             match self.programs.supervisor.borrow_mut().read(self.id, space) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                read => return Poll::Ready(read.inspect(|count| self.passed(&space[..*count])).map(|count| buffer.advance(count))),
+                read => {
+                    return Poll::Ready(
+                        read.inspect(|count| self.passed(&space[..*count])).map(|count| buffer.advance(count)),
+                    );
+                }
             }
         }
         readers.insert(self.id, cx.waker().clone());

@@ -216,7 +216,10 @@ impl Cluster {
     /// Returns the resident memory in bytes and the data directory of each node, ordered by id. The entry of an
     /// external node is `None`.
     pub fn resource_usage(&self) -> Vec<Option<(u64, &Path)>> {
-        let children = self.hosts.values().filter_map(|host| match host { Host::Managed { running, .. } => running.as_ref(), Host::External { .. } => None });
+        let children = self.hosts.values().filter_map(|host| match host {
+            Host::Managed { running, .. } => running.as_ref(),
+            Host::External { .. } => None,
+        });
         let mut groups: BTreeMap<u32, u64> = children.map(|child| (child.id(), 0)).collect();
         for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
             if let Some(group) = process_group_of(&process.path()) {

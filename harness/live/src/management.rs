@@ -2,20 +2,21 @@
 
 use std::{io, time::Duration};
 
+use ferret_app::definitions::{for_test_cluster, mask_secrets, remove_secrets, skipped_entries};
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use ferret_app::definitions::{for_test_cluster, mask_secrets, remove_secrets, skipped_entries};
 use serde_json::Value;
 use warren::{
     operator::{self, Reply, Request},
     platform::real::RealAdminTransport,
 };
 
-use super::{
-    LiveError, READY_TIMEOUT,
-    http_api::{ApiError, ApiResult, HttpApi, read_response},
-    mask_urls_in,
-};
+use super::LiveError;
+use super::READY_TIMEOUT;
+use super::http_api::ApiError;
+use super::http_api::ApiResult;
+use super::http_api::HttpApi;
+use super::http_api::read_response;
 
 const PATH: &str = "/api/definitions";
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -35,19 +36,19 @@ impl Management {
         if !export["queues"].is_array() {
             return Err(ApiError::Unreachable("the response is not a definitions export".to_owned()));
         }
-remove_secrets(&mut export);
+        remove_secrets(&mut export);
         Ok(export)
     }
 
     /// Imports a definitions file into a cluster that Ferret has started. Returns a line for each skipped entry.
     pub(super) async fn import(&self, file: &Value) -> Result<Vec<String>, LiveError> {
-let (definitions, mut skipped) = for_test_cluster(file);
+        let (definitions, mut skipped) = for_test_cluster(file);
         let query = if matches!(self, Self::Operator(_)) { "?skip-unsupported=true" } else { "" };
         let response = self.call(Method::POST, &format!("{PATH}{query}"), definitions.to_string(), READY_TIMEOUT).await;
         let response = response.map_err(|error| {
             LiveError::io("load `[cluster] definitions`")(io::Error::other(mask_secrets(&error.to_string(), file)))
         })?;
-skipped.extend(skipped_entries(&response));
+        skipped.extend(skipped_entries(&response));
         Ok(skipped)
     }
 
@@ -114,4 +115,3 @@ pub fn check_api(api: &HttpApi) -> Result<(), String> {
         format!("cannot read the definitions from --api {api}: {error}. {remedy}")
     })
 }
-

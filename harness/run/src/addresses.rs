@@ -12,4 +12,5 @@ pub fn cluster_address(node: NodeId) -> String {
 
 /// Returns the address on which `node` accepts AMQP connections.
 pub fn client_address(node: NodeId) -> String {
- format!("{node}:{CLIENT_PORT}") }
+    format!("{node}:{CLIENT_PORT}")
+}

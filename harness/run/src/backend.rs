@@ -132,10 +132,10 @@ impl<'a> SimBackend<'a> {
     pub fn new(scenario: &Scenario, seed: u64, options: &RunOptions, progress: &'a Progress) -> Self {
         let scenario = Rc::new(scenario.clone());
         let ((mut history, roles), has_processes) = (machines::initial_history(&scenario), scenario.has_processes());
-if has_processes {
-    let History { nodes, queues, skewed_clocks, .. } = history;
-    history = History { nodes, queues, skewed_clocks, ..History::default() };
-}
+        if has_processes {
+            let History { nodes, queues, skewed_clocks, .. } = history;
+            history = History { nodes, queues, skewed_clocks, ..History::default() };
+        }
         let view = Rc::new(RefCell::new(ClusterView::default()));
         let applied = Rc::new(RefCell::new(Applied::new()));
         let recorder_cell: Rc<RefCell<Option<Rc<Recorder>>>> = Rc::default();
@@ -160,7 +160,10 @@ if has_processes {
         world.set_chaos(scenario.run.chaos);
         let workload_state = BuiltinClients::initial_state(&scenario, &recorder);
         let nodes = nodes::add_nodes(&world, &scenario);
-        let (mut clients, controls) = match has_processes { true => Default::default(), false => machines::add_clients(&world, &scenario, &workload_state, &view) };
+        let (mut clients, controls) = match has_processes {
+            true => Default::default(),
+            false => machines::add_clients(&world, &scenario, &workload_state, &view),
+        };
         let (operator, operator_machine) = machines::add_operator(&world, &scenario);
         // Register the operator as a client, so that a black hole drops its packets too.
         clients.entry(OPERATOR.to_owned()).or_default().extend(operator_machine);

@@ -44,7 +44,7 @@ pub(crate) use warren_types::text::quoted;
 
 pub use self::{
     addresses::{client_address, cluster_address},
-backend::{RawRun, SimBackend, drive, rebase_fault_times},
+    backend::{RawRun, SimBackend, drive, rebase_fault_times},
     bare::{Bare, bare},
     client_host::ClientHost,
     cpu_time::thread_cpu,
@@ -88,13 +88,14 @@ pub struct RunOptions {
 }
 
 impl RunOptions {
-/// Returns the scenario with these overrides, and with the steps that its swarm draws for `seed`.
-pub fn apply_to(&self, scenario: &Scenario, seed: u64) -> Scenario {
-    let mut scenario = scenario.clone();
-    scenario.sabotage = self.sabotage.or(scenario.sabotage);
-    scenario.run.client = self.client.unwrap_or(scenario.run.client);
-    scenario.drawn_by_swarm(seed)
-}}
+    /// Returns the scenario with these overrides, and with the steps that its swarm draws for `seed`.
+    pub fn apply_to(&self, scenario: &Scenario, seed: u64) -> Scenario {
+        let mut scenario = scenario.clone();
+        scenario.sabotage = self.sabotage.or(scenario.sabotage);
+        scenario.run.client = self.client.unwrap_or(scenario.run.client);
+        scenario.drawn_by_swarm(seed)
+    }
+}
 
 /// The results of a simulated run.
 pub struct RunOutput {
@@ -118,14 +119,16 @@ pub struct RunOutput {
 pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> RunOutput {
     #[expect(clippy::disallowed_methods, reason = "wall time is only reported; it does not affect the simulation")]
     let began = Instant::now();
-let scenario = options.apply_to(scenario, seed);
+    let scenario = options.apply_to(scenario, seed);
     let execute = |handover| {
         if scenario.has_processes() {
             return Err(SimError::Engine("a scenario with `[[processes]]` needs `ferret::bridge::run`".to_owned()));
         }
         release_of(&scenario).map_err(SimError::Release)?;
         let (scenario, options) = (scenario.clone(), *options);
-on_simulation_thread(seed, stop, progress, move |stop, progress| (backend::execute(&scenario, seed, &options, handover, stop, progress), thread_cpu()))
+        on_simulation_thread(seed, stop, progress, move |stop, progress| {
+            (backend::execute(&scenario, seed, &options, handover, stop, progress), thread_cpu())
+        })
     };
     let (raw, sink, sink_cpu) = match options.hold {
         Some(hold) => with_event_sink(&scenario, hold, options.spool, execute),
@@ -174,7 +177,12 @@ fn with_event_sink<T>(
 ///
 /// # Errors
 /// If `work` panics, or a tick times out.
-pub fn on_simulation_thread<T: Send + 'static>(seed: u64, stop: &AtomicBool, progress: &Progress, work: impl FnOnce(&Arc<AtomicBool>, &Progress) -> T + Send + 'static) -> Result<T, SimError> {
+pub fn on_simulation_thread<T: Send + 'static>(
+    seed: u64,
+    stop: &AtomicBool,
+    progress: &Progress,
+    work: impl FnOnce(&Arc<AtomicBool>, &Progress) -> T + Send + 'static,
+) -> Result<T, SimError> {
     let shared = Arc::new((Arc::new(AtomicBool::new(false)), Progress::default()));
     let relay = || {
         shared.0.store(stop.load(Ordering::Relaxed), Ordering::Relaxed);

@@ -169,7 +169,10 @@ fn run_current_release(platform: SimPlatform, plan: &NodePlan, has_application: 
         config.compaction.bytes = config.compaction.bytes.min(memory / 8);
     }
     // An application gets the defaults of `warren serve`.
-match has_application { true => config.clients.delivery_limit = Some(DELIVERY_LIMIT), false => config.clients.window = DELIVERY_WINDOW }
+    match has_application {
+        true => config.clients.delivery_limit = Some(DELIVERY_LIMIT),
+        false => config.clients.window = DELIVERY_WINDOW,
+    }
     config.disk_min = plan.disk_min;
     if plan.disk_min > 0 {
         config.page_file_bytes = plan.segment_bytes;

@@ -9,7 +9,7 @@ use ferret::{
     run::engine::Support,
     scenario::{
         self, Scenario, SwarmKind, TRIGGER_EVENTS,
-application::ProcessFault,
+        application::ProcessFault,
         faults::{Capability, Fault, GROUPS},
     },
 };
@@ -94,8 +94,13 @@ fn the_page_of_faults_is_current() {
 
 #[test]
 fn the_page_of_application_faults_is_current() {
-    let rows = ProcessFault::ALL.map(|fault| format!("| `{}` | {} | `{}` |\n", fault.key(), fault.summary(), fault.example()));
-    assert_current("faults-application.md", "Faults of the application", &(APPLICATION_INTRO.to_owned() + &rows.concat()));
+    let rows =
+        ProcessFault::ALL.map(|fault| format!("| `{}` | {} | `{}` |\n", fault.key(), fault.summary(), fault.example()));
+    assert_current(
+        "faults-application.md",
+        "Faults of the application",
+        &(APPLICATION_INTRO.to_owned() + &rows.concat()),
+    );
 }
 
 #[test]
@@ -319,7 +324,9 @@ fn properties<'a>(path: &str, table: &'a Value) -> Vec<(&'a str, &'a Value, bool
 }
 
 fn is_fault(path: &str, key: &str) -> bool {
-    path == "timeline.steps" && (GROUPS.iter().flat_map(|(_, faults)| *faults).any(|fault| fault.key == key) || ProcessFault::ALL.map(ProcessFault::key).contains(&key))
+    path == "timeline.steps"
+        && (GROUPS.iter().flat_map(|(_, faults)| *faults).any(|fault| fault.key == key)
+            || ProcessFault::ALL.map(ProcessFault::key).contains(&key))
 }
 
 /// Returns the meaning of a key that has no description in the schema.

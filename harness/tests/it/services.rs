@@ -174,7 +174,9 @@ command = ["sh", "-c", "xargs < $LOG | grep -x 'init db setup last'"]
 #[test]
 #[ignore = "second tier: real processes"]
 fn built_in_clients_can_feed_a_process() {
-    let shop = Shop::with("[[queues]]\nname = 'orders'\n[[publishers]]\nname = 'pub'\nqueue = 'orders'\nrate = 10\nmessages = 3");
+    let shop = Shop::with(
+        "[[queues]]\nname = 'orders'\n[[publishers]]\nname = 'pub'\nqueue = 'orders'\nrate = 10\nmessages = 3",
+    );
     for verb in BOTH {
         shop.run(&format!("ferret {verb} shop.toml"), 0);
         assert_eq!(shop.record()["ledger"]["fates"]["acked"], 8, "{verb}");
@@ -200,7 +202,8 @@ fn a_plain_command_has_checks_and_protocol_triggers() {
 fn an_exploration_names_the_failure_point_and_saves_a_reproducer() {
     let shop = Shop::with("");
     for option in ["", "--live"] {
-        let sentence = "acks a message from orders, so that the ack is lost, billed-exactly-once fails: order-3 was billed";
+        let sentence =
+            "acks a message from orders, so that the ack is lost, billed-exactly-once fails: order-3 was billed";
         shop.expect(&format!("MISTAKE=twice ferret explore shop.toml --max-fail 1 {option}"), 100, sentence);
         let exploration: Value = serde_json::from_str(&shop.result("exploration.json")).unwrap();
         let reproduce = exploration["causes"][0]["reproduce"].as_str().unwrap();
@@ -223,7 +226,8 @@ fn no_process_survives_an_interruption_or_a_kill_of_ferret() {
         // Opened for both directions, so that the daemon's `open` does not block.
         let both = fs::File::options().read(true).write(true).open(shop.0.path("pipe")).unwrap();
         let mut lines = BufReader::new(fs::File::open(shop.0.path("pipe")).unwrap()).lines();
-        let mut ferret = shop.command(&format!("TMPDIR=$PWD exec ferret {verb} shop.toml")).stdout(Stdio::null()).spawn().unwrap();
+        let mut ferret =
+            shop.command(&format!("TMPDIR=$PWD exec ferret {verb} shop.toml")).stdout(Stdio::null()).spawn().unwrap();
         assert_eq!(lines.next().unwrap().unwrap(), "started");
         drop(both);
         shop.run(&format!("kill -{signal} {}", ferret.id()), 0);

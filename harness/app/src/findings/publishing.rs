@@ -46,7 +46,12 @@ impl<'a> Copies<'a> {
         let mut copies = Self::default();
         for account in ledger.accounts.iter().filter(|account| account.entries[0].outcome != Outcome::RolledBack) {
             let Account { index, publish, .. } = *account;
-            copies.last_by_id.extend(account.message_id.iter().flat_map(|id| [None, Some(&*publish.address)].map(|to| ((id.as_str(), to), index))));
+            copies.last_by_id.extend(
+                account
+                    .message_id
+                    .iter()
+                    .flat_map(|id| [None, Some(&*publish.address)].map(|to| ((id.as_str(), to), index))),
+            );
             copies.last_by_body.insert(publish.body.hash, index);
             let (last, accepted) = copies.by_body.entry((publish.body.hash, &publish.address)).or_default();
             *last = index;
@@ -59,8 +64,13 @@ impl<'a> Copies<'a> {
     /// recognise a retry.
     fn retry(&self, ledger: &'a Ledger<'_>, account: &'a Account<'_>) -> Result<Option<usize>, ()> {
         let (publish, is_later) = (account.publish, |index: &usize| *index > account.index);
-        if let Some(index) =
-            account.message_id.as_deref().and_then(|id| self.last_by_id.get(&(id, Some(&*publish.address).filter(|_| !account.deliveries.is_empty()))).copied()).filter(is_later)
+        if let Some(index) = account
+            .message_id
+            .as_deref()
+            .and_then(|id| {
+                self.last_by_id.get(&(id, Some(&*publish.address).filter(|_| !account.deliveries.is_empty()))).copied()
+            })
+            .filter(is_later)
         {
             return Ok(Some(index));
         }

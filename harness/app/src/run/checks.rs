@@ -71,7 +71,7 @@ impl CheckRun {
                     _ => String::new(),
                 };
                 let ended = self.ended_consumer.as_ref().map(|end| format!(". Before that, {end}")).unwrap_or_default();
-result.explanation = Some(format!("the check {outcome}{ended}{stall}{tail}"));
+                result.explanation = Some(format!("the check {outcome}{ended}{stall}{tail}"));
                 result.witness = witness(messages.first(), faults);
             }
         }

@@ -27,7 +27,7 @@ pub struct ProcessFaults {
 
 struct ActiveFault {
     step: ProcessStep,
-began: Time,
+    began: Time,
     /// The processes that the fault has affected, or whose connections it targets.
     targets: Vec<Rc<Owner>>,
     hits: u64,

@@ -52,7 +52,7 @@ impl AppRun<'_> {
         for check in self.checks.iter().filter(|_| self.services.start_failure.is_none()) {
             let (result, record) = check.judge(&ledger, &raw.faults);
             // Required results are listed first, and a process that has failed explains the checks that fail after it.
-raw.found.push(InvariantResult { required: !has_failed, ..result });
+            raw.found.push(InvariantResult { required: !has_failed, ..result });
             application.checks.push(record);
         }
 
@@ -63,14 +63,20 @@ raw.found.push(InvariantResult { required: !has_failed, ..result });
         raw.stopped |= !self.is_complete;
         let standstills = standstills(recording, Nanos(ending.at));
         let mut output = ferret_run::evaluate_application(self.scenario, seed, options, raw, standstills);
-if self.services.start_failure.is_some() {
-// The other reasons only say that nothing happened.
-output.record.reasons.truncate(1); }
-output.record.replay = crate::mask_urls_in(&output.record.replay);
+        if self.services.start_failure.is_some() {
+            // The other reasons only say that nothing happened.
+            output.record.reasons.truncate(1);
+        }
+        output.record.replay = crate::mask_urls_in(&output.record.replay);
         output.record.scenario.text = mask_scenario(&self.scenario.text, &self.application);
         Judged {
             output,
-            observations: Observations { ledger: ledger.table(), application, events: self.interceptor.events(), caveats: Vec::new() },
+            observations: Observations {
+                ledger: ledger.table(),
+                application,
+                events: self.interceptor.events(),
+                caveats: Vec::new(),
+            },
         }
     }
 

@@ -132,7 +132,7 @@ impl<'a> AppRun<'a> {
             quiet: QuietDetector::new(nanos(application.quiet), nanos(scenario.run.liveness)),
             checks: Vec::new(),
             began: recorder.now(),
-calm_from: 0,
+            calm_from: 0,
             ending: None,
             scenario,
             application,

@@ -32,8 +32,7 @@ impl<H: Host> Workload<H> for AppRun<'_> {
         let must_begin = |run: &mut Self| run.faults.is_holding() || (run.needs_attention)() || run.has_command_ended();
         let is_ready = |run: &mut Self, _: &mut H| must_begin(run) || run.services.are_ready();
         self.wait_while_viable(host, (Duration::MAX, Faults::Off), is_ready).await?;
-        let is_active =
-            |run: &mut Self, _: &mut H| must_begin(run) || run.has_started_work() || run.have_all_ended();
+        let is_active = |run: &mut Self, _: &mut H| must_begin(run) || run.has_started_work() || run.have_all_ended();
         self.wait_while_viable(host, (H::START_TIMEOUT, Faults::Off), is_active).await?;
         self.builtin.iter().for_each(|state| state.load_began.set(Some(Nanos(self.recorder.now()))));
         Ok(())
@@ -106,7 +105,9 @@ impl AppRun<'_> {
             // An event comes earlier or later from run to run, so its step is not limited by `duration`.
             let is_over = |run: &mut Self, host: &mut H| {
                 !host.scheduler().has_timed_work()
-                    && (!run.interceptor.is_armed() || host.scheduler().has_active_fault() || run.activity() != Activity::Working)
+                    && (!run.interceptor.is_armed()
+                        || host.scheduler().has_active_fault()
+                        || run.activity() != Activity::Working)
             };
             self.wait_while_viable(host, (self.quiet_timeout(), Faults::On), is_over).await?;
         }
@@ -129,7 +130,8 @@ impl AppRun<'_> {
     /// Returns whether the application uses the broker, and no process is still loading its code.
     fn has_started_work(&self) -> bool {
         let recording = self.recorder.read();
-        let is_loading = |it: &Instance| it.owner.is_one_process && !recording.clients.contains(&it.owner.name) && it.is_busy();
+        let is_loading =
+            |it: &Instance| it.owner.is_one_process && !recording.clients.contains(&it.owner.name) && it.is_busy();
         recording.is_active() && !self.services.under_test().any(is_loading)
     }
 
@@ -220,9 +222,11 @@ impl AppRun<'_> {
         };
         let has_connected = self.recorder.read().clients[connections..].iter().any(|name| name == TOOLS);
         let recording = self.recorder.read();
-        let has_consumed = |it: &&Instance| recording.consumers.iter().any(|one| recording.client_name(one.channel) == it.owner.name);
+        let has_consumed =
+            |it: &&Instance| recording.consumers.iter().any(|one| recording.client_name(one.channel) == it.owner.name);
         let ended = self.services.under_test().filter(|it| it.is_over()).filter(has_consumed);
-        let ended_consumer = ended.filter_map(|it| Some(format!("{} {}", it.owner.name, it.lives.last()?.end.as_ref()?))).next();
+        let ended_consumer =
+            ended.filter_map(|it| Some(format!("{} {}", it.owner.name, it.lives.last()?.end.as_ref()?))).next();
         Ok(CheckRun { ended_consumer, check, status, output, has_connected, activity })
     }
 }

@@ -77,7 +77,11 @@ impl QuietDetector {
                     let since = earlier.filter(|(earlier, _)| *earlier == work).map_or(self.silent_since, |it| it.1);
                     self.unfinished = Some((work.clone(), since));
                     // On a busy machine, a process can be slow without being stuck.
-if now - since >= self.liveness && !services.under_test().any(Instance::is_busy) { Activity::Stalled(work) } else { Activity::Working }
+                    if now - since >= self.liveness && !services.under_test().any(Instance::is_busy) {
+                        Activity::Stalled(work)
+                    } else {
+                        Activity::Working
+                    }
                 }
             };
         }

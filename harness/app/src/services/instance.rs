@@ -133,7 +133,8 @@ impl Instance {
         let has_failed = self.state == State::Running && !status.success();
         let is_looping = has_failed && self.owner.progress.get() == self.progress_at_start;
         // During a fault the count still grows, for the backoff, but stays well below the limit.
-        self.failures = if is_looping { (self.failures + 1).min(if is_calm { FAILURES_MAX } else { FAILURES_MAX / 2 }) } else { 0 };
+        self.failures =
+            if is_looping { (self.failures + 1).min(if is_calm { FAILURES_MAX } else { FAILURES_MAX / 2 }) } else { 0 };
         let by_policy = match self.spec.restart {
             Restart::Never => false,
             Restart::OnFailure => !status.success(),

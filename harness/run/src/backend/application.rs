@@ -40,7 +40,8 @@ impl SimBackend<'_> {
 
     /// Adds the scenario's built-in clients, which reach each node at `address`.
     pub fn add_builtin_clients(&mut self, state: &Rc<WorkloadState>, address: fn(NodeId) -> String) {
-        let (clients, controls) = machines::add_clients(&Redirected(&self.world, address), &self.scenario, state, &self.view);
+        let (clients, controls) =
+            machines::add_clients(&Redirected(&self.world, address), &self.scenario, state, &self.view);
         self.nemesis.add_clients(clients, controls);
     }
 

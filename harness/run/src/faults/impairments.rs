@@ -134,7 +134,7 @@ impl Impairment {
 /// The current impairments of all resources, and the accumulated effect of each fault.
 pub struct Impairments {
     world: World,
-pub(super)     controls: PublisherControls,
+    pub(super) controls: PublisherControls,
     by_resource: BTreeMap<FaultResource, Vec<ImpairmentEntry>>,
     effects: Vec<Effect>,
     /// Faults that another fault masked on some resource for their whole duration.

@@ -88,7 +88,8 @@ pub fn with_command(text: &str, command: &[String], folder: &Path) -> String {
     if !TABLES.iter().any(|key| file.contains_key(key)) {
         file["application"] = Table::from_iter([("folder", folder.to_string_lossy().as_ref())]).into();
     }
-    let process = Table::from_iter([("name", Value::from(COMMAND_LINE)), ("command", Array::from_iter(command).into())]);
+    let process =
+        Table::from_iter([("name", Value::from(COMMAND_LINE)), ("command", Array::from_iter(command).into())]);
     match file.entry("processes").or_insert(ArrayOfTables::new().into()) {
         Item::ArrayOfTables(tables) => tables.push(process),
         Item::Value(Value::Array(tables)) => tables.push(process.into_inline_table()),

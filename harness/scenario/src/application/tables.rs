@@ -118,7 +118,7 @@ impl Checker<'_> {
             checks: self.checks(file),
             programs_hash: file.repro.value().and_then(|repro| repro.programs.value().cloned()),
             secrets: secrets.map(|(_, at)| (at.value.clone(), at.span.clone())).collect(),
-swarm_faults: crate::swarm::allowed_process_faults(&file.swarm),
+            swarm_faults: crate::swarm::allowed_process_faults(&file.swarm),
             steps: BTreeMap::new(),
         };
         self.check_process_graph(&application.processes, &file.processes);

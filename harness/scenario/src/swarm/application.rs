@@ -44,7 +44,8 @@ pub(crate) const PROCESS_FAULTS: [ProcessFault; 10] =
 /// Returns the text of the scenario with the steps of `seed`.
 pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> String {
     let application = scenario.application();
-    let mut draw = Draw { rng: Pcg64::new(seed.into(), STREAM), swarm, millis: scenario.run.duration.as_millis() as u64 };
+    let mut draw =
+        Draw { rng: Pcg64::new(seed.into(), STREAM), swarm, millis: scenario.run.duration.as_millis() as u64 };
     let of_cluster = cluster_faults(scenario, swarm);
     let mut of_processes = process_faults(&application);
     // Each seed leaves out some kinds, which could otherwise hide the effect of the others.
@@ -63,8 +64,18 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> String {
     for _ in 0..draw.rng.random_range(most.div_ceil(3)..=most) {
         steps.extend(draw.rng.one_of(&of_processes).map(|(process, fault)| draw.process_step(process, fault)));
     }
-    let table = |step: &String| format!("{{ {step}, may-miss = true }}").parse().ok().and_then(|it: toml_edit::Value| it.as_inline_table().cloned());
-    text::write_steps(scenario, swarm, seed, steps.iter().map(|step| table(step).expect("a drawn step is a table")).collect())
+    let table = |step: &String| {
+        format!("{{ {step}, may-miss = true }}")
+            .parse()
+            .ok()
+            .and_then(|it: toml_edit::Value| it.as_inline_table().cloned())
+    };
+    text::write_steps(
+        scenario,
+        swarm,
+        seed,
+        steps.iter().map(|step| table(step).expect("a drawn step is a table")).collect(),
+    )
 }
 
 pub(super) fn can_draw(scenario: &Scenario, swarm: &Swarm, application: &Application) -> bool {

@@ -30,7 +30,14 @@ use std::{collections::BTreeSet, time::Duration};
 pub use kind::Kind;
 pub(crate) use text::put_steps;
 
-use super::{Scenario, Spread, application::{Application, ProcessFault}, check::Checker, file::SwarmTable, trigger::span, values::Field};
+use super::{
+    Scenario, Spread,
+    application::{Application, ProcessFault},
+    check::Checker,
+    file::SwarmTable,
+    trigger::span,
+    values::Field,
+};
 
 /// The settings for random fault generation.
 #[derive(Clone, Debug, PartialEq)]
@@ -77,7 +84,9 @@ impl Scenario {
     pub fn drawn_by_swarm(self, seed: u64) -> Self {
         let Some(swarm) = &self.swarm else { return self };
         let concrete = |swarm: &Swarm| {
-            let text = if self.has_processes() { application::draw(&self, swarm, seed) } else if swarm.combinations {
+            let text = if self.has_processes() {
+                application::draw(&self, swarm, seed)
+            } else if swarm.combinations {
                 let (extended, drawn) = combinations::draw(&self, swarm, seed);
                 text::write(&extended, swarm, seed, &drawn)
             } else {
@@ -111,15 +120,18 @@ impl Swarm {
 
 /// Returns the names that `faults` and `without` accept.
 pub(crate) fn fault_names() -> Vec<&'static str> {
-    let of_processes = application::PROCESS_FAULTS.map(ProcessFault::key).into_iter().filter(|key| Kind::from_name(key).is_none());
+    let of_processes =
+        application::PROCESS_FAULTS.map(ProcessFault::key).into_iter().filter(|key| Kind::from_name(key).is_none());
     Kind::ALL.into_iter().map(Kind::name).chain(of_processes).collect()
 }
 
 pub(crate) fn allowed_process_faults(field: &Field<SwarmTable>) -> Vec<ProcessFault> {
-    let is_allowed = |fault: &ProcessFault| field.value().is_none_or(|SwarmTable { faults, without, .. }| {
-        faults.value().is_none_or(|names| names.iter().any(|name| name.value.text == fault.key()))
-            && without.iter().all(|name| name.value.text != fault.key())
-    });
+    let is_allowed = |fault: &ProcessFault| {
+        field.value().is_none_or(|SwarmTable { faults, without, .. }| {
+            faults.value().is_none_or(|names| names.iter().any(|name| name.value.text == fault.key()))
+                && without.iter().all(|name| name.value.text != fault.key())
+        })
+    };
     application::PROCESS_FAULTS.into_iter().filter(is_allowed).collect()
 }
 
@@ -128,7 +140,11 @@ impl Checker<'_> {
     pub(super) fn check_swarm(&mut self, field: &Field<SwarmTable>, scenario: &Scenario, application: &Application) {
         let (Field(Some(at)), Some(swarm), true) = (field, &scenario.swarm, self.problems.is_empty()) else { return };
         if !application.processes.is_empty() {
-            if swarm.combinations || swarm.clients || swarm.growth || !application::can_draw(scenario, swarm, application) {
+            if swarm.combinations
+                || swarm.clients
+                || swarm.growth
+                || !application::can_draw(scenario, swarm, application)
+            {
                 let help = "remove `combinations`, `clients` and `growth`, and allow a fault such as `kill` or `reset`";
                 let message = "this swarm cannot generate faults for `[[processes]]`";
                 self.problems.add(&at.span, message, "these settings are for built-in clients", Some(help.to_owned()));

@@ -20,7 +20,13 @@ pub(super) fn write_steps(scenario: &Scenario, swarm: &Swarm, seed: u64, steps: 
     write_with(scenario, &Swarm { clients: false, ..swarm.clone() }, seed, &settings, steps)
 }
 
-fn write_with(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &GeneratedTimeline, steps: Vec<InlineTable>) -> String {
+fn write_with(
+    scenario: &Scenario,
+    swarm: &Swarm,
+    seed: u64,
+    drawn: &GeneratedTimeline,
+    steps: Vec<InlineTable>,
+) -> String {
     let mut file: DocumentMut = scenario.text.parse().expect("it has been parsed before");
     file.remove("swarm");
     let count = steps.len();

@@ -163,7 +163,8 @@ impl Planner<'_> {
                     event: format!("{group} {}", class.predicate),
                     condition: (probe.condition)(group, &class.predicate),
                     group: group.clone(),
-                    row: class.events[0], kind: event.kind,
+                    row: class.events[0],
+                    kind: event.kind,
                     probe: number,
                     is_edge,
                 });

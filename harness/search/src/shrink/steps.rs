@@ -21,10 +21,12 @@ fn subsets(steps: &[String]) -> Vec<Vec<String>> {
     let mut subsets = vec![Vec::new()];
     if count <= PAIRS_MAX {
         subsets.extend(steps.chunks(1).map(<[_]>::to_vec));
-        subsets.extend((0..count).flat_map(|two| (0..two).map(move |one| vec![steps[one].clone(), steps[two].clone()])));
+        subsets
+            .extend((0..count).flat_map(|two| (0..two).map(move |one| vec![steps[one].clone(), steps[two].clone()])));
     }
     for size in std::iter::successors(Some(count.div_ceil(2).max(1)), |size| (*size > 1).then(|| size.div_ceil(2))) {
-        subsets.extend((0..count).step_by(size).map(|from| [&steps[..from], &steps[count.min(from + size)..]].concat()));
+        subsets
+            .extend((0..count).step_by(size).map(|from| [&steps[..from], &steps[count.min(from + size)..]].concat()));
     }
     subsets.retain(|subset| subset.len() < count);
     subsets

@@ -53,8 +53,8 @@ Exit codes: 0 success · 1 unexpected result · 2 the folder is in use · 5 inte
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret demo --help` for examples and exit codes.")]
 pub(crate) struct DemoArgs {
     /// Find a mistake in a small Python application instead, in virtual time; needs python3
-#[arg(long)]
-application: bool,
+    #[arg(long)]
+    application: bool,
     /// An empty or new output folder; the default is a new folder in target/ferret
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -89,7 +89,9 @@ pub(crate) fn demo(
         writeln!(streams.err, "ferret: {out} is not empty; name a new folder, or omit --out")?;
         return Ok(exit::USAGE);
     }
-    if args.application && let Some(why) = application::refusal() {
+    if args.application
+        && let Some(why) = application::refusal()
+    {
         writeln!(streams.err, "ferret: {why}")?;
         return Ok(exit::USAGE);
     }

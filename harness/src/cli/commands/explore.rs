@@ -4,7 +4,8 @@ use std::{
     io,
     num::NonZeroUsize,
     path::{Path, PathBuf},
-slice, sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    slice,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -31,7 +32,8 @@ use crate::{
         runner::{
             explorer::{Exploration, Explorer},
             interrupt::Interrupt,
-simulate::Simulate, simulation, sweep,
+            simulate::Simulate,
+            simulation, sweep,
             ticker::{Ticker, now},
             trials::{self, Backend, Trials},
         },
@@ -82,8 +84,8 @@ pub(crate) struct ExploreArgs {
     #[arg(long, value_name = "TIME", value_parser = budget_parser)]
     budget: Option<Duration>,
     /// Stop starting runs after N failures
-#[arg(long, value_name = "N")]
-max_fail: Option<NonZeroUsize>,
+    #[arg(long, value_name = "N")]
+    max_fail: Option<NonZeroUsize>,
     /// Use real nodes and real time; the default is virtual time, if this machine supports it
     #[arg(long)]
     live: bool,
@@ -113,7 +115,12 @@ max_fail: Option<NonZeroUsize>,
     out: Option<PathBuf>,
 }
 
-pub(crate) fn explore(args: &ExploreArgs, simulate: &impl Simulate, interrupt: &Interrupt, streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn explore(
+    args: &ExploreArgs,
+    simulate: &impl Simulate,
+    interrupt: &Interrupt,
+    streams: &mut Streams<'_>,
+) -> io::Result<u8> {
     let (format, began) = (args.message_format, now());
     let selection = Selection::read_for_any_clients(slice::from_ref(&args.path));
     if !selection.is_valid() {
@@ -137,8 +144,11 @@ pub(crate) fn explore(args: &ExploreArgs, simulate: &impl Simulate, interrupt: &
             None => backend = Backend::Simulation(&*simulator),
         }
     }
-let failed = &AtomicUsize::new(0);
-let is_spent = &|| args.budget.is_some_and(|budget| began.elapsed() >= budget) || args.max_fail.is_some_and(|most| failed.load(Relaxed) >= most.get());
+    let failed = &AtomicUsize::new(0);
+    let is_spent = &|| {
+        args.budget.is_some_and(|budget| began.elapsed() >= budget)
+            || args.max_fail.is_some_and(|most| failed.load(Relaxed) >= most.get())
+    };
     let trials =
         &Trials { app: None, workers: backend.workers(args.jobs), keep: Keep::Failed, artifacts, interrupt, is_spent };
     let (name, seed, depth, broker_options) = (&scenario.name, args.seed, args.depth, &args.broker_options());
@@ -220,7 +230,8 @@ impl Progress<'_> {
         }
         streams.out.flush()?;
         self.failed.fetch_add(usize::from(self.finished > 0 && run.verdict != Verdict::Pass), Relaxed);
-        let line = format!("{} of {} failure points tried, {} failed", self.finished, planned - 1, self.failed.load(Relaxed));
+        let line =
+            format!("{} of {} failure points tried, {} failed", self.finished, planned - 1, self.failed.load(Relaxed));
         self.finished += 1;
         match streams.progress {
             true => write!(streams.err, "{CLEAR_LINE}{line}").and_then(|()| streams.err.flush()),

@@ -54,7 +54,11 @@ pub(crate) fn faults(streams: &mut Streams<'_>) -> io::Result<u8> {
         writeln!(streams.out, "  {:<16} {}\n      {}", fault.key(), fault.summary(), fault.example())?;
     }
     let example = r#"{ before = { acked = 3, process = "billing" }, kill = { process = "billing" } }"#;
-    writeln!(streams.out, "  {:<16} like `after`, but the event's frames wait for the fault\n      {example}", "before")?;
+    writeln!(
+        streams.out,
+        "  {:<16} like `after`, but the event's frames wait for the fault\n      {example}",
+        "before"
+    )?;
     writeln!(streams.out, "\nin any step")?;
     for key in COMMON_STEP_KEYS {
         let description = fields.describe_key(key);

@@ -21,49 +21,53 @@ use clap::{Args, ValueEnum};
 use ferret_reports::{RunRecord, SkippedRuns, Slice, Stopped, SweepRecord, Verdict};
 use warren::platform::Sabotage;
 
-use crate::{
-    cli::{
-        commands::{
-            gate::{
-                existing::{import_runs, import_units, load_existing_runs},
-                inputs::{ErrorOutput, read_baseline, read_policy, select, select_all},
-                more_seeds::{FinalComparison, MoreSeeds},
-                planted::HuntTarget,
-                unit_runner::UnitRunner,
-            },
-            options::sabotage_parser,
-        },
-        exit,
-        files::{
-            artifacts::{Artifacts, Keep, Summary},
-            build_id,
-        },
-        runner::{
-            detection::{self, ExpectedDetection},
-            hold::HoldArg,
-            interrupt::Interrupt,
-            limits::Limits,
-            pool,
-            simulate::Simulate, simulation,
-            sweep::{self, Sweep, SweepResult},
-        },
-        terminal::{
-            escape::Shown,
-            refusal::refuse,
-            streams::{MessageFormat, Streams},
-        },
-    },
-    gate::{
-        Baseline, Policy,
-        comparison::{self, Comparison},
-        edits::Edits,
-        judge::{self, Evidence, PlantedBugResult},
-        unit::Unit,
-    },
-    run::{RunOptions, release_of},
-    scenario::Scenario,
-    search::plan::{SeedRange, Seeds, seed_range},
-};
+use crate::cli::commands::gate::existing::import_runs;
+use crate::cli::commands::gate::existing::import_units;
+use crate::cli::commands::gate::existing::load_existing_runs;
+use crate::cli::commands::gate::inputs::ErrorOutput;
+use crate::cli::commands::gate::inputs::read_baseline;
+use crate::cli::commands::gate::inputs::read_policy;
+use crate::cli::commands::gate::inputs::select;
+use crate::cli::commands::gate::inputs::select_all;
+use crate::cli::commands::gate::more_seeds::FinalComparison;
+use crate::cli::commands::gate::more_seeds::MoreSeeds;
+use crate::cli::commands::gate::planted::HuntTarget;
+use crate::cli::commands::gate::unit_runner::UnitRunner;
+use crate::cli::commands::options::sabotage_parser;
+use crate::cli::exit;
+use crate::cli::files::artifacts::Artifacts;
+use crate::cli::files::artifacts::Keep;
+use crate::cli::files::artifacts::Summary;
+use crate::cli::files::build_id;
+use crate::cli::runner::detection;
+use crate::cli::runner::detection::ExpectedDetection;
+use crate::cli::runner::hold::HoldArg;
+use crate::cli::runner::interrupt::Interrupt;
+use crate::cli::runner::limits::Limits;
+use crate::cli::runner::pool;
+use crate::cli::runner::simulate::Simulate;
+use crate::cli::runner::simulation;
+use crate::cli::runner::sweep;
+use crate::cli::runner::sweep::Sweep;
+use crate::cli::runner::sweep::SweepResult;
+use crate::cli::terminal::escape::Shown;
+use crate::cli::terminal::refusal::refuse;
+use crate::cli::terminal::streams::MessageFormat;
+use crate::cli::terminal::streams::Streams;
+use crate::gate::Baseline;
+use crate::gate::Policy;
+use crate::gate::comparison;
+use crate::gate::comparison::Comparison;
+use crate::gate::edits::Edits;
+use crate::gate::judge;
+use crate::gate::judge::Evidence;
+use crate::gate::judge::PlantedBugResult;
+use crate::gate::unit::Unit;
+use crate::run::RunOptions;
+use crate::scenario::Scenario;
+use crate::search::plan::SeedRange;
+use crate::search::plan::Seeds;
+use crate::search::plan::seed_range;
 
 const EXAMPLES: &str = "\
 A policy:

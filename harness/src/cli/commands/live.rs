@@ -186,9 +186,9 @@ fn report_skipped(trials: Vec<Trial>, seed: u64, streams: &mut Streams<'_>) -> i
 
 fn describe_run((record, observations): &Outcome, width: usize, verbose: bool, style: Style) -> String {
     let mut text = outcome::run_line(record, width, style) + "\n";
-let mut faults: Vec<_> = record.faults.iter().filter(|fault| fault.bit).collect();
-faults.sort_by_key(|fault| fault.began_ns);
-for fault in faults {
+    let mut faults: Vec<_> = record.faults.iter().filter(|fault| fault.bit).collect();
+    faults.sort_by_key(|fault| fault.began_ns);
+    for fault in faults {
         let at = fault.began_ns.unwrap_or(0) as f64 / 1e9;
         text += &format!("  {:<15} {at:.1} s: {}\n", "fault", fault.description);
     }

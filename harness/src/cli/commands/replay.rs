@@ -5,29 +5,25 @@ use std::{io, path::PathBuf, time::Duration};
 use clap::Args;
 use ferret_reports::Verdict;
 
-use crate::{
-    cli::{
-        exit,
-        files::{build_id::build_id, paths::Selection},
-        runner::{
-            interrupt::Interrupt,
-            run_thread::simulate_on_new_thread,
-            simulate::{Simulate, Simulated}, simulation,
-        },
-        terminal::{
-            escape::Shown,
-            invalid::report_invalid,
-            outcome::{self, verdict_name},
-            streams::Streams,
-        },
-    },
-    explain::Narrator,
-    history::Nanos,
-    progress::Progress,
-    run::{RunOptions, release_of},
-    scenario::{Repro, duration},
-    search::shrink::Goal,
-};
+use crate::cli::exit;
+use crate::cli::files::build_id::build_id;
+use crate::cli::files::paths::Selection;
+use crate::cli::runner::interrupt::Interrupt;
+use crate::cli::runner::run_thread::simulate_on_new_thread;
+use crate::cli::runner::simulate::Simulate;
+use crate::cli::runner::simulate::Simulated;
+use crate::cli::runner::simulation;
+use crate::cli::terminal::escape::Shown;
+use crate::cli::terminal::invalid::report_invalid;
+use crate::cli::terminal::outcome;
+use crate::cli::terminal::outcome::verdict_name;
+use crate::cli::terminal::streams::Streams;
+use crate::explain::Narrator;
+use crate::history::Nanos;
+use crate::progress::Progress;
+use crate::run::RunOptions;
+use crate::scenario::Repro;
+use crate::scenario::duration;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -122,12 +118,18 @@ pub(crate) fn replay<S: Simulate>(
         writeln!(streams.out, "stopped at {:.3} s, as asked; nothing is judged", reached.as_secs_f64())?;
         return Ok(exit::PASS);
     }
-    let run_again = || simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &progress).0.record.trace_hash;
+    let run_again =
+        || simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &progress).0.record.trace_hash;
     let trace = &simulated.record.trace_hash;
     let application_change = match scenario.application().programs_hash {
         Some(hash) if hash != crate::app::programs_hash(scenario) => Some("the application's code has changed since"),
         // The hash covers neither libraries nor the environment. A change there gives a new trace that repeats.
-        Some(_) if *trace != repro.trace && repro.build == build_id() && !repro.was_edited(&scenario.text) && run_again() == *trace => {
+        Some(_)
+            if *trace != repro.trace
+                && repro.build == build_id()
+                && !repro.was_edited(&scenario.text)
+                && run_again() == *trace =>
+        {
             Some("the application's libraries, files or environment have changed since")
         }
         _ => None,
@@ -163,7 +165,12 @@ fn print_events<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut St
     Ok(())
 }
 
-fn report_outcome<S>((repro, text): (&Repro, &str), application_change: Option<&str>, simulated: &Simulated<S>, streams: &mut Streams<'_>) -> io::Result<u8> {
+fn report_outcome<S>(
+    (repro, text): (&Repro, &str),
+    application_change: Option<&str>,
+    simulated: &Simulated<S>,
+    streams: &mut Streams<'_>,
+) -> io::Result<u8> {
     let record = &simulated.record;
     let style = streams.out_style;
     let same_trace = record.trace_hash == repro.trace;
@@ -171,7 +178,7 @@ fn report_outcome<S>((repro, text): (&Repro, &str), application_change: Option<&
     let unknown = [repro.build.as_str(), build_id()].iter().any(|build| matches!(*build, "" | "unknown"));
     let same_build = repro.build == build_id();
     let edited = repro.was_edited(text);
-let still_violated = record.violated().any(|result| result.name == repro.violates);
+    let still_violated = record.violated().any(|result| result.name == repro.violates);
     writeln!(streams.out, "{}", outcome::run_line(record, record.scenario.name.len(), style))?;
     write!(streams.out, "{}", outcome::failure(record, style))?;
     write!(streams.out, "{}", outcome::warnings([record], false, style))?;

@@ -15,43 +15,45 @@ use clap::{
 use ferret_reports::Slice;
 use warren::platform::Sabotage;
 
-use crate::{
-    cli::{
-        commands::{
-            options::{budget_parser, client_parser, unsupported_step_error},
-            shrink,
-        },
-        exit,
-        files::{
-            artifacts::{Artifacts, Keep, Summary},
-            builtin, failing_seeds,
-            paths::{Selection, no_match_message},
-        },
-        runner::{
-            detection::{ExpectedDetection, MATCHING},
-            hold::HoldArg,
-            interrupt::Interrupt,
-            limits::Limits,
-            pool,
-            simulate::Simulate, simulation,
-            sweep::{self, Sweep, SweepResult},
-        },
-        terminal::{
-            invalid::{NOTHING_FOUND, report_invalid_as},
-            outcome,
-            problem::render_problem,
-            refusal::{print_json_error, refuse},
-            streams::{MessageFormat, Streams},
-        },
-    },
-    run::{RunOptions, release_of},
-    scenario::{ClientKind, Scenario},
-    search::{
-        filter::Filter,
-        plan::{SeedRange, Seeds, parse_seed, seed_range},
-        shrink::Goal,
-    },
-};
+use crate::cli::commands::options::budget_parser;
+use crate::cli::commands::options::client_parser;
+use crate::cli::commands::options::unsupported_step_error;
+use crate::cli::commands::shrink;
+use crate::cli::exit;
+use crate::cli::files::artifacts::Artifacts;
+use crate::cli::files::artifacts::Keep;
+use crate::cli::files::artifacts::Summary;
+use crate::cli::files::builtin;
+use crate::cli::files::failing_seeds;
+use crate::cli::files::paths::Selection;
+use crate::cli::files::paths::no_match_message;
+use crate::cli::runner::detection::ExpectedDetection;
+use crate::cli::runner::detection::MATCHING;
+use crate::cli::runner::hold::HoldArg;
+use crate::cli::runner::interrupt::Interrupt;
+use crate::cli::runner::limits::Limits;
+use crate::cli::runner::pool;
+use crate::cli::runner::simulate::Simulate;
+use crate::cli::runner::simulation;
+use crate::cli::runner::sweep;
+use crate::cli::runner::sweep::Sweep;
+use crate::cli::runner::sweep::SweepResult;
+use crate::cli::terminal::invalid::NOTHING_FOUND;
+use crate::cli::terminal::invalid::report_invalid_as;
+use crate::cli::terminal::outcome;
+use crate::cli::terminal::problem::render_problem;
+use crate::cli::terminal::refusal::print_json_error;
+use crate::cli::terminal::refusal::refuse;
+use crate::cli::terminal::streams::MessageFormat;
+use crate::cli::terminal::streams::Streams;
+use crate::run::RunOptions;
+use crate::scenario::ClientKind;
+use crate::scenario::Scenario;
+use crate::search::filter::Filter;
+use crate::search::plan::SeedRange;
+use crate::search::plan::Seeds;
+use crate::search::plan::parse_seed;
+use crate::search::plan::seed_range;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -285,7 +287,10 @@ pub(crate) fn run<S: Simulate>(
     if args.command.is_empty() && std::env::args_os().next_back().is_some_and(|last| last == "--") {
         return refuse("no command after `--`", exit::USAGE, format, streams);
     }
-    let mut selection = match &args.command[..] { [] => Selection::read(&args.paths), command => Selection::read_with_command(&args.paths, command, &std::env::current_dir()?) };
+    let mut selection = match &args.command[..] {
+        [] => Selection::read(&args.paths),
+        command => Selection::read_with_command(&args.paths, command, &std::env::current_dir()?),
+    };
     if selection.is_empty() {
         return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, format, streams);
     }

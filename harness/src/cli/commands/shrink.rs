@@ -14,30 +14,44 @@ use ferret_reports::{RunRecord, Verdict};
 use ferret_text::problem::suggestion;
 use warren::platform::Sabotage;
 
-use crate::{
-    cli::{
-        commands::options::{budget_parser, client_parser, sabotage_parser, unsupported_step_error},
-        exit,
-        files::{
-            artifacts::overwrite_error,
-            build_id::build_id,
-            paths::Selection,
-            writing::{ensure_writable, write_file},
-        },
-        runner::{
-            interrupt::Interrupt,
-            pool,
-            run_thread::simulate_on_new_thread,
-            simulate::Simulate, simulation,
-            trial_runner::{PanicSilencer, TrialRunner},
-        },
-        terminal::{escape::Shown, invalid::report_invalid, outcome::verdict_name, streams::Streams, style::wrapped},
-    },
-    progress::Progress,
-    run::{self, RunOptions, release_of},
-    scenario::{ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds, findings::is_finding},
-    search::shrink::{self, Goal, Reproduction, ShrinkHints},
-};
+use crate::cli::commands::options::budget_parser;
+use crate::cli::commands::options::client_parser;
+use crate::cli::commands::options::sabotage_parser;
+use crate::cli::commands::options::unsupported_step_error;
+use crate::cli::exit;
+use crate::cli::files::artifacts::overwrite_error;
+use crate::cli::files::build_id::build_id;
+use crate::cli::files::paths::Selection;
+use crate::cli::files::writing::ensure_writable;
+use crate::cli::files::writing::write_file;
+use crate::cli::runner::interrupt::Interrupt;
+use crate::cli::runner::pool;
+use crate::cli::runner::run_thread::simulate_on_new_thread;
+use crate::cli::runner::simulate::Simulate;
+use crate::cli::runner::simulation;
+use crate::cli::runner::trial_runner::PanicSilencer;
+use crate::cli::runner::trial_runner::TrialRunner;
+use crate::cli::terminal::escape::Shown;
+use crate::cli::terminal::invalid::report_invalid;
+use crate::cli::terminal::outcome::verdict_name;
+use crate::cli::terminal::streams::Streams;
+use crate::cli::terminal::style::wrapped;
+use crate::progress::Progress;
+use crate::run;
+use crate::run::RunOptions;
+use crate::scenario::ClientKind;
+use crate::scenario::Expect;
+use crate::scenario::Invariant;
+use crate::scenario::NAME_BYTES_MAX;
+use crate::scenario::PANIC;
+use crate::scenario::Repro;
+use crate::scenario::Scenario;
+use crate::scenario::Seeds;
+use crate::scenario::findings::is_finding;
+use crate::search::shrink;
+use crate::search::shrink::Goal;
+use crate::search::shrink::Reproduction;
+use crate::search::shrink::ShrinkHints;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -75,8 +89,8 @@ pub(crate) struct ShrinkArgs {
     #[arg(long, value_name = "NAME")]
     invariant: Option<String>,
     /// The seed is one of `ferret run --swarm`. With [[processes]], this is assumed if the seed passes otherwise
-#[arg(long)]
-swarm: bool,
+    #[arg(long)]
+    swarm: bool,
 
     /// Plant a bug from `ferret hunt --list` in every node, overriding the scenario
     #[arg(long, value_name = "NAME", value_parser = sabotage_parser(), hide_possible_values = true)]
@@ -104,7 +118,8 @@ fn unknown_goal_error(name: &str, scenario: &Scenario) -> Option<String> {
     let checks = scenario.application().checks;
     let mut known: Vec<&str> = Invariant::ALL.map(Invariant::name).into_iter().chain([PANIC]).collect();
     known.extend(checks.iter().map(|check| check.name.as_str()));
-    let is_known = known.contains(&name) || Goal::from_name(name).is_some() || scenario.has_processes() && is_finding(name);
+    let is_known =
+        known.contains(&name) || Goal::from_name(name).is_some() || scenario.has_processes() && is_finding(name);
     (!is_known).then(|| format!("there is no invariant `{name}`; {}", suggestion(name, &known)))
 }
 
@@ -143,7 +158,10 @@ pub(crate) fn shrink<S: Simulate>(
         return Ok(exit::USAGE);
     }
     let unsupported = args.client.and_then(|client| unsupported_step_error(client, scenario, false));
-    if let Some(why) = unsupported.or_else(|| simulation::refusal(scenario)).or_else(|| unknown_goal_error(args.invariant.as_ref()?, scenario)) {
+    if let Some(why) = unsupported
+        .or_else(|| simulation::refusal(scenario))
+        .or_else(|| unknown_goal_error(args.invariant.as_ref()?, scenario))
+    {
         writeln!(streams.err, "ferret: {why}")?;
         return Ok(exit::USAGE);
     }
@@ -152,7 +170,8 @@ pub(crate) fn shrink<S: Simulate>(
     changed.run.client = args.client.unwrap_or(scenario.run.client);
     let passes = |scenario| {
         let (request, progress) = (RunOptions::default(), Progress::default());
-        simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &progress).0.record.verdict == Verdict::Pass
+        simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &progress).0.record.verdict
+            == Verdict::Pass
     };
     if args.swarm || changed.swarm.is_none() && changed.has_processes() && passes(&changed) {
         changed.enable_swarm();
@@ -201,7 +220,9 @@ impl Search<'_> {
             return self.shrink_application(first.record, (simulate, interrupt), streams, out);
         }
         let shown = Goal::all_of(&first.record);
-        let Some(goal) = self.goal.and_then(Goal::from_name).or(shown.first().copied()).filter(|goal| shown.contains(goal)) else {
+        let Some(goal) =
+            self.goal.and_then(Goal::from_name).or(shown.first().copied()).filter(|goal| shown.contains(goal))
+        else {
             let why = self.explain_not_shrunk(&first.record, &shown);
             writeln!(streams.out, "{} with seed {}: {why}", self.scenario.name, self.seed)?;
             return Ok(Err(first.record.verdict));

@@ -4,7 +4,9 @@ use std::{fmt::Display, time::Duration};
 
 use ferret_reports::{RunRecord, Verdict};
 
-use crate::{app::Observations, bridge::mark_unreplayable,
+use crate::{
+    app::Observations,
+    bridge::mark_unreplayable,
     cli::runner::{
         interrupt::Interrupt,
         run_thread::{observe_on_new_thread, simulate_on_new_thread},
@@ -56,7 +58,13 @@ pub(crate) enum Verify {
 }
 
 /// Simulates a run, and repeats it as `verify` says.
-pub(crate) fn simulate_and_verify<S: Simulate>(simulate: &S, (scenario, seed, request): (&Scenario, u64, RunOptions), verify: Verify, interrupt: &Interrupt, progress: &Progress) -> (Simulated<S::Event>, Option<Observations>) {
+pub(crate) fn simulate_and_verify<S: Simulate>(
+    simulate: &S,
+    (scenario, seed, request): (&Scenario, u64, RunOptions),
+    verify: Verify,
+    interrupt: &Interrupt,
+    progress: &Progress,
+) -> (Simulated<S::Event>, Option<Observations>) {
     let request = RunOptions { record_trace: verify != Verify::Failures, ..request };
     let run = |request| observe_on_new_thread(simulate, scenario, seed, &request, interrupt, progress);
     let (mut first, mut observations, _) = run(request);
@@ -76,7 +84,8 @@ pub(crate) fn simulate_and_verify<S: Simulate>(simulate: &S, (scenario, seed, re
         observations.application.replayable = Some(true);
         if first.record.trace_hash != second.record.trace_hash {
             let difference = history_difference(&first.history, &second.history);
-            let difference = difference.unwrap_or("the events are equal, but a process sent other bytes or exited otherwise".to_owned());
+            let difference = difference
+                .unwrap_or("the events are equal, but a process sent other bytes or exited otherwise".to_owned());
             let source = match &observations.caveats[..] {
                 [] => "state outside FERRET_DATA that differs between runs".to_owned(),
                 caveats => caveats.join("; "),
@@ -115,7 +124,7 @@ pub(crate) fn compare<S: Simulate>(first: &mut Simulated<S::Event>, second: &Sim
     first.record.verdict = Verdict::NotDeterministic.max(first.record.verdict);
     // The replay command needs this flag, because a single run cannot show nondeterminism.
     let replay = &mut first.record.replay;
-replay.insert_str(replay.find(" -- ").unwrap_or(replay.len()), " --verify-determinism");
+    replay.insert_str(replay.find(" -- ").unwrap_or(replay.len()), " --verify-determinism");
     first.record.reasons.insert(0, reason);
 }
 

@@ -91,7 +91,9 @@ impl Explorer<'_> {
         record.broker = runs.first().and_then(|run: &RunRecord| run.broker.clone());
         if let Backend::Live(_) = self.backend {
             let unmeasured = unsupported_thresholds(self.scenario).map(|limit| limit.metric.name());
-            record.untested.extend(unmeasured.map(|name| format!("a live run cannot measure {name}, which has a limit")));
+            record
+                .untested
+                .extend(unmeasured.map(|name| format!("a live run cannot measure {name}, which has a limit")));
         }
         record.skipped = (scenarios.len() - runs.len()) as u64;
         record.points = explored().map(|(point, run)| failure_point(point, run)).collect();

@@ -4,7 +4,8 @@ use std::sync::atomic::AtomicBool;
 
 use clap::Args;
 
-use crate::{app::Observations,
+use crate::{
+    app::Observations,
     cli::runner::simulate::{Simulate, Simulated},
     progress::Progress,
     run::{Bare, RunOptions},
@@ -61,8 +62,16 @@ impl<S: Simulate> Simulate for WithEventLimit<'_, S> {
         self.simulate.simulate(scenario, seed, &RunOptions { hold: self.hold, ..*request }, stop, progress)
     }
 
-fn observe(&self, scenario: &Scenario, seed: u64, request: &RunOptions, stop: &AtomicBool, progress: &Progress) -> (Simulated<S::Event>, Option<Observations>) {
-self.simulate.observe(scenario, seed, &RunOptions { hold: self.hold, ..*request }, stop, progress) }
+    fn observe(
+        &self,
+        scenario: &Scenario,
+        seed: u64,
+        request: &RunOptions,
+        stop: &AtomicBool,
+        progress: &Progress,
+    ) -> (Simulated<S::Event>, Option<Observations>) {
+        self.simulate.observe(scenario, seed, &RunOptions { hold: self.hold, ..*request }, stop, progress)
+    }
 
     fn bare(&self, scenario: &Scenario, simulated: &Simulated<S::Event>) -> Option<Bare> {
         self.simulate.bare(scenario, simulated)

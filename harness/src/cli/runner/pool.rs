@@ -16,25 +16,22 @@ use std::{
 use ferret_reports::{RunRecord, Verdict};
 use warren::platform::Sabotage;
 
-use crate::{
-    cli::{
-        files::{artifacts::{self, Artifacts, Keep}, writing::write_file},
-        runner::{
-            detection::ExpectedDetection,
-determinism::{Verify, simulate_and_verify},
-            interrupt::Interrupt,
-            limits::Limits,
-            run_thread::simulate_on_new_thread,
-            simulate::{Simulate, Simulated},
-            sometimes,
-            ticker::Ticker,
-        },
-    },
-    progress::Progress,
-    run::RunOptions,
-    scenario::Scenario,
-    search::results::slim,
-};
+use crate::cli::files::artifacts;
+use crate::cli::files::artifacts::Artifacts;
+use crate::cli::files::artifacts::Keep;
+use crate::cli::files::writing::write_file;
+use crate::cli::runner::detection::ExpectedDetection;
+use crate::cli::runner::determinism::Verify;
+use crate::cli::runner::determinism::simulate_and_verify;
+use crate::cli::runner::interrupt::Interrupt;
+use crate::cli::runner::limits::Limits;
+use crate::cli::runner::simulate::Simulate;
+use crate::cli::runner::sometimes;
+use crate::cli::runner::ticker::Ticker;
+use crate::progress::Progress;
+use crate::run::RunOptions;
+use crate::scenario::Scenario;
+use crate::search::results::slim;
 
 /// How often progress is shown.
 pub(crate) const TICK: Duration = Duration::from_millis(200);
@@ -165,16 +162,24 @@ impl<S: Simulate> Pool<'_, S> {
     }
 
     fn run_job(&self, job: &Job<'_>, progress: &Progress) -> RunRecord {
-let (sabotage, spool) = (job.sabotage.or(self.request.sabotage), Some(self.artifacts.folder()));
-let run = (job.scenario, job.seed, RunOptions { sabotage, spool, ..self.request });
-let (mut first, observations) = simulate_and_verify(self.simulate, run, job.verify, self.interrupt, progress);
+        let (sabotage, spool) = (job.sabotage.or(self.request.sabotage), Some(self.artifacts.folder()));
+        let run = (job.scenario, job.seed, RunOptions { sabotage, spool, ..self.request });
+        let (mut first, observations) = simulate_and_verify(self.simulate, run, job.verify, self.interrupt, progress);
         self.expected_detection.judge_run(&mut first.record);
         let events = (&first.history, first.spool.as_ref());
-        self.artifacts.record_write(artifacts::write_run(&job.folder, (&first.record, observations.as_ref()), events, self.keep));
+        self.artifacts.record_write(artifacts::write_run(
+            &job.folder,
+            (&first.record, observations.as_ref()),
+            events,
+            self.keep,
+        ));
         if job.uses_swarm() && first.record.scenario.text != job.scenario.text {
-let drawn = Scenario { text: first.record.scenario.text.clone(), ..job.scenario.clone() };
-self.artifacts.record_write(write_file(&job.generated_scenario_path(), drawn.text_for_folder(&job.folder)));
-} first.record } }
+            let drawn = Scenario { text: first.record.scenario.text.clone(), ..job.scenario.clone() };
+            self.artifacts.record_write(write_file(&job.generated_scenario_path(), drawn.text_for_folder(&job.folder)));
+        }
+        first.record
+    }
+}
 
 impl Job<'_> {
     /// Returns whether the swarm generates this job's faults.

@@ -5,7 +5,8 @@ use std::{any::Any, thread, time::Duration};
 
 use ferret_reports::{RunRecord, Verdict};
 
-use crate::{app::Observations,
+use crate::{
+    app::Observations,
     cli::runner::{
         interrupt::Interrupt,
         simulate::{Simulate, Simulated},
@@ -35,12 +36,19 @@ pub(crate) fn simulate_on_new_thread<S: Simulate>(
 }
 
 /// Like [`simulate_on_new_thread`], with the observations of an application.
-pub(crate) fn observe_on_new_thread<S: Simulate>(simulate: &S, scenario: &Scenario, seed: u64, request: &RunOptions, interrupt: &Interrupt, progress: &Progress) -> (Simulated<S::Event>, Option<Observations>, Duration) {
+pub(crate) fn observe_on_new_thread<S: Simulate>(
+    simulate: &S,
+    scenario: &Scenario,
+    seed: u64,
+    request: &RunOptions,
+    interrupt: &Interrupt,
+    progress: &Progress,
+) -> (Simulated<S::Event>, Option<Observations>, Duration) {
     let result = thread::scope(|scope| {
         let run = || {
             let (simulated, observations) = simulate.observe(scenario, seed, request, interrupt.flag(), progress);
             let spent = thread_cpu().map(|judging| judging + simulated.cpu.unwrap_or_default());
-(simulated, observations, spent)
+            (simulated, observations, spent)
         };
         let name = format!("{} {}", scenario.name, seed);
         let thread = thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn_scoped(scope, run);

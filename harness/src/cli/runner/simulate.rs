@@ -4,7 +4,8 @@ use std::{sync::atomic::AtomicBool, time::Duration};
 
 use ferret_reports::RunRecord;
 
-use crate::{app::Observations,
+use crate::{
+    app::Observations,
     history::{History, Spool},
     progress::Progress,
     run::{Bare, RunOptions},
@@ -56,8 +57,16 @@ pub trait Simulate: Sync {
     ) -> Simulated<Self::Event>;
 
     /// Like [`Self::simulate`], but also returns the results that only a scenario with processes has.
-fn observe(&self, scenario: &Scenario, seed: u64, request: &RunOptions, stop: &AtomicBool, progress: &Progress) -> (Simulated<Self::Event>, Option<Observations>) {
-(self.simulate(scenario, seed, request, stop, progress), None) }
+    fn observe(
+        &self,
+        scenario: &Scenario,
+        seed: u64,
+        request: &RunOptions,
+        stop: &AtomicBool,
+        progress: &Progress,
+    ) -> (Simulated<Self::Event>, Option<Observations>) {
+        (self.simulate(scenario, seed, request, stop, progress), None)
+    }
 
     /// Measures the engine's own cost by replaying the packets of a traced run without brokers or clients. Returns
     /// `None` if it cannot be measured.

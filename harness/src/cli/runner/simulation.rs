@@ -2,7 +2,9 @@
 
 use std::sync::atomic::AtomicBool;
 
-use crate::{app::{Judged, Observations}, bridge,
+use crate::{
+    app::{Judged, Observations},
+    bridge,
     cli::runner::simulate::{Simulate, Simulated},
     progress::Progress,
     run::{self, Bare, RunOptions, RunOutput},
@@ -24,15 +26,26 @@ impl Simulate for Simulation {
         stop: &AtomicBool,
         progress: &Progress,
     ) -> Simulated<TraceEvent> {
-self.observe(scenario, seed, options, stop, progress).0 }
+        self.observe(scenario, seed, options, stop, progress).0
+    }
 
-fn observe(&self, scenario: &Scenario, seed: u64, request: &RunOptions, stop: &AtomicBool, progress: &Progress) -> (Simulated<TraceEvent>, Option<Observations>) {
-let (output, observations) = if scenario.has_processes() {
-    let Judged { output, observations } = bridge::run(scenario, seed, request, stop, progress);
-    (output, Some(observations))
-} else { (run::run(scenario, seed, request, stop, progress), None) };
-let RunOutput { record, trace, packets, machines, history, spool, log, cpu } = output;
-(Simulated { record, trace, packets, machines, history, spool, log, cpu }, observations) }
+    fn observe(
+        &self,
+        scenario: &Scenario,
+        seed: u64,
+        request: &RunOptions,
+        stop: &AtomicBool,
+        progress: &Progress,
+    ) -> (Simulated<TraceEvent>, Option<Observations>) {
+        let (output, observations) = if scenario.has_processes() {
+            let Judged { output, observations } = bridge::run(scenario, seed, request, stop, progress);
+            (output, Some(observations))
+        } else {
+            (run::run(scenario, seed, request, stop, progress), None)
+        };
+        let RunOutput { record, trace, packets, machines, history, spool, log, cpu } = output;
+        (Simulated { record, trace, packets, machines, history, spool, log, cpu }, observations)
+    }
 
     fn bare(&self, scenario: &Scenario, simulated: &Simulated<TraceEvent>) -> Option<Bare> {
         run::bare(scenario, &simulated.trace, simulated.machines.len()).ok()

@@ -18,7 +18,7 @@ use crate::{
         },
         runner::{
             detection::{ExpectedDetection, MATCHING},
-determinism::Verify,
+            determinism::Verify,
             interrupt::Interrupt,
             limits::Limits,
             pool::{Job, Pool},
@@ -132,8 +132,11 @@ impl Sweep<'_> {
         };
         let mut jobs: Vec<Job<'_>> = planned.iter().rev().map(job).collect();
         jobs.reverse();
-if self.verify_determinism { jobs.iter_mut().for_each(|job| job.verify = Verify::Strictly); }
-else if jobs.len() >= SAMPLING_RUNS_MIN { jobs.iter_mut().step_by(SAMPLE_EVERY).for_each(|job| job.verify = Verify::Sample); }
+        if self.verify_determinism {
+            jobs.iter_mut().for_each(|job| job.verify = Verify::Strictly);
+        } else if jobs.len() >= SAMPLING_RUNS_MIN {
+            jobs.iter_mut().step_by(SAMPLE_EVERY).for_each(|job| job.verify = Verify::Sample);
+        }
         let pool = Pool {
             simulate,
             request: self.request,

@@ -15,11 +15,18 @@ use ferret_reports::RunRecord;
 use crate::{
     cli::{
         files::artifacts::{self, Artifacts, Keep},
-        runner::{determinism::{Verify, simulate_and_verify}, interrupt::Interrupt, pool, simulate::Simulate},
+        runner::{
+            determinism::{Verify, simulate_and_verify},
+            interrupt::Interrupt,
+            pool,
+            simulate::Simulate,
+        },
     },
     history::History,
     live::{self, App, Broker, LiveError, Runner},
-progress::Progress, run::RunOptions, scenario::Scenario,
+    progress::Progress,
+    run::RunOptions,
+    scenario::Scenario,
 };
 
 /// The stack size of a run's thread. Client futures are large, and the checkers recurse deeply.
@@ -34,7 +41,8 @@ pub(crate) type SimulateFn<'a> = dyn Fn(&Scenario, u64) -> (RunRecord, History, 
 pub(crate) fn simulator<'a, S: Simulate>(simulate: &'a S, interrupt: &'a Interrupt) -> Box<SimulateFn<'a>> {
     Box::new(move |scenario, seed| {
         let run = (scenario, seed, RunOptions::default());
-        let (simulated, observations) = simulate_and_verify(simulate, run, Verify::Failures, interrupt, &Progress::default());
+        let (simulated, observations) =
+            simulate_and_verify(simulate, run, Verify::Failures, interrupt, &Progress::default());
         (simulated.record, simulated.history, observations)
     })
 }

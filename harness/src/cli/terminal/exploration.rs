@@ -42,7 +42,7 @@ fn matrix(record: &ExplorationRecord, style: Style) -> String {
     let Some(width) = events.iter().map(|event| event.chars().count()).max() else { return String::new() };
     let mut lines = [0, 1].map(|_| " ".repeat(width)).to_vec();
     lines.extend(events.iter().map(|event| format!("{:<width$}", escape_line(event))));
-let failed = || record.causes.iter().flat_map(|cause| &cause.points).map(|index| &record.points[*index]);
+    let failed = || record.causes.iter().flat_map(|cause| &cause.points).map(|index| &record.points[*index]);
     for fault in faults {
         let (upper, lower) = fault.split_once(' ').unwrap_or(("", fault));
         let width = upper.len().max(lower.len()).max(4);
@@ -51,7 +51,7 @@ let failed = || record.causes.iter().flat_map(|cause| &cause.points).map(|index|
             let cell = |text: &str| format!("  {text:<width$}");
             *line += &match record.cell(event, fault).map(|point| point.verdict) {
                 None => cell(""),
-_ if failed().any(|point| point.event == **event && point.fault == fault) => style.bad(&cell("FAIL")),
+                _ if failed().any(|point| point.event == **event && point.fault == fault) => style.bad(&cell("FAIL")),
                 Some(Verdict::Pass) => style.good(&cell("ok")),
                 Some(_) => style.warning(&cell("-")),
             };

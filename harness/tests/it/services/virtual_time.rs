@@ -60,7 +60,11 @@ fn a_connection_to_another_server_is_reported_with_its_address() {
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = server.local_addr().unwrap().port();
     let connect = format!("import socket; socket.create_connection(('127.0.0.1', {port})).close(); main(sys");
-    Shop::with("").replace("shop.py", "main(sys", &connect).expect("ferret run shop.toml", 0, &format!("127.0.0.1:{port}"));
+    Shop::with("").replace("shop.py", "main(sys", &connect).expect(
+        "ferret run shop.toml",
+        0,
+        &format!("127.0.0.1:{port}"),
+    );
 }
 
 #[test]

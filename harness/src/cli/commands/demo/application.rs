@@ -3,7 +3,10 @@
 use ferret_reports::Verdict;
 
 use super::{Demo, DemoError, Show, path_to_string};
-use crate::{cli::{files::writing::write_file, runner::simulation}, scenario::Scenario};
+use crate::{
+    cli::{files::writing::write_file, runner::simulation},
+    scenario::Scenario,
+};
 
 const SCENARIO: &str = include_str!("../../../../scenarios/services/demo/shop.toml");
 const SHOP: &str = include_str!("../../../../scenarios/services/demo/shop.py");
@@ -29,7 +32,11 @@ impl Demo<'_, '_> {
         )?;
         let seed = self.find_seed(&["run", &scenario, "--swarm"])?;
         self.announce_stage("Shrink. Which of the faults does the failure need?")?;
-        self.run_command(&["shrink", &scenario, "--swarm", "--seed", &seed, "--out", &minimal], Show::All, Verdict::Violated)?;
+        self.run_command(
+            &["shrink", &scenario, "--swarm", "--seed", &seed, "--out", &minimal],
+            Show::All,
+            Verdict::Violated,
+        )?;
         self.announce_stage("Replay. The processes send the same bytes at the same virtual times.")?;
         self.run_command(&["replay", &minimal], Show::All, Verdict::Violated)?;
         self.announce_stage("Fix. We change shop.py, so that it acks after the work.")?;

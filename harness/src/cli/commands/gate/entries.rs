@@ -135,7 +135,7 @@ impl Task<'_> {
                 has_app |= !command.is_empty();
                 found.extend(live_obstacles(scenario, command, broker));
             }
-Mode::Explore { .. } if has_app && self.is_simulated() => return found,
+            Mode::Explore { .. } if has_app && self.is_simulated() => return found,
             Mode::Explore { .. } if has_app => {}
             Mode::Explore { .. } => found.push(format!(
                 "{path} has no `[[processes]]` to explore. For an example: ferret new shop --template services"
@@ -154,7 +154,8 @@ Mode::Explore { .. } if has_app && self.is_simulated() => return found,
 
     /// An exploration uses virtual time where it can.
     pub(super) fn is_simulated(&self) -> bool {
-        matches!(self.entry.mode, Mode::Explore { live: false, .. }) && crate::cli::runner::simulation::refusal(&self.scenario).is_none()
+        matches!(self.entry.mode, Mode::Explore { live: false, .. })
+            && crate::cli::runner::simulation::refusal(&self.scenario).is_none()
     }
 }
 

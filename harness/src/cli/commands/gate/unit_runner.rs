@@ -72,7 +72,8 @@ impl<S: Simulate> UnitRunner<'_, S> {
             Mode::Live { command, .. } => self.run_live((task, broker), command, &mut units, streams),
             Mode::Explore { depth, budget, .. } => {
                 let simulator = simulator(self.simulate, self.interrupt);
-let backend = if task.is_simulated() { Backend::Simulation(&*simulator) } else { Backend::Live(broker) };
+                let backend =
+                    if task.is_simulated() { Backend::Simulation(&*simulator) } else { Backend::Live(broker) };
                 self.explore((task, backend), (*depth, *budget), units[0], streams)?;
             }
         }
@@ -140,7 +141,7 @@ let backend = if task.is_simulated() { Backend::Simulation(&*simulator) } else {
         });
         match result {
             Ok(Exploration { record, runs, verdict }) => {
-self.artifacts.record_write(self.artifacts.add_remedies(&record, &runs));
+                self.artifacts.record_write(self.artifacts.add_remedies(&record, &runs));
                 (unit.state, unit.runs) = (UnitState::Explored { verdict, exploration: record }, runs);
             }
             Err(error) => unit.state = UnitState::Error(live::mask_urls_in(&error.to_string())),

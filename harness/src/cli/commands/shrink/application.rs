@@ -33,7 +33,8 @@ impl Search<'_> {
         out: &Path,
     ) -> io::Result<Result<PathBuf, Verdict>> {
         let (name, seed, began) = (&self.scenario.name, self.seed, now());
-        let Some(goal) = first.violated().map(|it| it.name.clone()).find(|it| self.goal.is_none_or(|goal| goal == it)) else {
+        let Some(goal) = first.violated().map(|it| it.name.clone()).find(|it| self.goal.is_none_or(|goal| goal == it))
+        else {
             let why = match first.violated().next() {
                 Some(other) => format!("another invariant is violated: shrink it with --invariant {}", other.name),
                 None if first.verdict == Verdict::Pass => "nothing is violated, there is nothing to shrink".to_owned(),
@@ -50,7 +51,8 @@ impl Search<'_> {
             (fails && !interrupt.asked()).then_some(record)
         };
         let has_effect = |step: &&Step| first.faults.iter().any(|fault| fault.step == step.number && fault.bit);
-        let write = |step: &Step| self.scenario.step(&Step { may_miss: step.may_miss && !has_effect(&step), ..step.clone() });
+        let write =
+            |step: &Step| self.scenario.step(&Step { may_miss: step.may_miss && !has_effect(&step), ..step.clone() });
         let all: Vec<String> = self.scenario.steps.iter().map(write).collect();
         let effective: Vec<String> = self.scenario.steps.iter().filter(has_effect).map(write).collect();
 
@@ -74,21 +76,34 @@ impl Search<'_> {
         let is_exact = reproduce(&steps).is_some_and(|again| again.trace_hash == best.trace_hash);
         self.write_reproducer(&steps, (&goal, &best), out)?;
 
-        let (faults, runs, seconds) = (pluralize(before as u64, "fault"), tried.len() + 1, began.elapsed().as_secs_f64());
-        writeln!(streams.out, "shrunk            {name}  seed {seed}: {faults} → {} ({runs} runs in {seconds:.0} s)", steps.len())?;
+        let (faults, runs, seconds) =
+            (pluralize(before as u64, "fault"), tried.len() + 1, began.elapsed().as_secs_f64());
+        writeln!(
+            streams.out,
+            "shrunk            {name}  seed {seed}: {faults} → {} ({runs} runs in {seconds:.0} s)",
+            steps.len()
+        )?;
         let (style, reason) = (streams.out_style, best.violated().find(|it| it.name == goal).map(|it| it.reason()));
-        writeln!(streams.out, "{}", style.bad(&wrapped("  still violated: ", &reason.unwrap_or_default(), style.width)))?;
+        writeln!(
+            streams.out,
+            "{}",
+            style.bad(&wrapped("  still violated: ", &reason.unwrap_or_default(), style.width))
+        )?;
         steps.iter().try_for_each(|step| writeln!(streams.out, "  {step}"))?;
         let file = quoted(&out.shown());
         if !is_exact && !interrupt.asked() {
-            writeln!(streams.out, "  a second run differed; for the difference: ferret run {file} --verify-determinism")?;
+            writeln!(
+                streams.out,
+                "  a second run differed; for the difference: ferret run {file} --verify-determinism"
+            )?;
         }
         writeln!(streams.out, "  replay: ferret replay {file}")?;
         Ok(Ok(out.to_owned()))
     }
 
     fn write_reproducer(&self, steps: &[String], (goal, record): (&str, &RunRecord), out: &Path) -> io::Result<()> {
-        let scenario: Scenario = self.scenario.with_steps(steps, self.seed).map_err(|problems| io::Error::other(format!("{problems:?}")))?;
+        let scenario: Scenario =
+            self.scenario.with_steps(steps, self.seed).map_err(|problems| io::Error::other(format!("{problems:?}")))?;
         let mut text = scenario.text_for_folder(out.parent().unwrap_or(Path::new(""))) + "\n[repro]\n";
         let programs = ferret_app::programs_hash(&scenario);
         let values = [goal, &record.trace_hash, build_id(), &programs, self.found_by];
@@ -96,6 +111,9 @@ impl Search<'_> {
             text += &format!("{key} = {}\n", toml::Value::from(value));
         }
         let faults = pluralize(steps.len() as u64, "fault");
-        write_file(out, format!("# Violates {goal} with {faults}.\n\n{text}text-hash = \"{}\"\n", Repro::hash_of(&text)))
+        write_file(
+            out,
+            format!("# Violates {goal} with {faults}.\n\n{text}text-hash = \"{}\"\n", Repro::hash_of(&text)),
+        )
     }
 }
