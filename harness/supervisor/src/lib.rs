@@ -1,0 +1,106 @@
+//! Runs unmodified Linux programs deterministically, in virtual time.
+//!
+//! A [`Supervisor`] stops its programs at their system calls and runs one thread at a time. The caller owns the clock,
+//! and the far end of each bridged connection. All results are a function of the seed and of the caller's calls, except
+//! as listed by [`Supervisor::outside`] and [`Supervisor::caveats`].
+//!
+//! This crate knows nothing of AMQP or of the simulation. `docs/design/supervisor.md` has the design and the limits.
+
+mod affinity;
+mod bridge;
+mod call;
+mod clock;
+mod dispatch;
+mod files;
+mod launch;
+mod lifecycle;
+mod outside;
+mod schedule;
+mod sockets;
+mod supervisor;
+mod sys;
+mod timers;
+mod tracee;
+mod transfer;
+mod wait;
+mod watchdog;
+mod x86_64;
+
+use std::{
+    path::PathBuf,
+    process::ExitStatus,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
+
+pub use supervisor::{Supervisor, check_support};
+
+/// The settings of a [`Supervisor`].
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// Decides the programs' random bytes and the order of their threads.
+    pub seed: u64,
+    /// The wall clock at virtual time zero, since the Unix epoch.
+    pub epoch: Duration,
+    /// An existing, fresh folder for the programs' files.
+    pub data: PathBuf,
+    /// Once this is set, [`Supervisor::step`] returns [`Error::Stopped`] promptly.
+    pub stop: Arc<AtomicBool>,
+}
+
+/// A spawned command, with its descendants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ProcessId(usize);
+
+/// A program's connection to a bridged port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ConnectionId(u64);
+
+/// An action on a command and its descendants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signal {
+    /// Sends `SIGTERM`. A paused command receives it when it resumes.
+    Terminate,
+    /// Sends `SIGKILL`.
+    Kill,
+    /// Stops scheduling the command.
+    Pause,
+    /// Ends a pause.
+    Resume,
+}
+
+/// The result of [`Supervisor::step`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// The events since the previous step.
+    pub events: Vec<Event>,
+    /// When to step again: the step's own time if a thread is runnable, and `None` if no timer is set.
+    pub next: Option<Duration>,
+}
+
+/// An observable action of a program.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// A program connected to a port from [`Supervisor::listen`].
+    Connected { port: u16, connection: ConnectionId },
+    /// The connection has data or has ended. This is repeated only after a read, or after the program writes again.
+    Readable(ConnectionId),
+    /// Bytes from standard output and standard error.
+    Output(ProcessId, Vec<u8>),
+    /// The command's main process has exited, and its descendants have been killed.
+    Exited(ProcessId, ExitStatus),
+}
+
+/// Why a supervisor cannot start or continue. It displays as a message for the user.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The supervisor could not be set up.
+    #[error("cannot run programs in virtual time: {0}")]
+    Unavailable(String),
+    /// A program cannot continue in virtual time.
+    #[error("process `{process}`, thread {thread}, {problem}. Use `ferret live` to run it in real time")]
+    Program { process: String, thread: String, problem: String },
+    /// [`Config::stop`] was set.
+    #[error("the run was interrupted")]
+    Stopped,
+}

@@ -1,0 +1,102 @@
+//! A thread that kills the running program if it does not reach its next system call, or if the run is stopped.
+//!
+//! The kill ends the supervisor's `waitpid`. Time spent waiting for a CPU or a disk does not count towards a limit.
+
+use std::{
+    io,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    },
+    thread,
+    time::Duration,
+};
+
+use crate::{
+    sys::{self, Pid},
+    tracee::proc_file,
+};
+
+const PERIOD: Duration = Duration::from_millis(50);
+/// The CPU time that a thread may use between two traced calls.
+pub(crate) const BUSY_MAX: Duration = Duration::from_secs(10);
+/// How long a thread may sleep in a call that is not expected to block.
+const BLOCKED_MAX: Duration = Duration::from_secs(5);
+
+/// Why the watchdog killed a program.
+#[derive(Clone, Copy)]
+pub(crate) enum Verdict {
+    Busy,
+    Blocked,
+}
+
+#[derive(Default)]
+struct Shared {
+    /// The process id and thread id of the running thread, or 0.
+    running: AtomicU64,
+    changes: AtomicU64,
+    verdict: OnceLock<(Verdict, String)>,
+}
+
+/// The handle of the thread, which ends within one period of the drop.
+pub(crate) struct Watchdog(Arc<Shared>);
+
+impl Watchdog {
+    #[expect(clippy::disallowed_methods, reason = "the watchdog works in real time")]
+    pub fn start(stop: Arc<AtomicBool>) -> io::Result<Self> {
+        let shared = Arc::<Shared>::default();
+        let weak = Arc::downgrade(&shared);
+        thread::Builder::new().name("watchdog".into()).spawn(move || {
+            let mut sample = Sample::default();
+            while let Some(shared) = weak.upgrade() {
+                sample.check(&shared, &stop);
+                thread::sleep(PERIOD);
+            }
+        })?;
+        Ok(Self(shared))
+    }
+
+    /// Records which thread is running. Zeros mean none.
+    pub fn watch(&self, pid: Pid, tid: Pid) {
+        self.0.changes.fetch_add(1, SeqCst);
+        self.0.running.store((pid as u64) << 32 | tid as u64, SeqCst);
+    }
+
+    /// Returns the reason for the kill and the name of the thread, if a limit was exceeded.
+    pub fn verdict(&self) -> Option<&(Verdict, String)> {
+        self.0.verdict.get()
+    }
+}
+
+/// The observations of one uninterrupted run of a thread.
+#[derive(Default)]
+struct Sample {
+    run: (u64, u64),
+    cpu_at_start: Duration,
+    blocked: Duration,
+}
+
+impl Sample {
+    fn check(&mut self, shared: &Shared, stop: &AtomicBool) {
+        let run = (shared.running.load(SeqCst), shared.changes.load(SeqCst));
+        let (pid, tid) = ((run.0 >> 32) as Pid, run.0 as Pid);
+        if pid == 0 {
+            return;
+        }
+        if run != self.run {
+            *self = Self { run, cpu_at_start: sys::cpu_time(pid), blocked: Duration::ZERO };
+            return;
+        }
+        if proc_file(tid, "status").contains("State:\tS") {
+            self.blocked += PERIOD;
+        }
+        let busy = sys::cpu_time(pid).saturating_sub(self.cpu_at_start) > BUSY_MAX;
+        if busy || self.blocked > BLOCKED_MAX {
+            let verdict = if busy { Verdict::Busy } else { Verdict::Blocked };
+            shared.verdict.get_or_init(|| (verdict, proc_file(tid, "comm")));
+        } else if !stop.load(SeqCst) {
+            return;
+        }
+        sys::kill(pid, libc::SIGKILL);
+    }
+}
