@@ -1,6 +1,6 @@
 //! Routes each system call to its handler, and handles those for randomness, CPUs and sending signals.
 
-use std::io;
+use std::{io, time::Duration};
 
 use rand::Rng;
 
@@ -22,6 +22,7 @@ impl Supervisor {
     /// Handles the call at whose entry the current thread has stopped.
     pub(crate) fn dispatch(&mut self, caller: &Caller) -> io::Result<Flow> {
         self.thread().last_call = caller.registers.number();
+        self.thread().busy = Duration::ZERO;
         self.handle(caller).or_else(|error| answer_bad_argument(caller, error).map(|()| Flow::Counted))
     }
 
@@ -43,7 +44,7 @@ impl Supervisor {
             Call::Random => caller.answer(self.write_random(caller, args[0], args[1])?)?,
             Call::Sync => {
                 caller.answer(0)?;
-                self.thread().state = State::Syncing(self.clock.now + MILLISECOND);
+                self.thread().state = State::Delayed(self.clock.now + MILLISECOND);
             }
             Call::GetAffinity if args[1] < 8 => return Err(invalid()),
             Call::GetAffinity => {

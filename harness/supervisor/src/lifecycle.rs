@@ -65,13 +65,15 @@ pub(crate) struct Thread {
     /// The signal to deliver when the thread resumes, or 0.
     pub deliver: i32,
     pub last_call: u64,
+    /// The CPU time in slices that ended with a preemption, since the last call.
+    pub busy: Duration,
 }
 
 pub(crate) enum State {
     Ready,
     Waiting(Box<Wait>),
-    /// In an `fsync` that ends at this time. Signals do not interrupt it.
-    Syncing(Nanos),
+    /// In `fsync` or preempted, until this time. Signals do not end the delay.
+    Delayed(Nanos),
     /// In `vfork`, until this child executes a program or exits.
     Vforked(Pid),
     /// A main thread that has exited before the other threads.
@@ -83,7 +85,16 @@ impl Supervisor {
         self.processes.entry(tracee.pid).or_default();
         let inner_id = field(&tracee.proc_file("status"), "NSpid:", 10) as Pid;
         let (state, last_call) = (State::Ready, Sysno::clone as u64);
-        self.threads.push(Thread { tracee, inner_id, command, state, signalled: false, deliver: 0, last_call });
+        self.threads.push(Thread {
+            tracee,
+            inner_id,
+            command,
+            state,
+            signalled: false,
+            deliver: 0,
+            last_call,
+            busy: Duration::ZERO,
+        });
     }
 
     /// Copies the argument of an injected call into the current process, and returns its address.

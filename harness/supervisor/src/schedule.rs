@@ -13,7 +13,7 @@ use crate::{
     lifecycle::{State, Thread},
     sys::{self, Request},
     tracee::{Caller, Stop, Tracee, field},
-    watchdog::{BUSY_MAX, Verdict},
+    watchdog::{BUSY_MAX, SLICE, Verdict},
     x86_64::{call_name, emulate_counter},
 };
 
@@ -26,6 +26,8 @@ const BURST_QUIET: u64 = 50_000;
 /// The cost of a new program, in calls.
 const EXEC_CALLS: u64 = 100;
 const TURN_CALLS_MAX: u32 = 128;
+/// How long the other threads run before a preempted thread continues.
+const PREEMPTION: Nanos = 100 * MILLISECOND;
 
 /// How a call affects the turn.
 #[derive(Clone, Copy, PartialEq)]
@@ -105,7 +107,7 @@ impl Supervisor {
             State::Ready => 0,
             State::Waiting(wait) if wait.retry || thread.signalled => 0,
             State::Waiting(wait) => wait.deadline?.due,
-            State::Syncing(end) => *end,
+            State::Delayed(end) => *end,
             State::Vforked(_) | State::Zombie => return None,
         };
         Some(time.max(command.budget.available_at()))
@@ -177,6 +179,7 @@ impl Supervisor {
             Stop::Signal(libc::SIGSEGV) if emulate_counter(tracee.tid, || self.clock.read(libc::CLOCK_MONOTONIC))? => {
                 Ok(Flow::Counted)
             }
+            Stop::Signal(libc::SIGSTOP) if tracee.tracer.watchdog.take_preemption() => self.preempt(),
             Stop::Signal(signal) => self.accept_signal(&tracee, signal).map(|_| Flow::Quiet),
             Stop::Spawned { vfork } => {
                 let (child, command) = (tracee.child()?, self.thread().command);
@@ -194,6 +197,14 @@ impl Supervisor {
         }
     }
 
+    /// Suspends a thread that has used its slice. The instruction at which it stopped differs between runs.
+    fn preempt(&mut self) -> io::Result<Flow> {
+        self.add_caveat(&format!("was preempted after {} s of CPU time without a system call", SLICE.as_secs_f32()));
+        self.thread().busy += SLICE;
+        self.thread().state = State::Delayed(self.clock.now + PREEMPTION);
+        if self.thread().busy < BUSY_MAX { Ok(Flow::Yield) } else { Err(io::ErrorKind::TimedOut.into()) }
+    }
+
     /// Arranges the delivery of the signal at which the current thread stopped. Returns false if it is ignored.
     pub(crate) fn accept_signal(&mut self, tracee: &Tracee, signal: i32) -> io::Result<bool> {
         let status = tracee.proc_file("status");
@@ -202,6 +213,7 @@ impl Supervisor {
             _ if is_in("SigCgt:") => {}
             _ if is_in("SigIgn:") => return Ok(false),
             libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH => return Ok(false),
+            libc::SIGSTOP if tracee.tracer.watchdog.take_preemption() => return Ok(false),
             libc::SIGSTOP | libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU => {
                 return Err(io::Error::other("it received a stop signal, and job control is not supported"));
             }
@@ -214,9 +226,10 @@ impl Supervisor {
     /// Turns the error that ended a turn into a message, unless the thread has simply died.
     fn explain(&mut self, error: &io::Error) -> Result<(), Error> {
         let process = self.command().name.clone();
-        let Thread { tracee, inner_id, last_call, .. } = self.thread();
+        let Thread { tracee, inner_id, last_call, busy, .. } = self.thread();
         let (call, seconds) = (call_name(*last_call), BUSY_MAX.as_secs());
-        let (problem, name) = match tracee.tracer.watchdog.verdict().cloned() {
+        let spinning = (*busy >= BUSY_MAX).then(|| (Verdict::Busy, tracee.proc_file("comm")));
+        let (problem, name) = match tracee.tracer.watchdog.verdict().cloned().or(spinning) {
             Some((Verdict::Busy, name)) => {
                 (format!("is in a busy loop: it used {seconds} s of CPU time after its last call, {call}"), name)
             }

@@ -99,6 +99,12 @@ pub(crate) fn kill(pid: Pid, signal: i32) {
     unsafe { libc::kill(pid, signal) };
 }
 
+/// Sends `SIGSTOP` to one thread, if it still exists.
+pub(crate) fn stop_thread(pid: Pid, tid: Pid) {
+    // SAFETY: the call accesses no memory.
+    unsafe { libc::syscall(libc::SYS_tgkill, pid, tid, libc::SIGSTOP) };
+}
+
 /// Sends a signal with the given `siginfo_t` to a process or to one of its threads, if it still exists.
 pub(crate) fn queue_signal(pid: Pid, tid: Option<Pid>, signal: i32, info: &[u64; 16]) {
     // SAFETY: the kernel reads the 128 bytes of `info`.

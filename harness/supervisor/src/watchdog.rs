@@ -1,6 +1,7 @@
-//! A thread that kills the running program if it does not reach its next system call, or if the run is stopped.
+//! A thread that preempts or kills the running program if it does not reach its next system call.
 //!
-//! The kill ends the supervisor's `waitpid`. Time spent waiting for a CPU or a disk does not count towards a limit.
+//! It also kills the program if the run is stopped. Its signal ends the supervisor's `waitpid`. Time spent waiting for
+//! a CPU or a disk does not count towards a limit.
 
 use std::{
     io,
@@ -20,6 +21,8 @@ use crate::{
 const PERIOD: Duration = Duration::from_millis(50);
 /// The CPU time that a thread may use between two traced calls.
 pub(crate) const BUSY_MAX: Duration = Duration::from_secs(10);
+/// The CPU time after which a thread is preempted, in case it spins until another thread changes shared memory.
+pub(crate) const SLICE: Duration = Duration::from_millis(2500);
 /// How long a thread may sleep in a call that is not expected to block.
 const BLOCKED_MAX: Duration = Duration::from_secs(5);
 
@@ -35,6 +38,7 @@ struct Shared {
     /// The process id and thread id of the running thread, or 0.
     running: AtomicU64,
     changes: AtomicU64,
+    preempting: AtomicBool,
     verdict: OnceLock<(Verdict, String)>,
 }
 
@@ -60,6 +64,11 @@ impl Watchdog {
     pub fn watch(&self, pid: Pid, tid: Pid) {
         self.0.changes.fetch_add(1, SeqCst);
         self.0.running.store((pid as u64) << 32 | tid as u64, SeqCst);
+    }
+
+    /// Returns whether the watchdog has sent `SIGSTOP` since the last call.
+    pub fn take_preemption(&self) -> bool {
+        self.0.preempting.swap(false, SeqCst)
     }
 
     /// Returns the reason for the kill and the name of the thread, if a limit was exceeded.
@@ -90,7 +99,11 @@ impl Sample {
         if proc_file(tid, "status").contains("State:\tS") {
             self.blocked += PERIOD;
         }
-        let busy = sys::cpu_time(pid).saturating_sub(self.cpu_at_start) > BUSY_MAX;
+        let used = sys::cpu_time(pid).saturating_sub(self.cpu_at_start);
+        if used > SLICE && !shared.preempting.swap(true, SeqCst) {
+            sys::stop_thread(pid, tid);
+        }
+        let busy = used > BUSY_MAX;
         if busy || self.blocked > BLOCKED_MAX {
             let verdict = if busy { Verdict::Busy } else { Verdict::Blocked };
             shared.verdict.get_or_init(|| (verdict, proc_file(tid, "comm")));
