@@ -1,0 +1,187 @@
+//! Programs that cannot run in virtual time, restricted systems, and cleanup.
+
+use std::{
+    env,
+    fs::File,
+    io::{self, BufRead, BufReader},
+    process::{Command, Stdio},
+    sync::atomic::Ordering::Relaxed,
+    time::Duration,
+};
+
+use ferret_supervisor::{Error, Event, check_support};
+
+use crate::driver::Driver;
+
+/// Set when a test runs itself in a child process.
+const CHILD: &str = "SUPERVISOR_TEST_CHILD";
+/// Leaves a detached grandchild that holds a lock.
+const HOLD_LOCK: &str = "
+file = open(os.environ.get('SUPERVISOR_TEST_CHILD', 'lock'), 'w'); fcntl.flock(file, fcntl.LOCK_EX)
+if not os.fork():
+    os.setsid()
+    if os.fork(): os._exit(0)
+threading.Timer(99, print).start()";
+
+#[track_caller]
+fn assert_fails(script: &str, expected: &str) {
+    let mut driver = Driver::new(1);
+    driver.python(&format!("libc.prctl(15, b'worker')\n{script}"));
+    let error = driver.run_until(10).unwrap_err();
+    for part in ["process `app`", "(worker)", expected] {
+        assert!(error.to_string().contains(part), "{error}");
+    }
+    assert_eq!(driver.run_until(10), Err(error));
+}
+
+/// Returns the command line that runs only the current test.
+fn this_test() -> [String; 5] {
+    let (program, thread) = (env::current_exe().unwrap(), std::thread::current());
+    [program.to_str().unwrap(), thread.name().unwrap(), "--exact", "--ignored", "--nocapture"].map(String::from)
+}
+
+/// Runs `test` in a child process in which a call fails with `EPERM` if its first argument has a bit of the mask.
+fn with_refused(calls_and_masks: &[(i64, i32)], test: fn()) {
+    if env::var_os(CHILD).is_some() {
+        return test();
+    }
+    let script = format!(
+        "import ctypes, os, struct, sys
+rules = []
+for call, mask in {calls_and_masks:?}:
+    rules += [(0x20, 0, 0, 0), (0x15, 0, 3, call), (0x20, 0, 0, 16), (0x45, 0, 1, mask), (6, 0, 0, 0x50001)]
+rules.append((6, 0, 0, 0x7fff0000))
+code = ctypes.create_string_buffer(b''.join(struct.pack('HBBi', *rule) for rule in rules))
+prctl = ctypes.CDLL(None).prctl
+assert prctl(38, 1, 0, 0, 0) == prctl(22, 2, struct.pack('HP', len(rules), ctypes.addressof(code))) == 0
+os.execv(sys.argv[1], sys.argv[1:])"
+    );
+    let output = Command::new("python3").args(["-c", &script]).args(this_test()).env(CHILD, "lock").output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_busy_loop_is_an_error() {
+    assert_fails("while True: pass", "busy loop: it used 10 s of CPU time after its last call, `prctl`");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_loop_that_waits_for_another_thread_is_preempted_with_a_caveat() {
+    let mut driver = Driver::new(1);
+    let process = driver.python("done = []; threading.Timer(0.01, done.append, [1]).start()\nwhile not done: pass");
+    driver.finish(process);
+    assert_eq!(driver.supervisor.caveats(), ["app was preempted after 2.5 s of CPU time without a system call"]);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn unsupported_calls_are_named() {
+    assert_fails("libc.ptrace(0, 0, 0, 0)", "`ptrace`");
+    assert_fails("signal.setitimer(signal.ITIMER_PROF, 1)", "`setitimer`: timers on CPU time");
+    assert_fails("os.kill(os.getpid(), signal.SIGSTOP)", "job control");
+    assert_fails("libc.syscall(202, longs(0), 6, 0, None)", "priority-inheritance");
+    assert_fails("os.mkfifo('pipe'); open('pipe')", "blocked in `openat`");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn the_stop_flag_interrupts_a_busy_program() {
+    let mut driver = Driver::new(1);
+    driver.spawn(&["sh", "-c", ": >started; while :; do :; done"]);
+    let (stop, started) = (driver.stop.clone(), driver.data.path().join("started"));
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !started.exists() {
+                std::thread::yield_now();
+            }
+            stop.store(true, Relaxed);
+        });
+        assert_eq!(driver.run_until(1), Err(Error::Stopped));
+    });
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_step_returns_a_bounded_amount_of_output() {
+    let mut driver = Driver::new(1);
+    driver.python("while True: os.write(1, bytes(10**7))");
+    for _ in 0..100 {
+        let step = driver.supervisor.step(Duration::ZERO).unwrap();
+        assert!(matches!(&step.events[..], [Event::Output(_, bytes)] if bytes.len() < 400_000));
+    }
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn only_changes_outside_the_data_folder_are_caveats() {
+    let (mut driver, other) = (Driver::new(1), tempfile::tempdir().unwrap());
+    let other = other.path().display();
+    let process = driver.spawn(&["sh", "-c", &format!(": >a >/dev/null >$TMPDIR/b >{other}/c")]);
+    driver.finish(process);
+    assert!(driver.data.path().join("a").exists());
+    assert_eq!(driver.supervisor.caveats(), [format!("app changed files outside the data folder, in {other}")]);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn dropping_the_supervisor_leaves_no_process() {
+    let mut driver = Driver::new(1);
+    driver.python(HOLD_LOCK);
+    driver.run_until(1).unwrap();
+    let lock = File::open(driver.data.path().join("lock")).unwrap();
+    assert!(lock.try_lock().is_err());
+    drop(driver);
+    assert!(lock.try_lock().is_ok());
+    assert_eq!(std::fs::read_to_string("/proc/thread-self/children").unwrap_or_default(), "");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn killing_the_supervisor_leaves_no_process() {
+    if env::var_os(CHILD).is_some() {
+        let mut driver = Driver::new(1);
+        driver.python(HOLD_LOCK);
+        driver.run_until(1).unwrap();
+        println!("locked");
+        io::stdin().lines().next();
+        return;
+    }
+    let (folder, [program, args @ ..]) = (tempfile::tempdir().unwrap(), this_test());
+    let path = folder.path().join("lock");
+    let mut command = Command::new(program);
+    command.args(args).env(CHILD, &path).env("TMPDIR", folder.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    assert!(BufReader::new(child.stdout.take().unwrap()).lines().any(|line| line.unwrap().ends_with("locked")));
+    let lock = File::open(path).unwrap();
+    assert!(lock.try_lock().is_err());
+    child.kill().unwrap();
+    child.wait().unwrap();
+    lock.lock().unwrap();
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn programs_run_with_caveats_where_namespaces_are_refused() {
+    with_refused(&[(libc::SYS_clone, libc::CLONE_NEWPID), (libc::SYS_personality, -1)], || {
+        dropping_the_supervisor_leaves_no_process();
+        let mut driver = Driver::new(1);
+        let process = driver.python("s = connect('ECHO'); s.send(b'x'); s.recv(1); os.system('sleep 9'); at(9)");
+        driver.finish(process);
+        let caveats = driver.supervisor.caveats().join("\n");
+        assert!(caveats.contains("no pid namespace") && caveats.contains("address randomisation"), "{caveats}");
+    });
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn the_probe_reports_that_ptrace_is_refused() {
+    with_refused(&[(libc::SYS_ptrace, -1)], || assert!(check_support().unwrap_err().contains("not allow ptrace")));
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn the_probe_reports_that_seccomp_is_refused() {
+    with_refused(&[(libc::SYS_seccomp, -1)], || assert!(check_support().unwrap_err().contains("not allow seccomp")));
+}

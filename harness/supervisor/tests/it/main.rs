@@ -1,0 +1,19 @@
+//! Tests of the supervisor with real programs. They need `python3`, `sh`, and permission to create namespaces.
+#![cfg(target_arch = "x86_64")]
+
+/// Defines tests whose Python scripts run side by side, and must succeed and replay.
+macro_rules! replays {
+    ($($name:ident: $($script:literal),+;)+) => {$(
+        #[test]
+        #[ignore = "second tier: real processes"]
+        fn $name() {
+            crate::driver::replay(1, &[$($script),+]);
+        }
+    )+};
+}
+
+mod driver;
+mod limits;
+mod network;
+mod processes;
+mod time;
