@@ -5,7 +5,7 @@
 //! leader overwrites the entries, or when the queue is deleted and the other members close the group too. If only one
 //! member closes a group that stays active, it has lost that state even without a restart.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use ferret_history::EventKind;
 use warren_platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState, Term};
@@ -15,7 +15,7 @@ use crate::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Witness, describe_exit},
     },
-    raft::logs::Logs,
+    raft::{logs::Logs, unsynced::UnsyncedAppends},
 };
 
 /// The state that one node has acknowledged for one group and must recover after a restart. The vote, log and term each
@@ -27,11 +27,7 @@ struct AckedState {
     log: Option<(u64, Position)>,
     /// The latest term in which the node acknowledged an append.
     term: Option<(Term, Position)>,
-    /// The appended entries that are not yet known to be durable, as (index, whether it overwrote other entries). A
-    /// node writes in order, so `Persisted` refers to the oldest entry with that index.
-    unsynced: VecDeque<(u64, bool)>,
-    /// The number of entries in `unsynced` that overwrote other entries.
-    replacing: usize,
+    unsynced: UnsyncedAppends,
     /// Whether the process has exited and the next process has not yet reported its recovered state.
     restarted: bool,
 }
@@ -52,8 +48,7 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
             EventKind::NodeDown { node, .. } => {
                 for (_, acked) in acked.range_mut((*node, GroupId(0))..=(*node, GroupId(u64::MAX))) {
                     acked.restarted = true;
-                    acked.unsynced.clear();
-                    acked.replacing = 0;
+                    acked.unsynced = UnsyncedAppends::default();
                 }
                 continue;
             }
@@ -164,15 +159,11 @@ impl AckedState {
                 }
             }
             Observation::Persisted { last: durable, .. } => {
-                if let Some(written) = self.unsynced.iter().position(|(index, _)| *index == durable.0) {
-                    let replacing = self.unsynced.drain(..=written).filter(|(_, replaces)| *replaces).count();
-                    self.replacing -= replacing;
-                }
+                self.unsynced.persist(durable.0);
                 self.require_up_to(durable.0.min(last), at);
             }
             Observation::Appended { index, .. } => {
-                self.unsynced.push_back((index.0, replaces));
-                self.replacing += usize::from(replaces);
+                self.unsynced.append(index.0, replaces);
                 self.release_after(index.0.saturating_sub(1));
             }
             // A node also reports its local snapshot at each start. That snapshot overwrites no entries.
@@ -186,11 +177,7 @@ impl AckedState {
     /// The index is capped below any pending overwrite, because the old entries are no longer in the log and the new
     /// entries are not yet durable.
     fn require_up_to(&mut self, index: u64, at: Position) {
-        let mut index = index;
-        if self.replacing > 0 {
-            let replaced = self.unsynced.iter().filter(|(_, replaces)| *replaces);
-            index = replaced.map(|(replaced, _)| replaced.saturating_sub(1)).fold(index, u64::min);
-        }
+        let index = self.unsynced.overwritten_from().map_or(index, |from| index.min(from.saturating_sub(1)));
         if index > 0 && self.log.is_none_or(|(known, _)| known < index) {
             self.log = Some((index, at));
         }

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use warren_platform::{GroupId, NodeId, Observation};
 
+use super::unsynced::UnsyncedAppends;
+
 /// The term and content hash of a log entry. Together with the index, they identify the entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
@@ -22,8 +24,7 @@ pub(crate) struct Log {
     /// Whether the end of the log is unknown, because a snapshot was reported after entries beyond its index. The next
     /// append shows whether those entries were kept.
     end_unknown: bool,
-    /// The first index of an overwrite that is not yet durable. A power loss may restore the old entries.
-    replaced_from: Option<u64>,
+    unsynced: UnsyncedAppends,
 }
 
 impl Log {
@@ -58,15 +59,9 @@ impl Log {
         if before < self.base || before > self.last() {
             self.reset(before);
         }
-        if before < self.last() {
-            self.replaced_from = Some(self.replaced_from.map_or(index, |from| from.min(index)));
-        }
+        self.unsynced.append(index, before < self.last());
         self.truncate(before);
         self.entries.push_back(Some(entry));
-    }
-
-    fn persist(&mut self, last: u64) {
-        self.replaced_from = self.replaced_from.filter(|from| last < *from);
     }
 
     /// Removes the entries after `last`.
@@ -108,7 +103,9 @@ impl Log {
     fn recover(&mut self, snapshot: u64, (last, term): (u64, u64)) {
         self.end_unknown = false;
         let last = last.max(snapshot);
-        let replaced_from = self.replaced_from.take().filter(|_| self.get(last).is_none_or(|entry| entry.term != term));
+        let replaced_from = std::mem::take(&mut self.unsynced)
+            .overwritten_from()
+            .filter(|_| self.get(last).is_none_or(|entry| entry.term != term));
         self.compact(snapshot);
         if last < self.base {
             self.reset(last);
@@ -159,7 +156,7 @@ impl Logs {
             Observation::Recovered(ref state) => {
                 self.of(node, state.group).recover(state.snapshot.0.0, (state.last.0.0, state.last.1.0));
             }
-            Observation::Persisted { group, last } => self.of(node, group).persist(last.0),
+            Observation::Persisted { group, last } => self.of(node, group).unsynced.persist(last.0),
             Observation::SnapshotInstalled { group, index, term, .. } => {
                 self.of(node, group).install_snapshot(index.0, term.0);
             }

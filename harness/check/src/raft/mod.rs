@@ -8,3 +8,4 @@ pub(crate) mod progress;
 pub(crate) mod quorum;
 pub(crate) mod rebootstrap;
 pub(crate) mod replication;
+mod unsynced;

@@ -152,20 +152,19 @@ fn in_a_term_a_node_takes_entries_of_that_terms_leader_only() {
 #[test]
 fn a_power_loss_may_undo_an_unsynced_overwrite() {
     // n2 overwrites entry 2, loses power, and leads term 3 with the log recovered from its disk.
-    let led = |synced: bool, last: (u64, u64)| {
-        let story = story()
-            .observe(N2, appended(1, 1, 10))
-            .observe(N2, appended(2, 1, 11))
-            .observe(N2, Observation::Persisted { group: GROUP, last: LogIndex(2) });
-        let mut story = story.observe(N2, appended(2, 2, 20));
-        if synced {
-            story = story.observe(N2, Observation::Persisted { group: GROUP, last: LogIndex(2) });
-        }
+    let led = |fsyncs: (usize, usize), last: (u64, u64)| {
+        let persisted = Observation::Persisted { group: GROUP, last: LogIndex(2) };
+        let sync = |story: Story, count| (0..count).fold(story, |story, _| story.observe(N2, persisted.clone()));
+        let story = sync(story().observe(N2, appended(1, 1, 10)).observe(N2, appended(2, 1, 11)), fsyncs.0);
+        let story = sync(story.observe(N2, appended(2, 2, 20)), fsyncs.1);
         let story = story.down(N2, NodeDown::PowerLost).up(N2).observe(N2, recovered(2, None, last));
         let story = story.observe(N2, entered(3)).observe(N2, leader(3)).observe(N2, appended(3, 3, 30));
         let story = story.observe(N3, appended(1, 1, 10)).observe(N3, entered(3)).observe(N3, durable(3, 0));
         story.observe(N3, appended(2, 1, 11)).observe(N3, appended(3, 3, 30))
     };
-    led(false, (2, 1)).accepted(LogMatching);
-    led(true, (2, 2)).rejected(LogMatching, "follows an entry of term 2 in the log of n2");
+    led((1, 0), (2, 1)).accepted(LogMatching);
+    // The fsync of the old entries ends after the overwrite, and does not cover it.
+    led((0, 1), (2, 1)).accepted(LogMatching);
+    led((0, 2), (2, 1)).rejected(LogMatching, "follows an entry of term 2 in the log of n2");
+    led((1, 1), (2, 2)).rejected(LogMatching, "follows an entry of term 2 in the log of n2");
 }
