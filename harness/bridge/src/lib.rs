@@ -107,13 +107,15 @@ fn execute(
         let result = run_phases(&mut host, &mut run, progress).await;
         Ok((run, result))
     });
-    let (run, result) = played?;
+    let (mut run, result) = played?;
+    run.is_complete &= !matches!(result, Ok(false));
     progress.enter(Phase::Judging);
     let (programs, notes) = (host.programs.summary(), std::mem::take(&mut host.notes));
     let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.finish().with_log(log) };
     if let Err(Error::Simulation(error)) = &result {
         (raw.stopped, raw.failure) = (false, Some(error.clone()));
     }
+    let zero = raw.load_began.0;
     let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {
         let white_box: Vec<Invariant> = REPLICATION_INVARIANTS.into_iter().filter_map(Invariant::from_name).collect();
         raw.found =
@@ -129,6 +131,7 @@ fn execute(
     });
     let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu), ..output };
     (observations.application.notes, observations.caveats) = (notes, programs.caveats);
+    observations.fsyncs = programs.fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
     if !programs.outside.is_empty() {
         let why =
             format!("{}. Start that server in `[[processes]]`, with `role = \"helper\"`", programs.outside.join(", "));

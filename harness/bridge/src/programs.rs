@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_app::{Child, Launch, Network, OutputSink, Signal, proxy::Proxy};
+use ferret_app::{Child, Launch, Network, Signal, proxy::Proxy};
 use ferret_sim::{SimPlatform, without_watchdog};
 use ferret_supervisor::{ConnectionId, Event, ProcessId, Supervisor};
 use tokio::{
@@ -38,7 +38,8 @@ pub struct Programs {
 
 #[derive(Default)]
 struct State {
-    processes: BTreeMap<ProcessId, (OutputSink, Option<ExitStatus>)>,
+    processes: BTreeMap<ProcessId, (Launch, Option<ExitStatus>)>,
+    fsyncs: Vec<(u64, String)>,
     readers: BTreeMap<ConnectionId, Waker>,
     writers: BTreeMap<ConnectionId, Waker>,
 }
@@ -50,6 +51,8 @@ pub struct Summary {
     pub cpu: Duration,
     pub outside: Vec<String>,
     pub caveats: Vec<String>,
+    /// The time of the simulation and the command's name.
+    pub fsyncs: Vec<(u64, String)>,
 }
 
 impl Programs {
@@ -60,13 +63,18 @@ impl Programs {
 
     pub fn summary(&self) -> Summary {
         let supervisor = self.supervisor.borrow();
-        Summary { cpu: supervisor.cpu_time(), outside: supervisor.outside(), caveats: supervisor.caveats() }
+        Summary {
+            cpu: supervisor.cpu_time(),
+            outside: supervisor.outside(),
+            caveats: supervisor.caveats(),
+            fsyncs: self.state.borrow().fsyncs.clone(),
+        }
     }
 
     pub fn spawn(self: &Rc<Self>, launch: Launch) -> io::Result<Rc<dyn Child>> {
         let id =
             self.change(|supervisor| supervisor.spawn(&launch.name, &launch.words, &launch.env, &launch.folder))?;
-        self.state.borrow_mut().processes.insert(id, (launch.output, None));
+        self.state.borrow_mut().processes.insert(id, (launch, None));
         Ok(Rc::new(Process { programs: Rc::clone(self), id }))
     }
 
@@ -94,7 +102,7 @@ impl Programs {
     }
 
     fn dispatch(self: &Rc<Self>, event: Event, platform: &SimPlatform, ports: &Ports) {
-        let State { processes, readers, .. } = &mut *self.state.borrow_mut();
+        let State { processes, readers, fsyncs, .. } = &mut *self.state.borrow_mut();
         match event {
             Event::Connected { port, connection: id } => {
                 let ((proxy, machine, node), programs) = (ports.borrow()[&port].clone(), Rc::clone(self));
@@ -104,7 +112,8 @@ impl Programs {
                 }));
             }
             Event::Readable(id) => readers.remove(&id).into_iter().for_each(Waker::wake),
-            Event::Output(id, bytes) => processes.get(&id).into_iter().for_each(|(output, _)| output(&bytes)),
+            Event::Output(id, bytes) => processes.get(&id).into_iter().for_each(|(launch, _)| (launch.output)(&bytes)),
+            Event::Synced(id) => fsyncs.extend(processes.get(&id).map(|it| (platform.nanos().0, it.0.name.clone()))),
             Event::Exited(id, status) => {
                 platform.trace(0, status.into_raw().cast_unsigned().into());
                 processes.entry(id).and_modify(|(_, exit)| *exit = Some(status));

@@ -213,11 +213,10 @@ impl Checker<'_> {
     fn run(&mut self, table: &RunTable, tick: Duration) -> Run {
         let seconds = |count| Spread::exactly(Duration::from_secs(count));
         let millis = |min, max| Spread { min: Duration::from_millis(min), max: Duration::from_millis(max) };
-        let duration =
-            self.duration(&table.duration, seconds(60), (Duration::from_millis(100), Duration::from_secs(86_400)));
+        let long = (Duration::from_millis(100), Duration::from_secs(86_400));
+        let duration = self.duration(&table.duration, seconds(60), long);
         let tick =
             self.duration(&table.tick, Spread::exactly(tick), (Duration::from_micros(100), Duration::from_millis(100)));
-        let long = (Duration::from_millis(100), Duration::from_secs(3_600));
         let latency_bounds = (Duration::ZERO, Duration::from_secs(60));
         let seeds = match &table.seeds {
             Field(Some(seeds)) => Seeds { from: seeds.value.from.or(1), count: seeds.value.count.or(1) },

@@ -27,13 +27,15 @@ pub const STANDSTILL_MAX: &str = "standstill.max";
 pub(super) const LIKE_STANDSTILL: Metric = Metric::UnavailableMax;
 
 /// Every finding, with its default severity for an application.
-const FINDINGS: [(&str, Severity); 17] = [
+const FINDINGS: [(&str, Severity); 19] = [
     (ACKS, Severity::Fail),
     ("app-channels", Severity::Fail),
     ("app-command", Severity::Fail),
     ("app-confirms", Severity::Fail),
+    ("app-crashes", Severity::Warn),
     (DROPS, Severity::Warn),
     (DURABILITY, Severity::Warn),
+    ("app-finishes", Severity::Warn),
     ("app-order", Severity::Fail),
     ("app-patience", Severity::Fail),
     (POISON, Severity::Fail),

@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 use rand::Rng;
 
 use crate::{
-    Supervisor,
+    Event, ProcessId, Supervisor,
     call::{Call, failure},
     clock::MILLISECOND,
     lifecycle::State,
@@ -45,6 +45,8 @@ impl Supervisor {
             Call::Sync => {
                 caller.answer(0)?;
                 self.thread().state = State::Delayed(self.clock.now + MILLISECOND);
+                let command = self.thread().command;
+                self.events.push(Event::Synced(ProcessId(command)));
             }
             Call::GetAffinity if args[1] < 8 => return Err(invalid()),
             Call::GetAffinity => {

@@ -87,6 +87,8 @@ pub enum Event {
     Readable(ConnectionId),
     /// Bytes from standard output and standard error.
     Output(ProcessId, Vec<u8>),
+    /// A process of the command has begun an fsync.
+    Synced(ProcessId),
     /// The command's main process has exited, and its descendants have been killed.
     Exited(ProcessId, ExitStatus),
 }

@@ -20,7 +20,7 @@ use crate::{
     Child, Network, Process, Signal,
     intervals::Disturbances,
     message::Table,
-    recording::{Address, Recorder},
+    recording::{Address, Recorder, Time},
     sleep,
     topology::{Exports, Topology},
     tracker::PendingEvent,
@@ -112,7 +112,7 @@ pub struct Interceptor {
 struct State {
     /// By fault number: the steps that wait for an event or for their delay, each with its count of events.
     armed: BTreeMap<u32, (ArmedStep, u64)>,
-    fired: Vec<(u32, Rc<Owner>)>,
+    fired: Vec<(u32, Time, Rc<Owner>)>,
     faults: BTreeMap<u32, ConnectionFault>,
     log: Vec<ProtocolEvent>,
     /// The queues of each address, as of this many requests of the application.
@@ -138,7 +138,7 @@ impl Interceptor {
     }
 
     /// Returns the faults whose trigger has fired. The caller must release each process.
-    pub fn take_fired(&self) -> Vec<(u32, Rc<Owner>)> {
+    pub fn take_fired(&self) -> Vec<(u32, Time, Rc<Owner>)> {
         mem::take(&mut self.state.borrow_mut().fired)
     }
 
@@ -203,7 +203,7 @@ impl Interceptor {
             owner.signal(Signal::Pause);
         }
         owner.holds.set(owner.holds.get() + 1);
-        state.fired.push((fault, Rc::clone(owner)));
+        state.fired.push((fault, self.recorder.now(), Rc::clone(owner)));
     }
 
     /// A publish is routed only if a trigger needs its queues, and only by its routing key.

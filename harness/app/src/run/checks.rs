@@ -2,16 +2,17 @@
 
 use std::{collections::BTreeMap, process::ExitStatus};
 
+use ferret_history::EventKind;
 use ferret_reports::{
     CheckRecord, FaultRecord, InvariantResult, InvariantVerdict, LinkedMessage, WitnessEvent, WitnessKind,
 };
 use ferret_scenario::application::Check;
 
-use super::quiet::Activity;
+use super::quiet::{Activity, RAISE_LIVENESS, STOP_THE_LOAD};
 use crate::{
     findings::holds,
     ledger::{Account, Ledger},
-    recording::{Answer, Recording, Settlement},
+    recording::{Answer, Recording, Seen, Settlement},
     services::launcher::{SharedOutput, describe_exit},
 };
 
@@ -55,10 +56,8 @@ impl CheckRun {
             }
             (Ok(_), Activity::Working) => {
                 result.verdict = InvariantVerdict::Undecided;
-                result.explanation = Some(format!(
-                    "the application never became quiet. Give a process that publishes forever `role = \"load\"`, or \
-                     raise `drain` under `[run]`. The check {outcome}{tail}"
-                ));
+                result.explanation =
+                    Some(format!("the application never became quiet. {STOP_THE_LOAD}. The check {outcome}{tail}"));
             }
             (Ok(status), _) if status.success() => {}
             (Ok(_), activity) => {
@@ -67,7 +66,7 @@ impl CheckRun {
                 result.lost = printed.next_back().map(|line| line.trim().to_owned());
                 let tail = if printed.next().is_some() { tail.as_str() } else { "" };
                 let stall = match activity {
-                    Activity::Stalled(work) => format!(". When Ferret stopped waiting (`liveness`), {work}"),
+                    Activity::Stalled(work) => format!(". When Ferret stopped waiting, {work}. {RAISE_LIVENESS}"),
                     _ => String::new(),
                 };
                 let ended = self.ended_consumer.as_ref().map(|end| format!(". Before that, {end}")).unwrap_or_default();
@@ -105,8 +104,8 @@ fn linked_messages(lines: &[String], ledger: &Ledger<'_>) -> Vec<LinkedMessage> 
     let link = |(id, accounts): (&str, Vec<&Account<'_>>)| {
         let accounts = accounts.iter().take(EVENTS_MAX);
         let mut events: Vec<_> = accounts.clone().flat_map(|account| life(id, account, recording)).collect();
-        events.sort_by_key(|event| event.at_ns);
-        events.truncate(EVENTS_MAX);
+        events.sort_by_key(|(position, event)| (event.at_ns, *position));
+        let events = events.into_iter().map(|(_, event)| event).take(EVENTS_MAX).collect();
         LinkedMessage {
             id: id.to_owned(),
             names: accounts.map(|it| recording.message_name(it.index)).collect(),
@@ -116,17 +115,19 @@ fn linked_messages(lines: &[String], ledger: &Ledger<'_>) -> Vec<LinkedMessage> 
     found.take(LINKS_MAX).map(link).collect()
 }
 
-fn life(id: &str, Account { publish, deliveries, .. }: &Account<'_>, recording: &Recording) -> Vec<WitnessEvent> {
-    let mut events = Vec::new();
-    let mut add = |at_ns, channel, what| {
-        events.push(WitnessEvent {
-            at_ns,
-            who: recording.client_name(channel).to_owned(),
-            what,
-            kind: WitnessKind::Client,
-        });
+/// Returns the events of one publish. Each has its position among the recorded events of the same instant.
+fn life(id: &str, account: &Account<'_>, recording: &Recording) -> Vec<(usize, WitnessEvent)> {
+    let (Account { publish, deliveries, index: own, .. }, mut events) = (account, Vec::new());
+    let mut add = |at_ns, channel, what, is_event: &dyn Fn(&Seen) -> bool| {
+        let from = &recording.seen[recording.seen.partition_point(|(at, _)| at.0 < at_ns)..];
+        let position = from.iter().take_while(|(at, seen)| at.0 == at_ns && !is_event(seen)).count();
+        let who = recording.client_name(channel).to_owned();
+        events.push((position, WitnessEvent { at_ns, who, what, kind: WitnessKind::Client }));
     };
-    add(publish.at, publish.channel, format!("published {id} to {}", publish.address));
+    let is_publish = |seen: &Seen| matches!(seen, Seen::Published { index, .. } if index == own);
+    let is_answer = |seen: &Seen| matches!(seen, Seen::Outcome { index, .. } if index == own);
+    let is_delivery = |seen: &Seen| matches!(seen, Seen::Delivered { index, .. } if recording.deliveries[*index].publish == Some(*own));
+    add(publish.at, publish.channel, format!("published {id} to {}", publish.address), &is_publish);
     if let Some((at, answer)) = publish.answer {
         let what = match answer {
             _ if publish.returned => "had no route for",
@@ -135,16 +136,16 @@ fn life(id: &str, Account { publish, deliveries, .. }: &Account<'_>, recording: 
             Answer::RolledBack => "rolled back",
             Answer::Interrupted => "lost its channel before the confirm of",
         };
-        add(at, publish.channel, format!("{what} {id}"));
+        add(at, publish.channel, format!("{what} {id}"), &is_answer);
     }
     for delivery in deliveries {
         let queue = recording.queue(delivery.queue);
         if recording.connection(delivery.channel).is_drain {
-            add(delivery.at, delivery.channel, format!("found {id} still in queue {queue}"));
+            add(delivery.at, delivery.channel, format!("found {id} still in queue {queue}"), &is_delivery);
             continue;
         }
         let flag = if delivery.redelivered { ", redelivered" } else { "" };
-        add(delivery.at, delivery.channel, format!("received {id} from queue {queue}{flag}"));
+        add(delivery.at, delivery.channel, format!("received {id} from queue {queue}{flag}"), &is_delivery);
         let Some((at, how)) = delivery.settled else { continue };
         let what = match how {
             Settlement::Acked if delivery.no_ack => format!("acked {id} automatically"),
@@ -152,7 +153,11 @@ fn life(id: &str, Account { publish, deliveries, .. }: &Account<'_>, recording: 
             Settlement::Rejected => format!("rejected {id}"),
             Settlement::Requeued => format!("did not ack {id}, so it was requeued"),
         };
-        add(at, delivery.channel, what);
+        let is_settle = |seen: &Seen| match seen {
+            Seen::Event(EventKind::Settle { channel, tag, .. }) => *channel == delivery.channel && *tag >= delivery.tag,
+            _ => delivery.no_ack && is_delivery(seen),
+        };
+        add(at, delivery.channel, what, &is_settle);
     }
     events
 }

@@ -1,6 +1,6 @@
 //! Injects the faults of processes and of their connections, and passes fired triggers to the scheduler.
 
-use std::{mem, rc::Rc};
+use std::{mem, rc::Rc, time::Duration};
 
 use ferret_history::nanos;
 use ferret_run::engine::{ProcessStep, Scheduler};
@@ -48,8 +48,8 @@ impl ProcessFaults {
     pub fn poll(&mut self, scheduler: &mut Scheduler, instances: &mut [Instance]) {
         let now = self.interceptor.recorder.now();
         scheduler.take_armed().into_iter().for_each(|step| self.interceptor.arm(step));
-        for (fault, owner) in self.interceptor.take_fired() {
-            scheduler.fire(fault, (&owner.name, &owner.group));
+        for (fault, at, owner) in self.interceptor.take_fired() {
+            scheduler.fire(fault, Duration::from_nanos(now - at), (&owner.name, &owner.group));
             self.held.push((fault, owner, false));
         }
         if let Some(heal) = scheduler.take_heal().filter(|_| !self.active.is_empty()) {

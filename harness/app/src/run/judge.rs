@@ -1,11 +1,15 @@
 //! Computes the verdict of an application's run from its recording, its processes and its checks.
 
 use ferret_history::{History, Nanos};
-use ferret_reports::{ApplicationRecord, InvariantResult, InvariantVerdict, MessageLedger};
+use ferret_reports::{ApplicationRecord, FaultRecord, InvariantResult, InvariantVerdict, MessageLedger};
 use ferret_run::{RawRun, RunOptions, RunOutput};
 use ferret_scenario::application::ProtocolEvent;
 
-use super::AppRun;
+use super::{
+    AppRun,
+    checks::CheckRun,
+    quiet::{Activity, RAISE_LIVENESS, STOP_THE_LOAD},
+};
 use crate::{
     Ending,
     findings::{findings, holds},
@@ -29,6 +33,8 @@ pub struct Observations {
     pub application: ApplicationRecord,
     /// The protocol events of the scenario's processes, in order.
     pub events: Vec<ProtocolEvent>,
+    /// The time and the process of each fsync. A live run does not see them.
+    pub fsyncs: Vec<(u64, String)>,
     /// The likely causes if two simulations of the run differ.
     pub caveats: Vec<String>,
 }
@@ -49,6 +55,9 @@ impl AppRun<'_> {
         let command = self.command_result().filter(|_| interim.is_none());
         let has_failed = command.as_ref().is_some_and(|result| result.verdict == InvariantVerdict::Violated);
         raw.found.extend(command);
+        if interim.is_none() && !has_failed && !self.application.processes.is_empty() {
+            raw.found.extend([self.crashes_result(&raw.faults), self.finishes_result()]);
+        }
         for check in self.checks.iter().filter(|_| self.services.start_failure.is_none()) {
             let (result, record) = check.judge(&ledger, &raw.faults);
             // Required results are listed first, and a process that has failed explains the checks that fail after it.
@@ -75,9 +84,32 @@ impl AppRun<'_> {
                 ledger: ledger.table(),
                 application,
                 events: self.interceptor.events(),
-                caveats: Vec::new(),
+                ..Observations::default()
             },
         }
+    }
+
+    /// Reports a process that failed before the first fault. Its restart policy would hide that.
+    fn crashes_result(&self, faults: &[FaultRecord]) -> InvariantResult {
+        let instances = &self.services.instances;
+        let result = holds("app-crashes", "no process fails without a fault", instances.len(), "processes");
+        let first_fault = faults.iter().filter_map(|fault| fault.began_ns).min().unwrap_or(u64::MAX);
+        match instances.iter().filter_map(|it| it.first_crash.clone()).min() {
+            Some((at, why)) if at < first_fault => violated(result, "a process failed without a fault", why),
+            _ => result,
+        }
+    }
+
+    /// Reports work that was unfinished when the checks ran, unless a failed check says so.
+    fn finishes_result(&self) -> InvariantResult {
+        let result = holds("app-finishes", "the application finishes its work", 1, "run");
+        let why = match &self.final_activity {
+            _ if !self.is_complete || self.checks.iter().any(CheckRun::has_failed) => return result,
+            Activity::Stalled(work) => format!("When Ferret stopped waiting, {work}. {RAISE_LIVENESS}"),
+            Activity::Working if self.checks.is_empty() => format!("It never became quiet. {STOP_THE_LOAD}"),
+            Activity::Working | Activity::Finished => return result,
+        };
+        violated(result, "the application was judged before it had finished", why)
     }
 
     /// Returns the result of `app-command`, unless Ferret has started no command.
@@ -110,5 +142,14 @@ impl AppRun<'_> {
             }
         };
         Some(InvariantResult { verdict, explanation: Some(why), required: !self.checks.is_empty(), ..result })
+    }
+}
+
+fn violated(result: InvariantResult, summary: &str, why: String) -> InvariantResult {
+    InvariantResult {
+        verdict: InvariantVerdict::Violated,
+        lost: Some(summary.to_owned()),
+        explanation: Some(why),
+        ..result
     }
 }

@@ -22,7 +22,11 @@ use ferret_scenario::{Scenario, application::Application};
 use ferret_workload::WorkloadState;
 
 pub use self::judge::{Judged, Observations};
-use self::{checks::CheckRun, faults::ProcessFaults, quiet::QuietDetector};
+use self::{
+    checks::CheckRun,
+    faults::ProcessFaults,
+    quiet::{Activity, QuietDetector},
+};
 use crate::{
     Ending, Host, Variables,
     client::Login,
@@ -71,6 +75,8 @@ pub struct AppRun<'a> {
     quiet: QuietDetector,
     builtin: Option<Rc<WorkloadState>>,
     checks: Vec<CheckRun>,
+    /// The state of the application when the checks last began.
+    final_activity: Activity,
     began: Time,
     /// Until this time, a fault can be the reason why a process keeps failing.
     calm_from: Time,
@@ -131,6 +137,7 @@ impl<'a> AppRun<'a> {
             faults: ProcessFaults::new(&interceptor, served),
             quiet: QuietDetector::new(nanos(application.quiet), nanos(scenario.run.liveness)),
             checks: Vec::new(),
+            final_activity: Activity::Finished,
             began: recorder.now(),
             calm_from: 0,
             ending: None,

@@ -80,9 +80,12 @@ impl AppRun<'_> {
     /// # Errors
     /// The host's error.
     pub async fn run_load<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+        let is_command = self.scenario.command_line().is_some();
         let is_over = |run: &mut Self, host: &mut H| match run.attached {
             _ if (run.needs_attention)() => true,
             Some(_) => run.has_command_ended(),
+            // As in a live run, a fault that comes after the command's exit must not count.
+            None if is_command && run.services.under_test().all(|it| it.state == State::Finished) => true,
             None => run.load_left(host).is_zero() || !host.scheduler().has_timed_work() && run.has_finished_early(),
         };
         self.wait_while_viable(host, (Duration::MAX, Faults::On), is_over).await
@@ -178,6 +181,7 @@ impl AppRun<'_> {
     async fn run_checks<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
         for round in 0..=RECHECKS_MAX {
             let activity = self.wait_until_quiet(host).await?;
+            self.final_activity = activity.clone();
             let earlier = std::mem::take(&mut self.checks);
             for check in self.application.checks.clone() {
                 let run = self.run_check(host, check, activity.clone()).await?;

@@ -20,6 +20,11 @@ use crate::{
     topology::Topology,
 };
 
+/// The remedies for [`Activity::Stalled`] and for endless [`Activity::Working`].
+pub const RAISE_LIVENESS: &str = "If that work is only slow, raise `liveness` under `[run]`";
+pub const STOP_THE_LOAD: &str =
+    "Give a process that publishes forever `role = \"load\"`, or raise `drain` under `[run]`";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Activity {
     #[default]

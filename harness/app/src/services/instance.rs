@@ -41,6 +41,8 @@ pub struct Instance {
     pub lives: Vec<ProcessLife>,
     /// Why the process violates `app-command`.
     pub failure: Option<String>,
+    /// When the process first failed by itself, and how.
+    pub first_crash: Option<(Time, String)>,
     /// The numbers of faults that keep the process down, and that keep it paused.
     pub held_down: u32,
     pub paused: u32,
@@ -64,6 +66,7 @@ impl Instance {
             output,
             lives,
             failure,
+            first_crash: None,
             held_down,
             paused,
             attached,
@@ -131,6 +134,9 @@ impl Instance {
         life.to_ns = Some(now);
         life.end.get_or_insert(how.clone());
         let has_failed = self.state == State::Running && !status.success();
+        if has_failed && self.first_crash.is_none() {
+            self.first_crash = Some((now, format!("{} {how}{}", self.owner.name, self.output.borrow().tail())));
+        }
         let is_looping = has_failed && self.owner.progress.get() == self.progress_at_start;
         // During a fault the count still grows, for the backoff, but stays well below the limit.
         self.failures =

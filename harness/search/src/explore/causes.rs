@@ -7,7 +7,7 @@ use ferret_scenario::application::Application;
 
 use super::{Point, probes::PROBES};
 
-/// Failures have the same cause if their faults hit the same process, and if they violate the same invariant in the
+/// Failures have the same cause if their faults hit the same process, and if they violate the same invariants in the
 /// same words. The caller fills in [`FailureCause::reproduce`].
 pub fn causes<'a>(
     runs: impl Iterator<Item = (&'a Point, &'a RunRecord)>,
@@ -19,7 +19,8 @@ pub fn causes<'a>(
     let (mut causes, mut known) = (Vec::<FailureCause>::new(), BTreeMap::new());
     for (index, (point, run)) in failed {
         let (invariant, consequence) = consequence(run, application);
-        let position = *known.entry((&point.group, invariant, wording(&consequence))).or_insert(causes.len());
+        let violated: Vec<&String> = run.violated().map(|result| &result.name).collect();
+        let position = *known.entry((&point.group, violated, wording(&consequence))).or_insert(causes.len());
         if position == causes.len() {
             causes.push(FailureCause {
                 sentence: format!("If {}, {}.", point.condition, consequence.trim_end_matches('.')),

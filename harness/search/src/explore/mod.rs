@@ -27,6 +27,9 @@ const STEADY_POSITION: usize = 6;
 /// If a process uses more routing keys than this, they are taken to be data, and do not distinguish classes.
 const KEYS_MAX: usize = 12;
 
+/// A process is crashed at no more than this many times around the fsyncs of one message.
+const FSYNC_DELAYS_MAX: usize = 24;
+
 /// One run of an exploration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Point {
@@ -61,6 +64,8 @@ impl Point {
 pub struct Planner<'a> {
     pub application: &'a Application,
     pub can_kill_nodes: bool,
+    /// The time and the process of each fsync in the run whose events are planned from.
+    pub fsyncs: &'a [(u64, String)],
 }
 
 /// The equivalent events of a run.
@@ -73,12 +78,18 @@ struct Class {
     events: Vec<usize>,
 }
 
+impl Class {
+    fn steady_position(&self) -> usize {
+        STEADY_POSITION.min(self.events.len() / 2)
+    }
+}
+
 impl Planner<'_> {
     /// Returns the points for the `events` of a run without faults. The likeliest failures come first.
     pub fn first_faults(&self, events: &[ProtocolEvent]) -> Vec<Point> {
         let mut points = Vec::new();
         for class in classes(events) {
-            let (last, steady) = (class.events.len() - 1, STEADY_POSITION.min(class.events.len() / 2));
+            let (last, steady) = (class.events.len() - 1, class.steady_position());
             for position in BTreeSet::from([0, steady, last]) {
                 points.extend(self.points(events, &class, class.events[position], position != steady));
             }
@@ -120,6 +131,17 @@ impl Planner<'_> {
                 notes.push(format!("{name} was not crashed, because it has no `restart` policy"));
             }
         }
+        let deliveries = classes(events).into_iter().map(|class| class.events[class.steady_position()]);
+        let unseen: BTreeSet<&str> = deliveries
+            .filter(|index| events[*index].kind == MessageCounter::Delivered)
+            .filter(|index| !(1..=FSYNC_DELAYS_MAX).contains(&self.fsync_delays(events, *index).len()))
+            .map(|index| &*events[index].group)
+            .collect();
+        if !unseen.is_empty() {
+            let names = Vec::from_iter(unseen).join(", ");
+            notes
+                .push(format!("a crash between each two writes of {names}. That needs virtual time, and a few fsyncs"));
+        }
         if !self.can_kill_nodes {
             notes.push("no node was killed, because that needs `--kill` and `--start`".to_owned());
         }
@@ -129,6 +151,19 @@ impl Planner<'_> {
             );
         }
         notes
+    }
+
+    /// Returns the milliseconds from an event to the start and the end of each fsync in the work that follows it. The
+    /// fsyncs of helpers count too, because a database commits for its clients.
+    fn fsync_delays(&self, events: &[ProtocolEvent], index: usize) -> BTreeSet<u64> {
+        let (event, work) = (&events[index], working_time(events, index));
+        let helpers = self.application.processes.iter().filter(|process| process.role == Role::Helper);
+        let writers: Vec<String> =
+            helpers.flat_map(|helper| helper.instances()).chain([event.process.clone()]).collect();
+        let own = self.fsyncs.iter().filter(|(_, process)| writers.contains(process));
+        let starts = own.filter_map(|(at, _)| at.checked_sub(event.at_ns)).map(Duration::from_nanos);
+        let starts = starts.filter(|start| *start < work).map(|start| start.as_millis() as u64);
+        starts.flat_map(|start| [start.max(1), start + 1]).collect()
     }
 
     fn points(&self, events: &[ProtocolEvent], class: &Class, index: usize, is_edge: bool) -> Vec<Point> {
@@ -156,7 +191,12 @@ impl Planner<'_> {
             };
             let lasts = probe.lasts.map(|lasts| format!(", for = \"{lasts}\"")).unwrap_or_default();
             let work = working_time(events, index).as_millis() as u64;
-            for millis in probe.quarters.iter().map(|quarters| (work * quarters).div_ceil(4)).collect::<BTreeSet<_>>() {
+            let mut delays: BTreeSet<_> = probe.quarters.iter().map(|quarters| (work * quarters).div_ceil(4)).collect();
+            if probe.follows_fsyncs {
+                let all = self.fsync_delays(events, index);
+                delays.extend(all.iter().step_by(all.len().div_ceil(FSYNC_DELAYS_MAX).max(1)));
+            }
+            for millis in delays {
                 let delay = if millis == 0 { String::new() } else { format!(", delay = \"{millis}ms\"") };
                 points.push(Point {
                     steps: vec![format!("{{ {trigger}{delay}, {action}{lasts} }}")],

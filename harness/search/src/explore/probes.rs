@@ -17,6 +17,8 @@ pub struct Probe {
     pub lasts: Option<&'static str>,
     /// The delays, in quarters of the time for which the process works after the event.
     pub quarters: &'static [u64],
+    /// Whether the fault is also tried at each fsync of that work.
+    pub follows_fsyncs: bool,
     /// Whether the fault is also tried at the edges of a class, and in pairs of faults.
     pub is_common: bool,
     /// Describes the failure point, given the process and the predicate of its event.
@@ -40,6 +42,7 @@ const CRASH_AFTER: Probe = Probe {
     fault: Some(Kill),
     lasts: None,
     quarters: &[0],
+    follows_fsyncs: false,
     is_common: false,
     condition: |process, event| format!("{process} crashes just after it {event}"),
     remedy: ACK_LAST,
@@ -129,6 +132,7 @@ pub const PROBES: [Probe; 18] = [
     Probe {
         kind: Delivered,
         quarters: &[1, 2, 3],
+        follows_fsyncs: true,
         remedy: "Store the work and the message's id in one transaction, and ack after it",
         ..CRASH_LATER
     },

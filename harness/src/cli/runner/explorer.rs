@@ -52,7 +52,6 @@ impl Explorer<'_> {
             Backend::Live(broker) => broker.support(true).refusal(&[Capability::Kill]).is_none(),
             Backend::Simulation(_) => true,
         };
-        let planner = Planner { application, can_kill_nodes };
         let (mut record, mut runs, mut points) = (ExplorationRecord::default(), Vec::new(), Vec::<Point>::new());
         record.scenario = self.scenario.name.clone();
 
@@ -62,7 +61,8 @@ impl Explorer<'_> {
             let trials: Vec<Trial<'_>> = scenarios[first..].iter().map(|scenario| self.trial(scenario)).collect();
             let mut next = vec![Vec::new(); trials.len()];
             let outcomes = self.trials.run(&trials, |index, (run, observations)| {
-                let events = observations.take().unwrap_or_default().events;
+                let ferret_app::Observations { events, fsyncs, .. } = observations.take().unwrap_or_default();
+                let planner = Planner { application, can_kill_nodes, fsyncs: &fsyncs };
                 self.trials.artifacts.record_write(self.save(trials[index].scenario, &trials[index].folder));
                 match run.faults.first().filter(|fault| fault.bit).and_then(|fault| fault.began_ns) {
                     _ if run.verdict != Verdict::Pass || depth == self.depth => {}
@@ -84,6 +84,7 @@ impl Explorer<'_> {
         }
 
         let mut tried: Vec<_> = points.into_iter().zip(runs.split_off(runs.len().min(1))).collect();
+        tried.retain(|(_, run)| run.verdict != Verdict::Incomplete);
         tried.sort_by_key(|(point, _)| (point.steps.len(), point.row));
         let (points, with_faults): (Vec<_>, Vec<_>) = tried.into_iter().unzip();
         runs.extend(with_faults);

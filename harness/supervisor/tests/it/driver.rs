@@ -89,7 +89,7 @@ impl Driver {
         self.trace.push(format!("{:?} {step:?}", self.now));
         for event in step.events {
             match event {
-                Event::Connected { .. } => {}
+                Event::Connected { .. } | Event::Synced(_) => {}
                 Event::Output(_, bytes) => self.output += &String::from_utf8_lossy(&bytes),
                 Event::Exited(process, status) => assert!(self.exits.insert(process, status).is_none()),
                 Event::Readable(connection) => {

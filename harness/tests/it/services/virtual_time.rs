@@ -73,3 +73,30 @@ fn a_busy_loop_ends_the_run_and_names_its_process() {
     let shop = Shop::with("[[processes]]\nname = 'spinner'\ncommand = ['sh', '-c', 'while :; do :; done']");
     shop.expect("ferret run shop.toml", 102, "spinner");
 }
+
+#[test]
+#[ignore = "second tier: many runs"]
+fn an_exploration_crashes_between_two_commits_that_follow_slow_work() {
+    let shop = Shop::with("").replace("shop.py", "set(read(\"bills\"))", "set(read('seen'))").replace(
+        "shop.py",
+        "append(\"bills\", order)",
+        "append('seen', order); os.sync(); append('bills', order); os.sync()",
+    );
+    shop.expect("ferret explore shop.toml --max-fail 1", 100, "before it finishes, billed-exactly-once fails");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn unfinished_work_and_a_crash_without_a_fault_are_reported_although_the_check_passes() {
+    let unacked = Shop::with("").replace("shop.py", "MISTAKE != \"ack-early\"", "order != 'order-5'");
+    unacked.expect("ferret run shop.toml", 0, "When Ferret stopped waiting, billing had not acked");
+    let crashing = Shop::with("").replace("shop.py", "print(\"billed\", order)", "assert order != 'order-2'");
+    crashing.expect("ferret run shop.toml", 0, "failed without a fault. billing exited with status 1");
+    assert!(!Shop::with("").run("ferret run shop.toml", 0).contains("warning"));
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_fault_after_the_exit_of_a_command_does_not_count() {
+    Shop::with("").run("ferret run builtin:live/first-node.toml -- python3 shop.py orders", 104);
+}

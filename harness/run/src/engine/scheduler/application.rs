@@ -3,7 +3,7 @@
 
 use std::{mem, time::Duration};
 
-use ferret_history::EventKind;
+use ferret_history::{EventKind, nanos};
 use ferret_scenario::{
     DrawnStep, MessageCounter, Trigger, TriggerEvent,
     application::{ProcessAction, ProtocolTrigger},
@@ -50,11 +50,13 @@ impl Scheduler {
     }
 
     /// Makes an armed step due. If the step targets the `group` of the event's `process`, it targets only that process.
-    pub fn fire(&mut self, fault: u32, (process, group): (&str, &str)) {
+    ///
+    /// The trigger fired `ago`. The process has been held since then, so its fault is recorded with that time.
+    pub fn fire(&mut self, fault: u32, ago: Duration, (process, group): (&str, &str)) {
         let Some((_, mut step)) = self.awaiting.extract_if(.., |(other, _)| *other == fault).next() else { return };
         let target = self.details[fault as usize].action.as_mut().and_then(|action| action.process.as_mut());
         target.filter(|name| *name == group).into_iter().for_each(|name| process.clone_into(name));
-        step.at = self.elapsed().unwrap_or_default();
+        step.at = self.elapsed().unwrap_or_default().saturating_sub(ago);
         self.pending.insert(self.pending.partition_point(|(_, other)| other.at <= step.at), (fault, step));
     }
 
@@ -64,8 +66,10 @@ impl Scheduler {
         let begin = |(fault, step): (u32, DrawnStep)| {
             let (now, action) = (self.recorder.now(), self.details[fault as usize].action.clone()?);
             let description = action.describe(step.lasts) + &self.trigger_clause(fault, &step);
+            let held = self.elapsed().filter(|_| self.details[fault as usize].trigger.is_some());
+            let held = nanos(held.unwrap_or_default().saturating_sub(step.at));
             let record = &mut self.records[fault as usize];
-            (record.description, record.began_ns) = (description, Some(now.0));
+            (record.description, record.began_ns) = (description, Some(now.0.saturating_sub(held)));
             self.recorder.record(EventKind::FaultBegan { fault });
             self.active.insert(fault, step.lasts.is_some());
             Some(ProcessStep { fault, action, lasts: step.lasts })
