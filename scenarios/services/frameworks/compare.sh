@@ -11,6 +11,7 @@ refuse() {
 [[ $# -ge 2 && $1 =~ ^(live|run)$ ]] || refuse "usage: $0 live|run CASE [FERRET_OPTION...]"
 verb=$1 name=$2
 shift 2
+[[ $verb = live || " $* " == *" --verify-determinism "* ]] || set -- --verify-determinism "$@"
 case $name in
   taskiq-acks-before-work) install=install_taskiq affected=0.9.3 fixed=0.10.0 ;;
   rascal-drops-while-disconnected) install=install_rascal affected=4.7.0 fixed=8.0.0 ;;
