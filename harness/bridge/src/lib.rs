@@ -1,8 +1,8 @@
 //! Runs the scenario's processes in virtual time, against the simulated cluster.
 //!
 //! `ferret-supervisor` controls the processes' clocks and threads. It is stepped by a task of the simulation
-//! (`programs`). Each process has a `machine` in the simulated network, on which its proxy runs. `ferret-app` drives and
-//! judges the run through the `host`, as it does for a live run.
+//! (`programs`). Each process has a `machine` in the simulated network, on which its proxy runs. `ferret-app` drives
+//! and judges the run through the `host`, as it does for a live run.
 
 mod host;
 mod machine;

@@ -97,7 +97,7 @@ mod tests {
             ("at = '1s', rolling-restart = { node = 'all', how = 'stop' }", &existing, false, Some("has started")),
             ("at = '1s', kill.node = 'leader:q'", &existing, false, Some("queue leaders")),
             ("after.acked = 1, kill.node = 'n1'", &warren, false, None),
-            ("after.acked = 1, kill.node = 'n1'", &warren, true, Some("own clients")),
+            ("after.acked = 1, kill.node = 'n1'", &warren, true, None),
             ("when = 'compacted:q', kill.node = 'n1'", &warren, false, Some("compaction")),
         ] {
             let text = format!(

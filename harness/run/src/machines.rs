@@ -144,7 +144,16 @@ pub fn add_clients<V: ClientHost>(
     let mut conducts = PublisherControls::new();
     let machines = BTreeMap::new();
     let queues = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
-    let mut builder = ClientBuilder { host, scenario, workload, view, client_next: 0, queues, machines };
+    let mut builder = ClientBuilder {
+        host,
+        scenario,
+        workload,
+        view,
+        client_next: 0,
+        has_processes: scenario.has_processes(),
+        queues,
+        machines,
+    };
     for group in &scenario.publishers {
         for member in 0..group.count {
             let conduct = Rc::<PublisherFaults>::default();
@@ -298,6 +307,7 @@ struct ClientBuilder<'a, V> {
     workload: &'a Rc<WorkloadState>,
     view: &'a Rc<RefCell<ClusterView>>,
     client_next: u32,
+    has_processes: bool,
     /// The names of the scenario's queues.
     queues: Vec<String>,
     machines: BTreeMap<String, Vec<MachineId>>,
@@ -307,6 +317,9 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
     /// The next client's role. `member` is its position within its group.
     fn role(&self, queue: usize, placement: Placement, member: u32, confirms: bool, prefetch: u16) -> ClientConfig {
         let wanted = &self.scenario.queues[queue];
+        let declaration = queue_declaration(wanted, &self.queues);
+        // An application omits the default size, and the broker refuses a declaration with other arguments.
+        let omits_size = self.has_processes && wanted.group_size == self.scenario.cluster.nodes.min(3);
         ClientConfig {
             client: ClientId(self.client_next),
             queue: queue_id(queue),
@@ -314,7 +327,8 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
                 tells_attached: self.workload.records_changes,
                 confirms,
                 prefetch,
-                ..queue_declaration(wanted, &self.queues)
+                group_size: declaration.group_size.filter(|_| !omits_size),
+                ..declaration
             },
             kind: self.scenario.run.client,
             relies: false,

@@ -47,8 +47,10 @@ pub(super) struct File {
     pub(super) admins: Vec<At<AdminsTable>>,
     /// Settings for all processes and checks.
     pub(super) application: ApplicationTable,
+    /// The services of your application.
     #[schemars(length(max = 200))]
     pub(super) processes: Vec<At<ProcessTable>>,
+    /// Commands that verify your application's data.
     pub(super) checks: Vec<At<CheckTable>>,
     pub(super) timeline: TimelineTable,
     /// Random faults that are generated from each seed, in addition to the timeline.

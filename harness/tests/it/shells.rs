@@ -88,7 +88,7 @@ fn every_command_has_a_valid_man_page() {
     let page = fs::read_to_string(pages.join("ferret-run.1")).expect("a page");
     for (file, synopsis) in [
         ("ferret.1", "\\fBferret\\fR <COMMAND>\n"),
-        ("ferret-run.1", "\\fBferret run\\fR [OPTIONS] <PATH>...\n"),
+        ("ferret-run.1", "\\fBferret run\\fR [OPTIONS] <PATH>... [\\-\\- <COMMAND>...]\n"),
         ("ferret-export.1", "\\fBferret export\\fR [OPTIONS] \\-\\-format <FORMAT> [RUN]\n"),
         ("ferret-baseline.1", "\\fBferret baseline\\fR <COMMAND>\n"),
         ("ferret-baseline-save.1", "\\fBferret baseline save\\fR <RUN> <FILE>\n"),

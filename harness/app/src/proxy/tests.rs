@@ -98,7 +98,7 @@ fn a_trigger_holds_the_connection_before_or_after_its_frame() {
         let trigger = ProtocolTrigger { moment, ..ProtocolTrigger::after(MessageCounter::Published, 2) };
         fixture.1.interceptor.arm(ArmedStep { fault: 0, trigger, delay: Duration::ZERO, action: None });
         let [first, second, third] = [(); 3].map(|()| fixture.publish()[1].len());
-        fixture.1.interceptor.take_fired()[0].1.release();
+        fixture.1.interceptor.take_fired()[0].2.release();
         assert_eq!([first, second, third, fixture.send(Side::Client, &[])[1].len()], forwarded);
     }
 }

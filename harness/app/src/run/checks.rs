@@ -30,8 +30,8 @@ pub struct CheckRun {
     pub has_connected: bool,
     /// The state of the application when the check began.
     pub activity: Activity,
-    /// A consumer that was no longer running, and how it had ended.
-    pub ended_consumer: Option<String>,
+    /// An event that may explain a failure: the end of a consumer, or a channel error.
+    pub earlier_problem: Option<String>,
 }
 
 impl CheckRun {
@@ -69,7 +69,8 @@ impl CheckRun {
                     Activity::Stalled(work) => format!(". When Ferret stopped waiting, {work}. {RAISE_LIVENESS}"),
                     _ => String::new(),
                 };
-                let ended = self.ended_consumer.as_ref().map(|end| format!(". Before that, {end}")).unwrap_or_default();
+                let ended =
+                    self.earlier_problem.as_ref().map(|end| format!(". Before that, {end}")).unwrap_or_default();
                 result.explanation = Some(format!("the check {outcome}{ended}{stall}{tail}"));
                 result.witness = witness(messages.first(), faults);
             }

@@ -13,6 +13,7 @@ use ferret_workload::Phase;
 use super::{AppRun, TOOLS, checks::CheckRun, quiet::Activity};
 use crate::{
     Host, Variables,
+    recording::End,
     services::{
         instance::{Instance, State},
         launcher::spawn,
@@ -231,6 +232,13 @@ impl AppRun<'_> {
         let ended = self.services.under_test().filter(|it| it.is_over()).filter(has_consumed);
         let ended_consumer =
             ended.filter_map(|it| Some(format!("{} {}", it.owner.name, it.lives.last()?.end.as_ref()?))).next();
-        Ok(CheckRun { ended_consumer, check, status, output, has_connected, activity })
+        let refusal = recording.channels.iter().rev().find_map(|channel| match &channel.end {
+            Some((_, End::ChannelError { text, .. })) => Some(format!(
+                "the broker closed a channel of {} ({text})",
+                recording.clients[channel.client.0 as usize]
+            )),
+            _ => None,
+        });
+        Ok(CheckRun { earlier_problem: ended_consumer.or(refusal), check, status, output, has_connected, activity })
     }
 }

@@ -75,5 +75,5 @@ fn failures_that_differ_only_in_ids_have_one_cause() {
         });
     let causes = causes(points.iter().zip(&runs), application);
     assert_eq!(causes.iter().map(|cause| cause.points.len()).collect::<Vec<_>>(), [2, 1]);
-    assert_eq!(causes[0].sentence, "If relay crashes just before it publishes to events, order-1 was never billed.");
+    assert_eq!(causes[0].sentence, format!("If {}, order-1 was never billed.", points[0].condition));
 }

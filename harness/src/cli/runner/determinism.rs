@@ -82,8 +82,8 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
     }
     if let Some(observations) = observations.as_mut().filter(|it| it.application.replayable.is_none()) {
         observations.application.replayable = Some(true);
-        if first.record.trace_hash != second.record.trace_hash {
-            let difference = history_difference(&first.history, &second.history);
+        let difference = history_difference(&first.history, &second.history);
+        if difference.is_some() || first.record.trace_hash != second.record.trace_hash {
             let difference = difference
                 .unwrap_or("the events are equal, but a process sent other bytes or exited otherwise".to_owned());
             let source = match &observations.caveats[..] {
