@@ -28,6 +28,14 @@ pub struct GateRecord {
     pub results_hash: String,
 }
 
+impl GateRecord {
+    /// Returns the changes that are unlikely to be chance. Any code change moves the metrics of single seeds.
+    pub fn significant_moves(&self) -> Vec<MetricMove> {
+        const SURE_PERCENT_MIN: f64 = 99.9;
+        self.moves.iter().filter(|it| it.regression || it.sure_percent >= SURE_PERCENT_MIN).cloned().collect()
+    }
+}
+
 /// The result of one requirement of the policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GateCheck {

@@ -272,6 +272,13 @@ bug_table! {
     ReturnedNodeUnwoken, "returned-node-unwoken", "a hibernating leader does not wake for a node that returns and has to catch up", ["liveness"];
     // Damaged data folders.
     MissingSegmentIgnored, "missing-segment-ignored", "a node starts although its newest log segment is missing", ["durability"];
+    // Graceful stops.
+    StopKeepsLeadership, "stop-keeps-leadership", "a stopping node does not transfer its leaderships", ["graceful-stop"];
+    StopSkipsConfirms, "stop-skips-confirms", "a stopping node closes connections without waiting for outstanding confirms", ["graceful-stop"];
+    StopCutsClients, "stop-cuts-clients", "a stopping node exits without closing its client connections", ["graceful-stop"];
+    // Tenants.
+    NameCrossesVhost, "name-crosses-vhost", "a name with a zero byte resolves in another virtual host", ["tenant-isolation"];
+    PurgeUnchecked, "purge-unchecked", "a purge needs no permission", ["tenant-isolation"];
 }
 
 impl Sabotage {

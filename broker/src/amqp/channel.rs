@@ -189,7 +189,7 @@ impl<P: Platform> Channel<P> {
         let mut result = self.event_loop().await;
         // If the node is shutting down, wait for outstanding confirms before disconnecting the publisher.
         if self.cluster().is_leaving() {
-            self.await_confirms().await;
+            planted!(self.cluster().platform(), self.await_confirms().await, StopSkipsConfirms => {});
         }
         self.send_confirms();
         if result.is_ok() {

@@ -343,7 +343,7 @@ impl<P: Platform> Channel<P> {
     }
 
     async fn purge(&mut self, purge: &queue::Purge) -> Result<(), AmqpError> {
-        self.authorize_queue(Right::Read, purge.queue.as_str()).await?;
+        planted!(self, self.authorize_queue(Right::Read, purge.queue.as_str()).await?, PurgeUnchecked => {});
         let (name, queue) = self.existing_queue(purge.queue.as_str()).await?;
         let message_count = match self.execute(queue.group, Operation::Purge { channel: self.context.id }).await {
             Ok(Outcome::Purged { count }) => saturating_u32(count),

@@ -77,7 +77,9 @@ impl<P: Platform> Channel<P> {
 
     /// Resolves a name in the client's virtual host.
     pub(super) fn full_name(&self, name: &str) -> FullName {
-        self.cluster().meta().resolve(&self.context.vhost, name)
+        let own = (&*self.context.vhost, name);
+        let (vhost, name) = planted!(self, own, NameCrossesVhost => name.split_once('\0').unwrap_or(own));
+        self.cluster().meta().resolve(vhost, name)
     }
 
     /// Returns whether the client's virtual host was deleted, in which case the connection is about to be closed.

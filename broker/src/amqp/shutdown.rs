@@ -22,8 +22,8 @@ impl<P: Platform> Server<P> {
         self.cluster.set_leaving(true);
         let platform = self.cluster.platform().clone();
         let all = async {
-            self.cluster.hand_over().await;
-            self.cluster.clients().close_all(CLOSE_REASON);
+            planted!(platform, self.cluster.hand_over().await, StopKeepsLeadership => {});
+            planted!(platform, self.cluster.clients().close_all(CLOSE_REASON), StopCutsClients => return);
             // Do not wait for connections in the handshake: they have no state here and may never send anything.
             while self.connection_slots.taken() > self.handshaking.get() {
                 platform.sleep(POLL_INTERVAL).await;

@@ -17,6 +17,7 @@ mod liveness;
 pub mod queues;
 mod raft;
 pub mod sample;
+mod tenants;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +33,7 @@ pub use incremental::{IncrementalChecker, pruned_history};
 use invariant::DataLoss;
 pub use invariant::Invariant;
 pub use liveness::checks::LivenessCheck;
+pub use tenants::check_tenants;
 
 #[doc(hidden)]
 pub use crate::compat::root::*;

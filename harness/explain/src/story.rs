@@ -88,6 +88,11 @@ impl Story {
         }
         prose.extend(lives.iter().map(|life| describe_lifecycle(narrator, life)));
         prose.extend(faults.iter().map(describe_fault));
+        let fired = record.chaos.iter().filter(|point| point.fired > 0 && message.is_none() && broken.is_some());
+        let fired: Vec<String> = fired.map(|point| format!("{} ({})", point.point, point.fired)).collect();
+        if !fired.is_empty() {
+            prose.push(format!("Chaos points that fired in this run: {}.", fired.join(", ")));
+        }
         if message.is_some() {
             others.clear();
         }

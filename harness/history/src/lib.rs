@@ -10,6 +10,7 @@ mod pruned;
 pub mod recorder;
 pub mod spool;
 pub mod temporary;
+pub mod tenant;
 
 use std::time::Duration;
 

@@ -28,6 +28,7 @@ use crate::{
     engine::{Backend, BuiltinClients, Faults, Halt, PhaseResult, run_phases},
     faults::Nemesis,
     progress::Progress,
+    tenants::{Tenants, has_tenants},
 };
 
 /// The client group name of the operator's machine. It is not a valid name in a scenario, so it cannot collide.
@@ -121,6 +122,7 @@ pub struct SimBackend<'a> {
     slowed: BTreeSet<NodeId>,
     roles: Vec<ClientRole>,
     sampler: Sampler,
+    tenants: Option<Tenants>,
     /// Sends batches of events to the event sink when the history grows too large.
     handover: Option<BatchSender>,
 }
@@ -141,9 +143,13 @@ impl<'a> SimBackend<'a> {
         let recorder_cell: Rc<RefCell<Option<Rc<Recorder>>>> = Rc::default();
         let sink = {
             let (recorder, view, applied) = (recorder_cell.clone(), view.clone(), applied.clone());
-            move |at: Nanos, node: NodeId, observation: Observation| {
+            move |at: Nanos, node: NodeId, mut observation: Observation| {
                 view.borrow_mut().observe(node, &observation);
                 track_applied(&mut applied.borrow_mut(), node, &observation);
+                // The broker puts a zero byte between a virtual host and a name, and reports print this name.
+                if let Observation::GroupOpened { queue, .. } = &mut observation {
+                    *queue = queue.replace('\0', "/");
+                }
                 if let Some(recorder) = &*recorder.borrow() {
                     recorder.record_at(at, EventKind::Observed { node, observation });
                 }
@@ -170,6 +176,7 @@ impl<'a> SimBackend<'a> {
         for node in scenario.cluster.node_ids() {
             recorder.record(EventKind::NodeUp { node });
         }
+        let tenants = has_tenants(&scenario).then(|| Tenants::add(&world, &scenario, &workload_state));
         let sampler = Sampler::new(&nodes, clients.values().flatten().copied());
         let drawn = scenario.draw(seed);
         let (machines, cluster) = ((nodes.clone(), clients, controls), (world.clone(), view.clone()));
@@ -189,6 +196,7 @@ impl<'a> SimBackend<'a> {
             slowed: BTreeSet::new(),
             roles,
             sampler,
+            tenants,
             handover: None,
         }
     }
@@ -292,6 +300,7 @@ impl<'a> SimBackend<'a> {
             trace,
             packets,
             load_began: zero,
+            found: self.tenants.map(|tenants| tenants.check(&self.scenario, zero)).into_iter().collect(),
             machines: self.world.machine_names(),
             ..RawRun::default()
         }

@@ -17,6 +17,7 @@ mod measure;
 mod nodes;
 pub mod progress;
 mod samples;
+mod tenants;
 mod timeline;
 mod topology;
 mod verdict;
@@ -293,6 +294,7 @@ fn evaluate_with(
     let requested = &scenario.expect.invariants | &scenario.expect.violated;
     let invariants = raw.owed.map_or_else(|| ferret_check::applicable_invariants(&history, &requested), <[_]>::to_vec);
     record.invariants = ferret_check::check(&history, &config, &invariants);
+    record.invariants.retain(|result| raw.owed.is_some() || raw.found.iter().all(|found| found.name != result.name));
     let (has_application, first_found) = (raw.owed.is_some(), record.invariants.len());
     let is_undecided = raw.found.iter().any(|result| result.verdict == InvariantVerdict::Undecided);
     record.invariants.extend(raw.found);

@@ -124,6 +124,10 @@ fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
         0 => (SEGMENT_BYTES, backlog),
         least => (SEGMENT_BYTES.min(least / 16), backlog.min(least / 32)),
     };
+    let mut definitions = definitions(scenario, node);
+    if crate::tenants::has_tenants(scenario) {
+        ferret_workload::tenant::add_definitions(definitions.get_or_insert(json!({})));
+    }
     NodePlan {
         node,
         client_address: client_address(node),
@@ -134,7 +138,7 @@ fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
         backlog: usize::try_from(backlog).expect("a backlog fits in memory"),
         memory,
         disk_min,
-        definitions: definitions(scenario, node).map(|json| json.to_string()),
+        definitions: definitions.map(|json| json.to_string()),
         consumer_timeout,
         password: scenario.from.as_ref().map(|_| format!("of {node}")),
     }

@@ -192,7 +192,7 @@ pub enum MachineFault {
 
 impl MachineFault {
     /// Returns whether this fault destroys synced data.
-    pub(crate) fn loses_data(&self) -> bool {
+    pub fn loses_data(&self) -> bool {
         matches!(self, Self::BitRot { .. } | Self::Misdirect { .. } | Self::LoseFile { .. } | Self::Restore)
     }
 }

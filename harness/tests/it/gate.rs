@@ -285,6 +285,14 @@ mistakes! {
 }
 
 #[test]
+fn fail_fast_stops_at_the_first_violation_and_keeps_its_exit_code() {
+    let bad = FakeSimulator { bad: Some((1, Verdict::Violated)), ..FakeSimulator::default() };
+    let output = workspace().ferret(&["gate", "@gate.toml", "--fail-fast", "--jobs", "1", "--out", "@o"], &bad);
+    assert_eq!(output.code, 100, "{}", output.out);
+    assert!(!output.out.contains("seed 3") && output.out.contains("not caught in 0 runs"), "{}", output.out);
+}
+
+#[test]
 fn the_policy_in_the_tree_is_valid_and_so_is_its_baseline() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/gate.toml");
     let text = fs::read_to_string(&path).expect("it can be read");

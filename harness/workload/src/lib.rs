@@ -19,6 +19,7 @@ pub mod policies;
 pub mod publisher;
 pub mod publisher_faults;
 pub mod subscriber;
+pub mod tenant;
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 

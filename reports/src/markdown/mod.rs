@@ -71,13 +71,14 @@ fn gate_summary(gate: &GateRecord) -> String {
         );
     }
     note_omitted(&mut out, gate.checks.len(), "checks", "gate.json");
-    if !gate.moves.is_empty() {
+    let moves = gate.significant_moves();
+    if !moves.is_empty() {
         out.push_str(
             "\n| | Scenario | Metric | Baseline | Now | Change | Confidence | Seeds |\n\
              |---|---|---|--:|--:|--:|--:|--:|\n",
         );
     }
-    for entry in gate.moves.iter().take(ROWS_MAX) {
+    for entry in moves.iter().take(ROWS_MAX) {
         let change = entry.change_percent.map_or("new".to_owned(), |change| format!("{change:+.1} %"));
         let _ = writeln!(
             out,
@@ -92,7 +93,7 @@ fn gate_summary(gate: &GateRecord) -> String {
             entry.seeds
         );
     }
-    note_omitted(&mut out, gate.moves.len(), "changes", "gate.json");
+    note_omitted(&mut out, moves.len(), "changes", "gate.json");
     out.push('\n');
     out
 }

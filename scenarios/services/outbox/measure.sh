@@ -37,7 +37,7 @@ swarm() {
   expect "$verdict" run "$scenario" --swarm --seeds 1..200 --max-fail 1 --keep failed --out "$out"
   [ -n "$MISTAKE" ] || { echo "200 seeds pass | | |" && return; }
   seed=$(awk '/^violated /{print $4; exit}' "$out.txt")
-  expect 0 shrink "$scenario" --swarm --seed "$seed" --budget 10m --out "$out.repro.toml"
+  expect 100 shrink "$scenario" --swarm --seed "$seed" --budget 10m --out "$out.repro.toml"
   printf 'seed %s | %s | ' "$seed" "$(grep -oE '[0-9]+ faults? → [0-9]+' "$out.txt")"
   for _ in $(seq "$repeats"); do
     expect 100 replay "$out.repro.toml" --out "$out-again"

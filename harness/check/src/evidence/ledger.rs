@@ -113,6 +113,7 @@ impl Receipt {
 pub struct Channel {
     pub(crate) client: ClientId,
     pub node: NodeId,
+    pub(crate) opened: Position,
     pub lost: Option<Position>,
 }
 
@@ -336,7 +337,7 @@ impl<'h> Ledger<'h> {
     fn index_event(&mut self, at: Position, kind: &EventKind, pass: &mut IndexPass) {
         match kind {
             EventKind::ChannelOpened { client, channel, node, .. } => {
-                self.channels.insert(*channel, Channel { client: *client, node: *node, lost: None });
+                self.channels.insert(*channel, Channel { client: *client, node: *node, opened: at, lost: None });
             }
             EventKind::ChannelLost { channel, .. } => {
                 if let Some(channel) = self.channels.get_mut(channel) {

@@ -10,5 +10,6 @@ pub mod participants;
 pub(crate) mod priorities;
 pub mod queue_rules;
 pub(crate) mod topology;
+pub(crate) mod unreceived;
 pub mod verdict;
 mod windows;

@@ -53,6 +53,14 @@ impl Judgement {
         Self { checked, outcome: Outcome::Holds(remark), cases: 0 }
     }
 
+    /// Creates a passing result that states how many `things` could not be checked.
+    pub(crate) fn holds_except(checked: u64, excused: u64, things: &str) -> Self {
+        Self::holds_with(
+            checked,
+            (excused > 0).then(|| format!("{excused} of {} {things} were excused", checked + excused)),
+        )
+    }
+
     pub(crate) fn violated(checked: u64, witness: Witness) -> Self {
         Self { checked: checked.max(1), outcome: Outcome::Violated(witness), cases: 0 }
     }
@@ -112,7 +120,7 @@ impl Judgement {
         let before = ledger.history.forgotten.checked.get(name.name()).copied().unwrap_or(0);
         let checked = self.checked.saturating_add_signed(before);
         let (verdict, explanation, witness) = match self.outcome {
-            Outcome::Holds(_) if checked == 0 => (InvariantVerdict::Vacuous, None, Vec::new()),
+            Outcome::Holds(remark) if checked == 0 => (InvariantVerdict::Vacuous, remark, Vec::new()),
             Outcome::Holds(remark) => (InvariantVerdict::Holds, remark, Vec::new()),
             Outcome::Violated(witness) => {
                 let events = ledger.format_witness(&witness);
@@ -334,7 +342,7 @@ impl Ledger<'_> {
                 let _ = write!(text, ", log up to {} (term {})", last.0.0, last.1.0);
                 text
             }
-            Observation::GroupOpened { group, queue } => format!("opened {group} for queue {queue}"),
+            Observation::GroupOpened { queue, .. } => format!("opened its replica of {queue}"),
             Observation::GroupClosed { group } => format!("closed {}", self.group(*group)),
             Observation::QueueEnded { group } => format!("deleted {}", self.group(*group)),
             Observation::Members { group, index, voters, learners } => format!(

@@ -7,7 +7,7 @@ use ferret_history::EventKind;
 use serde::{Deserialize, Serialize};
 
 use super::{DataLoss, Descriptor, FromOutside};
-use crate::{liveness, queues, raft};
+use crate::{evidence::verdict::Judgement, liveness, queues, raft};
 
 /// A guarantee that the broker must uphold. Scenarios and reports refer to it by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -45,6 +45,8 @@ pub enum Invariant {
     ChangeApplied,
     Liveness,
     QuorumPriority,
+    GracefulStop,
+    TenantIsolation,
 }
 
 /// One descriptor for each variant of [`Invariant`], in the same order.
@@ -249,7 +251,8 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         applies: Some(("a queue has a dead-letter queue", |history| {
             history.rules.iter().any(|rules| rules.dead_letters.is_some())
         })),
-        excuses: "Duplicates. The target may drop the message, may have been purged, or has no-ack consumers.",
+        excuses: "Duplicates. A message that the target enqueued and then dropped, or lost to a purge or a no-ack \
+            consumer.",
         from_outside: FromOutside::Partly("only the `x-death` header and `reject-publish-dlx`"),
         ..Descriptor::new(Invariant::DeadLetter, |ledger, _| queues::dead_letter::dead_letter(ledger))
     },
@@ -367,5 +370,24 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         )),
         excuses: "While a requeued message is ready, only the order within each level is checked.",
         ..Descriptor::new(Invariant::QuorumPriority, |ledger, _| queues::two_priorities::quorum_priority(ledger))
+    },
+    Descriptor {
+        name: "graceful-stop",
+        guarantee: "a stopping node transfers leadership, confirms stored messages and closes its connections",
+        unit: "stops",
+        impact: "a graceful stop affected clients like a crash",
+        applies: Some(("a node of the current version is asked to stop", queues::graceful_stop::applies)),
+        excuses: "Another fault within 10 s, a node that is down or starting, or a stop that ran into a timeout.",
+        ..Descriptor::new(Invariant::GracefulStop, |ledger, _| queues::graceful_stop::graceful_stop(ledger))
+    },
+    Descriptor {
+        name: "tenant-isolation",
+        guarantee: "no message or request crosses a virtual host, and a refused request has no effect",
+        unit: "messages received by tenants",
+        impact: "a user reached data without permission",
+        applies: Some(("a simulated scenario names it, which adds the tenant client", |_| false)),
+        excuses: "A missing message after a permitted request without an answer, or after a loss of fsynced data.",
+        // The tenant's requests are not in the history. The result of `check_tenants` replaces this one.
+        ..Descriptor::new(Invariant::TenantIsolation, |_, _| Judgement::holds(0))
     },
 ];

@@ -2,9 +2,9 @@
 //! count.
 //!
 //! A queue's log identifies dead-lettered messages by number. The message id is known only if a client received the
-//! message earlier. `no-confirmed-loss` covers the other messages by looking in both queues. A message is exempt if the
-//! target queue may drop it, may have been purged or has no-ack consumers, or if it was dead-lettered after the final
-//! drain began its last pass.
+//! message earlier. `no-confirmed-loss` covers the other messages by looking in both queues. A message is excused if
+//! it was dead-lettered after the final drain began its last pass. If the target may drop messages, is purged or has
+//! no-ack consumers, a missing message is excused if the target enqueued an [`Unreceived`] one at that time.
 //!
 //! In a common retry pattern, a rejected message waits in a queue without consumers and then returns. RabbitMQ drops a
 //! message that completes such a cycle without a rejection. In a cycle, only rejected messages are therefore checked,
@@ -19,6 +19,7 @@ use crate::{
     evidence::{
         ledger::{Ledger, Position, Receipt},
         queue_rules::{DropSite, dead_letter_targets, describe_drop_reason},
+        unreceived::Unreceived,
         verdict::{Judgement, Witness},
     },
     queues::loss::conclusive_drain,
@@ -61,8 +62,9 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
     let mut missing_in_cycles: BTreeMap<GroupId, Vec<(&DeadLetter, MessageId, QueueId)>> = BTreeMap::new();
     // For each queue, the queues from which its dead letters may be delivered. The direct target comes first.
     let targets = |group: &GroupId| {
-        let to = ledger.rules_of(*group).dead_letters.filter(|to| must_deliver(ledger, *to))?;
-        Some((*group, [vec![to], dead_letter_targets(ledger.history, &[to])].concat()))
+        let to = ledger.rules_of(*group).dead_letters?;
+        let further = dead_letter_targets(ledger.history, &[to]);
+        (!further.contains(&to)).then(|| (*group, [vec![to], further].concat()))
     };
     let targets: BTreeMap<GroupId, Vec<QueueId>> = ledger.applied_log().queues.keys().filter_map(targets).collect();
     for letter in letters.iter().filter(|letter| !letter.after_delete) {
@@ -95,6 +97,7 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
             missing.push((letter, message, targets[0]));
         }
     }
+    let excused = excuse_removed(ledger, &mut missing, &numbered);
     // A message that completed the cycle may have been dead-lettered again before any client received it.
     for (group, cases) in missing_in_cycles {
         let unseen = |letter: &&DeadLetter| letter.group == group && !numbered.contains_key(&(group, letter.number));
@@ -102,7 +105,12 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
             missing.extend(cases);
         }
     }
-    let Some(&(letter, message, to)) = missing.first() else { return Judgement::holds(checked) };
+    let Some(&(letter, message, to)) = missing.first() else {
+        // `checked` also counts headers, so the total is that of the dead letters.
+        let total = letters.iter().filter(|letter| targets.contains_key(&letter.group)).count();
+        let remark = (excused > 0).then(|| format!("{excused} of {total} dead letters were excused"));
+        return Judgement::holds_with(checked - excused, remark);
+    };
     if let Err(reason) = conclusive_drain(ledger) {
         return Judgement::undecided(checked, format!("{} were not seen, but {reason}", missing.len()));
     }
@@ -116,6 +124,40 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
         ledger.queue(to)
     );
     Judgement::violated(checked, Witness { explanation, events: vec![letter.at, last_round] }).cases(missing.len())
+}
+
+/// Takes the dead letters that their target may have removed out of `missing`, and returns their number.
+fn excuse_removed(
+    ledger: &Ledger<'_>,
+    missing: &mut Vec<(&DeadLetter, MessageId, QueueId)>,
+    numbered: &BTreeMap<(GroupId, u64), MessageId>,
+) -> u64 {
+    let mut removing: BTreeSet<QueueId> = missing.iter().map(|(.., to)| *to).collect();
+    removing.retain(|to| !must_deliver(ledger, *to));
+    if removing.is_empty() {
+        return 0;
+    }
+    let (mut unreceived, before) = (Unreceived::of(ledger, numbered), missing.len());
+    missing.sort_by_key(|(letter, ..)| letter.forwarded);
+    missing.retain(|&(letter, _, to)| match (letter.forwarded, &mut unreceived) {
+        _ if !removing.contains(&to) => true,
+        (Some(forwarded), Some(unreceived)) => {
+            must_enqueue(ledger, letter, (to, forwarded)) && !unreceived.take(to, letter.at, forwarded)
+        }
+        _ => false,
+    });
+    missing.sort_by_key(|(letter, ..)| letter.at);
+    (before - missing.len()) as u64
+}
+
+/// Returns whether the route to the target `to` existed until the dead letter was `forwarded`, and the target accepts
+/// every message.
+fn must_enqueue(ledger: &Ledger<'_>, letter: &DeadLetter, (to, forwarded): (QueueId, Position)) -> bool {
+    // A deleted queue loses its bindings, and the history does not show when those of dead letters are back.
+    let has_route = ledger.topology.first_removal(to).is_none_or(|removal| removal > forwarded)
+        || ledger.rules_of(letter.group).letter_exchange.is_none()
+            && ledger.topology.has_queue(to, letter.at, forwarded);
+    has_route && !ledger.rules(to).forwards_refused && !ledger.is_deleted(letter.group)
 }
 
 /// Checks that a message nacked by a `reject-publish-dlx` queue is still delivered: as a dead letter, or from the queue

@@ -1,6 +1,7 @@
 //! Checkers for Raft safety: elections, quorums, log consistency and durability across restarts.
 
 pub(crate) mod amnesia;
+mod divergence;
 pub(crate) mod durability;
 pub(crate) mod leadership;
 pub(crate) mod logs;

@@ -243,15 +243,17 @@ pub(crate) fn replica_agreement(ledger: &Ledger<'_>) -> Judgement {
                 checked += 1;
                 let (expected, first, since) = *slot.get();
                 if expected != state_hash {
+                    let (difference, mut events) = super::divergence::describe(ledger, group, [since, at]);
+                    events.extend([since, at]);
                     let explanation = format!(
                         "after entry {} of {} {first} had state {expected:016x} at {}, but {node} had {state_hash:016x} \
-                         at {}",
+                         at {}; {difference}",
                         index.0,
                         ledger.group(group),
                         ledger.clock(since),
                         ledger.clock(at)
                     );
-                    return Judgement::violated(checked, Witness { explanation, events: vec![since, at] });
+                    return Judgement::violated(checked, Witness { explanation, events });
                 }
             }
         }

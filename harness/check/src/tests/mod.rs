@@ -7,6 +7,7 @@ mod commit_progress;
 mod confirms;
 mod false_positives;
 mod fifo;
+mod graceful_stop;
 mod ignored_settles;
 mod leaderless;
 mod liveness;

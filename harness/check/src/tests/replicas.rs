@@ -290,3 +290,10 @@ fn a_group_that_one_node_closes_alone_is_forgotten() {
     commits(promised(&[N1, N3]).observe(N2, closed())).has_verdict(Durability, InvariantVerdict::Vacuous);
     promised(&[N2]).observe(N2, closed()).has_verdict(Durability, InvariantVerdict::Vacuous);
 }
+
+#[test]
+fn a_disagreement_names_the_first_effect_that_differs() {
+    let first = story().observe(N1, opened()).observe(N1, enqueued(1)).observe(N1, applied(1, 1, 7, 1));
+    let second = first.observe(N2, enqueued(1)).observe(N2, settled(1)).observe(N2, applied(1, 1, 7, 2));
+    second.rejected(ReplicaAgreement, "; only n2 ");
+}

@@ -450,3 +450,21 @@ fn of_one_priority_the_older_message_goes_first() {
     first(1).accepted(Priority);
     first(2).rejected(Priority, "although message 1");
 }
+
+#[test]
+fn a_no_ack_consumer_of_the_target_excuses_only_a_dead_letter_that_the_target_enqueued() {
+    let target = GroupId(3);
+    let enqueue = |story: Story| {
+        let entry = Observation::Applied { group: target, index: LogIndex(1), term: Term(1), hash: 1, state_hash: 1 };
+        story
+            .observe(N1, Observation::GroupOpened { group: target, queue: "other".into() })
+            .observe(N1, Observation::Enqueued { group: target, last: 1 })
+            .observe(N1, entry)
+    };
+    let forward = |story: Story| story.observe(N1, settled(1)).observe(N1, applied(3, 1, 3, 3));
+    let start =
+        || dead_lettered().event(EventKind::Subscribe { channel: CON_2, queue: OTHER, prefetch: 0, no_ack: true });
+    let result = forward(enqueue(start())).last_round().drained().has_verdict(DeadLetter, InvariantVerdict::Vacuous);
+    assert_eq!(result.explanation.unwrap(), "1 of 1 dead letters were excused");
+    enqueue(forward(start())).last_round().drained().rejected(DeadLetter, "never reached the dead-letter queue");
+}

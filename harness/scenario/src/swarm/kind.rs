@@ -88,7 +88,7 @@ impl Kind {
     }
 
     /// Returns whether this kind destroys synced data on a node.
-    pub(super) fn loses_data(self) -> bool {
+    pub fn loses_data(self) -> bool {
         matches!(self, Self::Wipe | Self::BitRot | Self::Misdirect) || self.is_opt_in()
     }
 

@@ -228,7 +228,11 @@ fn check_planted_bug(planted: &WithLine<Planted>, result: &PlantedBugResult) -> 
     let (verdict, finding) = match (&result.catch, result.stopped) {
         (Some(catch), _) => (Verdict::Pass, format!("caught by {} in run {}", catch.by.join(", "), result.runs)),
         (None, Some(stopped)) => {
-            let why = if stopped == Stopped::Budget { "the budget is spent" } else { "interrupted" };
+            let why = match stopped {
+                Stopped::Budget => "the budget is spent",
+                Stopped::Failures => "a run had already failed",
+                Stopped::Interrupt => "interrupted",
+            };
             (Verdict::Incomplete, format!("not caught in {} runs; {why}", result.runs))
         }
         (None, None) => {

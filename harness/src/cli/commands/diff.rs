@@ -8,7 +8,12 @@ use ferret_reports::{Difference, Divergence, Quantiles, RunRecord, ThresholdResu
 use crate::{
     cli::{
         exit,
-        files::run_folder::{LoadRunError, RunFolder},
+        files::run_folder::RunFolder,
+        runner::{
+            interrupt::Interrupt,
+            loader::{LoadError, Loader},
+            simulate::Simulate,
+        },
         terminal::{outcome::verdict_name, streams::Streams},
     },
     explain::Narrator,
@@ -28,7 +33,8 @@ Examples:
 RUN is a folder written by `ferret run`, with run.json and history.jsonl.gz, or a parent folder
 that contains exactly one run.
 
-Exit codes: 0 compared, with or without differences · 2 no such run";
+Exit codes: 0 compared, with or without differences · 2 no such run · 103 this build does not
+  reproduce a run without history";
 
 /// Show where two runs diverge and how their metrics differ
 #[derive(Debug, Args)]
@@ -48,11 +54,15 @@ const EVENTS_BEFORE: usize = 5;
 /// The number of events shown for each run, starting at the first difference.
 const EVENTS_AFTER: usize = 3;
 
-pub(crate) fn diff(args: &DiffArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
-    let read = |path: &PathBuf| -> Result<(RunRecord, History), LoadRunError> {
-        let run = RunFolder::only(path)?;
-        let history = run.history()?;
-        Ok((run.record, history))
+pub(crate) fn diff(
+    args: &DiffArgs,
+    simulate: &impl Simulate,
+    interrupt: &Interrupt,
+    streams: &mut Streams<'_>,
+) -> io::Result<u8> {
+    let read = |path: &PathBuf| -> Result<(RunRecord, History), LoadError> {
+        let run = Loader { simulate, interrupt, packets: false }.stored(RunFolder::only(path)?, RunFolder::history)?;
+        Ok((run.record, run.history))
     };
     match read(&args.first).and_then(|first| Ok((first, read(&args.second)?))) {
         Ok(((first, first_history), (second, second_history))) => {
@@ -65,10 +75,7 @@ pub(crate) fn diff(args: &DiffArgs, streams: &mut Streams<'_>) -> io::Result<u8>
             write!(streams.out, "{}", format_changes(&difference.moved))?;
             Ok(exit::PASS)
         }
-        Err(error) => {
-            writeln!(streams.err, "ferret: {error}")?;
-            Ok(exit::USAGE)
-        }
+        Err(error) => error.report(streams),
     }
 }
 

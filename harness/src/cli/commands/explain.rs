@@ -7,8 +7,8 @@ use clap::Args;
 use crate::{
     cli::{
         exit,
-        files::{artifacts::read_observations, run_folder::RunFolder},
-        runner::hold::HoldArg,
+        files::run_folder::RunFolder,
+        runner::{hold::HoldArg, interrupt::Interrupt, loader::Loader, simulate::Simulate},
         terminal::{
             streams::Streams,
             style::{Style, wrapped},
@@ -28,15 +28,17 @@ Examples:
 
 RUN is a folder written by `ferret run`, with run.json and history.jsonl.gz, or a parent folder.
 For a parent folder, its only run or its worst failing run is explained. If it has several runs
-and all pass, they are listed so that you can choose one.
+and all pass, they are listed so that you can choose one. RUN may also be a reproducer, which is
+then run. A run that kept no history is simulated again.
 
-Exit codes: 0 explained · 2 no such run or message, or several runs that all pass";
+Exit codes: 0 explained · 2 no such run or message, or several runs that all pass ·
+  3 invalid reproducer · 103 this build does not reproduce a run without history";
 
 /// Explain a failure, message by message
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret explain --help` for examples and exit codes.")]
 pub(crate) struct ExplainArgs {
-    /// The run's folder
+    /// The run's folder, or a reproducer
     #[arg(value_name = "RUN", default_value = "target/ferret/latest")]
     run: PathBuf,
 
@@ -48,17 +50,18 @@ pub(crate) struct ExplainArgs {
     hold: HoldArg,
 }
 
-pub(crate) fn explain(args: &ExplainArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn explain(
+    args: &ExplainArgs,
+    simulate: &impl Simulate,
+    interrupt: &Interrupt,
+    streams: &mut Streams<'_>,
+) -> io::Result<u8> {
     let excerpt = |run: &RunFolder| run.excerpt(args.hold.events(), args.message.as_deref());
-    let read = RunFolder::only_or_worst(&args.run).and_then(|run| Ok((excerpt(&run)?, run)));
-    let (history, run) = match read {
-        Ok(read) => read,
-        Err(error) => {
-            writeln!(streams.err, "ferret: {error}")?;
-            return Ok(exit::USAGE);
-        }
+    let run = match (Loader { simulate, interrupt, packets: false }).load(&args.run, None, excerpt, streams)? {
+        Ok(run) => run,
+        Err(error) => return error.report(streams),
     };
-    let narrator = Narrator::new(&history);
+    let narrator = Narrator::new(&run.history);
     let message = match args.message.as_deref().map(|text| narrator.message(text)).transpose() {
         Ok(message) => message,
         Err(error) => {
@@ -67,7 +70,7 @@ pub(crate) fn explain(args: &ExplainArgs, streams: &mut Streams<'_>) -> io::Resu
         }
     };
     let mut story = Story::of(&narrator, &run.record, message.as_ref());
-    let fates = read_observations(&run.path).map(|it| it.ledger.messages).unwrap_or_default();
+    let fates = run.observations.map(|it| it.ledger.messages).unwrap_or_default();
     let of_story =
         story.lives.iter().filter_map(|life| fates.iter().find(|fate| fate.message == life.name.to_string()));
     story.prose.extend(of_story.map(|fate| format!("In the end, {} {}.", fate.message, fate.detail)));

@@ -8,31 +8,25 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
-use ferret_reports::{RunRecord, Verdict, grouped};
-use warren::platform::Sabotage;
+use ferret_reports::grouped;
 
 use crate::{
     cli::{
         exit,
         files::{
+            artifacts::render_report,
             layout::{PER_RUN_FILES, RUN_FILE, SUMMARY_FILES, SWEEP_FILE},
-            paths::Selection,
             run_folder::RunFolder,
             writing::{create_file, ensure_writable, io_context},
         },
         runner::{
             interrupt::Interrupt,
-            run_thread::simulate_on_new_thread,
-            simulate::{Simulate, Simulated},
+            loader::{LoadedRun, Loader},
+            simulate::Simulate,
         },
-        terminal::{escape::Shown, invalid::report_invalid, streams::Streams},
+        terminal::{escape::Shown, streams::Streams},
     },
     export::{history, openmetrics, pcap, perfetto},
-    history::History,
-    progress::Progress,
-    run::RunOptions,
-    scenario::{ClientKind, Scenario},
-    sim::Packet,
 };
 
 const EXAMPLES: &str = "\
@@ -52,7 +46,7 @@ RUN is a folder written by `ferret run`, or its run.json. For a parent folder, i
 worst failing run is exported; if it has several runs and all pass, they are listed instead.
 RUN may also be a scenario or a reproducer, which is then run with its first seed or with --seed.
 Runs do not store packets. For pcap, the run is simulated again, and the file is written only if
-the trace hash matches.
+the trace hash matches. A run that kept no history is simulated again too.
 
 All times are virtual: they count from the start of the run, as those of `ferret explain` do.
 
@@ -92,30 +86,8 @@ enum Format {
     History,
     /// Every recorded event (JSON Lines), with its time, source, description and all fields
     Events,
-}
-
-/// The run data to export.
-struct Source {
-    record: RunRecord,
-    history: History,
-    /// The captured packets. Empty unless the format is pcap.
-    packets: Vec<Packet>,
-    machines: Vec<String>,
-}
-
-impl<E> From<Simulated<E>> for Source {
-    fn from(Simulated { record, history, packets, machines, .. }: Simulated<E>) -> Self {
-        Self { record, history, packets, machines }
-    }
-}
-
-/// The exit code and message of a failed export. The message is `None` if it has already been printed.
-struct ExportError(u8, Option<String>);
-
-impl ExportError {
-    fn usage(error: impl ToString) -> Self {
-        Self(exit::USAGE, Some(error.to_string()))
-    }
+    /// The run's HTML report, which `--keep minimal` omits
+    Report,
 }
 
 pub(crate) fn export<S: Simulate>(
@@ -131,20 +103,10 @@ pub(crate) fn export<S: Simulate>(
         return Ok(exit::USAGE);
     }
     args.out.as_deref().map_or(Ok(()), ensure_writable)?;
-    let simulation = Runner {
-        simulate,
-        interrupt,
-        request: RunOptions { packets: args.format == Format::Pcap, ..RunOptions::default() },
-    };
-    let found = if is_scenario(&args.run) { simulation.run_file(args, streams)? } else { simulation.load_stored(args) };
-    let source = match found {
+    let loader = Loader { simulate, interrupt, packets: args.format == Format::Pcap };
+    let source = match loader.load(&args.run, args.seed, RunFolder::history, streams)? {
         Ok(source) => source,
-        Err(ExportError(code, why)) => {
-            if let Some(why) = why {
-                writeln!(streams.err, "ferret: {why}")?;
-            }
-            return Ok(code);
-        }
+        Err(error) => return error.report(streams),
     };
     let what = match &args.out {
         Some(path) => {
@@ -183,13 +145,9 @@ fn hard_link_error(out: &Path) -> Option<String> {
     })
 }
 
-fn is_scenario(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| extension == "toml")
-}
-
 /// Writes the run in the requested format, and returns a summary such as `120 events`.
-fn write(args: &ExportArgs, source: &Source, out: &mut dyn Write) -> io::Result<String> {
-    let Source { record, history: recorded, packets, machines } = source;
+fn write(args: &ExportArgs, source: &LoadedRun, out: &mut dyn Write) -> io::Result<String> {
+    let LoadedRun { record, observations, history: recorded, packets, machines } = source;
     match args.format {
         Format::Pcap => {
             let title = format!("{} seed {}, trace {}", record.scenario.name, record.seed, record.trace_hash);
@@ -201,81 +159,12 @@ fn write(args: &ExportArgs, source: &Source, out: &mut dyn Write) -> io::Result<
                 grouped(captured.gone)
             ))
         }
+        Format::Report => out
+            .write_all(render_report(record, observations.as_ref(), recorded).as_bytes())
+            .map(|()| "the report".to_owned()),
         Format::History => Ok(format!("{} operations", grouped(history::write(out, recorded)?))),
         Format::Events => Ok(format!("{} events", grouped(history::write_events(out, recorded)?))),
         Format::Openmetrics => Ok(format!("{} samples", grouped(openmetrics::write(out, record, recorded)?))),
         Format::Perfetto => Ok(format!("{} events", grouped(perfetto::write(out, record, recorded)?))),
-    }
-}
-
-/// Obtains the run to export, by loading it from disk or by simulating it.
-struct Runner<'a, S> {
-    simulate: &'a S,
-    interrupt: &'a Interrupt,
-    request: RunOptions,
-}
-
-impl<S: Simulate> Runner<'_, S> {
-    /// Runs the scenario that the command line names.
-    fn run_file(&self, args: &ExportArgs, streams: &mut Streams<'_>) -> io::Result<Result<Source, ExportError>> {
-        let selection = Selection::read(std::slice::from_ref(&args.run));
-        if !selection.is_valid() {
-            report_invalid(&selection, streams)?;
-            return Ok(Err(ExportError(exit::INVALID_SCENARIO, None)));
-        }
-        let [scenario] = &selection.scenarios[..] else {
-            return Ok(Err(ExportError::usage(format!("{} is not one scenario; name one file", args.run.shown()))));
-        };
-        Ok(self.run(scenario, args.seed.unwrap_or(scenario.run.seeds.from), &self.request))
-    }
-
-    fn run(&self, scenario: &Scenario, seed: u64, request: &RunOptions) -> Result<Source, ExportError> {
-        let progress = Progress::default();
-        let (simulated, _) = simulate_on_new_thread(self.simulate, scenario, seed, request, self.interrupt, &progress);
-        if self.interrupt.asked() {
-            return Err(ExportError(exit::INCOMPLETE, Some("interrupted; nothing was written".to_owned())));
-        }
-        Ok(simulated.into())
-    }
-
-    /// Loads a stored run. If packets are needed, simulates the run again, because packets are not stored.
-    fn load_stored(&self, args: &ExportArgs) -> Result<Source, ExportError> {
-        if args.seed.is_some() {
-            return Err(ExportError::usage("--seed is for a scenario; a recorded run already has a seed"));
-        }
-        let folder = RunFolder::only_or_worst(&args.run).map_err(ExportError::usage)?;
-        if self.request.packets {
-            return self.rerun(&folder.record);
-        }
-        let history = folder.history().map_err(ExportError::usage)?;
-        Ok(Source { record: folder.record, history, packets: Vec::new(), machines: Vec::new() })
-    }
-
-    fn rerun(&self, record: &RunRecord) -> Result<Source, ExportError> {
-        let mismatch = |what: &str| {
-            let text = format!("{what}; run it again, then export the new run: {}", record.replay);
-            ExportError(Verdict::NotDeterministic.exit_code(), Some(text))
-        };
-        let scenario = Scenario::parse(&record.scenario.path, &record.scenario.text)
-            .map_err(|_| mismatch("the recorded scenario is not valid for this version of Ferret"))?;
-        let planted = record.sabotage.as_deref();
-        let sabotage = planted.and_then(Sabotage::from_name);
-        if sabotage.is_none() && planted.is_some() {
-            return Err(mismatch("this version of Ferret does not have the planted bug of the recorded run"));
-        }
-        let client = record.client.as_deref().and_then(ClientKind::from_name);
-        if client.is_none() && record.client.is_some() {
-            return Err(mismatch("this version of Ferret does not have the client of the recorded run"));
-        }
-        let request = RunOptions { sabotage, client, ..self.request };
-        let source = self.run(&scenario, record.seed, &request)?;
-        if source.record.trace_hash != record.trace_hash {
-            let text = format!(
-                "this build does not reproduce the recorded run (trace {}, not {})",
-                source.record.trace_hash, record.trace_hash
-            );
-            return Err(mismatch(&text));
-        }
-        Ok(source)
     }
 }

@@ -154,6 +154,9 @@ pub(crate) struct GateArgs {
     #[arg(long, value_name = "NAME", value_parser = sabotage_parser(), hide_possible_values = true)]
     sabotage: Option<Sabotage>,
 
+    /// Stop starting runs after the first failure, whatever the policy's `max-fail` is
+    #[arg(long, conflicts_with = "from")]
+    fail_fast: bool,
     /// Also compare scenarios that were edited after the baseline was saved
     #[arg(long)]
     compare_edited: bool,
@@ -170,7 +173,7 @@ pub(crate) struct GateArgs {
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 
-    /// Which runs keep their event history; run.json and the report are always kept
+    /// Which runs keep their event history; run.json is always kept
     #[arg(long, value_name = "WHICH", value_enum, default_value_t = Keep::Failed)]
     keep: Keep,
 
@@ -299,7 +302,7 @@ pub(crate) fn gate<S: Simulate>(
         swarm: false,
         request: RunOptions::default(),
         verify_determinism: false,
-        limits: Limits::new(policy.budget, policy.max_fail),
+        limits: Limits::new(policy.budget, args.fail_fast.then_some(1).or(policy.max_fail)),
         workers: pool::workers(args.jobs),
         keep: args.keep,
         verbose: false,
@@ -329,7 +332,13 @@ pub(crate) fn gate<S: Simulate>(
         return artifacts.finish(whole.verdict.exit_code(), format, streams);
     }
     let mut planted = Vec::new();
-    if args.sabotage.is_none() && artifacts.write_error().is_none() {
+    // Bugs that are not hunted make the gate incomplete, which must not hide its real verdict.
+    if args.fail_fast && args.sabotage.is_none() && whole.verdict > Verdict::Incomplete {
+        planted = vec![
+            PlantedBugResult { stopped: Some(Stopped::Failures), ..PlantedBugResult::default() };
+            policy.planted.len()
+        ];
+    } else if args.sabotage.is_none() && artifacts.write_error().is_none() {
         let mut bugs = Vec::new();
         for (planted, own) in policy.planted.iter().zip(&bug_selections) {
             let scenarios: &[Scenario] = own.as_ref().map_or(&selection.scenarios, |own| &own.scenarios);

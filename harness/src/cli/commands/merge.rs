@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::Args;
-use ferret_reports::{RunRecord, SkippedRuns, SweepRecord};
+use ferret_reports::{RunRecord, SkippedRuns, SweepRecord, Verdict};
 
 use crate::{
     cli::{
@@ -133,7 +133,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
     artifacts.write_summary(&records, (&record, &skipped), Summary::Runs);
     records.truncate(joined.len());
     let style = streams.out_style;
-    for record in records.iter().filter(|record| record.verdict != ferret_reports::Verdict::Pass) {
+    for record in records.iter().filter(|record| record.verdict != Verdict::Pass) {
         writeln!(streams.out, "{}", outcome::run_line(record, 0, style))?;
         write!(streams.out, "{}", outcome::failure(record, style))?;
     }
@@ -187,6 +187,10 @@ fn read_with(folder: &Path, run_error: fn(&Path, &RunRecord) -> Option<String>) 
 pub(crate) fn read_complete(folder: &Path) -> Result<StoredRuns, String> {
     read_with(folder, |run, record| match run.join(layout::REPORT_FILE) {
         page if page.is_file() => history_error(run, record),
+        // With `--keep minimal`, a run that passed by itself has only its record.
+        _ if matches!(record.verdict, Verdict::Pass | Verdict::Vacuous) && !run.join(layout::HISTORY_FILE).exists() => {
+            None
+        }
         page => Some(format!("{} is missing: copy the entire folder", page.shown())),
     })
 }

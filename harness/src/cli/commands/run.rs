@@ -86,7 +86,7 @@ Examples:
       nothing else.
   ferret run scenarios -E 'tag(gate) & !name(soak)' --seeds 1..500 --max-fail 3
       Runs the scenarios that match the filter, until three runs have failed.
-  ferret run scenarios --seeds 1.. --budget 10m --keep failed --save-failures
+  ferret run scenarios --seeds 1.. --budget 10m --keep minimal --save-failures
       Runs new seeds for ten minutes, alternating scenarios. Failing seeds are saved and run first
       from then on.
   ferret run scenarios --seeds 1..400 --partition slice:1/4 --out part-1
@@ -152,8 +152,11 @@ pub(crate) struct RunArgs {
     budget: Option<Duration>,
 
     /// Stop starting runs after N failures
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", default_value_if("fail_fast", "true", "1"))]
     max_fail: Option<NonZeroUsize>,
+    /// Stop starting runs after the first failure
+    #[arg(long, conflicts_with = "max_fail")]
+    fail_fast: bool,
 
     /// Execute only every Nth run, starting at the Kth; combine the N parts with `ferret merge`
     #[arg(long, value_name = "slice:K/N", value_parser = sweep::slice, conflicts_with = "seed")]
@@ -164,7 +167,7 @@ pub(crate) struct RunArgs {
     #[arg(long, conflicts_with_all = ["sabotage", "client", "swarm"])]
     save_failures: bool,
 
-    /// Which runs keep their event history; run.json and the report are always kept
+    /// Which runs keep their event history; run.json is always kept
     #[arg(long, value_name = "WHICH", value_enum, default_value_t = Keep::All)]
     keep: Keep,
 

@@ -329,9 +329,9 @@ fn prepare_reproducer(mut scenario: Scenario, goal: Goal) -> Scenario {
     }
     scenario.tags.clear();
     scenario.repro = None;
-    // Naming this invariant changes the priorities that publishers use.
-    let priority = scenario.expect.invariants.take(&Invariant::QuorumPriority);
-    scenario.expect = Expect { invariants: priority.into_iter().collect(), ..Expect::default() };
+    // Naming these invariants changes the clients.
+    let named = [Invariant::QuorumPriority, Invariant::TenantIsolation].into();
+    scenario.expect = Expect { invariants: &scenario.expect.invariants & &named, ..Expect::default() };
     if let Goal::Violates(invariant) = goal {
         scenario.expect.invariants.insert(invariant);
     }

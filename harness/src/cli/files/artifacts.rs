@@ -214,7 +214,8 @@ impl Artifacts {
         // Write the small files first: they may fit on a disk that has no space for the report.
         write_file(&self.folder.join("junit.xml"), junit)?;
         write_file(&self.folder.join("summary.md"), markdown)?;
-        let pages: Vec<String> = runs.iter().map(|run| format!("{}/{REPORT_FILE}", run.folder)).collect();
+        let pages: Vec<String> =
+            runs.iter().map(|run| format!("{}/{}", run.folder, page_name(&self.folder_of(run)))).collect();
         let mut linked = records.iter().zip(&pages).map(|(record, page)| LinkedRun { record, page });
         if let Summary::Exploration(exploration) = summary {
             write_file(&self.report(), render_exploration_html(exploration, *verdict, linked.next(), "."))?;
@@ -223,6 +224,7 @@ impl Artifacts {
         // Use the only run's report as the top-level report if its verdict equals the sweep's verdict.
         if let ([page], [record]) = (&pages[..], records)
             && record.verdict == *verdict
+            && page.ends_with(REPORT_FILE)
         {
             let page = self.folder.join(page);
             write_file(&self.report(), fs::read(&page).map_err(io_context("read", &page))?)?;
@@ -261,6 +263,8 @@ pub(crate) enum Keep {
     All,
     /// Runs that did not pass
     Failed,
+    /// Like `failed`, and a passing run has no report either
+    Minimal,
 }
 
 /// Writes the files of one run: all of them, or none.
@@ -301,12 +305,10 @@ fn try_write_run(
     keep: Keep,
 ) -> io::Result<()> {
     write_json(folder, record, observations)?;
-    let log = event_log(events.0);
-    let page = observations.map_or_else(
-        || render_run_html(record, &log),
-        |it| render_application_html(record, &log, &it.ledger, &it.application),
-    );
-    write_file(&report_path(folder), page)?;
+    if keep == Keep::Minimal && record.verdict == Verdict::Pass {
+        return Ok(());
+    }
+    write_file(&report_path(folder), render_report(record, observations, events.0))?;
     if keep == Keep::Failed && record.verdict == Verdict::Pass {
         return Ok(());
     }
@@ -320,9 +322,26 @@ pub(crate) fn update_record(folder: &Path, record: &RunRecord) -> io::Result<()>
 }
 
 fn update_report(folder: &Path, update: impl FnOnce(&str) -> Option<String>) -> io::Result<()> {
+    if page_name(folder) != REPORT_FILE {
+        return Ok(());
+    }
     let page = read_verbatim(&report_path(folder)).map_err(io_context("read", &report_path(folder)))?;
     let page = update(&page).ok_or_else(|| io::Error::other("the run's report was not written by Ferret"))?;
     write_file(&report_path(folder), page)
+}
+
+/// Returns the file to which links to a run lead: its report, or its record if [`Keep::Minimal`] has omitted that.
+pub(crate) fn page_name(folder: &Path) -> &'static str {
+    if report_path(folder).exists() || !folder.join(RUN_FILE).exists() { REPORT_FILE } else { RUN_FILE }
+}
+
+/// Renders the report of one run.
+pub(crate) fn render_report(record: &RunRecord, observations: Option<&Observations>, history: &History) -> String {
+    let log = event_log(history);
+    observations.map_or_else(
+        || render_run_html(record, &log),
+        |it| render_application_html(record, &log, &it.ledger, &it.application),
+    )
 }
 
 fn report_path(folder: &Path) -> PathBuf {

@@ -6,6 +6,7 @@ pub(crate) mod explorer;
 pub(crate) mod hold;
 pub(crate) mod interrupt;
 pub(crate) mod limits;
+pub(crate) mod loader;
 pub(crate) mod pool;
 pub(crate) mod reporter;
 pub(crate) mod run_thread;

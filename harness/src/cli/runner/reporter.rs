@@ -221,7 +221,7 @@ pub(crate) fn run_with_json_output<S: Simulate>(
         jobs,
         |records| {
             let index = records.len() - 1;
-            let report = jobs[index].folder.join("report.html");
+            let report = jobs[index].folder.join(crate::cli::files::artifacts::page_name(&jobs[index].folder));
             writeln!(out, "{}", run_object(&records[index], &report.to_string_lossy()))?;
             out.flush()
         },

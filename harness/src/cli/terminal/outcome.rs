@@ -9,6 +9,7 @@ use std::{
 use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, ScenarioWarning, Verdict, grouped, remarks};
 
 use crate::{
+    check::Invariant,
     cli::terminal::style::{Style, wrapped},
     visible,
 };
@@ -22,7 +23,8 @@ pub(crate) fn run_line(record: &RunRecord, name_width: usize, style: Style) -> S
         Verdict::Vacuous | Verdict::Threshold | Verdict::Incomplete | Verdict::Undecided => style.warning(&verdict),
         Verdict::Regression | Verdict::Violated | Verdict::NotDeterministic | Verdict::Internal => style.bad(&verdict),
     };
-    let remarks = remarks(record).map(|remarks| format!("\n  {remarks}")).unwrap_or_default();
+    let remarks: String =
+        remarks(record).into_iter().chain(excuses(record)).map(|line| format!("\n  {line}")).collect();
     if record.broker.is_some() {
         // A live run has no virtual time, and no trace hash because it is not reproducible.
         return format!(
@@ -43,6 +45,16 @@ pub(crate) fn run_line(record: &RunRecord, name_width: usize, style: Style) -> S
         ratio(record.virtual_seconds, record.wall_seconds),
         messages(record.messages.published, record.messages.unknown),
     )
+}
+
+/// Returns a line for each invariant that was not checked for some of the run's messages or stops.
+fn excuses(record: &RunRecord) -> impl Iterator<Item = String> {
+    let counting = [Invariant::NoConfirmedLoss, Invariant::DeadLetter, Invariant::GracefulStop].map(Invariant::name);
+    let passed =
+        record.invariants.iter().filter(|it| matches!(it.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous));
+    passed
+        .filter(move |it| counting.contains(&&*it.name))
+        .filter_map(|it| Some(format!("{}: {}", it.name, it.explanation.as_ref()?)))
 }
 
 /// Formats a failed run's reasons, witnesses and replay command. Returns an empty string for a passing run.

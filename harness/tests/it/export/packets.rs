@@ -243,14 +243,27 @@ fn a_run_that_does_not_reproduce_is_not_exported() {
 
 #[test]
 #[ignore = "second tier: slow"]
-fn a_run_without_history_exports_packets_but_not_events() {
-    let run = RunFixture::run(FAULTY_SCENARIO, &["--keep", "failed"]);
+fn a_run_that_kept_only_its_record_is_simulated_again_on_demand() {
+    let (run, whole) =
+        (RunFixture::run(FAULTY_SCENARIO, &["--keep", "minimal"]), RunFixture::run(FAULTY_SCENARIO, &[]));
     assert_eq!(run.read_record().verdict, Verdict::Pass);
+    assert_eq!(std::fs::read_dir(run.path("run/rough/seed-1")).unwrap().count(), 1);
     assert!(!reassemble(&segments(&run.export("pcap", &[]))).expect("whole streams").is_empty());
-    let (code, _, err) = ferret(&["export", path_str(&run.path("run")), "--format", "events"]);
-    assert_eq!(code, exit::USAGE, "{err}");
-    let again = format!("Run it again: {} --keep all", run.read_record().replay);
-    assert!(err.contains("rough/seed-1 has no history.jsonl.gz") && err.contains(&again), "{err}");
+    assert!(run.export("events", &[]) == whole.export("events", &[]));
+    assert!(String::from_utf8_lossy(&run.export("report", &[])).contains(&run.read_record().trace_hash));
+    let (_, out, err) = ferret(&["diff", path_str(&run.path("run")), path_str(&whole.path("run"))]);
+    let out = String::from_utf8_lossy(&out);
+    assert!(out.contains("the histories are equal"), "{out}{err}");
+    assert_eq!(ferret(&["merge", path_str(&run.path("run")), "--out", path_str(&run.path("merged"))]).0, exit::PASS);
+}
+
+#[test]
+#[ignore = "second tier: slow"]
+fn a_scenario_file_is_run_and_explained() {
+    let run = RunFixture::run(FAULTY_SCENARIO, &[]);
+    let (code, out, err) = ferret(&["explain", &run.read_record().scenario.path]);
+    let out = String::from_utf8_lossy(&out);
+    assert!(code == exit::PASS && out.contains("rough seed 1 passed"), "{out}{err}");
 }
 
 #[test]

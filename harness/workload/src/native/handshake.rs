@@ -213,9 +213,9 @@ pub fn queue_arguments(setup: &LinkSetup) -> FieldTable {
     arguments
 }
 
-struct FramedStream<'a, S> {
-    stream: &'a mut S,
-    frames: &'a mut FrameReader,
+pub(crate) struct FramedStream<'a, S> {
+    pub(crate) stream: &'a mut S,
+    pub(crate) frames: &'a mut FrameReader,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> FramedStream<'_, S> {
@@ -226,26 +226,31 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FramedStream<'_, S> {
         self.stream.flush().await.map_err(|error| format!("write: {error}"))
     }
 
-    async fn send_method(&mut self, channel: u16, method: AMQPClass) -> Result<(), String> {
+    pub(crate) async fn send_method(&mut self, channel: u16, method: AMQPClass) -> Result<(), String> {
         self.send(&AMQPFrame::Method(channel, method)).await
     }
 
+    /// `name` is the awaited frame, for the error message.
+    pub(crate) async fn next_frame(&mut self, name: &str) -> Result<AMQPFrame, String> {
+        loop {
+            if let Some(frame) = self.frames.take()? {
+                return Ok(frame);
+            }
+            if self.stream.read_buf(self.frames.buffer()).await.map_err(|error| format!("read: {error}"))? == 0 {
+                return Err(format!("end of stream while waiting for {name}"));
+            }
+        }
+    }
+
     /// Waits for the method that `pick` accepts.
-    async fn expect<T>(
+    pub(crate) async fn expect<T>(
         &mut self,
         channel: u16,
         name: &str,
         pick: impl Fn(AMQPClass) -> Option<T>,
     ) -> Result<T, String> {
         loop {
-            let Some(frame) = self.frames.take()? else {
-                let count = self.stream.read_buf(self.frames.buffer()).await;
-                match count.map_err(|error| format!("read: {error}"))? {
-                    0 => return Err(format!("end of stream while waiting for {name}")),
-                    _ => continue,
-                }
-            };
-            match frame {
+            match self.next_frame(name).await? {
                 AMQPFrame::Method(_, AMQPClass::Connection(connection::AMQPMethod::Close(close))) => {
                     return Err(CloseScope::Connection.reason(close.reply_code, close.reply_text.as_str()));
                 }

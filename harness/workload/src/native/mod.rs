@@ -6,8 +6,8 @@
 
 mod channel_close;
 mod connection;
-mod frames;
-mod handshake;
+pub(crate) mod frames;
+pub(crate) mod handshake;
 mod request;
 
 use std::{cell::Cell, collections::BTreeSet, mem, rc::Rc, time::Duration};
@@ -36,7 +36,7 @@ use super::link::{Incoming, LinkEvent, LinkSetup, Route};
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of a connection's first channel.
-const CHANNEL: u16 = 1;
+pub(crate) const CHANNEL: u16 = 1;
 const CONSUMER: &str = "ferret";
 
 /// A channel, and the connection that it may share with others.

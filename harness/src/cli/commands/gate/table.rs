@@ -24,7 +24,7 @@ pub(crate) fn table(record: &GateRecord, style: Style) -> String {
         if record.verdict == Verdict::Pass { style.good(&headline) } else { style.bad(&headline) },
         record.checks.len()
     );
-    text + &format_checks(&record.checks, style) + &format_changes(&record.moves, style)
+    text + &format_checks(&record.checks, style) + &format_changes(&record.significant_moves(), style)
 }
 
 pub(crate) fn format_checks(checks: &[GateCheck], style: Style) -> String {

@@ -15,7 +15,10 @@ use warren_types::text::quoted;
 use crate::{
     cli::{
         commands::gate::entries::Task,
-        files::{artifacts::Artifacts, layout::REPORT_FILE},
+        files::{
+            artifacts::{Artifacts, Keep},
+            layout::REPORT_FILE,
+        },
         runner::{
             explorer::{Exploration, Explorer},
             interrupt::Interrupt,
@@ -159,7 +162,9 @@ impl<S: Simulate> UnitRunner<'_, S> {
     fn trials<'a>(&'a self, workers: usize, is_spent: &'a (dyn Fn() -> bool + Sync)) -> Trials<'a> {
         let workers = self.jobs_max.map_or(workers, |most| workers.min(most.get()));
         let Self { artifacts, interrupt, .. } = self;
-        Trials { app: None, workers, keep: self.sweep.keep, artifacts, interrupt, is_spent }
+        // The report of an application's run is not regenerated on demand.
+        let keep = if self.sweep.keep == Keep::Minimal { Keep::Failed } else { self.sweep.keep };
+        Trials { app: None, workers, keep, artifacts, interrupt, is_spent }
     }
 
     fn is_spent(&self) -> bool {
