@@ -30,9 +30,15 @@ pub struct GateRecord {
 
 impl GateRecord {
     /// Returns the changes that are unlikely to be chance. Any code change moves the metrics of single seeds.
+    ///
+    /// If the comparison with the baseline did not pass, suspected regressions are included.
     pub fn significant_moves(&self) -> Vec<MetricMove> {
         const SURE_PERCENT_MIN: f64 = 99.9;
-        self.moves.iter().filter(|it| it.regression || it.sure_percent >= SURE_PERCENT_MIN).cloned().collect()
+        let undecided = self.checks.iter().any(|it| it.name == "baseline" && it.verdict != Verdict::Pass);
+        let is_shown = |it: &&MetricMove| {
+            it.regression || it.sure_percent >= SURE_PERCENT_MIN || (undecided && it.worst_seed.is_some())
+        };
+        self.moves.iter().filter(is_shown).cloned().collect()
     }
 }
 

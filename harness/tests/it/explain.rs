@@ -490,8 +490,9 @@ fn a_file_that_is_no_record_is_not_taken_for_one_of_another_version() {
     }
     let (_, output) = explained(r#"{"version": 1, "trace_hash": "0123"}"#);
     assert!(output.starts_with(&format!("ferret: DIR/{place} was written by another version of Ferret: ")), "{output}");
-    let output = runs.call("explain", &["told.toml"], &[]);
-    assert_eq!(output, (exit::USAGE, format!("ferret: DIR/told.toml is not a run record: {hint}")));
+    std::fs::write(runs.folder.path().join("notes.txt"), "some notes").expect("the folder is writable");
+    let output = runs.call("explain", &["notes.txt"], &[]);
+    assert_eq!(output, (exit::USAGE, format!("ferret: DIR/notes.txt is not a run record: {hint}")));
 }
 
 #[test]

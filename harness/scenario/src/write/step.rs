@@ -35,7 +35,8 @@ impl Scenario {
         };
         match &step.trigger {
             Some(Trigger::Reached(counter, count)) => {
-                return narrowed.unwrap_or(ProtocolTrigger::after(*counter, *count)).to_toml() + &delay;
+                let trigger = narrowed.unwrap_or(ProtocolTrigger::after(*counter, *count));
+                return ProtocolTrigger { nth: *count, ..trigger }.to_toml() + &delay;
             }
             Some(Trigger::Happened(happening)) => return format!("when = {}{delay}", self.format_event(happening)),
             None => {}

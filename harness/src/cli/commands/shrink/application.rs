@@ -5,6 +5,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     thread,
+    time::Duration,
 };
 
 use ferret_reports::{RunRecord, Verdict};
@@ -19,7 +20,7 @@ use crate::{
     },
     progress::Progress,
     run::RunOptions,
-    scenario::{Repro, Scenario, Step},
+    scenario::{Repro, Scenario, Spread, Step, Trigger},
     search::shrink::shrink_steps,
 };
 
@@ -72,7 +73,12 @@ impl Search<'_> {
             }
             None
         };
-        let steps = shrink_steps(first_failing(vec![effective]).unwrap_or(all), first_failing);
+        let mut steps = shrink_steps(first_failing(vec![effective]).unwrap_or(all), &mut first_failing);
+        if steps.len() > 1 {
+            let remaining = self.scenario.steps.iter().filter(|step| steps.contains(&write(step)));
+            let alone = remaining.flat_map(moved).map(|step| vec![write(&step)]).collect();
+            steps = first_failing(alone).unwrap_or(steps);
+        }
         let is_exact = reproduce(&steps).is_some_and(|again| again.trace_hash == best.trace_hash);
         self.write_reproducer(&steps, (&goal, &best), out)?;
 
@@ -116,4 +122,12 @@ impl Search<'_> {
             format!("# Violates {goal} with {faults}.\n\n{text}text-hash = \"{}\"\n", Repro::hash_of(&text)),
         )
     }
+}
+
+/// Returns `step` at other protocol events. A step often needs other steps only because they shift its moment.
+fn moved(step: &Step) -> Vec<Step> {
+    let Some(Trigger::Reached(counter, _)) = step.trigger else { return Vec::new() };
+    let at = |(nth, at)| Step { trigger: Some(Trigger::Reached(counter, nth)), at, ..step.clone() };
+    let delays = [step.at, Spread::exactly(step.at.max + Duration::from_millis(5))];
+    (1..=4).flat_map(|nth| delays.map(|delay| (nth, delay))).map(at).collect()
 }
