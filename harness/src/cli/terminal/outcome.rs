@@ -143,7 +143,9 @@ pub(crate) fn warnings<'a>(records: impl IntoIterator<Item = &'a RunRecord>, nam
     for warning in ScenarioWarning::all(records) {
         let scenario = if named { format!("{}: ", warning.run.scenario.name) } else { String::new() };
         let line = format!("{scenario}{}: {}", warning.title(), warning.result.warning_text());
-        let _ = writeln!(text, "{}", style.warning(&wrapped("  warning ", &visible::escape_line(&line), style.width)));
+        // The quoted output of a process keeps its lines.
+        let lines = line.split("\n  | ").map(visible::escape_line).collect::<Vec<_>>().join("\n  | ");
+        let _ = writeln!(text, "{}", style.warning(&wrapped("  warning ", &lines, style.width)));
         text += &witness(warning.result, style);
     }
     text

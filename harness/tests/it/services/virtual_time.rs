@@ -89,9 +89,12 @@ fn an_exploration_crashes_between_two_commits_that_follow_slow_work() {
 #[ignore = "second tier: real processes"]
 fn unfinished_work_and_a_crash_without_a_fault_are_reported_although_the_check_passes() {
     let unacked = Shop::with("").replace("shop.py", "MISTAKE != \"ack-early\"", "order != 'order-5'");
+    // After 10 s of silence, the client would reconnect and receive the order again.
+    let unacked = unacked.replace("shop.toml", "run = {", "run = { liveness = '5s',");
     unacked.expect("ferret run shop.toml", 0, "When Ferret stopped waiting, billing had not acked");
     let crashing = Shop::with("").replace("shop.py", "print(\"billed\", order)", "assert order != 'order-2'");
     crashing.expect("ferret run shop.toml", 0, "failed without a fault. billing exited with status 1");
+    assert!(!crashing.run("ferret run shop.toml", 0).contains("\\n"), "a traceback keeps its lines");
     assert!(!Shop::with("").run("ferret run shop.toml", 0).contains("warning"));
 }
 
