@@ -29,7 +29,7 @@ use ferret_supervisor::Config;
 
 use self::host::SimHost;
 
-/// Why a run could not go on.
+/// Why a run could not continue.
 enum Error {
     Simulation(SimError),
     /// A message for the user.

@@ -31,7 +31,11 @@ fn a_planted_bug_is_found_shrunk_explained_and_gone_without_it() {
     assert_eq!(output.status.code(), Some(0), "{printed}\n{}", String::from_utf8_lossy(&output.stderr));
     insta::assert_snapshot!(without_wall_time(&printed));
     let readme = include_str!("../../../README.md");
-    let quoted = readme.split("```text\n").nth(1).and_then(|rest| rest.split("```").next()).expect("what it prints");
+    let quoted = readme
+        .split("then reports:\n\n```text\n")
+        .nth(1)
+        .and_then(|rest| rest.split("```").next())
+        .expect("what it prints");
     let printed = without_wall_time(&printed);
     for line in without_wall_time(quoted).lines() {
         // The README omits directories from commands, so those lines are not compared.

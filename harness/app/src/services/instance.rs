@@ -175,7 +175,7 @@ impl Instance {
         true
     }
 
-    /// Stops the process for good.
+    /// Stops the process permanently.
     pub fn retire(&mut self, now: Time) {
         match self.state {
             State::Running => _ = self.end(now, Signal::Terminate, None, "was stopped at the end"),

@@ -14,7 +14,7 @@ use crate::evidence::{
     verdict::{Judgement, Witness},
 };
 
-/// Retransmissions and elections can go on for this long after a fault.
+/// Retransmissions and elections can continue for this long after a fault.
 const FAULT_RECOVERY_NS: u64 = 10_000_000_000;
 /// A restarted node needs this long to reach its peers.
 const RESTART_NS: u64 = 1_500_000_000;
