@@ -40,7 +40,7 @@ swarm() {
   expect 100 shrink "$scenario" --swarm --seed "$seed" --budget 10m --out "$out.repro.toml"
   printf 'seed %s | %s | ' "$seed" "$(grep -oE '[0-9]+ faults? → [0-9]+' "$out.txt")"
   for _ in $(seq "$repeats"); do
-    expect 100 replay "$out.repro.toml" --out "$out-again"
+    expect 100 replay "$out.repro.toml"
     grep -q 'reproduced to the byte' "$out.txt" || { cat "$out.txt" >&2 && exit 1; }
   done
   echo "$repeats of $repeats |"

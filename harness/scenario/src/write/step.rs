@@ -6,7 +6,8 @@ use warren_platform::NodeId;
 
 use super::{
     super::{
-        Action, Repeat, Scenario, Spread, Step, Target, Trigger, TriggerEvent, application::ProtocolTrigger,
+        Action, Repeat, Scenario, Spread, Step, Target, Trigger, TriggerEvent,
+        application::{Moment, ProtocolTrigger},
         faults::TomlTargets,
     },
     quoted, time, times,
@@ -36,7 +37,9 @@ impl Scenario {
         match &step.trigger {
             Some(Trigger::Reached(counter, count)) => {
                 let trigger = narrowed.unwrap_or(ProtocolTrigger::after(*counter, *count));
-                return ProtocolTrigger { nth: *count, ..trigger }.to_toml() + &delay;
+                // Only `after` can have a delay.
+                let moment = if delay.is_empty() { trigger.moment } else { Moment::After };
+                return ProtocolTrigger { moment, nth: *count, ..trigger }.to_toml() + &delay;
             }
             Some(Trigger::Happened(happening)) => return format!("when = {}{delay}", self.format_event(happening)),
             None => {}

@@ -103,3 +103,13 @@ fn unfinished_work_and_a_crash_without_a_fault_are_reported_although_the_check_p
 fn a_fault_after_the_exit_of_a_command_does_not_count() {
     Shop::with("").run("ferret run builtin:live/first-node.toml -- python3 shop.py orders", 104);
 }
+
+#[test]
+#[ignore = "second tier: many runs"]
+fn shrinking_moves_a_crash_that_needed_a_backlog() {
+    let shop = Shop::with_steps(
+        "{ before = { delivered = 1, process = 'billing' }, kill = { process = 'billing' }, for = '1s' },
+         { before = { delivered = 3, process = 'billing' }, kill = { process = 'billing' } }",
+    );
+    shop.expect("MISTAKE=ack-early ferret shrink shop.toml --seed 1", 100, "2 faults → 1");
+}
