@@ -188,6 +188,8 @@ pub enum MachineFault {
     DiskFill {
         bytes: u64,
     },
+    /// The machine loses power shortly after it creates, renames, truncates or removes a file.
+    AimedPowerLoss,
 }
 
 impl MachineFault {
@@ -336,6 +338,7 @@ impl<N> Action<N> {
                 MachineFault::LoseFile { .. } => &disk::LOSE_FILE,
                 MachineFault::BackUp => &disk::BACK_UP,
                 MachineFault::Restore => &disk::RESTORE,
+                MachineFault::AimedPowerLoss => &disk::AIMED_POWER_LOSS,
                 MachineFault::DiskFill { .. } => &disk::DISK_FILL,
             },
             Self::Client { trouble: ClientFault::Slow { .. }, .. } => &client::SLOW_CONSUMER,

@@ -94,6 +94,8 @@ pub(super) struct StepTable {
     pub(super) back_up: Field<NodeTable>,
     /// Cut the power to a node's machine and replace its data folder with the latest `back-up`.
     pub(super) restore: Field<NodeTable>,
+    /// Cut a node's power right after it creates, renames, truncates or removes a file.
+    pub(super) aimed_power_loss: Field<NodeTable>,
     /// Move a node's wall clock.
     pub(super) clock_jump: Field<clock::ClockJumpTable>,
     /// Make a node's clocks and timers run too fast or too slow.
@@ -165,6 +167,7 @@ impl StepTable {
             (&disk::LOSE_FILE, span(&self.lose_file)),
             (&disk::BACK_UP, span(&self.back_up)),
             (&disk::RESTORE, span(&self.restore)),
+            (&disk::AIMED_POWER_LOSS, span(&self.aimed_power_loss)),
             (&clock::CLOCK_JUMP, span(&self.clock_jump)),
             (&clock::CLOCK_DRIFT, span(&self.clock_drift)),
             (&clock::CLOCK_FREEZE, span(&self.clock_freeze)),

@@ -1,5 +1,6 @@
 //! Ferret's integration tests, built as one binary.
 
+mod aimed_power_loss;
 mod availability;
 mod banned_words;
 mod chaos;

@@ -227,10 +227,10 @@ fn generated_steps_do_not_conflict_with_explicit_membership_steps() {
 }
 
 #[test]
-fn every_action_except_disk_fill_heal_and_restart_can_be_generated() {
+fn all_but_four_actions_can_be_generated() {
     let known: BTreeSet<&str> = SwarmKind::ALL.into_iter().map(SwarmKind::name).collect();
     let listed: BTreeSet<&str> = ferret::faults::CATALOGUE.iter().map(|listed| listed.kind).collect();
-    assert_eq!(&listed - &known, BTreeSet::from(["disk-fill", "heal", "restart"]));
+    assert_eq!(&listed - &known, BTreeSet::from(["aimed-power-loss", "disk-fill", "heal", "restart"]));
     assert_eq!(&known - &listed, BTreeSet::new());
 }
 

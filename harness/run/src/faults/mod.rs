@@ -4,6 +4,7 @@
 //! it when the step ends. Effects are measured with the simulation's counters. A fault that changed no counter, such as
 //! a partition that dropped no packet, is reported as having no effect.
 
+mod aimed_power_loss;
 mod apply;
 mod catalogue;
 mod data_folder;

@@ -1,14 +1,15 @@
-//! Faults that act repeatedly until they end: link flapping, connection churn, rolling restarts, and polling for admin
-//! replies.
+//! Faults that act repeatedly until they end: link flapping, connection churn, rolling restarts, aimed power losses,
+//! and polling for admin replies.
 
 use std::{collections::VecDeque, mem, time::Duration};
 
 use ferret_history::{EventKind, Nanos, NodeDown, nanos};
-use ferret_scenario::{Action, AdminAction, ClientFault, faults::ResolvedTargets};
+use ferret_scenario::{Action, AdminAction, ClientFault, MachineFault, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
 use super::{
     Nemesis,
+    aimed_power_loss::{DOWN_TIME, FileWatch},
     impairments::{FaultResource, Impairment},
 };
 
@@ -42,6 +43,7 @@ enum RecurringAction {
         /// The node that is shutting down, and the deadline at which it is killed.
         stopping: Option<(NodeId, Nanos)>,
     },
+    AimedPowerLoss(FileWatch),
     /// Polls for the reply to an admin request.
     AdminAction {
         node: NodeId,
@@ -54,7 +56,7 @@ impl Recurring {
     pub(super) fn admin_action(&self) -> Option<(NodeId, AdminAction)> {
         match self.kind {
             RecurringAction::AdminAction { node, admin_action } => Some((node, admin_action)),
-            RecurringAction::Flap { .. } | RecurringAction::Churn { .. } | RecurringAction::Rolling { .. } => None,
+            _ => None,
         }
     }
 }
@@ -82,6 +84,9 @@ impl Nemesis {
             Action::Operate { node, admin_action } if self.send_admin_request(fault, node, *admin_action) => {
                 RecurringAction::AdminAction { node: node.nodes[0], admin_action: *admin_action }
             }
+            Action::Trouble { node, trouble: MachineFault::AimedPowerLoss } => RecurringAction::AimedPowerLoss(
+                FileWatch::new(&self.world, node.nodes.iter().map(|node| (*node, self.nodes[node]))),
+            ),
             _ => return None,
         };
         Some(Recurring { next: self.world.now(), kind })
@@ -110,6 +115,10 @@ impl Nemesis {
                     (self.impair(fault, links.clone(), &Impairment::Cut), Some(*half_period))
                 }
                 RecurringAction::Flap { half_period, .. } => (Vec::new(), Some(*half_period)),
+                RecurringAction::AimedPowerLoss(watch) => match watch.poll(&self.world) {
+                    Some(node) => (self.take_down(fault, &[node], NodeDown::PowerLost), Some(DOWN_TIME)),
+                    None => (Vec::new(), Some(self.scenario.run.tick)),
+                },
                 RecurringAction::Churn { client, every } => {
                     let machines = self.clients.get(client).cloned().unwrap_or_default();
                     self.reset_connections(fault, &machines);

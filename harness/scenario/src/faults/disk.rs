@@ -15,7 +15,7 @@ use crate::{
 };
 
 pub(super) const FAULTS: &[Fault] =
-    &[DISK_SLOW, DISK_STALL, DISK_ERROR, DISK_FILL, BIT_ROT, MISDIRECT, LOSE_FILE, BACK_UP, RESTORE];
+    &[DISK_SLOW, DISK_STALL, DISK_ERROR, DISK_FILL, BIT_ROT, MISDIRECT, LOSE_FILE, BACK_UP, RESTORE, AIMED_POWER_LOSS];
 
 pub(crate) const DISK_SLOW: Fault = Fault {
     key: "disk-slow",
@@ -295,6 +295,27 @@ pub(crate) struct LoseFileTable {
     /// Delete a random file whose name starts with this prefix, such as `wal-` or `pages-`. Default: any file.
     prefix: Field<String>,
 }
+
+pub(crate) const AIMED_POWER_LOSS: Fault = Fault {
+    key: "aimed-power-loss",
+    examples: &[(
+        "nodes lose power right after they create, rename, truncate or remove a file",
+        r#"{ at = "2s", aimed-power-loss = { node = "all" }, for = "8s" }"#,
+    )],
+    notes: "Each cut comes within three fsyncs of the change, and lasts 100 ms. One node is down at a time.",
+    needs: Some(Capability::SimulatedDisk),
+    may_stop_node: true,
+    no_effect: "nothing: too few files changed; raise the load or `for`",
+    parse: |checker, step| {
+        checker.machine_fault(&step.aimed_power_loss.value()?.node, Some(MachineFault::AimedPowerLoss))
+    },
+    write: write_node,
+    describe: |action, _| {
+        let Action::Trouble { node, trouble: MachineFault::AimedPowerLoss } = action else { unreachable!() };
+        format!("cut the power of {node} after file changes")
+    },
+    ..DEFAULTS
+};
 
 pub(crate) const BACK_UP: Fault = Fault {
     key: "back-up",

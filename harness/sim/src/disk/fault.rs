@@ -98,6 +98,11 @@ impl SimDiskControl {
         self.0.counters.get()
     }
 
+    /// Returns how often a file was created, renamed, truncated or removed.
+    pub fn file_changes(&self) -> u64 {
+        self.0.file_changes.get()
+    }
+
     /// Flips up to `count` random bits in synced data. Reads return the corrupted bytes until they are overwritten.
     /// Returns the number of flipped bits, which is 0 if the disk has no synced data.
     pub fn rot(&self, count: u64) -> u64 {

@@ -87,6 +87,8 @@ pub(super) struct DiskState {
     /// covers.
     name_changes_synced: Cell<u64>,
     inodes: Cell<u64>,
+    /// See [`SimDiskControl::file_changes`].
+    file_changes: Cell<u64>,
     fault: RefCell<DiskFault>,
     waiting: RefCell<Vec<Waker>>,
     counters: Cell<DiskCounters>,
@@ -141,6 +143,7 @@ impl DiskState {
             name_changes: RefCell::default(),
             name_changes_synced: Cell::new(0),
             inodes: Cell::new(0),
+            file_changes: Cell::new(0),
             fault: RefCell::default(),
             waiting: RefCell::default(),
             counters: Cell::default(),
@@ -307,6 +310,7 @@ impl DiskState {
             NameChange::Remove(name) => NameChange::Remove(name.clone()),
         };
         copy.apply(&mut self.names.borrow_mut());
+        self.file_changes.update(|count| count + 1);
         self.name_changes.borrow_mut().push(change);
     }
 
@@ -495,6 +499,8 @@ impl File for SimFile {
     async fn set_len(&self, len: u64) -> io::Result<()> {
         self.disk.apply_fault(Operation::Write).await?;
         self.disk.check_free_space(&self.inode, len)?;
+        let truncates = len < self.inode.contents.borrow().len();
+        self.disk.file_changes.update(|count| count + u64::from(truncates));
         self.inode.contents.borrow_mut().set_len(len);
         self.disk.trace(TraceKind::DiskWrite, self.inode.number, len);
         Ok(())
