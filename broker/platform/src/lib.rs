@@ -120,6 +120,11 @@ pub trait Platform: Clone + 'static {
         true
     }
 
+    /// Returns the number by which the thresholds for paging are divided, so that short simulated queues cross them.
+    fn paging_divisor(&self) -> u64 {
+        1
+    }
+
     /// Returns whether the chaos point fires this time. The real platform returns a constant `false`.
     fn chance(&self, point: Chaos) -> bool;
 

@@ -279,12 +279,16 @@ bug_table! {
     // Tenants.
     NameCrossesVhost, "name-crosses-vhost", "a name with a zero byte resolves in another virtual host", ["tenant-isolation"];
     PurgeUnchecked, "purge-unchecked", "a purge needs no permission", ["tenant-isolation"];
+    DrainKeepsClients, "drain-keeps-clients", "a drained node keeps its client connections", ["graceful-drain"];
+    LongerTtlWins, "longer-ttl-wins", "the longer of a message's TTL and its queue's TTL applies", ["amqp-model"];
+    PolicySkipsTransient, "policy-skips-transient", "a policy change does not reach a transient queue", ["amqp-model"];
+    TransientKeepsHeld, "transient-keeps-held", "a transient queue does not requeue the messages of an unreachable node", ["amqp-model"];
 }
 
 impl Sabotage {
     /// The bugs in the queue state machine. It has no access to the platform, so the caller passes the enabled bug with
     /// each command.
-    const QUEUE_BUGS: [Self; 27] = [
+    const QUEUE_BUGS: [Self; 28] = [
         Self::TurnForgotten,
         Self::RequeueAtEnd,
         Self::CreditLeaks,
@@ -312,6 +316,7 @@ impl Sabotage {
         Self::ExpiredServed,
         Self::HeldSeemsEmpty,
         Self::SurplusStays,
+        Self::LongerTtlWins,
     ];
 
     /// Returns the enabled bug of the queue state machine, if any.

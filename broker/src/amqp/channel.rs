@@ -26,6 +26,7 @@ use super::{
     error::{AmqpError, ReplyCode, Scope},
     inbox::Inbox,
     outgoing::Outgoing,
+    pacing::Round,
     shared_prefetch::SharedPrefetch,
     transaction::Transaction,
     unacked::Unacked,
@@ -121,6 +122,7 @@ pub(super) struct Channel<P: Platform> {
     pub(super) backlogged: Option<GroupId>,
     /// The number of message copies in the current batch beyond one per publish. They count towards `BATCH`.
     pub(super) extra_copies: usize,
+    pub(super) round: Round,
     pub(super) permission_cache: PermissionCache,
     /// The queue and sequence number of the operation that the current request is waiting for.
     awaited: Option<(GroupId, u64)>,
@@ -174,6 +176,7 @@ impl<P: Platform> Channel<P> {
             last_queue: None,
             backlogged: None,
             extra_copies: 0,
+            round: Round::default(),
             permission_cache: PermissionCache::default(),
             awaited: None,
             awaited_outcome: None,

@@ -38,6 +38,7 @@ mod methods;
 mod names;
 mod nesting;
 mod outgoing;
+mod pacing;
 mod passwords;
 #[cfg(feature = "planted-bugs")]
 mod planted_bugs;

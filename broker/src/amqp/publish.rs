@@ -78,6 +78,7 @@ impl<P: Platform> Channel<P> {
         if self.transaction.is_some() {
             self.charge_transaction(&mut routed)?;
         } else {
+            self.yield_to_consumers(&routed.groups).await;
             self.reserve(publish, &routed).await;
         }
         match &mut self.transaction {

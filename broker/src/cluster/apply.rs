@@ -183,7 +183,8 @@ impl<P: Platform> Inner<P> {
                 traffic.count(state.number_last() - before, &effects);
                 if let Some(pages) = self.pages.get() {
                     let early = self.platform.chance(Chaos::PagedOneByOne);
-                    let (bytes_max, page) = if early { (0, 1) } else { (READY_BYTES_MAX, PAGE_BYTES as u64) };
+                    let usual = [READY_BYTES_MAX, PAGE_BYTES as u64].map(|it| it / self.platform.paging_divisor());
+                    let [bytes_max, page] = if early { [0, 1] } else { usual };
                     state.page_out_last(bytes_max, page, &mut |contents, index| pages.put(contents, index));
                 }
                 if self.resources.update_memory(bytes, state.bytes_in_memory()) {

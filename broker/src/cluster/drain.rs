@@ -60,7 +60,7 @@ impl<P: Platform> Cluster<P> {
         if !self.is_leaving() {
             return;
         }
-        self.clients().close_all(reason);
+        planted!(self.platform(), self.clients().close_all(reason), DrainKeepsClients => {});
         let cluster = self.clone();
         drop(self.platform().spawn("drained", async move {
             loop {

@@ -45,7 +45,7 @@ impl<P: Platform> Inner<P> {
             _ if self.platform.chance(Chaos::PagedEarly) => 0,
             true => 0,
             false if self.resources.is_short_of_disk() => PAGED_BYTES_MIN_ON_LOW_DISKS,
-            false => PAGED_BYTES_MIN,
+            false => PAGED_BYTES_MIN / self.platform.paging_divisor(),
         };
         let before = queue.state.bytes_in_memory();
         queue.state.page_out(threshold, &mut |contents, index| pages.put(contents, index));

@@ -73,7 +73,7 @@ impl<P: Platform> Inner<P> {
     /// requeued, and the queues that it hosts are deleted.
     fn expire_transient_sessions(&self, limit: std::time::Duration) {
         let silent = |session: Session| session != self.session && self.links.silence(session.node) >= limit;
-        self.revoke_sessions(silent);
+        planted!(self.platform, self.revoke_sessions(silent), TransientKeepsHeld => {});
         self.abandon_remote_operations(silent);
         if !self.leads(GroupId::META) {
             return;

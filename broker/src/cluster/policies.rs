@@ -48,7 +48,7 @@ impl<P: Platform> Inner<P> {
             let meta = &self.meta.borrow().state;
             self.transient.borrow_mut().take_policy_changes(meta.policies(), &MatchBudget::for_one_tick())
         };
-        for (group, arguments) in changed {
+        for (group, arguments) in planted!(self.platform, changed, PolicySkipsTransient => Vec::new()) {
             self.apply_local(group, self.session, Operation::Rule { arguments });
         }
     }

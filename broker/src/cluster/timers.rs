@@ -88,6 +88,14 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
+    /// Waits while the local replica of the queue satisfies `predicate`. It is checked again whenever memory is freed
+    /// or an operation of this node is applied. Cancel-safe.
+    pub(crate) async fn wait_while(&self, group: GroupId, predicate: impl Fn(&QueueState) -> bool) {
+        while self.queue_satisfies(group, &predicate) {
+            self.inner.applied.notified().await;
+        }
+    }
+
     /// Evaluates `predicate` on the local state of the queue. Returns false if this node has no state for the queue.
     fn queue_satisfies(&self, group: GroupId, predicate: impl Fn(&QueueState) -> bool) -> bool {
         let here = self.inner.transient.borrow().local_or_deleted_state(group).map(|(_, state)| predicate(state));

@@ -394,7 +394,9 @@ impl QueueState {
     fn publish(&mut self, message: Message, ttl: Option<u64>, priority: u8, effects: &mut Vec<Effect>) -> Outcome {
         let ttl = match self.rules.is_delay_queue() {
             true => Some(ttl.unwrap_or(0)),
-            false => ttl.into_iter().chain(self.rules.ttl).min(),
+            false => {
+                planted!(self.bug, ttl.into_iter().chain(self.rules.ttl).min(), LongerTtlWins => ttl.max(self.rules.ttl))
+            }
         };
         let priority = self.effective_priority(priority);
         let terms = MessageAttributes { expires_at: ttl.map(|ttl| self.now.saturating_add(ttl)), priority };

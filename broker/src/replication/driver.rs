@@ -32,7 +32,7 @@ use crate::{
         link::Links,
         lost_entries,
         message_chaos::MessageChaos,
-        messages::{EarlyMessages, report_vote_or_ack},
+        messages::{EarlyMessages, report_vote_or_ack, step_quietly},
         paging::Transfers,
         partial_partition::BetterConnected,
         wire::{Frame, WireMessage},
@@ -280,7 +280,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             group.node.report_snapshot(from.0, SnapshotStatus::Finish);
         }
         // A message that Raft rejects, for example from an unknown peer, is treated as lost.
-        if let Err(error) = group.node.step(message.into_raft()) {
+        if let Err(error) = step_quietly(group, message.into_raft()) {
             tracing::debug!(%from, group = %id, %error, "refused a message");
         }
         planted!(self.platform, {}, LearnersCount => super::planted_bugs::commit_with_learners(&mut group.node));

@@ -1,4 +1,4 @@
-//! Reports outgoing votes and acknowledgements to observers, and buffers messages for groups that are not open yet.
+//! Reports or omits outgoing acknowledgements, and buffers messages for groups that are not open yet.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +28,22 @@ pub(crate) fn report_vote_or_ack<P: Platform>(platform: &P, group: &mut Group, m
         }
         _ => {}
     }
+}
+
+/// Passes `message` to Raft, and omits the response to an append that only advanced the commit index.
+///
+/// The follower has acknowledged those entries before. If that acknowledgement was lost, the leader sends another
+/// append after the next heartbeat. That append advances nothing, so it gets a response.
+pub(super) fn step_quietly(group: &mut Group, message: Message) -> raft::Result<()> {
+    let raft = &group.node.raft;
+    let is_empty_append = message.msg_type == MessageType::MsgAppend && message.entries.is_empty();
+    let may_omit = is_empty_append && message.log_term == raft.term && group.probation.is_none();
+    let (committed, queued) = (raft.raft_log.committed, raft.msgs.len());
+    group.node.step(message)?;
+    if may_omit && group.node.raft.raft_log.committed > committed {
+        group.node.raft.msgs.truncate(queued);
+    }
+    Ok(())
 }
 
 /// Limits on buffered messages: the number of groups, the messages per group, and the total bytes.

@@ -10,6 +10,7 @@
 
 mod compat;
 pub mod evidence;
+mod exercises;
 pub mod fifo;
 mod incremental;
 mod invariant;
@@ -27,12 +28,14 @@ use evidence::{
     ledger::{Ledger, Position},
     verdict::{Judgement, seconds},
 };
+pub use exercises::check_exercises;
 use ferret_history::History;
 use ferret_reports::InvariantResult;
 pub use incremental::{IncrementalChecker, pruned_history};
 use invariant::DataLoss;
 pub use invariant::Invariant;
 pub use liveness::checks::LivenessCheck;
+pub use queues::graceful_drain::check_drains;
 pub use tenants::check_tenants;
 
 #[doc(hidden)]

@@ -6,6 +6,7 @@
 mod close_reason;
 mod cluster_view;
 mod compat;
+pub mod exercise;
 mod pruned;
 pub mod recorder;
 pub mod spool;

@@ -150,6 +150,11 @@ impl Recorder {
         self.confirmed_unseen.borrow().len()
     }
 
+    /// Stops counting those messages, because no queue holds them any more. The checkers decide whether they were lost.
+    pub fn give_up_unseen(&self) {
+        self.confirmed_unseen.take();
+    }
+
     fn update_progress(&self, kind: &EventKind) {
         let mut milestones = self.milestones.get();
         match kind {

@@ -1,6 +1,7 @@
 //! The simulation backend: builds the world of a scenario and steps it for the run engine.
 
 mod application;
+mod recovery;
 
 use std::{
     cell::RefCell,
@@ -14,21 +15,26 @@ use std::{
 
 use ferret_check::Invariant;
 use ferret_history::{ClusterView, Event, EventKind, History, Nanos, recorder::Recorder};
-use ferret_reports::{ChaosRecord, FaultRecord, InvariantResult};
+use ferret_reports::{ChaosRecord, FaultRecord, InvariantResult, InvariantVerdict};
 use ferret_scenario::Scenario;
 use ferret_sim::{
     ChaosCount, LogLine, MachineId, Packet, SimError, StreamConfig, TraceEvent, TraceMode, World, WorldConfig,
     stable_hash,
 };
-use ferret_workload::WorkloadState;
-use warren_platform::{Chaos, GroupId, LogIndex, NodeId, Observation};
+use ferret_workload::{
+    Phase, WorkloadState,
+    model::{Disturbances, Model},
+};
+use warren_platform::{Chaos, NodeId, Observation};
 
+use self::recovery::{EVENTS_MAX, Replicas};
 use super::{RunOptions, event_sink::BatchSender, machines, nodes, samples::Sampler, timeline::ClientRole};
 use crate::{
     engine::{Backend, BuiltinClients, Faults, Halt, PhaseResult, run_phases},
     faults::Nemesis,
+    model::{self, ModelGroups},
     progress::Progress,
-    tenants::{Tenants, has_tenants},
+    tenants::{Tenants, has_client_for},
 };
 
 /// The client group name of the operator's machine. It is not a valid name in a scenario, so it cannot collide.
@@ -114,7 +120,12 @@ pub struct SimBackend<'a> {
     workload_state: Rc<WorkloadState>,
     nodes: BTreeMap<NodeId, MachineId>,
     view: Rc<RefCell<ClusterView>>,
-    applied: Rc<RefCell<Applied>>,
+    replicas: Rc<RefCell<Replicas>>,
+    /// A copy of the events that the event sink took, while they are few. The trace must not depend on `--hold`.
+    released: Option<Vec<Event>>,
+    /// An application's proxy has timers that the world does not know, so no tick of its run is skipped.
+    has_processes: bool,
+    healed: Nanos,
     nemesis: Nemesis,
     /// Each node's start count at its last exit, so that each exit is reported only once.
     exited: BTreeMap<NodeId, u64>,
@@ -123,12 +134,10 @@ pub struct SimBackend<'a> {
     roles: Vec<ClientRole>,
     sampler: Sampler,
     tenants: Option<Tenants>,
+    model: Option<Rc<Model>>,
     /// Sends batches of events to the event sink when the history grows too large.
     handover: Option<BatchSender>,
 }
-
-/// The last applied index of every replica.
-type Applied = BTreeMap<(GroupId, NodeId), LogIndex>;
 
 impl<'a> SimBackend<'a> {
     pub fn new(scenario: &Scenario, seed: u64, options: &RunOptions, progress: &'a Progress) -> Self {
@@ -139,26 +148,36 @@ impl<'a> SimBackend<'a> {
             history = History { nodes, queues, skewed_clocks, ..History::default() };
         }
         let view = Rc::new(RefCell::new(ClusterView::default()));
-        let applied = Rc::new(RefCell::new(Applied::new()));
+        let replicas = Rc::new(RefCell::new(Replicas::default()));
         let recorder_cell: Rc<RefCell<Option<Rc<Recorder>>>> = Rc::default();
+        let disturbances = Rc::<RefCell<Disturbances>>::default();
         let sink = {
-            let (recorder, view, applied) = (recorder_cell.clone(), view.clone(), applied.clone());
+            let (disturbances, model_groups) = (disturbances.clone(), ModelGroups::default());
+            let (recorder, view, replicas) = (recorder_cell.clone(), view.clone(), replicas.clone());
             move |at: Nanos, node: NodeId, mut observation: Observation| {
+                let is_hidden = model_groups.hides(&observation);
                 view.borrow_mut().observe(node, &observation);
-                track_applied(&mut applied.borrow_mut(), node, &observation);
+                if !is_hidden {
+                    replicas.borrow_mut().observe(node, &observation);
+                }
                 // The broker puts a zero byte between a virtual host and a name, and reports print this name.
                 if let Observation::GroupOpened { queue, .. } = &mut observation {
                     *queue = queue.replace('\0', "/");
                 }
-                if let Some(recorder) = &*recorder.borrow() {
-                    recorder.record_at(at, EventKind::Observed { node, observation });
+                let event = EventKind::Observed { node, observation };
+                disturbances.borrow_mut().observe(at, &event);
+                if !is_hidden && let Some(recorder) = &*recorder.borrow() {
+                    recorder.record_at(at, event);
                 }
             }
         };
         let world = World::new(world_config(&scenario, seed, options), Rc::new(sink));
         let trace = {
-            let world = world.clone();
-            move |event: &Event| world.trace(None, event.at.0, stable_hash(&event.kind))
+            let (world, disturbances) = (world.clone(), disturbances.clone());
+            move |event: &Event| {
+                disturbances.borrow_mut().observe(event.at, &event.kind);
+                world.trace(None, event.at.0, stable_hash(&event.kind));
+            }
         };
         let recorder = Rc::new(Recorder::new(history, world.clock(), trace));
         *recorder_cell.borrow_mut() = Some(recorder.clone());
@@ -176,7 +195,10 @@ impl<'a> SimBackend<'a> {
         for node in scenario.cluster.node_ids() {
             recorder.record(EventKind::NodeUp { node });
         }
-        let tenants = has_tenants(&scenario).then(|| Tenants::add(&world, &scenario, &workload_state));
+        let model = has_client_for(&scenario, Invariant::AmqpModel)
+            .then(|| model::add(&world, &scenario, &workload_state, disturbances));
+        let tenants = has_client_for(&scenario, Invariant::TenantIsolation)
+            .then(|| Tenants::add(&world, &scenario, &workload_state));
         let sampler = Sampler::new(&nodes, clients.values().flatten().copied());
         let drawn = scenario.draw(seed);
         let (machines, cluster) = ((nodes.clone(), clients, controls), (world.clone(), view.clone()));
@@ -190,13 +212,17 @@ impl<'a> SimBackend<'a> {
             workload_state,
             nodes,
             view,
-            applied,
+            replicas,
+            released: Some(Vec::new()),
+            has_processes,
+            healed: Nanos(0),
             nemesis,
             exited: BTreeMap::new(),
             slowed: BTreeSet::new(),
             roles,
             sampler,
             tenants,
+            model,
             handover: None,
         }
     }
@@ -213,24 +239,14 @@ impl<'a> SimBackend<'a> {
         Some(Duration::from_nanos(self.world.now().since(self.workload_state.load_began.get()?).0))
     }
 
-    /// Returns whether, in every Raft group, all cluster members have the same applied index.
-    fn converged(&self) -> bool {
-        let applied = self.applied.borrow();
-        let members = self.view.borrow().cluster().unwrap_or_default();
-        let mut by_group: BTreeMap<GroupId, (LogIndex, usize)> = BTreeMap::new();
-        for ((group, _), index) in applied.iter().filter(|((_, node), _)| members.contains(node)) {
-            let (first, count) = by_group.entry(*group).or_insert((*index, 0));
-            if first != index {
-                return false;
-            }
-            *count += 1;
-        }
-        by_group.values().all(|(_, count)| *count == members.len())
-    }
-
     /// Advances the simulation by one tick, and reports exited nodes to the nemesis.
     fn step(&mut self) -> Result<(), SimError> {
-        self.record_slowed_nodes();
+        if self.nemesis.take_acted() || self.has_processes {
+            self.record_slowed_nodes();
+        } else if self.world.skip_idle_tick() {
+            self.sampler.sample_if_due(&self.world, self.world.now());
+            return Ok(());
+        }
         let stepped = self.world.step();
         self.recorder.end_tick();
         self.sampler.sample_if_due(&self.world, self.world.now());
@@ -242,6 +258,9 @@ impl<'a> SimBackend<'a> {
                 self.nemesis.node_exited(*node);
             }
         }
+        if self.workload_state.phase.get() == Phase::Drain && self.replicas.borrow().are_empty() {
+            self.recorder.give_up_unseen();
+        }
         self.flush_events();
         stepped
     }
@@ -251,6 +270,8 @@ impl<'a> SimBackend<'a> {
         let handover = self.handover.as_mut().filter(|handover| handover.is_due(held));
         let (Some(handover), Some(zero)) = (handover, self.workload_state.load_began.get()) else { return };
         let mut batch = self.nemesis.scheduler.release_history();
+        self.released.take_if(|released| released.len() + batch.events.len() > EVENTS_MAX);
+        self.released.iter_mut().for_each(|released| released.extend_from_slice(&batch.events));
         batch.rebase_time(zero);
         batch.faults = self.nemesis.scheduler.records().into_iter().map(|fault| fault.description).collect();
         handover.send(batch);
@@ -300,7 +321,12 @@ impl<'a> SimBackend<'a> {
             trace,
             packets,
             load_began: zero,
-            found: self.tenants.map(|tenants| tenants.check(&self.scenario, zero)).into_iter().collect(),
+            found: self
+                .tenants
+                .map(|tenants| tenants.check(&self.scenario, zero))
+                .into_iter()
+                .chain(self.model.map(|model| model::check(&model, zero)))
+                .collect(),
             machines: self.world.machine_names(),
             ..RawRun::default()
         }
@@ -349,14 +375,25 @@ impl Backend for SimBackend<'_> {
     }
 
     fn end_faults(&mut self) -> Result<(), SimError> {
+        self.healed = self.world.now();
         self.nemesis.heal();
         Ok(())
     }
 
+    fn has_recovered(&self) -> bool {
+        // Before the drain, the best verdict is undecided.
+        self.liveness_at_rest() == Some(InvariantVerdict::Undecided)
+    }
+
     async fn wait_for_replicas(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
         self.converge(stop).await?;
+        if self.liveness_at_rest() == Some(InvariantVerdict::Holds) {
+            return Ok(());
+        }
+        let bound = self.scenario.run.liveness;
+        let rest = bound.saturating_sub(Duration::from_nanos(self.world.now().since(self.healed).0));
         // The queues need time to requeue the messages that the last clients held.
-        self.wait(stop, self.scenario.run.liveness / COOLDOWN_DIVISOR + self.tick(), Faults::Off, |_| false).await
+        self.wait(stop, rest + bound / COOLDOWN_DIVISOR + self.tick(), Faults::Off, |_| false).await
     }
 }
 
@@ -373,17 +410,5 @@ fn world_config(scenario: &Scenario, seed: u64, options: &RunOptions) -> WorldCo
         streams: StreamConfig::default(),
         trace: if options.record_trace { TraceMode::Record } else { TraceMode::HashOnly },
         capture: options.packets,
-    }
-}
-
-fn track_applied(applied: &mut Applied, node: NodeId, observation: &Observation) {
-    match observation {
-        Observation::Applied { group, index, .. } | Observation::SnapshotInstalled { group, index, .. } => {
-            applied.insert((*group, node), *index);
-        }
-        Observation::GroupClosed { group } => {
-            applied.remove(&(*group, node));
-        }
-        _ => {}
     }
 }

@@ -14,6 +14,7 @@ pub mod faults;
 mod findings;
 mod machines;
 mod measure;
+mod model;
 mod nodes;
 pub mod progress;
 mod samples;
@@ -274,7 +275,7 @@ fn evaluate_with(
     scenario: &Scenario,
     seed: u64,
     options: &RunOptions,
-    raw: RawRun,
+    mut raw: RawRun,
     mut figures: RunMetrics,
 ) -> RunOutput {
     let history = raw.history;
@@ -291,6 +292,11 @@ fn evaluate_with(
     let measured = !raw.from_outside || !history.samples.disks.is_empty();
     record.growth = measured.then(|| std::mem::take(&mut figures.growth));
     record.timeline = std::mem::take(&mut figures.timeline);
+    let drains: Vec<u32> =
+        (0..).zip(&record.faults).filter(|(_, it)| it.kind == "drain" && it.bit).map(|(fault, _)| fault).collect();
+    if !drains.is_empty() && raw.owed.is_none() {
+        raw.found.push(ferret_check::check_drains(&history, &drains));
+    }
     let requested = &scenario.expect.invariants | &scenario.expect.violated;
     let invariants = raw.owed.map_or_else(|| ferret_check::applicable_invariants(&history, &requested), <[_]>::to_vec);
     record.invariants = ferret_check::check(&history, &config, &invariants);

@@ -10,8 +10,8 @@ use std::{
 use ferret_check::Invariant;
 use ferret_history::{ClientId, ClusterView, History, QueueRules};
 use ferret_scenario::{
-    AckMode, Action, CONSUMER_TIMEOUT, ClientKind, ConsumerBehavior, Placement, Queue, QueueKind, Request, Scenario,
-    Target, skews_clocks,
+    AckMode, Action, CONSUMER_TIMEOUT, ClientKind, ConsumerBehavior, MachineFault, Placement, Queue, QueueKind,
+    Request, Scenario, Target, skews_clocks,
 };
 use ferret_sim::{MachineId, World};
 use ferret_workload::{
@@ -128,7 +128,9 @@ fn rules(scenario: &Scenario) -> Vec<QueueRules> {
 pub fn add_operator(world: &World, scenario: &Scenario) -> (Operator, Option<MachineId>) {
     let operator = Operator::default();
     let addresses = scenario.cluster.node_ids().chain(scenario.cluster.spare_ids()).map(cluster_address).collect();
-    let wanted = scenario.steps.iter().any(|step| matches!(step.action, Action::Operate { .. }));
+    let wanted = scenario.steps.iter().any(|step| {
+        matches!(step.action, Action::Operate { .. } | Action::Trouble { trouble: MachineFault::Drain, .. })
+    });
     let machine = wanted.then(|| operator.add(world, addresses));
     (operator, machine)
 }

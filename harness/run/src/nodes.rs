@@ -8,13 +8,17 @@ use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use ferret_workload::policies::definitions;
 use serde_json::{Value as Json, json};
 use warren::node::{self, Config, Definitions};
-use warren_platform::NodeId;
+use warren_platform::{NodeId, Platform};
 
 use crate::addresses::{client_address, cluster_address};
 
 /// The log segment size. It is small so that short runs roll over and delete segments, and parallel runs use little
 /// memory.
 const SEGMENT_BYTES: u64 = 1 << 20;
+/// The default of `compact-after`.
+const COMPACT_AFTER: u64 = 4096;
+/// With this divisor, a page fills one sector.
+const PAGING_DIVISOR_MAX: u64 = 64;
 /// The delivery window of a consumer without a prefetch limit. It is small so that short queues exceed it.
 const DELIVERY_WINDOW: u32 = 16;
 /// The default delivery limit of RabbitMQ 4.
@@ -93,6 +97,7 @@ pub fn release_of(scenario: &Scenario) -> Result<Option<Release>, String> {
 pub fn add_nodes(world: &World, scenario: &Scenario) -> BTreeMap<NodeId, MachineId> {
     let founders: Vec<NodeId> = scenario.cluster.node_ids().collect();
     let older = release_of(scenario).expect("the release is checked before the run");
+    world.set_paging_divisor(paging_divisor(scenario));
     let has_application = scenario.has_processes();
     let boot = |node: NodeId| {
         let plan = Rc::new(plan(scenario, node, &founders));
@@ -112,6 +117,14 @@ pub fn add_nodes(world: &World, scenario: &Scenario) -> BTreeMap<NodeId, Machine
     machines
 }
 
+/// The thresholds for paging shrink with `compact-after`. Small pages waste space, so a limited disk keeps its pages.
+fn paging_divisor(scenario: &Scenario) -> u64 {
+    match scenario.run.disk.size {
+        DISK_UNLIMITED => (COMPACT_AFTER / scenario.cluster.compact_after).clamp(1, PAGING_DIVISOR_MAX),
+        _ => 1,
+    }
+}
+
 fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
     let Cluster { compact_after, backlog, memory, consumer_timeout, .. } = scenario.cluster;
     let disk_min = match scenario.run.disk.size {
@@ -125,7 +138,7 @@ fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
         least => (SEGMENT_BYTES.min(least / 16), backlog.min(least / 32)),
     };
     let mut definitions = definitions(scenario, node);
-    if crate::tenants::has_tenants(scenario) {
+    if crate::tenants::has_client_for(scenario, ferret_check::Invariant::TenantIsolation) {
         ferret_workload::tenant::add_definitions(definitions.get_or_insert(json!({})));
     }
     NodePlan {
@@ -178,6 +191,7 @@ fn run_current_release(platform: SimPlatform, plan: &NodePlan, has_application: 
         false => config.clients.window = DELIVERY_WINDOW,
     }
     config.disk_min = plan.disk_min;
+    config.page_file_bytes /= platform.paging_divisor();
     if plan.disk_min > 0 {
         config.page_file_bytes = plan.segment_bytes;
     }

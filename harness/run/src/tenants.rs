@@ -16,10 +16,10 @@ const MACHINE: &str = "the tenants";
 
 pub(crate) struct Tenants(Rc<RefCell<Vec<Call>>>);
 
-/// Older releases and applications have their own users.
-pub(crate) fn has_tenants(scenario: &Scenario) -> bool {
+/// Returns whether the run has the client that `invariant` needs. Older releases and applications have their own users.
+pub(crate) fn has_client_for(scenario: &Scenario, invariant: Invariant) -> bool {
     let mut named = scenario.expect.invariants.union(&scenario.expect.violated);
-    named.any(|it| *it == Invariant::TenantIsolation) && scenario.from.is_none() && !scenario.has_processes()
+    named.any(|it| *it == invariant) && scenario.from.is_none() && !scenario.has_processes()
 }
 
 impl Tenants {

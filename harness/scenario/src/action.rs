@@ -190,6 +190,8 @@ pub enum MachineFault {
     },
     /// The machine loses power shortly after it creates, renames, truncates or removes a file.
     AimedPowerLoss,
+    /// An operator takes the node out of service for maintenance.
+    Drain,
 }
 
 impl MachineFault {
@@ -339,6 +341,7 @@ impl<N> Action<N> {
                 MachineFault::BackUp => &disk::BACK_UP,
                 MachineFault::Restore => &disk::RESTORE,
                 MachineFault::AimedPowerLoss => &disk::AIMED_POWER_LOSS,
+                MachineFault::Drain => &cluster::DRAIN,
                 MachineFault::DiskFill { .. } => &disk::DISK_FILL,
             },
             Self::Client { trouble: ClientFault::Slow { .. }, .. } => &client::SLOW_CONSUMER,

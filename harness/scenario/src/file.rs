@@ -165,6 +165,7 @@ pub(super) struct ClusterTable {
     #[schemars(extend("examples" = ["4a93df2"]))]
     pub(super) from: Field<String>,
     /// The number of log entries after which a queue takes a snapshot and compacts its log. Default 4096.
+    /// On an unlimited disk, a lower value also lowers the thresholds for paging, down to 1/64.
     #[schemars(range(min = 16, max = 1_000_000))]
     pub(super) compact_after: Field<u64>,
     /// The limit on pending publishes for a queue on a node, in bytes. Above it, the node blocks the queue's publishers

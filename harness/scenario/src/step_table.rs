@@ -122,6 +122,8 @@ pub(super) struct StepTable {
     pub(super) add_member: Field<cluster::MemberTable>,
     /// Remove a node from the cluster permanently.
     pub(super) remove_member: Field<cluster::MemberTable>,
+    /// Take a node out of service for maintenance, and revive it when the step ends.
+    pub(super) drain: Field<NodeTable>,
     /// Send SIGTERM to a process of the application.
     pub(super) stop: Field<ProcessTargetTable>,
     /// Break the application's connection just before its next confirm arrives.
@@ -181,6 +183,7 @@ impl StepTable {
             (&cluster::SHRINK, span(&self.shrink)),
             (&cluster::ADD_MEMBER, span(&self.add_member)),
             (&cluster::REMOVE_MEMBER, span(&self.remove_member)),
+            (&cluster::DRAIN, span(&self.drain)),
         ]
     }
 }

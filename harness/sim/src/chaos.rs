@@ -16,8 +16,8 @@ pub struct ChaosCount {
     pub fired: u64,
 }
 
-/// The id of the random stream for chaos points. It differs from the stream ids of all machines.
-const RNG_STREAM: u64 = u64::MAX;
+/// The id of the random stream for chaos points. It differs from the stream ids of all machines and the network.
+const RNG_STREAM: u64 = u64::MAX - 1;
 
 pub(super) struct ChaosPoints {
     rate: Cell<f64>,

@@ -54,7 +54,8 @@ struct LogCapture {
 
 impl Subscriber for LogCapture {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target().starts_with("warren") && *metadata.level() <= tracing::Level::DEBUG
+        ["warren", "ferret_workload::model"].iter().any(|it| metadata.target().starts_with(it))
+            && *metadata.level() <= tracing::Level::DEBUG
     }
 
     fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {

@@ -298,7 +298,7 @@ impl Machine {
             let flushed = self.kernel.with(|stack| stack.flush(now, out));
             let deadline = earlier(flushed, self.forward_delayed(now));
             let deadline = earlier(deadline, self.processor.grant(now));
-            if out.is_empty() && !timer.poll_deadline(now, deadline, context) {
+            if out.is_empty() && !timer.poll_deadline(&self.world, deadline, context) {
                 return Poll::Pending;
             }
             for segment in out.drain(..) {
@@ -397,13 +397,14 @@ impl KernelTimer {
     }
 
     /// Arms the timer for `deadline`, unless it is set for an earlier time. Returns whether it has fired.
-    pub(super) fn poll_deadline(&mut self, now: u64, deadline: Option<u64>, context: &mut Context<'_>) -> bool {
+    pub(super) fn poll_deadline(&mut self, world: &Shared, deadline: Option<u64>, context: &mut Context<'_>) -> bool {
         if let Some(deadline) = deadline
             && self.armed.is_none_or(|armed| deadline < armed)
         {
             #[expect(clippy::disallowed_methods, reason = "this is the kernel, below the platform")]
             let from = Instant::now();
-            self.sleep.as_mut().reset(from + Duration::from_nanos(deadline.saturating_sub(now)));
+            self.sleep.as_mut().reset(from + Duration::from_nanos(deadline.saturating_sub(world.now())));
+            world.idle.add_deadline(deadline);
             self.armed = Some(deadline);
         }
         let fired = self.armed.is_some() && self.sleep.as_mut().poll(context).is_ready();

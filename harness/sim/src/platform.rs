@@ -132,6 +132,10 @@ impl Platform for SimPlatform {
         machine.world.observe(machine.node, observation);
     }
 
+    fn paging_divisor(&self) -> u64 {
+        self.process.machine.world.paging_divisor.get()
+    }
+
     fn chance(&self, point: Chaos) -> bool {
         let machine = &self.process.machine;
         let fires = machine.world.chaos.should_fire(point);

@@ -67,7 +67,7 @@ fn deliver_packets(context: &mut Context<'_>, world: &Shared, timer: &mut Kernel
             world.machine(to).arrive(token);
         }
         let next = world.transit.borrow().next_arrival();
-        if !timer.poll_deadline(now, next, context) {
+        if !timer.poll_deadline(world, next, context) {
             return;
         }
     }

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use ferret_history::Nanos;
+use ferret_history::{Nanos, nanos};
 use warren_platform::{Chaos, NodeId, Observation, Sabotage};
 
 use super::{
@@ -18,6 +18,7 @@ use super::{
     clock::Clock,
     disk::DiskState,
     entropy,
+    idle::IdleTime,
     isolate::panic_message,
     machine::{Boot, Machine},
     net::{ConnectionId, Kernel, Stack, TransitQueue, Wire},
@@ -83,6 +84,8 @@ impl Default for WorldConfig {
 /// The simulation state shared by all machines.
 pub(super) struct Shared {
     clock: Cell<u64>,
+    pub(super) idle: IdleTime,
+    pub(super) paging_divisor: Cell<u64>,
     trace: Trace,
     pub(super) wire: RefCell<Wire>,
     pub(super) transit: RefCell<TransitQueue>,
@@ -107,7 +110,7 @@ impl Shared {
     /// Updates the cached clock from turmoil. Time does not advance during a poll, so one call per poll is enough.
     pub(super) fn sync_clock(&self) {
         if let Some(elapsed) = turmoil::sim_elapsed() {
-            self.set_clock(elapsed.as_nanos() as u64);
+            self.set_clock(self.idle.world_time(elapsed));
         }
     }
 
@@ -146,6 +149,7 @@ impl Shared {
 
     #[expect(clippy::disallowed_methods, reason = "this is the sleep that all platforms of the world are built on")]
     pub(super) fn sleep(&self, duration: Duration) -> tokio::time::Sleep {
+        self.idle.add_deadline(self.now().saturating_add(nanos(duration)));
         tokio::time::sleep(duration)
     }
 }
@@ -183,6 +187,8 @@ impl World {
             .build();
         let shared = Rc::new(Shared {
             clock: Cell::new(0),
+            idle: IdleTime::default(),
+            paging_divisor: Cell::new(1),
             trace: Trace::new(config.trace),
             wire: RefCell::new(Wire::new(
                 SimRng::new(config.seed, LOSS_RNG_STREAM),
@@ -269,8 +275,11 @@ impl World {
     /// Fails if a task panicked in this tick or an earlier one.
     pub fn step(&self) -> Result<(), SimError> {
         let mut sim = self.0.sim.borrow_mut();
+        let idle = &self.0.shared.idle;
+        idle.before_step();
         let stepped = catch_unwind(AssertUnwindSafe(|| sim.step().map_err(|error| error.to_string())));
-        self.0.shared.set_clock(sim.elapsed().as_nanos() as u64);
+        self.0.shared.set_clock(idle.world_time(sim.elapsed()));
+        idle.after_step(self.now().0);
         super::watchdog::record_tick();
         if let Some(failure) = &*self.0.shared.failure.borrow() {
             return Err(failure.clone());
@@ -280,6 +289,17 @@ impl World {
             Ok(Err(message)) => Err(SimError::Engine(message)),
             Err(panic) => Err(SimError::Engine(panic_message(&*panic))),
         }
+    }
+
+    /// Advances virtual time by one tick if no timer of a platform fires and no packet arrives in it. Otherwise returns
+    /// false, and [`Self::step`] must run the tick. Use `step` also after any action that may have woken a task.
+    pub fn skip_idle_tick(&self) -> bool {
+        let (shared, tick) = (&self.0.shared, nanos(self.0.config.tick));
+        let is_skipped = shared.idle.try_skip(shared.now(), tick);
+        if is_skipped {
+            shared.set_clock(shared.now() + tick);
+        }
+        is_skipped
     }
 
     /// Advances virtual time by `duration`, rounded up to whole ticks.
@@ -508,6 +528,11 @@ impl World {
     /// Sets the multiplier for the probability of each chaos point. 0 disables chaos points.
     pub fn set_chaos(&self, rate: f64) {
         self.0.shared.chaos.set_rate(rate);
+    }
+
+    /// Sets [`warren_platform::Platform::paging_divisor`] for all processes.
+    pub fn set_paging_divisor(&self, divisor: u64) {
+        self.0.shared.paging_divisor.set(divisor);
     }
 
     /// Returns how often each chaos point was reached and fired, in declaration order.

@@ -308,3 +308,11 @@ fn a_scenario_given_as_a_policy_gets_a_one_line_error() {
     let problems = Policy::parse("a.toml", text).expect_err("it is a scenario");
     assert_eq!(problems.iter().map(|it| it.message.as_str()).collect::<Vec<_>>(), ["this is a scenario, not a policy"]);
 }
+
+#[test]
+fn exempt_scenarios_are_counted_and_cannot_satisfy_a_threshold() {
+    let workspace = workspace();
+    workspace.write("s/a.toml", &format!("tags = ['no-thresholds']\n{}", named("first")));
+    let summary = verdict(&gate(&workspace, &[], &good()));
+    assert!(summary.contains("no run measured it; 3 exempt"), "{summary}");
+}

@@ -25,6 +25,7 @@ mod locks;
 mod long_runs;
 mod manual;
 mod membership;
+mod model_and_maintenance;
 mod output_dir;
 mod planted;
 mod publisher_faults;

@@ -80,7 +80,7 @@ fn each_seed_uses_a_subset_of_faults_and_all_seeds_cover_them() {
     let drawn: Vec<Scenario> = (1..=300).map(|seed| swarmed(scenario.clone(), seed)).collect();
     let all: BTreeSet<&str> = drawn.iter().flat_map(kinds).collect();
     let known: BTreeSet<&str> = SwarmKind::ALL.into_iter().map(SwarmKind::name).collect();
-    let opt_in = BTreeSet::from(["lose-file", "back-up", "restore"]);
+    let opt_in = BTreeSet::from(["lose-file", "back-up", "restore", "aimed-power-loss", "drain"]);
     assert_eq!(&known - &all, opt_in, "every other kind is drawn by some seed");
     let mut named = scenario.clone();
     named.enable_swarm();
@@ -227,10 +227,10 @@ fn generated_steps_do_not_conflict_with_explicit_membership_steps() {
 }
 
 #[test]
-fn all_but_four_actions_can_be_generated() {
+fn all_but_three_actions_can_be_generated() {
     let known: BTreeSet<&str> = SwarmKind::ALL.into_iter().map(SwarmKind::name).collect();
     let listed: BTreeSet<&str> = ferret::faults::CATALOGUE.iter().map(|listed| listed.kind).collect();
-    assert_eq!(&listed - &known, BTreeSet::from(["aimed-power-loss", "disk-fill", "heal", "restart"]));
+    assert_eq!(&listed - &known, BTreeSet::from(["disk-fill", "heal", "restart"]));
     assert_eq!(&known - &listed, BTreeSet::new());
 }
 

@@ -14,6 +14,7 @@ pub mod lapin;
 pub mod lapin_link;
 pub mod link;
 pub mod lock;
+pub mod model;
 pub mod native;
 pub mod policies;
 pub mod publisher;

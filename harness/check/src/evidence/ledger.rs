@@ -202,6 +202,8 @@ pub struct Ledger<'h> {
     /// before the deletion never opens the group.
     ended: BTreeSet<GroupId>,
     deleted: BTreeSet<GroupId>,
+    /// The groups that each node has opened in its latest process.
+    open: BTreeMap<NodeId, BTreeSet<GroupId>>,
     /// Replicas that lost fsynced data, whose process then exited, and that have not yet reported being restored.
     missing_data: BTreeSet<(NodeId, GroupId)>,
     /// The first time at which data loss left the cluster or a group without an intact majority.
@@ -245,6 +247,7 @@ impl<'h> Ledger<'h> {
             closed: BTreeMap::new(),
             ended: BTreeSet::new(),
             deleted: BTreeSet::new(),
+            open: BTreeMap::new(),
             missing_data: BTreeSet::new(),
             majority_lost: None,
             initial_voters: history.nodes.clone(),
@@ -277,6 +280,7 @@ impl<'h> Ledger<'h> {
         }
         let mut pass = IndexPass::default();
         for (at, event) in history.events.iter().enumerate() {
+            ledger.index_open_groups(&event.kind);
             ledger.index_event(at, &event.kind, &mut pass);
         }
         ledger
@@ -472,9 +476,28 @@ impl<'h> Ledger<'h> {
     /// Returns whether the group's queue was deleted.
     ///
     /// After a delete, every member eventually closes the group. If only one of several members closes it, that member
-    /// has lost the group, which is not a delete.
+    /// has lost the group, which is not a delete. But members that restarted may never have reopened the group.
     pub(crate) fn is_deleted(&self, group: GroupId) -> bool {
-        self.deleted.contains(&group)
+        let never_opened = |node| self.open.get(node).is_some_and(|open| !open.contains(&group));
+        let is_gone = |closed: &BTreeSet<NodeId>| {
+            self.history
+                .nodes
+                .iter()
+                .all(|node| closed.contains(node) || never_opened(node) || !self.is_member(*node, group))
+        };
+        self.deleted.contains(&group) || self.closed.get(&group).is_some_and(is_gone)
+    }
+
+    fn index_open_groups(&mut self, event: &EventKind) {
+        match *event {
+            EventKind::Observed { node, observation: Observation::Started { .. } } => {
+                _ = self.open.insert(node, BTreeSet::new())
+            }
+            EventKind::Observed { node, observation: Observation::GroupOpened { group, .. } } => {
+                _ = self.open.entry(node).or_default().insert(group)
+            }
+            _ => {}
+        }
     }
 
     /// Returns whether `node` is in the last reported membership of the group. Returns `true` if none was reported.

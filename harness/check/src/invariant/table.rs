@@ -47,6 +47,8 @@ pub enum Invariant {
     QuorumPriority,
     GracefulStop,
     TenantIsolation,
+    GracefulDrain,
+    AmqpModel,
 }
 
 /// One descriptor for each variant of [`Invariant`], in the same order.
@@ -389,5 +391,25 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         excuses: "A missing message after a permitted request without an answer, or after a loss of fsynced data.",
         // The tenant's requests are not in the history. The result of `check_tenants` replaces this one.
         ..Descriptor::new(Invariant::TenantIsolation, |_, _| Judgement::holds(0))
+    },
+    Descriptor {
+        name: "graceful-drain",
+        guarantee: "a drained node gives up its leaderships and clients, confirms stored messages and keeps replicating",
+        unit: "drains",
+        impact: "a drained node was not safe to stop",
+        applies: Some(("a step drains a node", |_| false)),
+        excuses: "A drain of less than 7 s or of several nodes, another fault within 10 s, or a node that is down.",
+        // The result of `check_drains` replaces this one.
+        ..Descriptor::new(Invariant::GracefulDrain, |_, _| Judgement::holds(0))
+    },
+    Descriptor {
+        name: "amqp-model",
+        guarantee: "routing, limits, policies, permissions and refusals agree with a sequential model",
+        unit: "exercises",
+        impact: "the broker gave a wrong answer",
+        applies: Some(("a simulated scenario names it, which adds the model client", |_| false)),
+        excuses: "An exercise that overlaps a fault, a leader change or a snapshot transfer.",
+        // The result of `check_exercises` replaces this one.
+        ..Descriptor::new(Invariant::AmqpModel, |_, _| Judgement::holds(0))
     },
 ];

@@ -10,12 +10,12 @@ use ferret_history::{CloseReason, CloseScope, EventKind, History, NodeDown, Publ
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::evidence::{
-    ledger::{Ledger, Position},
+    ledger::{Attempt, Ledger, Position},
     verdict::{Judgement, Witness},
 };
 
 /// Retransmissions and elections can continue for this long after a fault.
-const FAULT_RECOVERY_NS: u64 = 10_000_000_000;
+pub(super) const FAULT_RECOVERY_NS: u64 = 10_000_000_000;
 /// A restarted node needs this long to reach its peers.
 const RESTART_NS: u64 = 1_500_000_000;
 /// A node waits this long for outstanding confirms, and for a client's `close-ok`.
@@ -137,19 +137,30 @@ impl Stop {
 /// answer.
 fn find_unanswered_publish(ledger: &Ledger<'_>, stops: &[Stop]) -> Option<Witness> {
     ledger.attempts.iter().find_map(|attempt| {
-        let (PublishOutcome::Unknown, gave_up) = attempt.outcome? else { return None };
+        let (_, gave_up) = attempt.outcome?;
         let stop =
             stops.get(stops.partition_point(|stop| stop.exited < gave_up)).filter(|stop| stop.asked < gave_up)?;
-        let lost = ledger.channels.get(&attempt.channel).filter(|channel| channel.node == stop.node)?.lost?;
-        let is_forced =
-            matches!(close_reason(ledger, lost)?, CloseReason::Broker(CloseScope::Connection, CONNECTION_FORCED, _));
-        // Without confirms, the outcome is unknown at once.
-        let has_waited =
-            ledger.time(gave_up) > ledger.time(attempt.published) && ledger.time(gave_up) == ledger.time(lost);
-        let received = ledger.receipts_of(attempt).next().filter(|_| is_forced && has_waited)?.received;
+        let events = unanswered_at_forced_close(ledger, attempt, stop.node)?;
         let how = format!("without confirming {}, which it had stored", ledger.message(attempt.id));
-        Some(stop.witness(ledger, &how, &[attempt.published, lost, received]))
+        Some(stop.witness(ledger, &how, &events))
     })
+}
+
+/// If `node` stored the message and closed its publisher's connection without an answer, returns the publish, the close
+/// and a delivery.
+pub(super) fn unanswered_at_forced_close(
+    ledger: &Ledger<'_>,
+    attempt: &Attempt,
+    node: NodeId,
+) -> Option<[Position; 3]> {
+    let (PublishOutcome::Unknown, gave_up) = attempt.outcome? else { return None };
+    let lost = ledger.channels.get(&attempt.channel).filter(|channel| channel.node == node)?.lost?;
+    let is_forced =
+        matches!(close_reason(ledger, lost)?, CloseReason::Broker(CloseScope::Connection, CONNECTION_FORCED, _));
+    // Without confirms, the outcome is unknown at once.
+    let has_waited = ledger.time(gave_up) > ledger.time(attempt.published) && ledger.time(gave_up) == ledger.time(lost);
+    let received = ledger.receipts_of(attempt).next().filter(|_| is_forced && has_waited)?.received;
+    Some([attempt.published, lost, received])
 }
 
 fn close_reason<'h>(ledger: &Ledger<'h>, lost: Position) -> Option<CloseReason<'h>> {

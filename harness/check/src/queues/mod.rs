@@ -11,6 +11,7 @@ pub(crate) mod delivery_count;
 pub(crate) mod dispatch_order;
 pub(crate) mod drained;
 pub(crate) mod expiry;
+pub(crate) mod graceful_drain;
 pub(crate) mod graceful_stop;
 pub(crate) mod ignored_settles;
 pub(crate) mod length;

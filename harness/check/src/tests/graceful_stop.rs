@@ -1,4 +1,4 @@
-//! Tests of `graceful-stop`.
+//! Tests of `graceful-stop` and `graceful-drain`.
 
 use super::{Invariant::GracefulStop, *};
 
@@ -51,4 +51,25 @@ fn connections_are_closed_before_the_exit_unless_another_fault_interferes() {
     let result = cut(disturbed()).has_verdict(GracefulStop, InvariantVerdict::Vacuous);
     assert_eq!(result.explanation.unwrap(), "1 of 1 stops were excused");
     cut(disturbed().wait(10)).rejected(GracefulStop, "without closing");
+}
+
+/// Drains n1, which leads the queue, for about `seconds`. Returns the explanation of the verdict.
+fn drain(seconds: u64, during: impl Fn(Story) -> Story) -> String {
+    let members =
+        Observation::Members { group: GROUP, index: LogIndex(0), voters: [N1, N2].into(), learners: [].into() };
+    let before = story().observe(N1, opened()).observe(N1, members).observe(N1, leader(1));
+    let story = during(before.begin_fault(&[Victim::Node(N1)])).wait(seconds).end_fault();
+    crate::check_drains(&story.history, &[0]).explanation.unwrap_or_default()
+}
+
+#[test]
+fn a_drained_node_has_no_clients_and_no_leaderships_but_replicates() {
+    let closes = |story: Story| (0..4).fold(story, |story, channel| story.lost_with(ChannelId(channel), FORCED));
+    let leaves = |story| closes(story).observe(N1, Observation::SteppedDown { group: GROUP, term: Term(1) });
+    let entry = || Observation::Applied { group: GROUP, index: LogIndex(1), term: Term(1), hash: 0, state_hash: 0 };
+    assert!(drain(8, |story| story).contains("still served"));
+    assert_eq!(drain(5, |story| story), "1 of 1 drains were excused");
+    assert!(drain(8, closes).ends_with("still led orders"));
+    assert!(drain(8, |story| leaves(story).observe(N2, entry())).ends_with("stopped replicating orders"));
+    assert_eq!(drain(8, |story| leaves(story).observe(N2, entry()).observe(N1, entry())), "");
 }

@@ -322,6 +322,11 @@ fn a_group_that_one_node_has_closed_must_still_have_a_leader_and_be_kept() {
     let stepped = || run().observe(N1, Observation::SteppedDown { group: GROUP, term: Term(1) });
     let end = |story: Story| story.healed().wait(20).drained();
     end(closed(stepped(), N2)).rejected(Liveness, "orders had no leader since");
+    // The other members restarted, and learned of the deletion before they reopened the group.
+    let restarted =
+        || [N1, N3].into_iter().fold(stepped(), |it, node| it.observe(node, Observation::Started { incarnation: 2 }));
+    end(closed(restarted(), N2)).accepted(Liveness);
+    end(closed(restarted().observe(N3, opened()), N2)).rejected(Liveness, "orders had no leader since");
     // The leader closed the group.
     end(closed(run(), N1)).rejected(Liveness, "orders had no leader since");
     end(closed(run(), N2)).rejected(Liveness, "n2, which is running, had applied only up to 0");

@@ -62,6 +62,9 @@ impl<B: Backend> Workload<B> for BuiltinClients<'_> {
             self.state.busy.get() == 0 && recorder.now().since(idle_since).0 >= nanos(IDLE_TIME)
         };
         backend.wait(self.stop, run.liveness.max(IDLE_TIME) + run.publish_timeout, Faults::Off, is_idle).await?;
+        if self.state.busy.get() == 0 && backend.has_recovered() {
+            return Ok(());
+        }
         // Consumers stay for the whole liveness bound, so that the checkers can see whether deliveries stall.
         let rest = run.liveness.saturating_sub(Duration::from_nanos(recorder.now().since(healed).0));
         backend.wait(self.stop, rest + backend.tick(), Faults::Off, |_| false).await

@@ -118,6 +118,11 @@ pub trait Backend {
         Ok(())
     }
 
+    /// Returns whether the backend can show that waiting for the rest of the liveness bound would reveal no stall.
+    fn has_recovered(&self) -> bool {
+        false
+    }
+
     /// After the drain, waits until the replicas agree, if the backend can see them.
     async fn wait_for_replicas(&mut self, _stop: &AtomicBool) -> PhaseResult<Self::Error> {
         Ok(())

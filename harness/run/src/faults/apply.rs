@@ -81,7 +81,7 @@ impl Nemesis {
             }
             // These actions are recurring: `run_recurring` performs them, starting at once.
             Action::Flap { .. } | Action::RollingRestart { .. } => Vec::new(),
-            Action::Trouble { trouble: MachineFault::AimedPowerLoss, .. } => Vec::new(),
+            Action::Trouble { trouble: MachineFault::AimedPowerLoss | MachineFault::Drain, .. } => Vec::new(),
             Action::Client { trouble: ClientFault::Churn { .. }, .. } => Vec::new(),
             Action::Wipe { node } => self.wipe(fault, &node.nodes),
             Action::Trouble { node, trouble } => self.apply_node_fault(fault, &node.nodes, trouble),

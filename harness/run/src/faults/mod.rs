@@ -10,6 +10,7 @@ mod catalogue;
 mod data_folder;
 mod effect;
 mod impairments;
+mod maintenance;
 mod nemesis;
 mod operator;
 mod recurring;

@@ -49,6 +49,8 @@ pub struct Nemesis {
     pub(super) active: Vec<ActiveFault>,
     pub(super) impairments: Impairments,
     pub(super) operator: Operator,
+    /// Whether the nemesis may have woken a task or changed an impairment since the last tick.
+    pub(super) acted: bool,
 }
 
 /// A fault that has started and not yet ended.
@@ -100,6 +102,7 @@ impl Nemesis {
             active: Vec::new(),
             impairments: holds,
             operator,
+            acted: true,
         }
     }
 
@@ -113,12 +116,23 @@ impl Nemesis {
         self.scheduler.begin();
     }
 
+    pub(crate) fn take_acted(&mut self) -> bool {
+        mem::take(&mut self.acted)
+    }
+
+    /// Returns whether no fault, admin request or shutdown is in progress.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.active.is_empty() && self.stopping.is_empty()
+    }
+
     /// Ends expired faults and starts the steps that are due.
     pub fn act(&mut self) {
         if self.scheduler.elapsed().is_none() {
             return;
         }
-        self.record_misdirected_writes();
+        if !self.active.is_empty() {
+            self.record_misdirected_writes();
+        }
         let now = self.world.now();
         while let Some(position) = self.active.iter().position(|active| active.ends.is_some_and(|ends| ends <= now)) {
             self.end(position);
@@ -147,6 +161,7 @@ impl Nemesis {
     /// Ends every fault and starts every node. Pending admin requests cannot be cancelled: see
     /// [`Self::poll_admin_replies`].
     pub fn heal(&mut self) {
+        self.acted = true;
         self.record_misdirected_writes();
         while let Some(position) = self.active.iter().position(|active| active.admin_action().is_none()) {
             self.end(position);
@@ -176,6 +191,7 @@ impl Nemesis {
 
     /// Records that a node's process has exited, by itself or after a shutdown request.
     pub fn node_exited(&mut self, node: NodeId) {
+        self.acted = true;
         let stopped_by = self.stopping.remove(&node);
         let how = if stopped_by.is_some() { NodeDown::Stopped } else { NodeDown::Exited };
         // A node may refuse to run without a deleted file. The loss is recorded only on such an exit, so a node that
@@ -226,6 +242,7 @@ impl Nemesis {
     }
 
     fn inject(&mut self, BegunStep { fault, action, ends, notes, .. }: BegunStep) {
+        self.acted = true;
         self.impairments.effect(fault).notes.extend(notes);
         self.impairments.effect(fault).hit_label = action.descriptor().hit_label;
         self.impairments.effect(fault).no_effect = action.descriptor().no_effect;
@@ -271,6 +288,7 @@ impl Nemesis {
     }
 
     fn end(&mut self, position: usize) {
+        self.acted = true;
         let ActiveFault { fault, resources, .. } = self.active.remove(position);
         self.release_resources(fault, resources);
         self.scheduler.end_step(fault);

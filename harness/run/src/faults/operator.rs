@@ -17,7 +17,10 @@ use tokio::sync::Notify;
 use warren::operator::{Change, Reply, Request, RequestError, send_request};
 use warren_platform::{NodeId, Platform};
 
-use super::Nemesis;
+use super::{
+    Nemesis,
+    maintenance::{Demand, Maintenance},
+};
 use crate::addresses::cluster_address;
 
 /// The timeout of an admin request, including retries. It is long enough for a leader election to finish.
@@ -32,6 +35,9 @@ struct Shared {
     requests: RefCell<VecDeque<(u32, Request)>>,
     replies: RefCell<BTreeMap<u32, Result<Reply, RequestError>>>,
     request_queued: Notify,
+    maintenance: RefCell<BTreeMap<NodeId, Rc<Maintenance>>>,
+    /// The nodes in `maintenance` that have no task yet.
+    newly_drained: RefCell<Vec<NodeId>>,
 }
 
 impl Operator {
@@ -45,6 +51,15 @@ impl Operator {
         world.add_client("operator", boot)
     }
 
+    pub(super) fn drain(&self, node: NodeId) -> Demand {
+        let start = || {
+            self.0.newly_drained.borrow_mut().push(node);
+            self.0.request_queued.notify_one();
+            Rc::default()
+        };
+        self.0.maintenance.borrow_mut().entry(node).or_insert_with(start).demand()
+    }
+
     fn send(&self, fault: u32, request: Request) {
         self.0.requests.borrow_mut().push_back((fault, request));
         self.0.request_queued.notify_one();
@@ -54,6 +69,10 @@ impl Operator {
 impl Shared {
     async fn run(self: Rc<Self>, platform: SimPlatform, addresses: Vec<String>) {
         loop {
+            for node in self.newly_drained.take() {
+                platform
+                    .spawn("maintenance", Rc::clone(&self.maintenance.borrow()[&node]).enforce(platform.clone(), node));
+            }
             let admin_action = self.requests.borrow_mut().pop_front();
             let Some((fault, request)) = admin_action else {
                 self.request_queued.notified().await;
@@ -109,7 +128,7 @@ impl Nemesis {
                     Change::Leader { .. } => ("changed", "leader"),
                     Change::Voters { .. } => ("changed", "group"),
                     Change::Cluster { .. } => ("changed", "cluster"),
-                    Change::Drained { .. } => unreachable!("no step drains a node"),
+                    Change::Drained { .. } => unreachable!("a drain is not an admin action"),
                 };
                 effect.notes.push(change.to_string());
             }

@@ -1,5 +1,5 @@
 //! Faults that act repeatedly until they end: link flapping, connection churn, rolling restarts, aimed power losses,
-//! and polling for admin replies.
+//! drains, and polling for admin replies.
 
 use std::{collections::VecDeque, mem, time::Duration};
 
@@ -11,6 +11,7 @@ use super::{
     Nemesis,
     aimed_power_loss::{DOWN_TIME, FileWatch},
     impairments::{FaultResource, Impairment},
+    maintenance::{self, Demand},
 };
 
 /// A node that has not exited this long after a shutdown request is killed, as under systemd.
@@ -44,6 +45,7 @@ enum RecurringAction {
         stopping: Option<(NodeId, Nanos)>,
     },
     AimedPowerLoss(FileWatch),
+    Drain(Vec<Demand>),
     /// Polls for the reply to an admin request.
     AdminAction {
         node: NodeId,
@@ -87,6 +89,9 @@ impl Nemesis {
             Action::Trouble { node, trouble: MachineFault::AimedPowerLoss } => RecurringAction::AimedPowerLoss(
                 FileWatch::new(&self.world, node.nodes.iter().map(|node| (*node, self.nodes[node]))),
             ),
+            Action::Trouble { node, trouble: MachineFault::Drain } => {
+                RecurringAction::Drain(node.nodes.iter().map(|node| self.operator.drain(*node)).collect())
+            }
             _ => return None,
         };
         Some(Recurring { next: self.world.now(), kind })
@@ -101,6 +106,7 @@ impl Nemesis {
             else {
                 continue;
             };
+            self.acted = true;
             if let RecurringAction::Rolling { down, stopping: stopping @ Some(_), .. } = &mut kind {
                 let after = self.poll_stop(position, stopping).unwrap_or(*down);
                 self.active[position].recurring =
@@ -119,6 +125,11 @@ impl Nemesis {
                     Some(node) => (self.take_down(fault, &[node], NodeDown::PowerLost), Some(DOWN_TIME)),
                     None => (Vec::new(), Some(self.scenario.run.tick)),
                 },
+                RecurringAction::Drain(demands) => {
+                    self.impairments.effect(fault).hits +=
+                        demands.iter_mut().map(|it| u64::from(it.take_effect())).sum::<u64>();
+                    (Vec::new(), Some(maintenance::INTERVAL))
+                }
                 RecurringAction::Churn { client, every } => {
                     let machines = self.clients.get(client).cloned().unwrap_or_default();
                     self.reset_connections(fault, &machines);

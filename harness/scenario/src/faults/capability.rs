@@ -30,6 +30,8 @@ pub enum Capability {
     QueueRoles,
     /// Observing snapshots and log compaction.
     LogEvents,
+    /// Draining and reviving a node.
+    Maintenance,
 }
 
 impl Step {

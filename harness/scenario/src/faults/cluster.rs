@@ -7,13 +7,32 @@ use warren_platform::NodeId;
 
 use super::{Capability, DEFAULTS, Fault, write_node};
 use crate::{
-    Action, AdminAction, Target,
+    Action, AdminAction, MachineFault, Target,
     steps::StepChecker,
     values::{At, Field, TargetText},
     write::quoted,
 };
 
-pub(super) const FAULTS: &[Fault] = &[TRANSFER_LEADER, GROW, SHRINK, ADD_MEMBER, REMOVE_MEMBER];
+pub(super) const FAULTS: &[Fault] = &[TRANSFER_LEADER, GROW, SHRINK, ADD_MEMBER, REMOVE_MEMBER, DRAIN];
+
+pub(crate) const DRAIN: Fault = Fault {
+    key: "drain",
+    examples: &[(
+        "an operator drains a node for maintenance, and revives it when the step ends",
+        r#"{ at = "2s", drain = { node = "leader:orders" }, for = "8s" }"#,
+    )],
+    notes: "`graceful-drain` checks a drain that lasts at least 7 s. Warren refuses to drain its last node in service.",
+    needs: Some(Capability::Maintenance),
+    hit_label: ("drained", "node"),
+    no_effect: "nothing: the node refused or did not answer",
+    parse: |checker, step| checker.machine_fault(&step.drain.value()?.node, Some(MachineFault::Drain)),
+    write: write_node,
+    describe: |action, _| {
+        let Action::Trouble { node, .. } = action else { unreachable!() };
+        format!("drain {node}")
+    },
+    ..DEFAULTS
+};
 
 pub(crate) const TRANSFER_LEADER: Fault = Fault {
     key: "transfer-leader",

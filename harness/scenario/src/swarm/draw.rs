@@ -332,7 +332,9 @@ impl FaultGenerator<'_> {
                 let owner = client.map(|client| ("client", client));
                 vec![step(kind, at, None, table([owner.unwrap_or_else(|| ("node", self.any_nodes()))]))]
             }
-            Kind::Kill | Kind::PowerLoss | Kind::Pause => until(table([("node", self.any_nodes())])),
+            Kind::Kill | Kind::PowerLoss | Kind::Pause | Kind::AimedPowerLoss | Kind::Drain => {
+                until(table([("node", self.any_nodes())]))
+            }
             Kind::RollingRestart => {
                 let (down, pause) = (self.rng.log_uniform(100, 2_000), self.rng.log_uniform(100, 3_000));
                 let target = [("node", "all".into()), ("down", time(down).into()), ("pause", time(pause).into())];

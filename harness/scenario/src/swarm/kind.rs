@@ -67,6 +67,8 @@ kinds! {
     LoseFile "lose-file",
     BackUp "back-up",
     Restore "restore",
+    AimedPowerLoss "aimed-power-loss",
+    Drain "drain",
 }
 
 impl Kind {
@@ -79,7 +81,9 @@ impl Kind {
     pub(super) fn is_often_ineffective(self) -> bool {
         let clock = matches!(self, Self::ClockJump | Self::ClockDrift | Self::ClockFreeze);
         let admin_action = matches!(self, Self::TransferLeader) || self.changes_voters();
-        clock || admin_action || matches!(self, Self::SlowConsumer | Self::DiskError | Self::IgnoreFlow)
+        clock
+            || admin_action
+            || matches!(self, Self::SlowConsumer | Self::DiskError | Self::IgnoreFlow | Self::AimedPowerLoss)
     }
 
     /// Returns whether this kind has an effect regardless of its time and target.
@@ -89,13 +93,13 @@ impl Kind {
 
     /// Returns whether this kind destroys synced data on a node.
     pub fn loses_data(self) -> bool {
-        matches!(self, Self::Wipe | Self::BitRot | Self::Misdirect) || self.is_opt_in()
+        matches!(self, Self::Wipe | Self::BitRot | Self::Misdirect | Self::LoseFile | Self::BackUp | Self::Restore)
     }
 
     /// Returns whether this kind is generated only if `faults` lists it. A larger default set would change the
     /// timelines of stored seeds.
     pub(super) fn is_opt_in(self) -> bool {
-        matches!(self, Self::LoseFile | Self::BackUp | Self::Restore)
+        matches!(self, Self::LoseFile | Self::BackUp | Self::Restore | Self::AimedPowerLoss | Self::Drain)
     }
 
     /// Returns whether this kind changes a queue's number of voters, and thus its fault tolerance.
@@ -126,7 +130,7 @@ impl Kind {
             Self::ChannelClose | Self::IgnoreFlow => {
                 !scenario.publishers.is_empty() && scenario.run.client == ClientKind::Native
             }
-            Self::Grow => nodes > 1,
+            Self::Grow | Self::Drain => nodes > 1,
             Self::TransferLeader | Self::Shrink => scenario.queues.iter().any(|queue| queue.group_size > 1),
             Self::AddMember => !free_spares(scenario, swarm).is_empty(),
             // A cluster of minimum size needs a replacement before a removal. Removals in the file's steps are not

@@ -160,11 +160,16 @@ fn check_bug_detected(policy: &Policy, bug: Sabotage, detections: usize, records
     GateCheck { name: format!("planted {}", bug.name()), verdict, finding, line: policy.scenarios_line, replay: None }
 }
 
+/// A policy's thresholds do not apply to a scenario with this tag.
+const NO_THRESHOLDS: &str = "no-thresholds";
+
 /// Checks that at least one run measures the threshold's metric, and that all such runs meet the limit.
-fn check_threshold(threshold: &WithLine<Threshold>, records: &[RunRecord]) -> GateCheck {
+fn check_threshold(threshold: &WithLine<Threshold>, all: &[RunRecord]) -> GateCheck {
     let Threshold { metric, comparison, limit, text } = &threshold.what;
+    let (exempt, records): (Vec<_>, Vec<_>) =
+        all.iter().partition(|it| it.scenario.tags.iter().any(|tag| tag == NO_THRESHOLDS));
     let measured: Vec<(Measured, &RunRecord)> =
-        records.iter().filter_map(|record| Some((measure_for_policy(threshold, record)?, record))).collect();
+        records.into_iter().filter_map(|record| Some((measure_for_policy(threshold, record)?, record))).collect();
     let upward = comparison.holds(0, 1);
     // Select the first run with the worst value.
     let worst = match upward {
@@ -176,8 +181,8 @@ fn check_threshold(threshold: &WithLine<Threshold>, records: &[RunRecord]) -> Ga
         None => (Verdict::Threshold, "no run measured it".to_owned()),
         Some((worst, record)) => {
             let mut place = format!("{} at worst, {} seed {}", worst.text, record.scenario.name, record.seed);
-            if measured.len() < records.len() {
-                place += &format!("; measured in {} of {} runs", measured.len(), records.len());
+            if measured.len() < all.len() {
+                place += &format!("; measured in {} of {} runs", measured.len(), all.len());
             }
             match crossed {
                 0 => (Verdict::Pass, place),
@@ -186,6 +191,10 @@ fn check_threshold(threshold: &WithLine<Threshold>, records: &[RunRecord]) -> Ga
         }
     };
     let replay = worst.filter(|_| crossed > 0).map(|(_, record)| record.replay.clone());
+    let finding = match exempt.len() {
+        0 => finding,
+        count => format!("{finding}; {count} exempt by the tag `{NO_THRESHOLDS}`"),
+    };
     GateCheck { name: format!("{} {text}", metric.name()), verdict, finding, line: threshold.line, replay }
 }
 

@@ -330,7 +330,7 @@ fn prepare_reproducer(mut scenario: Scenario, goal: Goal) -> Scenario {
     scenario.tags.clear();
     scenario.repro = None;
     // Naming these invariants changes the clients.
-    let named = [Invariant::QuorumPriority, Invariant::TenantIsolation].into();
+    let named = [Invariant::QuorumPriority, Invariant::TenantIsolation, Invariant::AmqpModel].into();
     scenario.expect = Expect { invariants: &scenario.expect.invariants & &named, ..Expect::default() };
     if let Goal::Violates(invariant) = goal {
         scenario.expect.invariants.insert(invariant);

@@ -49,7 +49,14 @@ pub(crate) fn run_line(record: &RunRecord, name_width: usize, style: Style) -> S
 
 /// Returns a line for each invariant that was not checked for some of the run's messages or stops.
 fn excuses(record: &RunRecord) -> impl Iterator<Item = String> {
-    let counting = [Invariant::NoConfirmedLoss, Invariant::DeadLetter, Invariant::GracefulStop].map(Invariant::name);
+    let counting = [
+        Invariant::NoConfirmedLoss,
+        Invariant::DeadLetter,
+        Invariant::GracefulStop,
+        Invariant::GracefulDrain,
+        Invariant::AmqpModel,
+    ]
+    .map(Invariant::name);
     let passed =
         record.invariants.iter().filter(|it| matches!(it.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous));
     passed

@@ -1,0 +1,28 @@
+//! `amqp-model`: turns the results of the model client into a verdict.
+
+use ferret_history::{
+    History,
+    exercise::{Exercises, Failure},
+};
+use ferret_reports::{InvariantResult, WitnessEvent, WitnessKind};
+
+use crate::{
+    Invariant,
+    evidence::{
+        ledger::Ledger,
+        verdict::{Judgement, Witness},
+    },
+};
+
+/// Returns the result of `amqp-model`. It is vacuous if every exercise was excused.
+pub fn check_exercises(Exercises { passed, excused, first_failure }: Exercises) -> InvariantResult {
+    let (judgement, requests) = match first_failure {
+        Some(Failure { explanation, requests }) => {
+            (Judgement::violated(passed + 1, Witness { explanation, events: Vec::new() }), requests)
+        }
+        None => (Judgement::holds_except(passed, excused, "exercises"), Vec::new()),
+    };
+    let event = |at_ns, what| WitnessEvent { at_ns, who: "model".to_owned(), what, kind: WitnessKind::Client };
+    let witness = requests.into_iter().map(|(at, what)| event(at.0, what)).collect();
+    InvariantResult { witness, ..judgement.into_result(Invariant::AmqpModel, &Ledger::new(&History::default())) }
+}

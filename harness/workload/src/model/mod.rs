@@ -1,0 +1,180 @@
+//! The model client, which runs short random exercises and compares each answer with a sequential model.
+//!
+//! Each exercise has a new virtual host and sends one request at a time, to random nodes. Its right answers therefore
+//! follow from its own requests. A fault can change them, for example by requeueing a message. So an exercise that
+//! fails during a fault is excused, and may be repeated after the heal.
+//!
+//! A *long* exercise builds its state at the start of the run, and continues after the heal.
+
+mod access;
+mod connection;
+mod consumers;
+mod context;
+mod disturbances;
+mod expiry;
+mod limits;
+mod refusals;
+mod requests;
+mod routing;
+mod transient;
+
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    time::Duration,
+};
+
+use ferret_history::exercise::{Exercises, Failure};
+use ferret_sim::{LocalBoxFuture, SimPlatform};
+use warren_platform::{NodeId, Platform};
+
+use self::context::Context;
+pub use self::disturbances::Disturbances;
+use crate::{BusyGuard, PHASE_POLL, Phase, WorkloadState};
+
+/// The names of the client's virtual hosts begin with this.
+pub const VHOST_PREFIX: &str = "ferret-model-";
+/// A fault explains a missing answer for this long after its end.
+const FAULT_DELAY_MAX: Duration = Duration::from_secs(15);
+
+type Exercise = (&'static str, fn(&Context) -> LocalBoxFuture<'_, Result>);
+
+const LIMITS: Exercise = ("limits", |it| Box::pin(limits::run(it)));
+const ROUTING: Exercise = ("routing", |it| Box::pin(routing::run(it)));
+const ACCESS: Exercise = ("permissions", |it| Box::pin(access::run(it)));
+const TRANSIENT: Exercise = ("transient queue", |it| Box::pin(transient::run(it)));
+
+/// Each list is repeated by one task until the load ends.
+const SHORT: [&[Exercise]; 5] = [
+    &[LIMITS],
+    &[LIMITS],
+    &[ROUTING],
+    &[("expiry", |it| Box::pin(expiry::run(it))), ("consumers", |it| Box::pin(consumers::run(it)))],
+    &[("refusals", |it| Box::pin(refusals::run(it))), ACCESS],
+];
+const LONG: [Exercise; 8] = [LIMITS, LIMITS, ROUTING, ROUTING, ACCESS, TRANSIENT, TRANSIENT, TRANSIENT];
+
+type Result<T = ()> = std::result::Result<T, Error>;
+
+#[derive(Debug)]
+enum Error {
+    /// The answer differs from the model.
+    Wrong(String),
+    /// The answer differs from the model, and the exercise has ruled out that a fault is the cause.
+    Inexcusable(String),
+    /// The broker closed the channel or the connection with this code and text.
+    Refused(u16, String),
+    NoAnswer(String),
+    /// The exercise cannot continue, although the broker did nothing wrong.
+    Abandoned,
+}
+
+/// The state that the client shares with the run.
+pub struct Model {
+    /// Each node with its addresses for clients and for operators.
+    pub nodes: Vec<(NodeId, String, String)>,
+    pub workload: Rc<WorkloadState>,
+    pub disturbances: Rc<RefCell<Disturbances>>,
+    /// Chaos points, packet loss or resource alarms can delay any answer in this run.
+    pub may_stall: bool,
+    pub results: RefCell<Exercises>,
+    pub started: Cell<u64>,
+}
+
+/// Returns the process of the client's machine.
+pub fn run(platform: SimPlatform, model: Rc<Model>) -> LocalBoxFuture<'static, ()> {
+    Box::pin(async move {
+        while model.workload.load_began.get().is_none() {
+            platform.sleep(PHASE_POLL).await;
+        }
+        for exercise in LONG {
+            let (own, model) = (platform.clone(), Rc::clone(&model));
+            platform.spawn("long exercise", async move { _ = model.perform(&own, exercise, own.random(), true).await });
+        }
+        for exercises in SHORT {
+            platform.spawn("exercises", Rc::clone(&model).repeat(platform.clone(), exercises));
+        }
+        std::future::pending().await
+    })
+}
+
+impl Model {
+    async fn repeat(self: Rc<Self>, platform: SimPlatform, exercises: &[Exercise]) {
+        let (_busy, mut suspect) = (BusyGuard::new(&self.workload), None);
+        for &exercise in exercises.iter().cycle().take_while(|_| self.workload.phase.get() == Phase::Load) {
+            let seed = platform.random();
+            if !self.disturbances.borrow().has_down_node()
+                && let Err(Error::Wrong(_) | Error::Refused(..)) = self.perform(&platform, exercise, seed, false).await
+            {
+                suspect = Some((exercise, seed));
+            }
+            platform.sleep(PHASE_POLL).await;
+        }
+        if let Some((exercise, seed)) = suspect {
+            platform.sleep(context::RECOVERY_TIME).await;
+            _ = self.perform(&platform, exercise, seed, false).await;
+        }
+    }
+
+    /// Runs one exercise, and records its result.
+    async fn perform(
+        self: &Rc<Self>,
+        platform: &SimPlatform,
+        (name, run): Exercise,
+        seed: u64,
+        is_long: bool,
+    ) -> Result {
+        let (_busy, context) = (BusyGuard::new(&self.workload), Context::new(platform, self, seed, is_long));
+        let result = tokio::select! {
+            biased;
+            () = context.wait_for(Phase::Drain) => Err(Error::Abandoned),
+            result = async { context.create_vhost().await?; run(&context).await } => result,
+        };
+        tracing::debug!(name, is_long, ?result, "an exercise ended");
+        match result.as_ref().map_err(|error| self.unexcused(&context, error)) {
+            Ok(()) => self.results.borrow_mut().passed += 1,
+            Err(None) => self.results.borrow_mut().excused += 1,
+            Err(Some(what)) => {
+                let requests = context.requests.take();
+                let last = requests.last().map_or("", |(_, request)| request);
+                let explanation = format!("in an exercise of {name}, {what} (last request: {last})");
+                self.results.borrow_mut().first_failure.get_or_insert(Failure { explanation, requests });
+            }
+        }
+        if self.workload.phase.get() < Phase::Drain {
+            // A virtual host that stays behind does no harm.
+            _ = context.api("DELETE", "vhosts/{}", ().into()).await;
+        }
+        result
+    }
+
+    /// Describes the error, unless a disturbance may explain it.
+    fn unexcused(&self, context: &Context, error: &Error) -> Option<String> {
+        match error {
+            Error::Inexcusable(what) => Some(what.clone()),
+            Error::Abandoned => None,
+            _ if context.is_disturbed(Duration::ZERO) => None,
+            Error::NoAnswer(_) if self.may_stall || context.is_disturbed(FAULT_DELAY_MAX) => None,
+            Error::Wrong(what) | Error::NoAnswer(what) => Some(what.clone()),
+            Error::Refused(code, text) => Some(format!("the broker refused a valid request with {code} {text}")),
+        }
+    }
+}
+
+fn expect<T: PartialEq + std::fmt::Debug>(what: &str, actual: T, expected: T) -> Result {
+    match actual == expected {
+        true => Ok(()),
+        false => Err(Error::Wrong(format!("{what} was {actual:?} instead of {expected:?}"))),
+    }
+}
+
+/// The reply code of a request that succeeded.
+const OK: u16 = 200;
+
+fn expect_code<T>(result: Result<T>, expected: u16) -> Result {
+    match result {
+        Ok(_) => expect("the reply code", OK, expected),
+        Err(Error::Refused(code, _)) if expected != OK => expect("the reply code", code, expected),
+        Err(error) => Err(error),
+    }
+}
