@@ -67,6 +67,9 @@ use crate::progress::{Phase, Progress};
 /// megabytes.
 const TICK_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// `all` omits these invariants. A run that names one and cannot check it is vacuous.
+const SIMULATED_ONLY: [Invariant; 3] = [Invariant::TenantIsolation, Invariant::AmqpModel, Invariant::GracefulDrain];
+
 /// Command-line options for a run, including overrides of the scenario.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RunOptions {
@@ -303,6 +306,7 @@ fn evaluate_with(
     record.invariants.retain(|result| raw.owed.is_some() || raw.found.iter().all(|found| found.name != result.name));
     let (has_application, first_found) = (raw.owed.is_some(), record.invariants.len());
     let is_undecided = raw.found.iter().any(|result| result.verdict == InvariantVerdict::Undecided);
+    let has_other_clients = !has_application && raw.found.iter().any(|result| result.checked > 0);
     record.invariants.extend(raw.found);
     if !has_application {
         let published = record.messages.published;
@@ -310,7 +314,9 @@ fn evaluate_with(
     }
     for result in &mut record.invariants {
         // A live run cannot observe node internals, so an invariant with nothing to check is not required.
-        let is_unobservable = (raw.from_outside || has_application) && result.verdict == InvariantVerdict::Vacuous;
+        let is_unobservable = (raw.from_outside || has_application)
+            && result.verdict == InvariantVerdict::Vacuous
+            && !SIMULATED_ONLY.iter().any(|it| it.name() == result.name);
         let is_of_user = result.required && Invariant::from_name(&result.name).is_none();
         result.required = is_of_user || verdict::required(&scenario.expect, &result.name) && !is_unobservable;
     }
@@ -329,7 +335,7 @@ fn evaluate_with(
         record.verdict = record.verdict.max(Verdict::Undecided);
     }
     let has_consumed = has_application && record.messages.delivered > record.messages.drained;
-    if record.messages.published == 0 && !has_consumed && !history.has_temporary_messages() {
+    if record.messages.published == 0 && !has_consumed && !has_other_clients && !history.has_temporary_messages() {
         record.verdict = record.verdict.max(Verdict::Vacuous);
         record.reasons.push("nothing was published: there was nothing to lose".into());
     }

@@ -36,6 +36,7 @@ pub(crate) fn add(
             || (run.net.latency.max + run.disk.sync.max).as_millis() > 200
             || run.disk.size != DISK_UNLIMITED
             || cluster.memory.is_some(),
+        loses_packets: run.net.loss > 0.0,
         results: RefCell::default(),
         started: 0.into(),
     });

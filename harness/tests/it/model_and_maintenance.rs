@@ -49,6 +49,8 @@ fn the_model_accepts_warren_and_rejects_its_planted_bugs() {
 fn a_drained_node_closes_its_connections_and_serves_again_afterwards() {
     let rest = "run.duration = '9s'\ntimeline.steps = [{ at = '1s', drain = { node = 'leader:q' }, for = '7s' }]";
     assert_passes_but_catches(rest, "graceful-drain", &[Sabotage::DrainKeepsClients]);
+    let pruned = RunOptions { hold: Some(300), sabotage: Some(Sabotage::DrainKeepsClients), ..RunOptions::default() };
+    assert_eq!(simulate(rest, pruned).verdict, Verdict::Undecided);
 }
 
 #[test]
@@ -68,4 +70,12 @@ fn the_final_drain_does_not_wait_for_expired_messages() {
     let record =
         simulate("run = { duration = '2s', drain = '60s' }\nexpect.invariants = ['liveness']", RunOptions::default());
     assert!(record.verdict == Verdict::Pass && record.virtual_seconds < 20.0, "{:?}", record.reasons);
+}
+
+#[test]
+fn a_live_run_cannot_pass_an_invariant_that_needs_the_simulation() {
+    let scenario = Scenario::parse("model.toml", include_str!("../../scenarios/hunt/model.toml")).unwrap();
+    let history = ferret::run::empty_history(&scenario);
+    let (record, _) = ferret::run::evaluate_live_run(&scenario, 1, history, Vec::new(), false);
+    assert!(record.reasons.contains(&"amqp-model had nothing to check".to_owned()), "{:?}", record.reasons);
 }

@@ -398,7 +398,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         unit: "drains",
         impact: "a drained node was not safe to stop",
         applies: Some(("a step drains a node", |_| false)),
-        excuses: "A drain of less than 7 s or of several nodes, another fault within 10 s, or a node that is down.",
+        excuses: "A drain of under 7 s or of several nodes, or another fault during it or up to 10 s before.",
         // The result of `check_drains` replaces this one.
         ..Descriptor::new(Invariant::GracefulDrain, |_, _| Judgement::holds(0))
     },
@@ -408,7 +408,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         unit: "exercises",
         impact: "the broker gave a wrong answer",
         applies: Some(("a simulated scenario names it, which adds the model client", |_| false)),
-        excuses: "An exercise that overlaps a fault, a leader change or a snapshot transfer.",
+        excuses: "An exercise that overlaps a fault, a leader change, a snapshot transfer or the final drain.",
         // The result of `check_exercises` replaces this one.
         ..Descriptor::new(Invariant::AmqpModel, |_, _| Judgement::holds(0))
     },

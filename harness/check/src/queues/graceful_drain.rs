@@ -28,11 +28,22 @@ struct Drain {
 /// Checks the drains whose fault numbers are `faults`. The history does not record the kind of a fault.
 pub fn check_drains(history: &History, faults: &[u32]) -> InvariantResult {
     let ledger = &Ledger::new(history);
-    let judged: Vec<Drain> = faults.iter().filter_map(|fault| Drain::undisturbed(ledger, *fault)).collect();
+    let (pruned, judged): (Vec<Drain>, Vec<Drain>) = faults
+        .iter()
+        .filter_map(|fault| Drain::undisturbed(ledger, *fault))
+        .partition(|it| ledger.in_pruned_prefix(it.began));
     let checked = judged.len() as u64;
     let judgement = match judged.iter().find_map(|it| it.check_clients(ledger).or_else(|| it.check_replicas(ledger))) {
         Some(witness) => Judgement::violated(checked, witness),
-        None => Judgement::holds_except(checked, faults.len() as u64 - checked, "drains"),
+        None if !pruned.is_empty() => {
+            Judgement::undecided(checked, "the events of a drain were pruned; rerun with `--hold all`".to_owned())
+        }
+        None if judged.len() == faults.len() => Judgement::holds(checked),
+        None => {
+            let (excused, all) = (faults.len() - judged.len(), faults.len());
+            let why = "under 7 s, of several nodes, or near another fault";
+            Judgement::holds_with(checked, Some(format!("{excused} of {all} drains were excused: {why}")))
+        }
     };
     judgement.into_result(Invariant::GracefulDrain, ledger)
 }
@@ -50,7 +61,6 @@ impl Drain {
         let (node, intervals) = (victims.next()?, ledger.fault_intervals());
         let is_affected = |other| intervals.affects_node(other, ledger.time(began).0, ledger.time(ended).0);
         let is_undisturbed = between(began, ended) >= DURATION_MIN_NS
-            && !ledger.in_pruned_prefix(began)
             && ledger.history.nodes.iter().all(|other| *other == node || !is_affected(*other))
             && others.all(|other| other.ended.is_some_and(|end| between(end, began) >= FAULT_RECOVERY_NS));
         is_undisturbed.then_some(Self { node, began, ended })

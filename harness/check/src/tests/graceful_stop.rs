@@ -68,7 +68,7 @@ fn a_drained_node_has_no_clients_and_no_leaderships_but_replicates() {
     let leaves = |story| closes(story).observe(N1, Observation::SteppedDown { group: GROUP, term: Term(1) });
     let entry = || Observation::Applied { group: GROUP, index: LogIndex(1), term: Term(1), hash: 0, state_hash: 0 };
     assert!(drain(8, |story| story).contains("still served"));
-    assert_eq!(drain(5, |story| story), "1 of 1 drains were excused");
+    assert!(drain(5, |story| story).starts_with("1 of 1 drains were excused"));
     assert!(drain(8, closes).ends_with("still led orders"));
     assert!(drain(8, |story| leaves(story).observe(N2, entry())).ends_with("stopped replicating orders"));
     assert_eq!(drain(8, |story| leaves(story).observe(N2, entry()).observe(N1, entry())), "");

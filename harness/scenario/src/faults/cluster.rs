@@ -24,7 +24,7 @@ pub(crate) const DRAIN: Fault = Fault {
     notes: "`graceful-drain` checks a drain that lasts at least 7 s. Warren refuses to drain its last node in service.",
     needs: Some(Capability::Maintenance),
     hit_label: ("drained", "node"),
-    no_effect: "nothing: the node refused or did not answer",
+    no_effect: "nothing: the step was too short, the node was down, or no other node was in service",
     parse: |checker, step| checker.machine_fault(&step.drain.value()?.node, Some(MachineFault::Drain)),
     write: write_node,
     describe: |action, _| {

@@ -64,7 +64,7 @@ pub(super) async fn run(context: &Context) -> Result {
         catch_up(&mut admins).await?;
         expect_code(connection.get(NAMES[0], true).await, 403)?;
     } else {
-        connection.expect_forced_close().await?;
+        context.unless_peers_are_slow(connection.expect_forced_close().await)?;
     }
     // Neither a new user nor a new virtual host inherits the permissions of a deleted one.
     context.create_vhost().await?;

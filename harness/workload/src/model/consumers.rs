@@ -52,7 +52,7 @@ pub(super) async fn run(context: &Context) -> Result {
             json!([queue.ready.len(), held, queue.consumers.len()]),
         )
     };
-    context.eventually(check_listing).await?;
+    context.unless_peers_are_slow(context.eventually(check_listing).await)?;
     let mut admin = Connection::open(context, context.below(all.len()), super::connection::Login::GUEST).await?;
     expect_code(admin.delete(QUEUE, false, true).await, if queue.consumers.is_empty() { OK } else { 406 })?;
     admin.delete(QUEUE, false, false).await?;
@@ -60,7 +60,7 @@ pub(super) async fn run(context: &Context) -> Result {
         let is_cancel = matches!(all[consumer.node].reply().await?, AMQPClass::Basic(basic::AMQPMethod::Cancel(_)));
         expect("`basic.cancel`", is_cancel, true)?;
     }
-    context.api("GET", "health/checks/commits", Json::Null).await.map(drop)
+    context.unless_peers_are_slow(context.api("GET", "health/checks/commits", Json::Null).await.map(drop))
 }
 
 impl Queue {

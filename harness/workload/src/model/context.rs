@@ -139,6 +139,12 @@ impl Context {
         }
     }
 
+    /// Excuses a result for which the management API had to ask other nodes. It waits 1 s for them, so one lost packet
+    /// can make a node look unreachable.
+    pub(super) fn unless_peers_are_slow(&self, result: Result) -> Result {
+        result.map_err(|error| if self.model.loses_packets || self.model.may_stall { Error::Abandoned } else { error })
+    }
+
     pub(super) async fn create_vhost(&self) -> Result {
         self.api("PUT", "vhosts/{}", json!({})).await.map(drop)
     }

@@ -77,6 +77,7 @@ pub struct Model {
     pub disturbances: Rc<RefCell<Disturbances>>,
     /// Chaos points, packet loss or resource alarms can delay any answer in this run.
     pub may_stall: bool,
+    pub loses_packets: bool,
     pub results: RefCell<Exercises>,
     pub started: Cell<u64>,
 }

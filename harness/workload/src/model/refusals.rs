@@ -66,7 +66,11 @@ pub(super) async fn run(context: &Context) -> Result {
     let is_quorum = async || {
         let queues = context.api("GET", "queues/{}", Json::Null).await?;
         let typed = queues.as_array().into_iter().flatten().find(|it| it["name"] == "typed");
-        super::expect("the default queue type", typed.and_then(|it| it["type"].as_str()), Some("quorum"))
+        super::expect(
+            "the default queue type",
+            typed.and_then(|it| it["arguments"]["x-queue-type"].as_str()),
+            Some("quorum"),
+        )
     };
     context.eventually(is_quorum).await
 }
