@@ -22,11 +22,15 @@ array=$(sbatch --parsable --job-name=ferret --array="1-$parts" --requeue --outpu
   exec $(printf %q "$ferret") run$options --keep failed \
     --partition slice:\$SLURM_ARRAY_TASK_ID/$parts --out $(printf %q "$out")/part-\$SLURM_ARRAY_TASK_ID
 ")
+# With several clusters, --parsable prints `id;cluster`. The id is valid only on that cluster.
+IFS=';' read -r array cluster <<<"$array"
+[ -z "$cluster" ] || echo "the jobs are on cluster $cluster: pass --clusters=$cluster to squeue and sacct" >&2
 # `afterany`: a part that has found a failure is merged like any other, and a part that is missing is told by merge.
-sbatch --parsable --job-name=ferret-merge --dependency="afterany:$array" --output="$out/merge.log" --wrap "
+sbatch --parsable --job-name=ferret-merge ${cluster:+"--clusters=$cluster"} \
+  --dependency="afterany:$array" --output="$out/merge.log" --wrap "
   cd $(printf %q "$out")
   $(printf %q "$ferret") merge $(seq -f 'part-%.0f' -s ' ' "$parts") --out whole
   code=\$?
   echo \"exit code \$code\"
   exit \$code
-"
+" | cut -d ';' -f 1
