@@ -1,0 +1,49 @@
+# Builds and tests the packages for x86-64 and arm64, and keeps them as artifacts. Publishes nothing.
+name: release
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  packages:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { architecture: x86_64, runner: ubuntu-24.04 }
+          - { architecture: aarch64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    env:
+      RUSTUP_TOOLCHAIN: 1.95.0
+      FERRET_COMMIT: ${{ github.sha }}
+      PROGRAMS: target/${{ matrix.architecture }}-unknown-linux-gnu/dist
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: harness/packages/build
+      - run: harness/packages/test "$PROGRAMS/ferret" "$PROGRAMS/warren"
+      - name: Run on glibc 2.28
+        run: |
+          docker run --rm --volume "$PWD/$PROGRAMS:/programs:ro" almalinux:8 \
+            sh -c '/programs/warren --version && /programs/ferret live builtin:live/killed-leader.toml'
+      - name: Write a small policy
+        run: |
+          cp target/packages/ferret/*.tar.gz target/ferret.tar.gz
+          printf 'version = 1\nname = "release"\nscenarios = ["../scenarios/smoke"]\n' > target/gate.toml
+      - uses: ./.github/actions/gate
+        with:
+          package: target/ferret.tar.gz
+          policy: target/gate.toml
+          artifact: report-${{ matrix.architecture }}
+      - uses: actions/upload-artifact@v7
+        with:
+          name: ferret-chaos-${{ matrix.architecture }}
+          path: target/packages/ferret
+          if-no-files-found: error

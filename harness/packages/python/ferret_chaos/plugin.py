@@ -1,0 +1,122 @@
+"""The pytest plugin: the `ferret` fixture, and scenario files as tests."""
+
+import re
+from collections.abc import Generator, Iterator, Sequence
+from pathlib import Path
+
+import pytest
+
+from .cluster import Ferret
+from .process import FerretError, Process
+
+CLUSTER = pytest.StashKey[Ferret]()
+REQUIRED_KEYS = {"version", "name", "run", "cluster"}
+TYPICAL_KEYS = {"queues", "publishers", "consumers", "processes", "timeline", "swarm"}
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addini("ferret_command", "Ferret's command and options for scenario files", type="args", default=["run"])
+    parser.addini("ferret_timeout", "seconds to wait for Ferret's start, an answer or a verdict", default="300")
+    parser.addini("ferret_out", "the folder for Ferret's results", default="target/ferret")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "ferret(scenario, args): the scenario and `ferret live` options of the fixture")
+
+
+@pytest.fixture
+def ferret(request: pytest.FixtureRequest) -> Iterator[Ferret]:
+    """A new cluster for this test. The test fails unless Ferret's verdict is a pass."""
+    marker = request.node.get_closest_marker("ferret")
+    args = _live_args(*marker.args, **marker.kwargs) if marker else _live_args()
+    try:
+        cluster = Ferret(args, _prefix(request.node), request.config.rootpath, _timeout_s(request.config))
+    except FerretError as error:
+        raise _failure(error) from None
+    request.node.stash[CLUSTER] = cluster
+    yield cluster
+    del request.node.stash[CLUSTER]
+    cluster._stop()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    """Gets the verdict as part of the test. In the fixture's teardown, the test would already have passed."""
+    try:
+        yield
+    except (Exception, pytest.fail.Exception):
+        if error := _finish(item):
+            item.add_report_section("call", "ferret", str(error))
+        raise
+    if error := _finish(item):
+        raise _failure(error)
+
+
+def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> pytest.Collector | None:
+    if file_path.suffix == ".toml" and _is_scenario(file_path):
+        return ScenarioFile.from_parent(parent, path=file_path)
+    return None
+
+
+class ScenarioFile(pytest.File):
+    def collect(self) -> Iterator[pytest.Item]:
+        yield Scenario.from_parent(self, name=self.path.stem)
+
+
+class Scenario(pytest.Item):
+    """Runs `ferret_command` on one scenario file."""
+
+    def runtest(self) -> None:
+        args = [*self.config.getini("ferret_command"), str(self.path)]
+        timeout_s = _timeout_s(self.config)
+        try:
+            Process(args, _prefix(self), self.config.rootpath).require_pass(timeout_s)
+        except FerretError as error:
+            raise _failure(error) from None
+
+    def reportinfo(self) -> tuple[Path, int, str]:
+        return self.path, 0, f"scenario {self.name}"
+
+
+def _is_scenario(path: Path) -> bool:
+    """Looks at the top-level keys without parsing, so that a scenario with a typo fails instead of being skipped."""
+    if any((folder / "sweep.json").exists() for folder in path.parents[:3]) or path.name == "drawn.toml":
+        return False  # Ferret's own output
+    try:
+        text = path.read_text("utf-8-sig", "replace")
+    except PermissionError:
+        return False
+    head, *tables = re.split(r"(?m)^[ \t]*\[+[ \t]*(?=\w)", text)
+    keys = set(re.findall(r"""(?m)^[ \t]*["']?([\w-]+)""", head))
+    keys.update(re.split(r"[^\w-]", table, maxsplit=1)[0] for table in tables)
+    missing = len(REQUIRED_KEYS - keys)
+    return "repro" not in keys and (missing == 0 or (missing == 1 and bool(keys & TYPICAL_KEYS)))
+
+
+def _live_args(scenario: str | Path = "builtin:live/from-tests.toml", args: Sequence[str] = ()) -> list[str]:
+    return [str(scenario), *args]
+
+
+def _finish(item: pytest.Item) -> FerretError | None:
+    try:
+        if CLUSTER in item.stash:
+            item.stash[CLUSTER]._finish()
+    except FerretError as error:
+        return error
+    return None
+
+
+def _failure(error: FerretError) -> BaseException:
+    return pytest.fail.Exception(str(error), pytrace=False)
+
+
+def _prefix(item: pytest.Item) -> Path:
+    name = re.sub(r"[^A-Za-z0-9_-]", "-", item.name.partition("[")[0])[:60]
+    return item.config.rootpath / str(item.config.getini("ferret_out")) / name
+
+
+def _timeout_s(config: pytest.Config) -> float:
+    value = str(config.getini("ferret_timeout"))
+    if not re.fullmatch(r"\d+(\.\d+)?", value):
+        raise pytest.UsageError(f"ferret_timeout is {value!r}: give a number of seconds, such as 300")
+    return float(value)
