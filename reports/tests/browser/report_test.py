@@ -435,7 +435,7 @@ def main():
     smoke = str(scenarios / "smoke" / "leader-power-loss.toml")
     violation = ferret(arguments, folder / "violation", smoke, "--seed", "1", "--sabotage", "confirm-before-sync")
     passing = ferret(arguments, folder / "pass", str(scenarios / "smoke" / "leader-partition.toml"), "--seed", "1")
-    loss = ferret(arguments, folder / "loss", str(scenarios / "demo" / "power-cut.toml"), "--seed", "3", "--sabotage", "confirm-before-majority")
+    loss = ferret(arguments, folder / "loss", str(scenarios / "demo" / "power-cut.toml"), "--seed", "4", "--sabotage", "confirm-before-majority")
     sweep = ferret(arguments, folder / "sweep", str(scenarios / "hunt" / "power.toml"), "--seeds", "1..3", "--sabotage", "snapshot-empty")
     restarts = ferret(arguments, folder / "restarts", str(scenarios / "hunt" / "power.toml"), "--seed", "1")
     million = ferret(arguments, folder / "million", str(scenarios / "bench" / "million-events.toml"), "--seed", "1")
