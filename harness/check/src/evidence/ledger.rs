@@ -5,6 +5,7 @@
 //! handle ties. Times in seconds are only for display.
 
 mod data_loss;
+mod deletion;
 
 use std::{
     cell::OnceCell,
@@ -471,33 +472,6 @@ impl<'h> Ledger<'h> {
     /// Returns the channel's latest subscription to the queue.
     fn subscription(&mut self, channel: ChannelId, queue: QueueId) -> Option<&mut Subscription> {
         self.subscriptions.iter_mut().rfind(|known| known.channel == channel && known.queue == queue)
-    }
-
-    /// Returns whether the group's queue was deleted.
-    ///
-    /// After a delete, every member eventually closes the group. If only one of several members closes it, that member
-    /// has lost the group, which is not a delete. But members that restarted may never have reopened the group.
-    pub(crate) fn is_deleted(&self, group: GroupId) -> bool {
-        let never_opened = |node| self.open.get(node).is_some_and(|open| !open.contains(&group));
-        let is_gone = |closed: &BTreeSet<NodeId>| {
-            self.history
-                .nodes
-                .iter()
-                .all(|node| closed.contains(node) || never_opened(node) || !self.is_member(*node, group))
-        };
-        self.deleted.contains(&group) || self.closed.get(&group).is_some_and(is_gone)
-    }
-
-    fn index_open_groups(&mut self, event: &EventKind) {
-        match *event {
-            EventKind::Observed { node, observation: Observation::Started { .. } } => {
-                _ = self.open.insert(node, BTreeSet::new())
-            }
-            EventKind::Observed { node, observation: Observation::GroupOpened { group, .. } } => {
-                _ = self.open.entry(node).or_default().insert(group)
-            }
-            _ => {}
-        }
     }
 
     /// Returns whether `node` is in the last reported membership of the group. Returns `true` if none was reported.

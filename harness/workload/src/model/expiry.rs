@@ -21,7 +21,7 @@ pub(super) async fn run(context: &Context) -> Result {
     }
     let mut is_short = rules["message-ttl"] == SHORT_MS;
     rules["dead-letter-exchange"] = "amq.direct".into();
-    // Without a routing key of its own, a dead letter is routed by its original keys, here by `BCC`.
+    // If the queue sets no dead-letter routing key, the `BCC` header routes the dead letter.
     if context.one_in(2) {
         rules["dead-letter-routing-key"] = "late".into();
     }
