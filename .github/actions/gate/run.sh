@@ -7,7 +7,7 @@ fail() { echo "::error::$*"; exit 2; }
 
 if [ -z "$FERRET_PACKAGE" ]; then
   rustup toolchain install $rust --profile minimal
-  # The job's RUSTFLAGS would replace those in Ferret's .cargo/config.toml.
+  # The job's RUSTFLAGS, such as `-D warnings`, are meant for the user's own code.
   (cd "$(dirname "$0")/../../.." && env -u RUSTFLAGS cargo +$rust install --locked --path harness --root "$prefix")
 else
   tarball=$FERRET_PACKAGE

@@ -258,7 +258,12 @@ impl Machine {
         self.noop_abort_handle.get_or_init(|| spare.abort_handle());
         let mut timer = KernelTimer::new(&self.world);
         let mut out = Vec::new();
-        poll_fn(|context| self.poll_kernel(context, &mut timer, &mut out)).await
+        poll_fn(|context| {
+            self.world
+                .catch_panic("kernel", || self.poll_kernel(context, &mut timer, &mut out))
+                .unwrap_or(Poll::Ready(()))
+        })
+        .await
     }
 
     /// Handles the arrival of the packet identified by `token`.

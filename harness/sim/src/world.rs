@@ -126,6 +126,13 @@ impl Shared {
         self.failure.borrow_mut().get_or_insert(error);
     }
 
+    /// Runs the simulator's own `work` inside a task, and fails the run if it panics. tokio would discard the panic.
+    pub(super) fn catch_panic<R>(&self, task: &'static str, work: impl FnOnce() -> R) -> Option<R> {
+        catch_unwind(AssertUnwindSafe(work))
+            .map_err(|panic| self.fail(SimError::Panic { machine: None, task, message: panic_message(&*panic) }))
+            .ok()
+    }
+
     pub(super) fn next_connection_id(&self) -> ConnectionId {
         self.connections.set(self.connections.get() + 1);
         ConnectionId(self.connections.get())

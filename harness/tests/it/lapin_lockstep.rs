@@ -197,6 +197,7 @@ fn a_handshake_into_a_partition_fails_with_its_stream() {
 fn a_handshake_without_an_answer_ends_when_it_is_cancelled() {
     let recorded = simulate(Script { silent: true, ..Script::default() }, async |client| {
         tokio::select! {
+            biased;
             _ = client.connect(client.options()) => panic!("the broker is silent"),
             () = client.platform.sleep(seconds(15)) => {}
         }

@@ -72,3 +72,28 @@ fn included_files_are_inside_their_crate() {
         }
     }
 }
+
+/// Returns whether the source uses a part of tokio that draws random numbers, which the simulation cannot seed.
+fn uses_tokio_randomness(text: &str) -> bool {
+    let code: String =
+        text.lines().filter(|line| !line.trim().starts_with("//")).flat_map(str::split_whitespace).collect();
+    code.contains("watch::channel")
+        || code.contains("watch::Sender")
+        || code.split("select!{").skip(1).any(|branches| !branches.starts_with("biased;"))
+}
+
+#[test]
+fn simulated_code_does_not_use_tokio_randomness() {
+    assert!(
+        uses_tokio_randomness("select! {\n a = b => c }") && !uses_tokio_randomness("select! {\n biased; a = b => c }")
+    );
+    let not_simulated = ["broker/src/process.rs", "harness/live", "harness/src/cli", "harness/tests/it/style.rs"];
+    for (file, text) in files("rs") {
+        let is_exempt = not_simulated.iter().any(|path| file.starts_with(path));
+        assert!(
+            is_exempt || !uses_tokio_randomness(&text),
+            "{}: use `select! {{ biased; … }}`, and no watch channel",
+            file.display()
+        );
+    }
+}

@@ -66,6 +66,7 @@ impl LapinLink {
             Ok::<_, String>((connection, channel))
         };
         let (connection, channel) = tokio::select! {
+            biased;
             opened = opening => opened?,
             () = platform.sleep(OPEN_TIMEOUT) => return Err(CloseReason::OpenTimeout.to_string()),
         };

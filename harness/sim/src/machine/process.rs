@@ -119,6 +119,12 @@ impl Future for TaskWrapper {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        self.process.machine.world.catch_panic(self.name, || self.poll_task(context)).unwrap_or(Poll::Ready(()))
+    }
+}
+
+impl TaskWrapper {
+    fn poll_task(&self, context: &mut Context<'_>) -> Poll<()> {
         let machine = &self.process.machine;
         if !self.process.alive.get() {
             return Poll::Ready(());
@@ -166,7 +172,7 @@ impl Drop for TaskWrapper {
     fn drop(&mut self) {
         let entry = self.process.tasks.borrow_mut().remove(&self.number);
         let future = self.task.future.take();
-        drop(future);
+        self.process.machine.world.catch_panic(self.name, || drop(future));
         drop(entry);
     }
 }

@@ -90,8 +90,8 @@ async fn echo(platform: SimPlatform) {
     }
 }
 
-/// Runs an echo client forever, reconnecting after each failure. `select!` and `RandomState` add randomness that does
-/// not come from the platform API.
+/// Runs an echo client forever, reconnecting after each failure. `RandomState` adds randomness that does not come
+/// from the platform API.
 async fn echo_client(platform: SimPlatform) {
     loop {
         platform.sleep(millis(20)).await;
@@ -104,6 +104,7 @@ async fn echo_client(platform: SimPlatform) {
                 stream.read(&mut buffer).await
             };
             let answered = tokio::select! {
+                biased;
                 result = both => result.is_ok_and(|count| count > 0),
                 () = platform.sleep(millis(500)) => false,
             };

@@ -229,6 +229,36 @@ fn a_panic_in_any_task_ends_the_simulation_with_its_message_and_machine() {
 }
 
 #[test]
+fn a_panic_in_a_kernel_fails_the_run() {
+    let world = world(WorldConfig::default());
+    world.add_machine("n1", warren_platform::NodeId(1), |_| panic!("cannot boot"));
+    let error = world.run_for(millis(15)).unwrap_err();
+    assert_eq!(error.to_string(), "the simulation panicked in task `kernel`: cannot boot");
+}
+
+#[test]
+fn a_panic_while_a_cancelled_task_is_dropped_fails_the_run() {
+    struct PanicsOnDrop;
+    impl Drop for PanicsOnDrop {
+        fn drop(&mut self) {
+            panic!("dropped");
+        }
+    }
+    let world = world(WorldConfig::default());
+    machine(&world, "n1", |platform| async move {
+        let guard = PanicsOnDrop;
+        let task = platform.spawn("cancelled", async move {
+            let _guard = guard;
+            std::future::pending::<()>().await;
+        });
+        task.abort();
+        platform.sleep(millis(100)).await;
+    });
+    let error = world.run_for(millis(15)).unwrap_err();
+    assert_eq!(error.to_string(), "the simulation panicked in task `cancelled`: dropped");
+}
+
+#[test]
 fn observations_reach_the_sink_with_time_and_node() {
     let seen = Recorded::new();
     let sink = seen.clone();

@@ -84,6 +84,7 @@ impl NativeLink {
             Ok::<_, String>((stream, frames, negotiated))
         };
         let (stream, frames, negotiated) = tokio::select! {
+            biased;
             opened = opening => opened?,
             () = platform.sleep(OPEN_TIMEOUT) => return Err(CloseReason::OpenTimeout.to_string()),
         };
