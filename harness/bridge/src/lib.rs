@@ -6,6 +6,7 @@
 
 mod host;
 mod machine;
+mod probe;
 mod programs;
 
 use std::{
@@ -28,6 +29,7 @@ use ferret_sim::SimError;
 use ferret_supervisor::Config;
 
 use self::host::SimHost;
+pub use self::probe::probe;
 
 /// Why a run could not continue.
 enum Error {
@@ -42,7 +44,8 @@ enum Error {
 /// A message for the user.
 pub fn check_support(scenario: &Scenario) -> Result<(), String> {
     ferret_app::check_programs(scenario)?;
-    ferret_supervisor::check_support().map_err(|why| format!("{}: {why}", scenario.path))
+    ferret_supervisor::check_support()
+        .map_err(|why| format!("{}: {why}. `ferret doctor` gives the remedy", scenario.path))
 }
 
 /// Like [`ferret_run::run`], for a scenario with processes. All events stay in memory.

@@ -29,6 +29,7 @@ mod http_api;
 pub mod load;
 mod machine;
 mod management;
+pub mod probe;
 mod proxy;
 mod queue_names;
 mod rabbitmq;

@@ -106,7 +106,9 @@ def test_scenarios_are_collected_even_with_typos_and_other_files_are_not(project
     result = project.runpytest_subprocess()
     result.assert_outcomes(passed=1, failed=3)
     result.stdout.fnmatch_lines(["*code 3", "*clutser*", "*code 104"])
-    project.runpytest_subprocess("--collect-only").stdout.fnmatch_lines(["collected 4 items"])
+    for encoding in ["utf-8-sig", "utf-16", "utf-16-be"]:
+        (project.path / f"{encoding}.toml").write_text(SCENARIO, encoding, newline="\r\n")
+    project.runpytest_subprocess("--collect-only").stdout.fnmatch_lines(["collected 7 items"])
 
 
 @pytest.mark.parametrize(("code", "expected"), [(0, "*without a verdict"), (102, "*code 102")])

@@ -17,8 +17,8 @@ use std::{
 
 use clap::{CommandFactory, Parser, Subcommand, error::ErrorKind};
 use commands::{
-    baseline, bench, check, completions, demo, diff, explain, explore, export, faults, gate, hunt, judge, live, load,
-    man, merge, new, replay, run, schema, serve, shrink,
+    baseline, bench, check, completions, demo, diff, doctor, explain, explore, export, faults, gate, hunt, judge, live,
+    load, man, merge, new, replay, run, schema, serve, shrink,
 };
 pub use files::builtin::register_builtin_scenarios;
 use files::{build_id, writing};
@@ -37,12 +37,12 @@ pub use crate::compat::cli::*;
 /// The old name of `RunOptions`, kept for compatibility.
 pub use crate::run::RunOptions as Request;
 
-const ABOUT: &str =
-    "Runs a whole Warren cluster in a deterministic simulation, injects scripted faults, and checks its guarantees.";
+const ABOUT: &str = "Tests whether services on RabbitMQ lose messages when nodes, networks, disks or processes fail.";
 
 const EXAMPLES: &str = "\
 Examples:
   ferret demo                                a bug found, shrunk and explained, in half a minute
+  ferret doctor                              what this machine can run, and remedies
   ferret new orders                          create a scenario in orders.toml
   ferret run orders.toml                     one scenario, with the seeds that it names
   ferret run builtin:smoke                   built-in scenarios
@@ -87,6 +87,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum CliCommand {
     Demo(demo::DemoArgs),
+    Doctor(doctor::DoctorArgs),
     New(new::NewArgs),
     Run(run::RunArgs),
     Explore(explore::ExploreArgs),
@@ -150,6 +151,7 @@ pub fn main<S: Simulate>(
     let mut err = printable(&mut **err);
     let human_readable = match &cli.verb {
         CliCommand::Explain(_)
+        | CliCommand::Doctor(_)
         | CliCommand::Diff(_)
         | CliCommand::Merge(_)
         | CliCommand::Gate(_)
@@ -177,6 +179,7 @@ pub fn main<S: Simulate>(
             let call = |line, streams: &mut Streams<'_>| main(line, simulate, interrupt, streams);
             demo::demo(&args, &call, interrupt, streams)
         }
+        CliCommand::Doctor(args) => doctor::doctor(&args, streams),
         CliCommand::New(args) => new::new(&args, streams),
         CliCommand::Run(args) => run::run(&args, simulate, interrupt, streams),
         CliCommand::Explore(args) => explore::explore(&args, simulate, interrupt, streams),

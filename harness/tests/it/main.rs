@@ -9,6 +9,7 @@ mod client_behavior;
 mod combinations;
 mod degrading_faults;
 mod demo;
+mod doctor;
 mod end_to_end;
 mod explain;
 mod export;

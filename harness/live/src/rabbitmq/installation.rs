@@ -17,8 +17,16 @@ pub fn installed() -> Option<PathBuf> {
 }
 
 fn find(home: Option<PathBuf>, path: &OsStr) -> Option<PathBuf> {
-    let in_home = home.into_iter().flat_map(|home| [home.join("sbin"), home.join("bin")]);
-    let folders = in_home.chain(env::split_paths(path)).chain([PathBuf::from(SYSTEM_SCRIPTS)]);
+    home.and_then(|home| in_home(&home))
+        .or_else(|| first_in(env::split_paths(path).chain([PathBuf::from(SYSTEM_SCRIPTS)])))
+}
+
+/// The `rabbitmq-server` of the installation in `home`.
+pub fn in_home(home: &Path) -> Option<PathBuf> {
+    first_in(["sbin", "bin"].iter().map(|folder| home.join(folder)))
+}
+
+fn first_in(folders: impl Iterator<Item = PathBuf>) -> Option<PathBuf> {
     folders.map(|folder| folder.join(PROGRAM)).find(|program| program.is_file()).map(|program| unwrapped(&program))
 }
 
@@ -37,9 +45,13 @@ fn home(server: &Path) -> Option<PathBuf> {
     Some(server.canonicalize().ok()?.parent()?.parent()?.to_owned())
 }
 
+pub(crate) fn plugins(server: &Path) -> Option<PathBuf> {
+    Some(home(server)?.join("plugins"))
+}
+
 /// The version, from the name of the core plugin. `None` if `server` is a script outside its installation.
-pub(super) fn version(server: &Path) -> Option<String> {
-    fs::read_dir(home(server)?.join("plugins")).ok()?.flatten().find_map(|plugin| {
+pub fn version(server: &Path) -> Option<String> {
+    fs::read_dir(plugins(server)?).ok()?.flatten().find_map(|plugin| {
         Some(plugin.file_name().to_str()?.strip_prefix("rabbit_common-")?.trim_end_matches(".ez").to_owned())
     })
 }

@@ -5,7 +5,7 @@
 
 mod epmd;
 mod features;
-mod installation;
+pub(crate) mod installation;
 mod leaders;
 mod policies;
 

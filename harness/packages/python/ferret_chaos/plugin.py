@@ -83,9 +83,11 @@ def _is_scenario(path: Path) -> bool:
     if any((folder / "sweep.json").exists() for folder in path.parents[:3]) or path.name == "drawn.toml":
         return False  # Ferret's own output
     try:
-        text = path.read_text("utf-8-sig", "replace")
+        data = path.read_bytes()
     except PermissionError:
         return False
+    # Keys are ASCII. Without the other bytes and the zeros, they read the same in UTF-8, UTF-16 and UTF-32.
+    text = data.decode("ascii", "ignore").replace("\0", "")
     head, *tables = re.split(r"(?m)^[ \t]*\[+[ \t]*(?=\w)", text)
     keys = set(re.findall(r"""(?m)^[ \t]*["']?([\w-]+)""", head))
     keys.update(re.split(r"[^\w-]", table, maxsplit=1)[0] for table in tables)

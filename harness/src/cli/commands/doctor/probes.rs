@@ -1,0 +1,116 @@
+//! Tries each feature, and chooses the remedy if it fails.
+
+use std::{
+    env,
+    net::{Ipv4Addr, TcpListener, TcpStream},
+    process::Command,
+};
+
+use super::{Diagnosis, Feature};
+use crate::{
+    bridge,
+    live::{self, probe},
+    sim,
+};
+
+const INSTALL_RABBITMQ: &str = "install RabbitMQ with its Erlang. This needs no root:
+micromamba create -y -p ~/rabbitmq -c conda-forge rabbitmq-server=4.2.5
+export RABBITMQ_HOME=~/rabbitmq/lib/rabbitmq";
+const CORRECT_HOME: &str = "set RABBITMQ_HOME to the folder that contains sbin/rabbitmq-server, or unset it";
+
+/// Why a feature is unavailable, and the remedy.
+type Failure = (String, &'static str);
+
+pub(super) fn diagnose(feature: Feature) -> Diagnosis {
+    let result = match feature {
+        Feature::Simulation => simulation(),
+        Feature::VirtualTime => virtual_time(),
+        Feature::Live => loopback(),
+        Feature::Preload => preload(),
+        Feature::Rabbitmq => rabbitmq(),
+        Feature::Python => python(),
+    };
+    result.unwrap_or_else(|(detail, remedy)| Diagnosis::Unavailable { detail, remedy })
+}
+
+fn ok(detail: &str) -> Diagnosis {
+    Diagnosis::Ok { detail: detail.to_owned() }
+}
+
+fn temporary_folder() -> Result<(), Failure> {
+    let remedy = "set TMPDIR to a folder that you can write to";
+    tempfile::tempdir().map(drop).map_err(|error| (format!("cannot create a temporary folder: {error}"), remedy))
+}
+
+fn simulation() -> Result<Diagnosis, Failure> {
+    let remedy = "use a build that is linked dynamically with glibc, such as the tarball";
+    sim::run_isolated(0, || ok("the simulator controls its clocks and randomness"))
+        .map_err(|error| (error.to_string(), remedy))
+}
+
+fn virtual_time() -> Result<Diagnosis, Failure> {
+    temporary_folder()?;
+    let remedy = if cfg!(target_arch = "x86_64") {
+        "allow ptrace and seccomp. In Docker, add `--cap-add SYS_PTRACE`. On a host, kernel.yama.ptrace_scope must be 0 \
+         or 1. Debuggers and x86-64 emulators also prevent ptrace. `ferret live` tests your processes without it"
+    } else {
+        "use an x86-64 machine, or test your processes in real time with `ferret live`"
+    };
+    let caveats = bridge::probe().map_err(|why| (why, remedy))?;
+    if caveats.is_empty() {
+        return Ok(ok("a program slept for an hour of virtual time"));
+    }
+    Ok(Diagnosis::Limited {
+        detail: format!("programs run in virtual time, but may not replay exactly: {}", caveats.join("; ")),
+        remedy: "none, unless a failure gets the warning `replayable`. Then replay it outside a container, on a host \
+                 that allows user namespaces. Ubuntu restricts them with kernel.apparmor_restrict_unprivileged_userns",
+    })
+}
+
+fn loopback() -> Result<Diagnosis, Failure> {
+    temporary_folder()?;
+    let connected = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|port| TcpStream::connect(port.local_addr()?));
+    let remedy = "enable the loopback interface: ip link set lo up";
+    connected.map_err(|error| (format!("cannot use a port of 127.0.0.1: {error}"), remedy))?;
+    Ok(ok("ports of 127.0.0.1 accept connections, and Warren is built in"))
+}
+
+fn preload() -> Result<Diagnosis, Failure> {
+    temporary_folder()?;
+    let remedy = "use 64-bit Linux with glibc, with /proc mounted and memfd_create allowed. `ferret run` simulates these \
+                  faults without the library";
+    probe::preload_library().map_err(|why| (why, remedy))?;
+    Ok(ok("the library for disk and clock faults changed a program's clock"))
+}
+
+fn rabbitmq() -> Result<Diagnosis, Failure> {
+    let wrong_home = env::var_os("RABBITMQ_HOME")
+        .filter(|home| !home.is_empty() && probe::rabbitmq_in(home.as_ref()).is_none())
+        .map(|home| format!("RABBITMQ_HOME is {}, which has no rabbitmq-server", home.display()));
+    let Some(server) = live::rabbitmq_installed() else {
+        return Err(match wrong_home {
+            Some(why) => (why, CORRECT_HOME),
+            None => ("no rabbitmq-server is in RABBITMQ_HOME, PATH or /usr/lib/rabbitmq".to_owned(), INSTALL_RABBITMQ),
+        });
+    };
+    let version = probe::rabbitmq_version(&server).unwrap_or_else(|| "of unknown version".to_owned());
+    let found = format!("found RabbitMQ {version} at {}", server.display());
+    let erlang = probe::erlang_release(&server).map_err(|why| (format!("{found}, but {why}"), INSTALL_RABBITMQ))?;
+    let detail = format!("{found}, with Erlang/OTP {erlang} (no node was started)");
+    Ok(match wrong_home {
+        Some(why) => Diagnosis::Limited { detail: format!("{why}; {detail}"), remedy: CORRECT_HOME },
+        None => Diagnosis::Ok { detail },
+    })
+}
+
+fn python() -> Result<Diagnosis, Failure> {
+    let evaluate = |code: &str| {
+        let mut python = Command::new("python3");
+        // Python would import modules from the current folder.
+        python.args(["-c", &format!("import sys; sys.path = [p for p in sys.path if p]; {code}")]);
+        probe::output_of(python)
+    };
+    let python = evaluate("print(sys.version.split()[0])").map_err(|why| (why, "install Python 3 and pika"))?;
+    let pika = evaluate("import pika; print(pika.__version__)").map_err(|why| (why, "python3 -m pip install pika"))?;
+    Ok(ok(&format!("Python {python} with pika {pika}")))
+}

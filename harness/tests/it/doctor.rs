@@ -1,0 +1,67 @@
+//! Tests of `ferret doctor`, on this machine and with parts of it replaced.
+
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt,
+    path::Path,
+    process::Command,
+};
+
+use serde_json::Value;
+
+/// Requires `feature` with these variables set. Checks its status and the exit code, and returns its JSON as text.
+fn diagnose(feature: &str, variables: &[(&str, &Path)], status: &str) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
+    command.args(["doctor", "--message-format", "json", "--require", feature]).envs(variables.iter().copied());
+    let output = command.output().expect("it runs");
+    let mut objects = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>().flatten();
+    let object = objects.find(|object| object["feature"] == feature).expect("each feature is listed");
+    assert_eq!(object["status"], status, "{object}");
+    assert_eq!(object["remedy"].is_null(), status == "ok");
+    assert_eq!(output.status.code(), Some(if status == "ok" { 0 } else { 2 }));
+    object.to_string()
+}
+
+fn write_script(path: &Path, body: &str) {
+    fs::create_dir_all(path.with_file_name("")).expect("a folder");
+    fs::write(path, format!("#!/bin/sh\n{body}\n")).expect("a script");
+    fs::set_permissions(path, Permissions::from_mode(0o755)).expect("it is executable");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_missing_optional_feature_gets_a_remedy_and_is_no_failure() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
+    let output = command.arg("doctor").env("PATH", "/missing").output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}");
+    for part in ["ok           simulation", "ok           live", "unavailable  python", "remedy: install Python 3"] {
+        assert!(text.contains(part), "{text}");
+    }
+    assert_eq!(text.contains("unavailable  virtual-time"), !cfg!(target_arch = "x86_64"), "{text}");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn the_library_is_tried_and_needs_a_temporary_folder() {
+    diagnose("preload", &[], "ok");
+    assert!(diagnose("preload", &[("TMPDIR", Path::new("/missing"))], "unavailable").contains("set TMPDIR"));
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn rabbitmq_is_reported_with_its_version_a_wrong_home_or_a_broken_erlang() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (home, erl) = (folder.path().join("rabbitmq"), folder.path().join("erlang/bin/erl"));
+    write_script(&home.join("sbin/rabbitmq-server"), "exit 1");
+    fs::create_dir_all(home.join("plugins/rabbit_common-4.1.9")).expect("a folder");
+    write_script(&erl, "echo 27");
+    let found = diagnose("rabbitmq", &[("RABBITMQ_HOME", &home)], "ok");
+    assert!(found.contains("RabbitMQ 4.1.9") && found.contains("Erlang/OTP 27"), "{found}");
+
+    let other = diagnose("rabbitmq", &[("RABBITMQ_HOME", folder.path()), ("PATH", &home.join("sbin"))], "limited");
+    assert!(other.contains("which has no rabbitmq-server; found RabbitMQ 4.1.9"), "{other}");
+
+    write_script(&erl, "echo libtinfo is missing >&2; exit 1");
+    assert!(diagnose("rabbitmq", &[("RABBITMQ_HOME", &home)], "unavailable").contains("libtinfo is missing"));
+}
