@@ -179,14 +179,14 @@ pub(super) struct ClusterTable {
     pub(super) consumer_timeout: Field<DurationText>,
     /// The path of a JSON definitions file exported by RabbitMQ or Warren, relative to this file's folder. Ferret
     /// imports the queues and exchanges that the scenario uses, and all those reachable from them. With an application
-    /// or `--serve`, `ferret live` imports the whole file into the cluster that it starts.
+    /// or `--serve`, Ferret imports the whole file into the cluster that it starts.
     #[schemars(extend("examples" = ["broker.json"]))]
     pub(super) definitions: Field<String>,
     /// The virtual host to use from the definitions. Default: the one that has the most of the scenario's queues and
     /// exchanges, and `/` in a tie.
     pub(super) vhost: Field<String>,
     /// The path of the definitions file, relative to this file's folder. Ferret replaces `definitions` with this key
-    /// when it copies the queues and exchanges into the scenario. With an application or `--serve`, `ferret live` reads
+    /// when it copies the queues and exchanges into the scenario. With an application or `--serve`, Ferret reads
     /// the file again and imports all of it into the cluster that it starts, so the file must still exist. Nothing is
     /// imported with `--broker URL`. Runs with built-in clients do not read the file.
     pub(super) defined_by: Field<String>,
@@ -499,8 +499,8 @@ pub(super) struct TimelineTable {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct SwarmTable {
-    /// The fault kinds to choose from. Default: all except `lose-file`, `back-up` and `restore`. `add-member` raises
-    /// `spares` as needed. `remove-member` keeps at least three members.
+    /// The fault kinds to choose from. Default: all except `lose-file`, `back-up`, `restore`, `aimed-power-loss` and
+    /// `drain`. `add-member` raises `spares` as needed. `remove-member` keeps at least three members.
     pub(super) faults: Field<Vec<At<Name<names::SwarmKindName>>>>,
     /// The fault kinds to exclude.
     pub(super) without: Vec<At<Name<names::SwarmKindName>>>,
