@@ -213,12 +213,14 @@ pub fn supported_scenario(scenario: &Scenario, broker: &Broker, has_app: bool) -
     let skipped: Vec<u32> = unsupported_steps(&scenario, broker, has_app).into_iter().map(|step| step.number).collect();
     scenario.steps.retain(|step| !skipped.contains(&step.number));
     scenario.expect.thresholds.retain(|threshold| !capabilities::needs_node_metrics(threshold));
-    scenario.swarm = None;
+    let had_swarm = scenario.swarm.take().is_some();
     scenario.run.client = ClientKind::Native;
     if matches!(broker, Broker::Existing(..)) {
         // Do not change the policies of an existing cluster. Queue arguments carry the same settings.
         scenario.queues.iter_mut().for_each(|queue| queue.rules.by_policy = false);
     }
-    scenario.expect.effective_faults = scenario.expect.effective_faults.min(scenario.steps.len() as u64);
+    if had_swarm || !skipped.is_empty() {
+        scenario.expect.effective_faults = scenario.expect.effective_faults.min(scenario.steps.len() as u64);
+    }
     scenario
 }

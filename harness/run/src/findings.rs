@@ -119,7 +119,7 @@ fn violated_by(result: InvariantResult, lost: String, sentences: &[String]) -> I
     InvariantResult { verdict: InvariantVerdict::Violated, lost: Some(lost), explanation: Some(explanation), ..result }
 }
 
-fn holding(name: &str, promise: &str, checked: u64, unit: &str) -> InvariantResult {
+pub(super) fn holding(name: &str, promise: &str, checked: u64, unit: &str) -> InvariantResult {
     InvariantResult {
         name: name.to_owned(),
         promise: promise.to_owned(),

@@ -21,6 +21,7 @@ mod samples;
 mod tenants;
 mod timeline;
 mod topology;
+mod unchecked;
 mod verdict;
 
 use std::{
@@ -66,9 +67,6 @@ use crate::progress::{Phase, Progress};
 /// The wall-clock timeout for one tick. A tick normally takes microseconds, but takes seconds if it moves hundreds of
 /// megabytes.
 const TICK_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// `all` omits these invariants. A run that names one and cannot check it is vacuous.
-const SIMULATED_ONLY: [Invariant; 3] = [Invariant::TenantIsolation, Invariant::AmqpModel, Invariant::GracefulDrain];
 
 /// Command-line options for a run, including overrides of the scenario.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -312,15 +310,16 @@ fn evaluate_with(
         let published = record.messages.published;
         record.invariants.extend(findings::of_builtin_clients(scenario, &history, &figures.discards, published));
     }
+    unchecked::add_missing(scenario, &mut record.invariants);
     for result in &mut record.invariants {
-        // A live run cannot observe node internals, so an invariant with nothing to check is not required.
-        let is_unobservable = (raw.from_outside || has_application)
-            && result.verdict == InvariantVerdict::Vacuous
-            && !SIMULATED_ONLY.iter().any(|it| it.name() == result.name);
         let is_of_user = result.required && Invariant::from_name(&result.name).is_none();
-        result.required = is_of_user || verdict::required(&scenario.expect, &result.name) && !is_unobservable;
+        result.required = is_of_user || verdict::required(&scenario.expect, &result.name);
     }
     findings::apply_severities(scenario, has_application, &mut record.invariants[first_found..]);
+    if raw.from_outside || has_application {
+        let unplanted = record.sabotage.take_if(|_| raw.from_outside);
+        unchecked::excuse(scenario, unplanted, &mut record.invariants);
+    }
     let (panic, failure) = classify_failure(scenario, &history, raw.failure);
     record.invariants.extend(panic);
     record.thresholds = verdict::thresholds(&scenario.expect, &record, &figures);

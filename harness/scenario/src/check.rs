@@ -421,7 +421,7 @@ impl Checker<'_> {
         }
         if clients == 0 && self.needs_clients && file.processes.is_empty() {
             let help = "add `[[publishers]]` with `name = \"pub\"`, `queue`, `rate = 100`, or \
-                        `[[processes]]`; only `ferret live SCENARIO -- COMMAND` needs none";
+                        `[[processes]]`; only a run with `-- COMMAND` needs none";
             let label = "no publishers or consumers";
             self.problems.add(&(0..0), NO_CLIENTS, label, Some(help.to_owned()));
         }

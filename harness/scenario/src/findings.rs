@@ -85,6 +85,7 @@ struct PartialFile {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct PartialExpect {
+    invariants: Vec<String>,
     violated: Vec<String>,
     findings: BTreeMap<String, Severity>,
     thresholds: BTreeMap<String, At<String>>,
@@ -94,6 +95,11 @@ impl Scenario {
     /// The severities that the scenario sets, by the name of the finding.
     pub fn severities(&self) -> BTreeMap<String, Severity> {
         self.partial_expect().findings
+    }
+
+    /// The invariants that `[expect] invariants` lists by name, as opposed to through `all`.
+    pub fn named_invariants(&self) -> Vec<Invariant> {
+        self.partial_expect().invariants.iter().filter_map(|name| crate::expect::invariant_of(name)).collect()
     }
 
     /// The checks to which `violated` narrows an expected violation of `liveness`. Empty if it does not narrow it.

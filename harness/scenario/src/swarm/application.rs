@@ -4,6 +4,8 @@
 //! The draw does not know which events a process has, so some steps never begin. Early events are likelier than late
 //! ones, because short runs have only those. No fault loses synced data, and no process is crashed unless it restarts.
 
+use std::collections::BTreeSet;
+
 use rand::RngExt;
 use rand_pcg::Pcg64;
 
@@ -76,6 +78,11 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> String {
         seed,
         steps.iter().map(|step| table(step).expect("a drawn step is a table")).collect(),
     )
+}
+
+/// Returns the keys of all the faults that this module draws.
+pub(super) fn fault_keys() -> BTreeSet<&'static str> {
+    CLUSTER_FAULTS.map(|(key, ..)| key).into_iter().chain(PROCESS_FAULTS.map(ProcessFault::key)).collect()
 }
 
 pub(super) fn can_draw(scenario: &Scenario, swarm: &Swarm, application: &Application) -> bool {

@@ -140,6 +140,13 @@ impl Checker<'_> {
     pub(super) fn check_swarm(&mut self, field: &Field<SwarmTable>, scenario: &Scenario, application: &Application) {
         let (Field(Some(at)), Some(swarm), true) = (field, &scenario.swarm, self.problems.is_empty()) else { return };
         if !application.processes.is_empty() {
+            let keys = Vec::from_iter(application::fault_keys());
+            for name in at.value.faults.value().into_iter().flatten().filter(|name| !keys.contains(&&*name.value.text))
+            {
+                let message = format!("a swarm does not generate `{}` for `[[processes]]`", name.value.text);
+                let help = format!("write it as a timeline step, or choose from: {}", keys.join(", "));
+                self.problems.add(&name.span, message, "only for built-in clients", Some(help));
+            }
             if swarm.combinations
                 || swarm.clients
                 || swarm.growth

@@ -43,8 +43,8 @@ pub(crate) enum LoadRunError {
     #[error("{} was written by another version of Ferret: {error}", path.shown())]
     OtherVersion { path: PathBuf, error: serde_json::Error },
     #[error(
-        "{} has no {HISTORY_FILE}: with --keep failed (the default for gates), passing runs keep no history. Run it \
-         again: {replay} --keep all", path.shown()
+        "{} has no {HISTORY_FILE}: with --keep failed (the default for gates) or minimal, passing runs keep no \
+         history. Run it again: {replay} --keep all", path.shown()
     )]
     NoHistory { path: PathBuf, replay: String },
     #[error("{} does not match this run: {why}; run it again: {replay} --keep all", path.shown())]

@@ -97,6 +97,9 @@ impl<S: Simulate> Loader<'_, S> {
         read: impl FnOnce(&RunFolder) -> Result<History, LoadRunError>,
     ) -> Result<LoadedRun, LoadError> {
         if self.packets {
+            if run.record.broker.is_some() {
+                return Err(LoadError::usage("a live run has no packet capture: export a run of `ferret run`"));
+            }
             return self.repeat(run.record);
         }
         match read(&run) {
@@ -132,6 +135,13 @@ impl<S: Simulate> Loader<'_, S> {
         let lacks = |what| mismatch(&format!("this version of Ferret does not have the {what} of the recorded run"));
         let scenario = Scenario::parse(&record.scenario.path, &record.scenario.text)
             .map_err(|_| mismatch("the recorded scenario is not valid for this version of Ferret"))?;
+        if scenario.has_processes() {
+            return Err(LoadError::usage(format!(
+                "packets are not stored, and Ferret starts no commands from a stored run: export its scenario or its \
+                 drawn.toml, with --seed {}",
+                record.seed
+            )));
+        }
         let sabotage = record.sabotage.as_deref().map(|it| Sabotage::from_name(it).ok_or_else(|| lacks("planted bug")));
         let client = record.client.as_deref().map(|it| ClientKind::from_name(it).ok_or_else(|| lacks("client")));
         let options =

@@ -94,6 +94,14 @@ fn an_unsupported_scenario_is_skipped_and_a_failed_start_shows_the_log() {
 }
 
 #[test]
+#[ignore = "second tier: real processes"]
+fn too_few_effective_faults_make_a_live_run_vacuous() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let output = exits_with(&mut live(folder.path(), &format!("{SHORT}expect.effective-faults = 1"), &[]), 104);
+    assert!(output.contains("0 of 0 faults had an effect"), "{output}");
+}
+
+#[test]
 fn a_rejected_api_login_is_reported_before_the_start() {
     let folder = tempfile::tempdir().expect("a folder");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -31,7 +31,9 @@ fn a_failure_can_be_explained_compared_exported_and_merged() {
     assert_eq!(shop.record()["application"]["replayable"], true);
     shop.expect("ferret explain 1", 0, "order-2");
     shop.run("ferret diff 1 2", 0);
-    for format in ["pcap", "perfetto", "history", "events", "openmetrics"] {
+    shop.expect("ferret export 1 --format pcap --out export.pcap", 2, "starts no commands");
+    shop.run("ferret export shop.toml --seed 1 --format pcap --out export.pcap", 0);
+    for format in ["perfetto", "history", "events", "openmetrics"] {
         shop.run(&format!("ferret export 1 --format {format} --out export.{format}"), 0);
     }
 }
@@ -112,4 +114,12 @@ fn shrinking_moves_a_crash_that_needed_a_backlog() {
          { before = { delivered = 3, process = 'billing' }, kill = { process = 'billing' } }",
     );
     shop.expect("MISTAKE=ack-early ferret shrink shop.toml --seed 1", 100, "2 faults → 1");
+}
+
+#[test]
+fn a_swarm_refuses_a_fault_that_it_never_draws_for_processes() {
+    let with =
+        |faults| Shop::with("").replace("shop.toml", "version = 1", &format!("version = 1\nswarm.faults = {faults}"));
+    with("['kill', 'loss', 'nack']").run("ferret check shop.toml", 0);
+    with("['kill', 'wipe']").expect("ferret check shop.toml", 3, "does not generate `wipe`");
 }

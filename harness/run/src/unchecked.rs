@@ -1,0 +1,77 @@
+//! Reports the expectations that a run cannot check. A live run does not see the nodes' internal state, and the
+//! invariants about the built-in clients do not apply to an application.
+
+use ferret_check::Invariant;
+use ferret_reports::{InvariantResult, InvariantVerdict};
+use ferret_scenario::Scenario;
+
+use crate::findings::holding;
+
+/// `all` omits these invariants. A run that names one and cannot check it is vacuous.
+const SIMULATED_ONLY: [Invariant; 3] = [Invariant::TenantIsolation, Invariant::AmqpModel, Invariant::GracefulDrain];
+
+/// Adds a vacuous result for each invariant that the scenario names and that no checker has evaluated.
+pub(super) fn add_missing(scenario: &Scenario, results: &mut Vec<InvariantResult>) {
+    let named = scenario.named_invariants().into_iter().filter(|it| scenario.expect.invariants.contains(it));
+    for invariant in named.chain(scenario.expect.violated.iter().copied()) {
+        if results.iter().all(|result| result.name != invariant.name()) {
+            results.push(holding(invariant.name(), "checked only with the built-in clients", 0, "clients"));
+        }
+    }
+}
+
+/// Makes vacuous invariants optional, so that one scenario serves every backend. Adds a warning if the scenario names
+/// such an invariant, or a bug that was not planted.
+pub(super) fn excuse(scenario: &Scenario, unplanted: Option<String>, results: &mut Vec<InvariantResult>) {
+    let named = scenario.named_invariants();
+    let mut omitted = Vec::new();
+    for result in results.iter_mut().filter(|result| result.verdict == InvariantVerdict::Vacuous) {
+        if let Some(invariant) = Invariant::from_name(&result.name).filter(|it| !SIMULATED_ONLY.contains(it)) {
+            result.required = false;
+            omitted.extend(named.contains(&invariant).then(|| format!("the invariant {}", result.name)));
+        }
+    }
+    omitted.extend(unplanted.map(|bug| format!("the planted bug {bug}")));
+    if !omitted.is_empty() {
+        results.push(InvariantResult {
+            required: false,
+            lost: Some(format!("this run did not test {}", omitted.join(", "))),
+            explanation: Some("Use `ferret run` with the built-in clients for that".to_owned()),
+            ..holding("not-checked", "the run tests everything that the scenario names", 1, "scenario")
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_reports::RunRecord;
+
+    use super::*;
+    use crate::{RawRun, RunOptions, evaluate_application};
+
+    fn live_application(line: &str) -> RunRecord {
+        let text = format!("{}\n{line}", crate::sample_record().scenario.text);
+        let scenario = Scenario::parse("s.toml", &text).expect("the scenario is valid");
+        let raw = RawRun { from_outside: true, ..RawRun::default() };
+        evaluate_application(&scenario, 1, &RunOptions::default(), raw, Vec::new()).record
+    }
+
+    #[test]
+    fn a_named_invariant_or_bug_that_was_not_tested_gives_a_warning() {
+        let warning = |line| live_application(line).warnings().next().and_then(|warning| warning.lost.clone());
+        assert_eq!(warning("expect.invariants = ['all']"), None);
+        assert_eq!(
+            warning("expect.invariants = ['all', 'prefetch']").unwrap(),
+            "this run did not test the invariant prefetch"
+        );
+        assert_eq!(warning("sabotage = 'skip-sync'").unwrap(), "this run did not test the planted bug skip-sync");
+    }
+
+    #[test]
+    fn an_application_cannot_pass_an_expectation_that_needs_the_builtin_clients() {
+        let reason = |line| live_application(line).reasons.swap_remove(0);
+        assert_eq!(reason("expect.violated = ['prefetch']"), "prefetch should have been violated, and was not");
+        assert_eq!(reason("expect.invariants = ['amqp-model']"), "amqp-model had nothing to check");
+        assert!(reason("expect.invariants = ['prefetch']").starts_with("nothing was published"));
+    }
+}
