@@ -1,5 +1,6 @@
 """Behaviour that is new in RabbitMQ 4, for same_as_rabbitmq.py. Each function returns what a client observes."""
 
+import contextlib
 import random
 import time
 
@@ -78,6 +79,30 @@ def dead_letter_headers(channel):
         seen.append(properties.headers)
     return seen
 
+
+def counted_traffic(channel):
+    """Raises each counter of MESSAGE_STATS. Every routed publish reaches three queues."""
+    for queue in "abc":
+        channel.queue_declare(queue, durable=True, arguments={"x-dead-letter-exchange": "amq.direct"})
+        channel.queue_bind(queue, "amq.fanout")
+    channel.queue_bind("c", "amq.direct", "key")
+    channel.basic_get("a")
+    for exchange in ["amq.fanout"] * 3 + ["amq.topic"]:
+        channel.basic_publish(exchange, "key", b"m")
+    with contextlib.suppress(pika.exceptions.UnroutableError):
+        channel.basic_publish("amq.topic", "key", b"m", mandatory=True)
+    for requeue in (True, False):
+        channel.basic_reject(get(channel, "a", auto_ack=False)[0].delivery_tag, requeue)
+    get(channel, "a")
+    channel.basic_ack(next(channel.consume("a"))[0].delivery_tag)
+    channel.cancel()
+    channel.basic_consume("b", lambda *_: None, auto_ack=True)
+
+
+MESSAGE_STATS = (
+    "publish confirm drop_unroutable return_unroutable deliver_get deliver deliver_no_ack get get_no_ack get_empty "
+    "redeliver ack"
+)
 
 BEHAVIOURS = [priorities_with_get, priorities_of_a_backlog, deliveries_of_a_poison_message, dead_letter_headers]
 

@@ -229,6 +229,10 @@ def compare_rabbitmq_4(brokers, compare):
     def types(broker, path, fields):
         return rabbitmq_4.field_types(json.loads(send(broker.http, "GET", path)[2]), fields)
 
+    def message_stats(broker):
+        stats = json.loads(send(broker.http, "GET", "vhosts/counted")[2]).get("message_stats", {})
+        return {name: stats.get(name) for name in rabbitmq_4.MESSAGE_STATS.split()}
+
     for call in rabbitmq_4.DEFAULT_QUEUE_TYPE + rabbitmq_4.HEALTH_CHECKS:
         compare(f"{call[0]} {call[1]}", lambda broker: answer(broker.http, *call), COUNTED if call[0] == "GET" else 0)
     for behaviour in rabbitmq_4.BEHAVIOURS:
@@ -238,6 +242,13 @@ def compare_rabbitmq_4(brokers, compare):
         connection.channel().basic_consume("plain", lambda *_: None)
     for path, fields in rabbitmq_4.TYPED_FIELDS.items():
         compare(f"field types of {path}", lambda broker: types(broker, path, fields), COUNTED)
+    for broker in brokers:
+        send(broker.http, "PUT", "vhosts/counted", {})
+        connections.append(broker.connect(GUEST, "counted"))
+        channel = connections[-1].channel()
+        channel.confirm_delivery()
+        rabbitmq_4.counted_traffic(channel)
+    compare("message_stats of a virtual host", message_stats, COUNTED)
     compare("close a user's connections", lambda broker: send(broker.http, "DELETE", "connections/username/guest")[0])
     compare("no connection is left", lambda broker: answer(broker.http, "GET", "connections", None, ("name",)), COUNTED)
 

@@ -22,7 +22,7 @@ use super::{
     consume::Consumer,
     consumer_timeout::Timeouts,
     content::Request,
-    counters::ClientCounter,
+    counters::{ChannelCounters, ClientCounter},
     error::{AmqpError, ReplyCode, Scope},
     inbox::Inbox,
     outgoing::Outgoing,
@@ -98,6 +98,7 @@ pub(super) struct Channel<P: Platform> {
     pub(super) confirms: Option<Confirms>,
     /// Acquired on the first publish, so that the metrics count this channel as a publisher.
     pub(super) publisher_permit: Option<ConnectionPermit>,
+    pub(super) counters: ChannelCounters,
     pub(super) unacked: Unacked,
     pub(super) timeouts: Timeouts,
     /// The channel's consumers, by consumer id.
@@ -157,10 +158,11 @@ pub(super) struct QueueGone;
 
 impl<P: Platform> Channel<P> {
     pub(super) fn new(context: ChannelContext<P>) -> Self {
-        context.server.counters.add(ClientCounter::ChannelsOpened, 1);
         context.server.cluster.confine_channel(context.id, &context.vhost);
+        let counters = context.server.counters.open_channel(&context.vhost, &context.server.cluster.meta());
         Self {
             context,
+            counters,
             confirms: None,
             publisher_permit: None,
             unacked: Unacked::default(),
@@ -421,7 +423,7 @@ impl<P: Platform> Channel<P> {
     /// Sends the confirms that are ready.
     fn send_confirms(&mut self) {
         let Some(confirms) = self.confirms.as_mut().filter(|_| !self.committing) else { return };
-        self.context.server.counters.add(ClientCounter::Confirmed, confirms.acked());
+        self.counters.add(ClientCounter::Confirmed, confirms.acked());
         let ready = confirms.take_ready();
         let ready = planted!(self, ready, NackComesLast => super::planted_bugs::nacks_last(ready));
         for confirm in ready {

@@ -21,7 +21,7 @@ use super::{
     unacked::Unacked,
 };
 use crate::{
-    cluster::{Cluster, ConsumerStatus, REPLY_TO_PREFIX},
+    cluster::{Cluster, ConsumerStatus, REPLY_TO_PREFIX, ack_progress::AckTracker},
     platform::{GroupId, Observation, Platform},
     queue::{Acks, ConsumerKey, Delivery, Operation, Outcome, Settle},
     routing::{Named, QueueSpec, Refusal, Right},
@@ -62,6 +62,8 @@ pub(super) struct Consumer {
     pub(super) share: Share,
     /// The client has cancelled this consumer, and the cancellation is in progress.
     pub(super) cancelling: bool,
+    /// `None` with automatic acks.
+    pub(super) progress: Option<AckTracker>,
 }
 
 /// How much of a consumer's prefetch limit its queue may use. The client still counts revoked deliveries until it
@@ -149,6 +151,7 @@ impl<P: Platform> Channel<P> {
             credit: Credit::Full,
             share: Share::Full,
             cancelling: false,
+            progress: (!consume.no_ack).then(|| self.cluster().clients().acks.track(self.context.id, &tag)),
         };
         let prefetch = match consumer.acks {
             Acks::Manual => effective_prefetch(consumer.prefetch, self.prefetch_shared),
@@ -236,14 +239,12 @@ impl<P: Platform> Channel<P> {
             }
         };
         let Some(delivery) = delivery else {
-            self.context.server.counters.add(ClientCounter::GetEmpty, 1);
+            self.counters.add(ClientCounter::GetEmpty, 1);
             self.reply_basic(Basic::GetEmpty(basic::GetEmpty {}));
             return Ok(());
         };
-        self.count_delivery(
-            &delivery,
-            if get.no_ack { ClientCounter::GetAutoAck } else { ClientCounter::GetManualAck },
-        );
+        self.counters
+            .add_delivery(&delivery, if get.no_ack { ClientCounter::GetAutoAck } else { ClientCounter::GetManualAck });
         let get_ok = basic::GetOk {
             delivery_tag: self.assign_delivery_tag(queue.group, &delivery, acks, None),
             redelivered: self.is_redelivered(&delivery),
@@ -284,11 +285,12 @@ impl<P: Platform> Channel<P> {
             self.decline(group, id, delivery);
             return;
         }
-        self.count_delivery(
+        self.counters.add_delivery(
             &delivery,
             if acks == Acks::Manual { ClientCounter::ConsumedManualAck } else { ClientCounter::ConsumedAutoAck },
         );
         let tag = self.assign_delivery_tag(group, &delivery, Acks::Manual, Some(id));
+        self.ack_tracker(id).inspect(|it| it.delivered());
         let deliver = basic::Deliver {
             consumer_tag,
             delivery_tag: tag,
@@ -330,6 +332,7 @@ impl<P: Platform> Channel<P> {
         planted!(self, {}, TagsBeginAnew => self.unacked = Unacked::default());
         let affected = self.consumers.extract_if(.., |_, consumer| consumer.group == group).collect::<Vec<_>>();
         for (mut id, mut consumer) in affected {
+            consumer.progress.iter().for_each(AckTracker::revoked);
             if let Some(early) = &mut consumer.early_deliveries {
                 early.clear();
             } else if !consumer.cancelling {
@@ -420,13 +423,6 @@ impl<P: Platform> Channel<P> {
             self.cluster().platform().observe(Observation::Delivered { group, message, channel, count, tag });
         }
         tag
-    }
-
-    fn count_delivery(&self, delivery: &Delivery, how: ClientCounter) {
-        let tally = &self.context.server.counters;
-        tally.add(ClientCounter::Delivered, 1);
-        tally.add(how, 1);
-        tally.add(ClientCounter::Redelivered, usize::from(delivery.redelivered));
     }
 
     fn is_redelivered(&self, delivery: &Delivery) -> bool {

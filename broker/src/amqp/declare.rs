@@ -117,7 +117,7 @@ impl<P: Platform> Channel<P> {
             };
             let spec = queue_spec(&name, declare)?;
             self.authorize(Right::Configure, Kind::Queue, name.name()).await?;
-            self.context.server.counters.add(ClientCounter::QueuesDeclared, 1);
+            self.counters.add(ClientCounter::QueuesDeclared, 1);
             if let Some(exchange) = spec.arguments.get("x-dead-letter-exchange").and_then(Value::as_text) {
                 let exchange = exchange.to_owned();
                 self.authorize(Right::Read, Kind::Queue, name.name()).await?;

@@ -57,7 +57,10 @@ pub use certificate::CertificateName;
 pub use config::{AmqpConfig, BACKLOG_MAX, CONSUMER_TIMEOUT, CONTENTS_MAX_LEAST, FRAME_MAX_LEAST};
 use tokio::io::DuplexStream;
 
-pub(crate) use self::{access::GUEST_IS_LOCAL, counters::ClientCounter};
+pub(crate) use self::{
+    access::GUEST_IS_LOCAL,
+    counters::{ClientCounter, Counts},
+};
 use self::{counters::ClientCounters, intake::IntakeLimits, passwords::PasswordVerifier};
 use crate::{
     budget::Budget,

@@ -206,9 +206,9 @@ impl<P: Platform> Channel<P> {
     }
 
     fn count_publish(&mut self, groups: &[GroupId], mandatory: bool) {
-        let counters = &self.context.server.counters;
+        let counters = &self.counters;
         if self.publisher_permit.is_none() {
-            self.publisher_permit = counters.publishers.try_acquire();
+            self.publisher_permit = self.context.server.counters.publishers.try_acquire();
         }
         counters.add(ClientCounter::Received, 1);
         counters.add(ClientCounter::ReceivedConfirm, usize::from(self.confirms.is_some()));

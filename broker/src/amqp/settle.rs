@@ -12,6 +12,7 @@ use super::{
     unacked::Taken,
 };
 use crate::{
+    cluster::ack_progress::AckTracker,
     platform::{GroupId, Platform},
     queue::{Operation, Settle},
 };
@@ -63,7 +64,7 @@ impl<P: Platform> Channel<P> {
         };
         planted!(self, {}, DropAck if settle == Settle::Ack && tag % 20 == 2 => return self.drop_ack(&tags));
         if settle == Settle::Ack {
-            self.context.server.counters.add(ClientCounter::Acked, tags.len());
+            self.counters.add(ClientCounter::Acked, tags.len());
         }
         match &mut self.transaction {
             Some(transaction) => transaction.settle(tags, settle),
@@ -79,6 +80,7 @@ impl<P: Platform> Channel<P> {
 
     /// Submits settle operations for deliveries that were removed from the unacked set.
     pub(super) fn settle_taken(&mut self, taken: Taken, settle: Settle) {
+        taken.consumers().filter_map(|id| self.ack_tracker(id)).for_each(AckTracker::settled);
         self.end_turns(taken.consumers());
         let channel =
             planted!(self, self.context.id, SettleNextChannel if taken.last() % 20 == 2 => self.context.id + 1);
@@ -92,6 +94,10 @@ impl<P: Platform> Channel<P> {
         }
         planted!(self, self.restore_credits(), CreditStaysWithheld => {});
         self.distribute_credit();
+    }
+
+    pub(super) fn ack_tracker(&self, consumer: u64) -> Option<&AckTracker> {
+        self.consumers.get(&consumer)?.progress.as_ref()
     }
 
     /// Waits until the channel's settles are applied, so that they are final when the client receives `close-ok`. Fails

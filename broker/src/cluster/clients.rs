@@ -9,7 +9,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::Cluster;
+use super::{Cluster, ack_progress::AckRegistry};
 use crate::{
     platform::{GroupId, Platform},
     queue::ConsumerKey,
@@ -88,6 +88,7 @@ pub(crate) struct Clients {
     total: Cell<u64>,
     /// If set, new connections are closed immediately with this reason.
     refusal: RefCell<Option<String>>,
+    pub(crate) acks: Rc<AckRegistry>,
 }
 
 impl Clients {

@@ -221,6 +221,7 @@ impl<P: Platform> Host for ClusterHost<P> {
     fn tick(&self) {
         let inner = &self.inner;
         let now = inner.platform.now();
+        inner.clients.acks.tick(now);
         inner.resend_peer_messages(|_, outgoing| outgoing.rewind_if_stuck(now));
         planted!(inner.platform, {}, NoResend => return);
         let mut stuck = inner.meta.borrow_mut().pending.rewind_if_stuck(now);

@@ -7,6 +7,7 @@
 //! Every node has a replica of every durable queue. Replicas are voters up to the queue's group size, and learners
 //! beyond it. Other queues exist only on the declaring client's node ([`transient`]).
 
+pub(crate) mod ack_progress;
 mod apply;
 mod barrier;
 mod channels;

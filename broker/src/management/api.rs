@@ -109,14 +109,15 @@ impl<P: Platform> Management<P> {
             ["cluster-name"] => Ok(ApiResponse::json(&json!({"name": self.cluster_name()}))),
             ["nodes"] => list(self.nodes().await),
             ["nodes", "here"] => Ok(ApiResponse::json(&self.node_details().await)),
+            ["nodes", "here", "activity"] => Ok(ApiResponse::json(&self.local_activity())),
             ["nodes", name] => found(self.nodes().await.into_iter().find(|node| node["name"] == name)),
-            ["queues"] => list(self.queues(None, None).await),
+            ["queues"] => list(self.requested_queues(request, None).await),
             ["queues", name @ "detailed"] if self.check_vhost(name).is_err() => list(self.queues(None, None).await),
             ["queues", vhost] => {
                 self.check_vhost(vhost)?;
-                list(self.queues(Some(vhost), None).await)
+                list(self.requested_queues(request, Some(vhost)).await)
             }
-            ["queues", vhost, name] => found(self.queue_details(vhost, name).await),
+            ["queues", vhost, name] => found(self.requested_queue(request, vhost, name).await),
             ["queues", vhost, name, "bindings"] => list(self.bindings(Some(vhost), |binding| {
                 binding["destination_type"] == "queue" && binding["destination"] == name
             })),

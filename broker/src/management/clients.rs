@@ -105,7 +105,7 @@ impl<P: Platform> Management<P> {
 fn channel(node: NodeId, connection: &ConnectionStatus, it: &ChannelStatus) -> Json {
     let (peer_host, peer_port) = peer(connection);
     json!({
-        "name": name(connection, it), "number": it.number, "node": node.to_string(), "vhost": connection.vhost,
+        "name": channel_name(connection, it), "number": it.number, "node": node.to_string(), "vhost": connection.vhost,
         "user": connection.user, "state": "running", "confirm": it.confirms, "transactional": it.transactional,
         "prefetch_count": it.prefetch, "global_prefetch_count": it.prefetch_shared,
         "messages_unacknowledged": it.unacked, "messages_unconfirmed": it.unconfirmed,
@@ -117,12 +117,12 @@ fn channel(node: NodeId, connection: &ConnectionStatus, it: &ChannelStatus) -> J
 fn details(node: NodeId, connection: &ConnectionStatus, it: &ChannelStatus) -> Json {
     let (peer_host, peer_port) = peer(connection);
     json!({
-        "name": name(connection, it), "number": it.number, "node": node.to_string(), "user": connection.user,
+        "name": channel_name(connection, it), "number": it.number, "node": node.to_string(), "user": connection.user,
         "connection_name": connection.name, "peer_host": peer_host, "peer_port": peer_port,
     })
 }
 
-fn name(connection: &ConnectionStatus, channel: &ChannelStatus) -> String {
+pub(super) fn channel_name(connection: &ConnectionStatus, channel: &ChannelStatus) -> String {
     format!("{} ({})", connection.name, channel.number)
 }
 

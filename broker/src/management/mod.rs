@@ -4,6 +4,7 @@
 //! Other nodes' clients and transient queues are queried over the cluster port. Changes are sent to this node's own
 //! broker as AMQP requests.
 
+mod activity;
 mod amqp_client;
 mod api;
 mod budget;
@@ -13,6 +14,7 @@ mod cluster_view;
 mod commit_check;
 mod console;
 mod definitions;
+mod diagnostics;
 mod export;
 mod health;
 mod import;

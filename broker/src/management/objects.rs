@@ -157,7 +157,7 @@ impl<P: Platform> Management<P> {
     }
 
     pub(super) async fn vhosts(&self) -> Vec<Json> {
-        let queues = self.queues(None, None).await;
+        let (queues, activity) = tokio::join!(self.queues(None, None), self.activity());
         let meta = self.cluster.meta();
         let mut all: BTreeMap<&str, Vec<&Json>> = BTreeMap::new();
         for queue in &queues {
@@ -168,7 +168,11 @@ impl<P: Platform> Management<P> {
             let metadata = json!({"description": "", "tags": [], "default_queue_type": kind});
             let about = json!({"name": name, "tracing": false, "cluster_state": {}, "metadata": metadata});
             let about = values::merge(about, &metadata);
-            values::merge(about, &rates::sum(all.remove(name).into_iter().flatten()))
+            let mut vhost = values::merge(about, &rates::sum(all.remove(name).into_iter().flatten()));
+            if let Some(stats) = activity.message_stats([name]) {
+                vhost["message_stats"] = stats;
+            }
+            vhost
         };
         meta.vhosts().map(vhost).collect()
     }

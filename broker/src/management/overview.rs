@@ -16,14 +16,17 @@ impl<P: Platform> Management<P> {
     }
 
     pub(super) async fn overview(&self, principal: &Principal) -> Json {
-        let view = self.view_with_node_states().await;
+        let (view, activity) = tokio::join!(self.view_with_node_states(), self.activity());
         let mut queues = self.queues_in_view(&view, None, None).await;
         let sees = |item: &Json| principal.can_see(item, self.cluster.meta().access());
         let counts = |item: &Json| principal.can_monitor() || sees(item);
         queues.retain(counts);
+        activity.count_stalled(&mut queues);
+        let stats =
+            activity.message_stats(self.cluster.meta().vhosts().filter(|vhost| counts(&json!({"vhost": vhost}))));
         let (sum, queue_count) = (rates::sum(queues.iter()), queues.len());
         // A monitor gets the totals of all virtual hosts, but not the names of their queues.
-        queues.iter_mut().filter(|queue| !sees(queue)).for_each(|queue| queue["name"] = "(hidden)".into());
+        queues.iter_mut().filter(|queue| !sees(queue)).for_each(|queue| queue["name"] = problems::HIDDEN.into());
         let connections = || {
             let all = view.reports.values().flat_map(|report| &report.connections);
             all.filter(|connection| principal.can_monitor() || connection.user == principal.user)
@@ -44,7 +47,8 @@ impl<P: Platform> Management<P> {
                 "channels": channels, "connections": connections().count(), "consumers": sum["consumers"],
                 "exchanges": self.exchanges(None).into_iter().filter(counts).count(), "queues": queue_count,
             },
-            "message_stats": sum["message_stats"],
+            "message_stats": stats.as_ref().unwrap_or(&sum["message_stats"]),
+            "message_stats_source": if stats.is_some() { "clients" } else { "queues" },
             "listeners": listeners.collect::<Vec<_>>(),
             "attention": problems::find(&view, &queues, &self.server.config),
         })

@@ -3,13 +3,16 @@
 use serde_json::{Value as Json, json};
 
 use super::{cluster_view::ClusterView, objects::is_quorum_critical};
-use crate::{amqp::AmqpConfig, routing::GROUP_SIZE};
+use crate::{amqp::AmqpConfig, cluster::ack_progress::STALL_MIN, routing::GROUP_SIZE};
 
 /// A queue without consumers is reported once it has this many messages.
 const UNCONSUMED_MESSAGES_MIN: u64 = 1;
 
 /// The maximum number of queues named in one problem.
 const NAMED_QUEUES_MAX: usize = 5;
+
+/// Replaces the name of a queue that the user may not see.
+pub(super) const HIDDEN: &str = "(hidden)";
 
 /// The remedy for a missing leader when some nodes are unreachable.
 const REMEDY_START_NODES: &str = "Start the unreachable nodes: electing a leader needs a majority.";
@@ -182,6 +185,22 @@ pub(super) fn find(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -> 
             format!("{} messages and no consumers: {names}", count_with_verb(count, "queue")),
             "The messages stay until they are consumed or the queue is purged.",
         );
+    }
+    let is_stalled = |queue: &Json| queue["consumers_stalled"].as_u64() > Some(0);
+    let (count, names) = named(&is_stalled);
+    if count > 0 {
+        let visible = queues.iter().filter(|queue| is_stalled(queue) && queue["name"] != HIDDEN);
+        let links = visible.take(NAMED_QUEUES_MAX).map(|queue| json!({"vhost": queue["vhost"], "name": queue["name"]}));
+        let text = format!("{} a stalled consumer: {names}", count_with_verb(count, "queue"));
+        let remedy = format!(
+            "It holds messages and has acked none for at least {} s. Check the application, or close its connection \
+             to requeue them.",
+            STALL_MIN.as_secs()
+        );
+        // Only a note, because an application's bug must not fail `warren ctl check` and stop a rolling restart.
+        let problem =
+            json!({"severity": "note", "text": text, "remedy": remedy, "stalled_queues": Vec::from_iter(links)});
+        found.insert(found.partition_point(|it| it["severity"] != "note"), problem);
     }
     found
 }

@@ -1,4 +1,4 @@
-//! Computes message rates from periodic samples of the queue counters.
+//! Computes message rates from periodic samples of the counters of queues and of clients.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -6,6 +6,7 @@ use serde_json::{Value as Json, json};
 
 use super::Management;
 use crate::{
+    amqp::{ClientCounter, Counts},
     cluster::{QueueStatus, Traffic},
     platform::Platform,
 };
@@ -13,7 +14,24 @@ use crate::{
 /// The sampling interval, the same as RabbitMQ's.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// The last two samples of each queue's counters, by queue name.
+/// The fields of `message_stats` in the overview and in virtual hosts. As in RabbitMQ, they count the operations of
+/// clients, so a publish counts once for any number of target queues.
+const CLIENT_STATS: [(&str, ClientCounter); 12] = [
+    ("publish", ClientCounter::Received),
+    ("confirm", ClientCounter::Confirmed),
+    ("drop_unroutable", ClientCounter::Dropped),
+    ("return_unroutable", ClientCounter::Returned),
+    ("deliver_get", ClientCounter::Delivered),
+    ("deliver", ClientCounter::ConsumedManualAck),
+    ("deliver_no_ack", ClientCounter::ConsumedAutoAck),
+    ("get", ClientCounter::GetManualAck),
+    ("get_no_ack", ClientCounter::GetAutoAck),
+    ("get_empty", ClientCounter::GetEmpty),
+    ("redeliver", ClientCounter::Redelivered),
+    ("ack", ClientCounter::Acked),
+];
+
+/// The last two samples of the counters of each queue and virtual host, by name.
 #[derive(Default)]
 pub(super) struct Rates(RefCell<Samples>);
 
@@ -21,21 +39,35 @@ pub(super) struct Rates(RefCell<Samples>);
 struct Samples {
     before: BTreeMap<String, QueueStatus>,
     last: BTreeMap<String, QueueStatus>,
+    vhosts_before: BTreeMap<String, Counts>,
+    vhosts_last: BTreeMap<String, Counts>,
+    /// The monotonic time of the last sample.
+    taken_at: Option<Duration>,
     /// The time between the two samples, in seconds.
     seconds: f64,
 }
 
 impl<P: Platform> Management<P> {
-    /// Samples the queue counters every `INTERVAL`. Never returns.
+    /// Samples the counters every `INTERVAL`. Never returns.
     pub(super) async fn sample(self: Rc<Self>) {
-        let platform = self.cluster.platform().clone();
-        let mut sampled_at = platform.now();
         loop {
-            let now = platform.now();
-            self.rates.record(self.local_statuses(), now.saturating_sub(sampled_at));
-            sampled_at = now;
-            platform.sleep(INTERVAL).await;
+            self.cluster.platform().sleep(self.sample_if_due()).await;
         }
+    }
+
+    /// Takes a sample unless the last one is newer than `INTERVAL`. Returns the time until the next one is due.
+    pub(super) fn sample_if_due(&self) -> Duration {
+        let now = self.cluster.platform().now();
+        let due = self.rates.0.borrow().taken_at.map_or(now, |last| last + INTERVAL);
+        if now < due {
+            return due.saturating_sub(now);
+        }
+        self.rates.record(self.local_statuses(), self.vhost_counts(), now);
+        INTERVAL
+    }
+
+    pub(super) fn vhost_counts(&self) -> BTreeMap<String, Counts> {
+        self.server.counters.by_vhost(&self.cluster.meta())
     }
 
     /// Returns the status of every queue that this node hosts or replicates.
@@ -49,10 +81,26 @@ impl<P: Platform> Management<P> {
 }
 
 impl Rates {
-    fn record(&self, status: BTreeMap<String, QueueStatus>, since: Duration) {
+    fn record(&self, queues: BTreeMap<String, QueueStatus>, vhosts: BTreeMap<String, Counts>, now: Duration) {
         let mut samples = self.0.borrow_mut();
-        samples.seconds = since.as_secs_f64();
-        samples.before = std::mem::replace(&mut samples.last, status);
+        samples.seconds = now.saturating_sub(samples.taken_at.replace(now).unwrap_or(now)).as_secs_f64();
+        samples.before = std::mem::replace(&mut samples.last, queues);
+        samples.vhosts_before = std::mem::replace(&mut samples.vhosts_last, vhosts);
+    }
+
+    /// Returns the `message_stats` of this node's clients in a virtual host. Each node computes its own rates, so the
+    /// restart of one node does not distort their sum.
+    pub(super) fn client_stats(&self, vhost: &str, total: &Counts) -> Json {
+        let samples = self.0.borrow();
+        let mut stats = json!({});
+        for (name, counter) in CLIENT_STATS {
+            let [before, last] = [&samples.vhosts_before, &samples.vhosts_last]
+                .map(|all| all.get(vhost).map_or(0, |it| it.get(counter)));
+            stats[name] = total.get(counter).into();
+            stats[format!("{name}_details")] =
+                json!({"rate": per_second(last.saturating_sub(before) as f64, samples.seconds)});
+        }
+        stats
     }
 
     /// Returns a queue's message counts, traffic totals and rates as JSON.
@@ -77,6 +125,13 @@ impl Rates {
 pub(super) fn sum<'a>(queues: impl Iterator<Item = &'a Json>) -> Json {
     let mut sum = Rates::default().queue_stats("", QueueStatus::default());
     queues.for_each(|queue| add(&mut sum, queue));
+    sum
+}
+
+/// Sums results of [`Rates::client_stats`].
+pub(super) fn sum_client_stats<'a>(all: impl Iterator<Item = &'a Json>) -> Json {
+    let mut sum = Rates::default().client_stats("", &Counts::default());
+    all.for_each(|stats| add(&mut sum, stats));
     sum
 }
 
@@ -127,8 +182,8 @@ mod tests {
             ..QueueStatus::default()
         };
         let statuses = |queue| [("a".to_owned(), queue), ("b".to_owned(), queue)].into();
-        rates.record(statuses(queue(1, 10, 0)), Duration::from_secs(5));
-        rates.record(statuses(queue(6, 20, 4)), Duration::from_secs(5));
+        rates.record(statuses(queue(1, 10, 0)), BTreeMap::new(), Duration::from_secs(5));
+        rates.record(statuses(queue(6, 20, 4)), BTreeMap::new(), Duration::from_secs(10));
         let all = ["a", "b", "new"].map(|name| rates.queue_stats(name, queue(7, 21, 4)));
         let sum = sum(all.iter());
         assert_eq!((&sum["messages_ready"], &sum["messages_ready_details"]), (&json!(21), &json!({"rate": 2.0})));

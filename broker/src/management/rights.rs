@@ -30,7 +30,7 @@ const ROUTES: &[(&str, Role, &str)] = &[
     ("GET", Anyone, "metrics metrics/per-object health/live health/ready"),
     ("GET", Anyone, "api/health/checks/is-in-service api/health/checks/ready-to-serve-clients"),
     ("GET", Anyone, "api/health/checks/below-node-connection-limit api/health/checks/reached-target-cluster-size"),
-    ("GET", Login, "/ console.css console.js"),
+    ("GET", Login, "/ console.css console.js chart.js diagnostics.js elements.js"),
     ("GET", Management, "api/overview api/whoami api/cluster-name api/extensions api/feature-flags api/vhosts"),
     ("GET", Management, "api/health/checks/.. api/healthchecks/node api/aliveness-test/<permitted>"),
     ("GET", Management, "api/queues/detailed api/vhosts/<visible>/channels"),
@@ -51,7 +51,7 @@ const ROUTES: &[(&str, Role, &str)] = &[
     ("GET PUT DELETE", Policymaker, "api/policies/<visible>/* api/parameters/*/<visible>/* api/global-parameters/*"),
     ("GET", Policymaker, "api/parameters api/parameters/* api/parameters/*/<visible> api/global-parameters"),
     // Administrators only, because the response names queues of every virtual host.
-    ("GET", Administrator, "api/nodes/here"),
+    ("GET", Administrator, "api/nodes/here api/nodes/here/activity"),
     ("GET", Monitoring, "api/nodes api/nodes/*"),
     ("GET POST", Administrator, "api/definitions api/definitions/*"),
     ("GET PUT DELETE", Administrator, "api/vhosts/* api/users/* api/operator-policies/*/*"),

@@ -237,6 +237,12 @@ impl Policies {
         [false, true].map(|operator| Some(self.matching(operator, vhost, name, AppliesTo::queue(declared))?.0))
     }
 
+    /// Returns the definitions of the regular policy and the operator policy that apply to a queue.
+    pub(crate) fn definitions_for(&self, vhost: &str, name: &str, declared: &Arguments) -> [Option<&Arguments>; 2] {
+        [false, true]
+            .map(|operator| Some(&self.matching(operator, vhost, name, AppliesTo::queue(declared))?.1.definition))
+    }
+
     /// Returns the name of the policy that applies to an exchange.
     pub fn of_exchange(&self, vhost: &str, name: &str) -> Option<&str> {
         Some(self.matching(false, vhost, name, AppliesTo::Exchanges)?.0)

@@ -83,6 +83,32 @@ impl MetaState {
         Some(queues)
     }
 
+    /// Returns the queues that a message with unknown headers may reach from the exchange `first`. `routing_key` is
+    /// `None` if it is unknown too. Returns `None` if the message may reach any queue, through the default exchange.
+    pub(crate) fn reachable_queues(&self, first: &str, routing_key: Option<&str>) -> Option<BTreeSet<&str>> {
+        let (mut queues, mut seen, mut pending) = (BTreeSet::new(), BTreeSet::from([first]), vec![first]);
+        while let Some(name) = pending.pop() {
+            if name.is_empty() {
+                queues.extend(self.queue_entry(&self.resolve(split(first).0, routing_key?)).map(|(name, _)| name));
+            }
+            let Some(exchange) = self.exchange(name) else { continue };
+            let key = routing_key.filter(|_| exchange.spec.kind != ExchangeKind::Headers);
+            let matching = match key {
+                Some(key) => exchange.matching(&[key], &Arguments::new()),
+                None => exchange.bindings().iter().map(|binding| &binding.to).collect(),
+            };
+            let may_miss = matching.is_empty() || key.is_none() && exchange.spec.kind != ExchangeKind::Fanout;
+            pending.extend(exchange.alternate().filter(|other| may_miss && seen.insert(other)));
+            for destination in matching {
+                match destination {
+                    Destination::Queue(queue) => queues.extend([queue.as_str()]),
+                    Destination::Exchange(other) => pending.extend(seen.insert(other).then_some(other.as_str())),
+                }
+            }
+        }
+        Some(queues)
+    }
+
     /// Whether any message that is published to `first` can pass through `exchange`.
     pub(crate) fn leads_to(&self, first: &str, exchange: &str) -> bool {
         let (mut seen, mut pending) = (BTreeSet::from([first]), vec![first]);

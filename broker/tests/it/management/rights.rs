@@ -19,6 +19,7 @@ POST queues/home-vhost/q/leader {} => 401 401 401 401 401 401 401 400
 POST users/spare/authenticate {"password":"secret"} => 401 401 401 401 401 401 401 ok
 PUT queues/foreign-vhost/local {"durable":false} => 401 401 401 401 401 401 401 401
 GET nodes/here => 401 401 401 401 401 401 401 ok
+GET nodes/here/activity => 401 401 401 401 401 401 401 ok:h
 PATCH queues/home-vhost/q => 404 404 404 404 404 404 404 404"#;
 
 /// Warren's answer, given RabbitMQ's. `docs/warren/rabbitmq-4.md` explains the differences.
