@@ -24,6 +24,7 @@ from selenium.webdriver.chrome.options import Options
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.by import By
 
+from console_diagnostics import check_diagnostics, start_consumers
 from ports import free_ports
 from rabbitmq_home import admin_command
 
@@ -331,7 +332,7 @@ def check_console(cluster, screenshots):
         console.press("Declare")
         console.shows(TEXT)
         console.press(TEXT, "a")
-        console.shows("Who consumes")
+        console.shows("Consumers")
         console.keeps_focus("Purge")
         console.press("Publish a message")
         console.driver.find_element(By.NAME, "payload").send_keys(TEXT + " is text")
@@ -389,10 +390,15 @@ def main():
     parser.add_argument("--warren", required=True)
     parser.add_argument("--screenshots")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory() as second_folder:
         cluster = Cluster(arguments.warren, pathlib.Path(folder))
+        second = None
         try:
             until("the nodes to be ready", lambda: all(cluster.is_ready(node) for node in NODES))
+            # A consumer of the second cluster stalls while the other checks run.
+            second = Cluster(arguments.warren, pathlib.Path(second_folder))
+            until("the second cluster to be ready", lambda: all(second.is_ready(node) for node in NODES))
+            channel = start_consumers(second)
             check_strangers(cluster)
             print("ok  strangers")
             check_rabbitmqadmin(cluster, pathlib.Path(folder))
@@ -402,8 +408,14 @@ def main():
             check_few_rights(cluster, arguments.screenshots)
             check_console(cluster, arguments.screenshots)
             print("ok  console")
+            console = Console(second, arguments.screenshots)
+            with console.driver:
+                check_diagnostics(second, channel, console, until)
+            print("ok  diagnostics")
         finally:
             cluster.stop()
+            if second:
+                second.stop()
 
 
 if __name__ == "__main__":

@@ -1,22 +1,12 @@
-"use strict";
 // What the node knows, drawn anew every two seconds. All of it comes from the HTTP API; text from outside only ever
 // becomes text nodes.
 
-const INTERVAL = 2000;
-const KEPT = 300;
+import { chart, remember } from "./chart.js";
+import { ackWait, consumerState, deadLetters, limits, warnings } from "./diagnostics.js";
+import { facts, make, number, queueLinks, queuePath } from "./elements.js";
 
-/** An element with attributes, and children that are elements or text. */
-const make = (tag, attributes = {}, ...children) => {
-  const svg = tag === "svg" || tag === "polyline";
-  const made = svg ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
-  for (const [name, value] of Object.entries(attributes)) {
-    if (name.startsWith("on")) made.addEventListener(name.slice(2), value);
-    else if (value !== null && value !== false) made.setAttribute(name, value === true ? "" : value);
-  }
-  made.append(...children.flat(2).filter((child) => child !== null && child !== undefined));
-  return made;
-};
-const number = (value) => (value ?? 0).toLocaleString("en");
+const INTERVAL = 2000;
+
 const rate = (details) => `${(details?.rate ?? 0).toLocaleString("en")}/s`;
 const part = encodeURIComponent;
 
@@ -33,28 +23,6 @@ const get = (path) => api("GET", path);
 /** What needs one of these tags, or null without one. */
 const tags = get("whoami").then((me) => me.tags, () => []);
 const getAs = async (path, ...needed) => (await tags).some((tag) => ["administrator", ...needed].includes(tag)) ? get(path) : null;
-
-/** What was seen while this page was open: by name, points of [time, value, value]. */
-const seen = new Map();
-const remember = (name, ...values) => {
-  const points = seen.get(name) ?? [];
-  points.push([Date.now(), ...values]);
-  if (points.length > KEPT) points.shift();
-  seen.set(name, points);
-};
-
-const chart = (name, title, keys) => {
-  const points = seen.get(name) ?? [];
-  const most = Math.max(1, ...points.flatMap((point) => point.slice(1)));
-  const [first, last] = [points[0]?.[0] ?? 0, points.at(-1)?.[0] ?? 1];
-  const line = (index) => points.map((point) =>
-    `${(1000 * (point[0] - first) / Math.max(1, last - first)).toFixed(1)},${(97 - 94 * point[index] / most).toFixed(1)}`).join(" ");
-  const now = keys.map((key, index) => `${key} ${number(points.at(-1)?.[index + 1])}`).join(", ");
-  return make("div", { class: "chart" },
-    make("h3", {}, title, keys.map((key, index) => make("span", { class: index ? "key second" : "key" }, key)), make("span", {}, `up to ${number(most)}`)),
-    make("svg", { viewBox: "0 0 1000 100", preserveAspectRatio: "none", role: "img", "aria-label": `${title}: ${now}` },
-      keys.map((_, index) => make("polyline", { points: line(index + 1), class: index ? "second" : "first" }))));
-};
 
 const figures = (pairs) => make("div", { class: "figures" },
   pairs.map(([value, name]) => make("div", {}, make("b", {}, value), make("span", {}, name))));
@@ -83,7 +51,7 @@ const table = (id, rows, columns) => {
 };
 
 const search = (what) => make("input", {
-  type: "search", placeholder: `Find ${what} by a part of their names`, "aria-label": `Find ${what}`, value: filter, id: "filter",
+  type: "search", placeholder: `Find ${what} by name`, "aria-label": `Find ${what}`, value: filter, id: "filter",
   oninput: (event) => { filter = event.target.value; draw(); },
 });
 const found = (rows) => rows.filter((row) => row.name.toLowerCase().includes(filter.toLowerCase()));
@@ -133,13 +101,14 @@ const overview = {
   },
   draw: ({ all, nodes }) => [
     ...(all.attention.length ? all.attention : [{ severity: "good", text: "Nothing needs you", remedy: "Every node answers, and every queue has a leader and a member to spare." }])
-      .map(({ severity, text, remedy }) => make("div", { class: `note ${severity}` }, make("b", {}, text), make("p", {}, remedy))),
+      .map(({ severity, text, remedy, stalled_queues: stalled }) => make("div", { class: `note ${stalled ? "warn" : severity}` },
+        make("b", {}, text), make("p", {}, remedy), stalled?.length ? make("p", {}, "Open ", queueLinks(stalled)) : null)),
     figures([
       [number(all.queue_totals.messages_ready), "messages ready"], [number(all.queue_totals.messages_unacknowledged), "not acked yet"],
-      [rate(all.message_stats.publish_details), "published"], [rate(all.message_stats.deliver_get_details), "delivered"],
+      [rate(all.message_stats.publish_details), publishLabel(all)], [rate(all.message_stats.deliver_get_details), "delivered"],
       [number(all.object_totals.queues), "queues"], [number(all.object_totals.connections), "connections"],
     ]),
-    make("div", { class: "charts" }, chart("depth", "Messages", ["ready", "not acked"]), chart("rates", "Messages a second", ["published", "delivered"])),
+    make("div", { class: "charts" }, chart("depth", "Messages", ["ready", "not acked"]), chart("rates", "Messages/s", [publishLabel(all), "delivered"])),
     make("h2", {}, "Nodes"),
     !nodes ? make("p", { class: "faint" }, "For users with the tag monitoring or administrator.") : table("nodes", nodes, [
       ["node", (node) => node.name],
@@ -154,6 +123,9 @@ const overview = {
   ],
 };
 
+/** While the cluster has an older node, the overview counts a message once for each of its queues. */
+const publishLabel = (all) => all.message_stats_source === "clients" ? "published" : "copies enqueued";
+
 const serve = (node) => node.being_drained
   ? ask(`Take ${node.name} back?`, [], "Take back", async () => { await api("POST", `nodes/${part(node.name)}/revive`); })
   : ask(`Take ${node.name} out of service? Others lead its queues, and its clients have to connect elsewhere, until you take it back or it starts anew.`, [], "Drain",
@@ -167,20 +139,27 @@ const duration = (ms) => {
 const state = (queue) => make("span", { class: queue.state === "running" ? "state" : "state bad" },
   queue.state === "running" ? "running" : queue.state === "minority" ? "no majority" : "no leader");
 const members = (queue) => `${queue.online.length} of ${queue.members.length}`;
-const queuePath = (queue) => `queues/${part(queue.vhost)}/${part(queue.name)}`;
+
+/** A phone has no space for the columns of the virtual host and the state, so they also appear under the name. */
+const queueName = (queue) => [
+  ...queueLinks([queue]),
+  queue.vhost === "/" ? null : make("div", { class: "narrow faint" }, `in ${queue.vhost}`),
+  queue.state === "running" ? null : make("div", { class: "narrow" }, state(queue)),
+  queue.consumers_stalled ? make("div", { class: "state warn" }, `${queue.consumers_stalled} stalled consumer${queue.consumers_stalled > 1 ? "s" : ""}`) : null,
+];
 
 const queues = {
-  load: () => get("queues"),
+  load: () => get("queues?diagnostics=true"),
   draw: (all) => [
     make("div", { class: "tools" }, search("queues"), make("button", { onclick: declareQueue }, "Declare a queue")),
     table("queues", found(all), [
-      ["queue", (queue) => queue.name, (queue) => make("a", { href: `#/${queuePath(queue)}` }, queue.name)],
-      ["virtual host", (queue) => queue.vhost], ["state", (queue) => queue.state, state], ["leader", (queue) => queue.node],
-      ["members", (queue) => queue.online.length, members, true],
+      ["queue", (queue) => queue.name, queueName],
       ["ready", (queue) => queue.messages_ready, null, true], ["not acked", (queue) => queue.messages_unacknowledged, null, true],
       ["consumers", (queue) => queue.consumers, null, true],
       ["in", (queue) => queue.message_stats.publish_details.rate, (queue) => rate(queue.message_stats.publish_details), true],
       ["out", (queue) => queue.message_stats.deliver_get_details.rate, (queue) => rate(queue.message_stats.deliver_get_details), true],
+      ["virtual host", (queue) => queue.vhost], ["state", (queue) => queue.state, state], ["leader", (queue) => queue.node],
+      ["members", (queue) => queue.online.length, members, true],
     ]),
   ],
 };
@@ -194,13 +173,14 @@ const declareQueue = () => ask("Declare a queue", [
 
 const queue = {
   load: async (vhost, name) => {
-    const it = await get(`queues/${part(vhost)}/${part(name)}`);
+    const it = await get(`${queuePath({ vhost, name })}?diagnostics=true`);
     remember(queuePath(it), it.messages_ready, it.messages_unacknowledged);
     remember(`${queuePath(it)} rates`, it.message_stats.publish_details.rate, it.message_stats.deliver_get_details.rate);
     return { it, bindings: (await get(`${queuePath(it)}/bindings`)).filter((binding) => binding.source) };
   },
   draw: ({ it, bindings }) => [
     make("h1", {}, it.name),
+    warnings(it),
     make("div", { class: "tools" },
       make("button", { onclick: () => publish("amq.default", it.vhost, it.name) }, "Publish a message"),
       make("button", { onclick: () => look(it) }, "Look at messages"),
@@ -211,18 +191,22 @@ const queue = {
       [number(it.messages_ready), "messages ready"], [number(it.messages_unacknowledged), "not acked yet"], [number(it.consumers), "consumers"],
       [rate(it.message_stats.publish_details), "published"], [rate(it.message_stats.deliver_get_details), "delivered"], [rate(it.message_stats.ack_details), "acked or dropped"],
     ]),
-    make("div", { class: "charts" }, chart(queuePath(it), "Messages", ["ready", "not acked"]), chart(`${queuePath(it)} rates`, "Messages a second", ["published", "delivered"])),
-    make("h2", {}, "What it is"),
-    make("dl", {}, [
+    make("div", { class: "charts" }, chart(queuePath(it), "Messages", ["ready", "not acked"]), chart(`${queuePath(it)} rates`, "Messages/s", ["published", "delivered"])),
+    it.effective_settings && make("div", { class: "panels" },
+      make("section", {}, make("h2", {}, "Limits"), limits(it)), make("section", {}, make("h2", {}, "Dead letters"), deadLetters(it))),
+    make("h2", {}, "Consumers"),
+    table("consumers", it.consumer_details, [
+      ["consumer", (of) => of.consumer_tag], ["state", (of) => of.stalled ? 0 : of.active ? 1 : 2, consumerState],
+      ["not acked", (of) => of.messages_unacknowledged ?? -1, (of) => of.messages_unacknowledged?.toLocaleString("en"), true],
+      ["no ack for", (of) => of.ack_wait_ms ?? -1, ackWait, true], ["prefetch", (of) => of.prefetch_count, null, true],
+      ["acks", (of) => of.ack_required, (of) => of.ack_required ? "manual" : "automatic"],
+      ["client", (of) => of.channel_details.connection_name], ["user", (of) => of.channel_details.user],
+    ]),
+    make("h2", {}, "Details"),
+    facts([
       ["State", state(it)], ["Leader", it.node ?? "none"], ["Members", it.members.map((node) => it.online.includes(node) ? `${node}${lag(it.behind?.[node])}` : `${node} (away)`).join(", ")],
       ["Virtual host", it.vhost], ["Kind", it.type === "quorum" ? "replicated" : "on one node"], ["Arguments", JSON.stringify(it.arguments)],
       ["Policies", [it.policy, it.operator_policy].filter(Boolean).join(", ") || "none"],
-    ].map(([name, value]) => [make("dt", {}, name), make("dd", {}, value)])),
-    make("h2", {}, "Who consumes"),
-    table("consumers", it.consumer_details ?? [], [
-      ["client", (of) => of.channel_details.connection_name], ["user", (of) => of.channel_details.user], ["consumer", (of) => of.consumer_tag],
-      ["state", (of) => of.active, (of) => of.active ? "served" : "waits for its turn"],
-      ["acks", (of) => of.ack_required, (of) => of.ack_required ? "by hand" : "automatic"], ["prefetch", (of) => of.prefetch_count, null, true],
     ]),
     make("h2", {}, "Bound to"),
     table("bound", bindings, [
@@ -388,7 +372,7 @@ let shown = null;
 const where = () => location.hash.slice(2).split("/").filter(Boolean).map(decodeURIComponent);
 
 /** What a person would call the same element after the page was drawn anew. */
-const known = (element) => element.id || `${element.closest("tr")?.cells[0].textContent}\n${element.textContent}`;
+const known = (element) => element.id || `${element.closest("tr")?.cells[0].firstChild?.textContent}\n${element.textContent}`;
 
 const draw = () => {
   if (!shown) return;
@@ -409,7 +393,7 @@ const refresh = async () => {
     const data = await current.load(...rest);
     if (where().join("/") !== [name, ...rest].filter(Boolean).join("/")) return;
     shown = { page: current, data };
-    live.textContent = `as of ${new Date().toLocaleTimeString()}`;
+    live.textContent = `as of ${new Date().toLocaleTimeString("en-GB")}`;
     live.className = "";
     // Who is about to press a button or reads a selection is not disturbed.
     if (!dialog.open && !page.matches(":active") && getSelection().isCollapsed) draw();
