@@ -479,6 +479,7 @@ pub struct OperationBucket {
 pub struct LeaderSpan {
     /// A queue's name, or "meta".
     pub group: String,
+    /// 0 in a live run, whose leaders are sampled.
     pub term: u64,
     pub node: String,
     pub from_ns: u64,

@@ -26,6 +26,7 @@ use super::{
     faults::FaultInjector,
     growth::UsageSampler,
     host_stalls::HostStalls,
+    leader_spans::LeaderSpans,
     note,
     proxy::NetworkProxy,
     rabbitmq,
@@ -57,6 +58,7 @@ pub struct LiveBackend {
     /// The periods during which the host machine itself stalled.
     pub standstills: HostStalls,
     growth: UsageSampler,
+    pub leaders: LeaderSpans,
     pub injector: FaultInjector,
     declared_definitions: Option<Value>,
 }
@@ -93,10 +95,12 @@ impl LiveBackend {
             .clear()
             .await
             .map_err(|error| LiveError::io("empty the cluster")(std::io::Error::other(error.to_string())))?;
+        // The import elects leaders, and RabbitMQ logs each election only once.
+        self.view.take();
         if let Some(file) = &self.declared_definitions {
             self.cluster.management.import(file).await?;
         }
-        self.view.take();
+        self.leaders = LeaderSpans::default();
         (self.scenario, self.began, self.growth) = (Rc::new(scenario.clone()), now(), UsageSampler::default());
         self.recorder = start_recording(History::default(), self.began, &self.cluster);
         self.standstills = HostStalls::watch(folder, &self.recorder)?;
@@ -186,6 +190,7 @@ impl LiveBackend {
             zero: Nanos::default(),
             standstills,
             growth: UsageSampler::default(),
+            leaders: LeaderSpans::default(),
             injector,
             declared_definitions,
         })
@@ -245,6 +250,8 @@ impl Backend for LiveBackend {
         if faults == Faults::On {
             self.injector.act(&mut self.cluster)?;
         }
+        let down: Vec<_> = self.cluster.without_process().collect();
+        self.leaders.sample(&self.view.borrow(), &down, self.recorder.now());
         sleep(POLL_INTERVAL).await;
         self.recorder.end_tick();
         Ok(())

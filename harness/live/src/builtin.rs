@@ -32,6 +32,7 @@ pub async fn execute(
     let complete = run_clients(&mut backend, broker, folder, stop).await?;
     let (broker, standstills, zero) = (backend.broker.clone(), backend.standstills.clone(), backend.zero);
     let booting: Vec<_> = backend.cluster.booting().filter(|_| complete).collect();
+    let leaders = backend.leaders.since(zero);
     let (history, faults) = backend.finish();
     let (mut record, history) = ferret_run::evaluate_live_run(scenario, seed, history, faults, !complete);
     for (node, lasted) in booting {
@@ -43,6 +44,7 @@ pub async fn execute(
         note(&text);
     }
     record.broker = Some(broker);
+    record.timeline.leaders = leaders;
     standstills.explain(&mut record, zero);
     Ok(LiveOutput { record, history })
 }

@@ -26,6 +26,7 @@ mod faults;
 mod growth;
 mod host_stalls;
 mod http_api;
+mod leader_spans;
 pub mod load;
 mod machine;
 mod management;

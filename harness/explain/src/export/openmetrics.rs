@@ -115,7 +115,8 @@ fn latencies(text: &mut Exposition<'_>, record: &RunRecord, log: &EventLog) -> i
 fn cluster(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
     let timeline = &record.timeline;
     let mut terms: BTreeMap<&str, u64> = BTreeMap::new();
-    for span in &timeline.leaders {
+    // The leaders of a live run are sampled, so they do not give the number of elections.
+    for span in timeline.leaders.iter().filter(|_| record.broker.is_none()) {
         *terms.entry(&span.group).or_default() += 1;
     }
     text.family("ferret_elections", "counter", "", "How often a node became leader of a queue, or of the metadata.")?;

@@ -133,6 +133,7 @@ impl Session<'_> {
         let raw = RawRun { history, faults, from_outside: true, ..RawRun::default() };
         let mut judged = self.run.judge(raw, (self.seed, &RunOptions::default()), interim);
         judged.output.record.broker = Some(host.backend.broker.clone());
+        judged.output.record.timeline.leaders = host.backend.leaders.since(host.backend.zero);
         host.backend.standstills.explain(&mut judged.output.record, host.backend.zero);
         judged
     }
