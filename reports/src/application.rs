@@ -52,6 +52,18 @@ pub struct CheckRecord {
     pub outcome: String,
     pub output: Vec<String>,
     pub messages: Vec<LinkedMessage>,
+    /// The incidents of the first of `messages`, if the check failed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub incidents: Vec<MessageIncident>,
+}
+
+/// Something unusual that happened to a message, such as a second delivery. It need not be why a check failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MessageIncident {
+    pub what: String,
+    pub remedy: Option<String>,
+    /// The faults that were active at that time, as indices into the run's `faults`.
+    pub faults: Vec<u32>,
 }
 
 /// A `message_id` that a check printed.
@@ -72,6 +84,6 @@ impl ProcessRecord {
 
 impl CheckRecord {
     pub fn new(name: String, outcome: String, output: Vec<String>, messages: Vec<LinkedMessage>) -> Self {
-        Self { name, outcome, output, messages }
+        Self { name, outcome, output, messages, incidents: Vec::new() }
     }
 }

@@ -28,7 +28,9 @@ mod title;
 mod warning;
 
 pub use annotations::{FileError, render_annotations, render_file_errors};
-pub use application::{ApplicationRecord, CheckRecord, LinkedMessage, OutputLine, ProcessLife, ProcessRecord};
+pub use application::{
+    ApplicationRecord, CheckRecord, LinkedMessage, MessageIncident, OutputLine, ProcessLife, ProcessRecord,
+};
 pub use availability::{Attempt, Availability, AvailabilityByQueue, AvailabilityTracker, OutageSpan, Recovery};
 pub use events::{
     Channel, DiskSample, EventLog, LinkSample, Outcome, PrunedSummary, Publish, Receipt, ReplicaEvent, ReplicaKind,

@@ -13,6 +13,7 @@ mod drain;
 mod findings;
 mod history;
 mod host;
+mod incidents;
 mod intervals;
 mod ledger;
 mod mark;

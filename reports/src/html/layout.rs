@@ -27,15 +27,17 @@ const RUN_SCRIPT: &str = concat!(
     include_str!("page/clients.js"),
     include_str!("page/charts.js"),
     include_str!("page/growth.js"),
+    include_str!("page/depth.js"),
+    include_str!("page/processes.js"),
+    include_str!("page/fold.js"),
     include_str!("page/panels.js"),
     include_str!("page/life.js"),
     include_str!("page/search.js"),
     include_str!("page/run.js"),
 );
 
-/// The style of the pages that can show an application, and the additional script of its run.
+/// The style of the pages that can show an application.
 const APPLICATION_STYLE: &str = include_str!("page/application.css");
-const APPLICATION_SCRIPT: &str = include_str!("page/processes.js");
 
 /// The additional style and script of the `ferret serve` pages.
 const STORE_STYLE: &str = include_str!("page/store.css");
@@ -48,7 +50,6 @@ pub const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Run,
-    Application,
     Overview,
     History,
     Store,
@@ -69,8 +70,7 @@ pub(super) fn bar(home: &str, title: Markup, search: Markup, buttons: Markup) ->
 /// Renders a complete document. Maud escapes only markup, so control characters are made visible here, for all pages.
 pub(super) fn page(title: &str, kind: Kind, body: Markup) -> String {
     let (style, script) = match kind {
-        Kind::Run => ("", RUN_SCRIPT),
-        Kind::Application => (APPLICATION_STYLE, &*format!("{APPLICATION_SCRIPT}{RUN_SCRIPT}")),
+        Kind::Run => (APPLICATION_STYLE, RUN_SCRIPT),
         Kind::Store => (STORE_STYLE, STORE_SCRIPT),
         Kind::Overview => (APPLICATION_STYLE, ""),
         Kind::History => ("", ""),

@@ -5,6 +5,7 @@
 //! charts from the packed events and implements the message search.
 
 mod application;
+mod diagnosis;
 mod exploration;
 mod history;
 mod layout;
@@ -85,8 +86,7 @@ pub fn render_overview_html(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdic
 
 fn run_page(run: &RunRecord, events: &run::Events, application: Option<&Application>) -> String {
     let title = format!("{}: {}", run.verdict.word(), run.scenario.name);
-    let kind = if application.is_some() { layout::Kind::Application } else { layout::Kind::Run };
-    layout::page(&title, kind, run::body(run, events, application))
+    layout::page(&title, layout::Kind::Run, run::body(run, events, application))
 }
 
 /// The CSS class that colours a verdict.

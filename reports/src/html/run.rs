@@ -5,9 +5,9 @@ use serde_json::json;
 
 use super::{
     application::{self, Application},
-    badge, join, layout, losses, outcomes, overview, recovery,
+    diagnosis, join, layout, losses, outcomes, recovery,
     regions::region,
-    result_icon, result_tone, stalls, tables, tone, witness,
+    result_icon, result_tone, stalls, tables, witness,
 };
 use crate::{
     EventLog, InvariantResult, InvariantVerdict, PrunedSummary, Quantiles, RunRecord,
@@ -83,16 +83,7 @@ pub(super) fn body(run: &RunRecord, events: &Events, application: Option<&Applic
     html! {
         (bar(run))
         main.run #top {
-            @if let Some(application) = application {
-                (application::first_screen(run, application))
-            } @else {
-                header.hero.(tone(run.verdict)) {
-                    h1 { (badge(run.verdict)) " " (sentence_case(&finding::headline(run))) }
-                    (reasons(run))
-                }
-                section.identity { (parameters(run, None)) (overview::replay(run)) }
-                (witness::witnesses(run, NUMBER))
-            }
+            (diagnosis::first_screen(run, application))
             section.life #life hidden aria-live="polite" {}
             (timeline(run))
             @if let Some(Application { record, .. }) = application {
@@ -157,20 +148,6 @@ fn timeline(run: &RunRecord) -> Markup {
             noscript { p.waiting { "Enable JavaScript to see the lanes and charts." } }
             p.caption { (describe_phases(run)) }
         }
-    }
-}
-
-/// The first reason for the verdict, and any others that no witness repeats.
-fn reasons(run: &RunRecord) -> Markup {
-    let reasons = finding::reasons(run);
-    let in_witness = |reason: &str| {
-        let shown = run.invariants.iter().filter(|invariant| witness::has_section(invariant));
-        shown.filter_map(|invariant| invariant.explanation.as_ref()).any(|explanation| reason.contains(explanation))
-    };
-    let others: Vec<&String> = reasons.iter().skip(1).filter(|reason| !in_witness(reason)).collect();
-    html! {
-        @if let Some(first) = reasons.first() { p.why { (sentence(first)) } }
-        @if !others.is_empty() { ul.more { @for reason in others { li { (sentence(reason)) } } } }
     }
 }
 
@@ -302,17 +279,8 @@ fn lanes(run: &RunRecord) -> serde_json::Value {
             "nodes": fault.nodes,
             "bit": fault.bit,
         })).collect::<Vec<_>>(),
-        "focus": focus(run),
+        "live": run.broker.is_some(),
     })
-}
-
-/// The texts that the script searches for a message to select initially.
-fn focus(run: &RunRecord) -> Vec<&str> {
-    let texts = run.violated().flat_map(|invariant| {
-        let events = invariant.witness.iter().map(|event| event.what.as_str());
-        invariant.explanation.as_deref().into_iter().chain(events)
-    });
-    texts.take(24).collect()
 }
 
 /// Appends a full stop unless `text` ends with punctuation.

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use maud::{Markup, html};
 
-use super::{column, fault_id, number_column, result_icon, result_tone, run::sentence};
+use super::{column, fault_id, number_column};
 use crate::{
-    InvariantResult, InvariantVerdict, RunRecord, WitnessEvent, WitnessKind, finding,
+    InvariantResult, InvariantVerdict, RunRecord, WitnessEvent, WitnessKind,
     quantity::{count, duration, instant},
 };
 
@@ -28,31 +28,6 @@ pub(super) fn has_section(invariant: &InvariantResult) -> bool {
 pub(super) fn anchor(invariant: &InvariantResult, number: usize) -> String {
     let name: String = invariant.name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
     format!("run-{number}-{name}")
-}
-
-/// All witnesses of a run, violations first.
-pub(super) fn witnesses(run: &RunRecord, number: usize) -> Markup {
-    let shown = finding::by_severity(&run.invariants).into_iter().filter(|invariant| has_section(invariant));
-    html! { @for (index, invariant) in shown.enumerate() { (section(run, invariant, number, index == 0)) } }
-}
-
-/// Only the first witness is expanded, because the others usually follow from it.
-fn section(run: &RunRecord, invariant: &InvariantResult, number: usize, first: bool) -> Markup {
-    let tone = result_tone(invariant);
-    let (title, explanation) = match invariant.is_warning() {
-        true => (format!("Warning: {}", invariant.name), Some(invariant.warning_text())),
-        false => (format!("{} is {}", invariant.name, invariant.word()), invariant.explanation.clone()),
-    };
-    let anchor = anchor(invariant, number);
-    let head = html! {
-        h3 { (result_icon(invariant)) (title) }
-        @if let Some(explanation) = explanation { p { (sentence(&explanation)) } }
-    };
-    let diagram = diagram(run, &invariant.witness, Some(number));
-    html! {
-        @if first { section.witness.(tone) id=(anchor) { (head) (diagram) } }
-        @else { details.witness.(tone) id=(anchor) { summary { (head) } (diagram) } }
-    }
 }
 
 #[derive(Clone, PartialEq)]

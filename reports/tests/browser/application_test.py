@@ -2,6 +2,7 @@
 
 import argparse
 import itertools
+import json
 import os
 import re
 import subprocess
@@ -10,11 +11,12 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from report_test import LAPTOP, PHONE, Browser
+from report_test import LAPTOP, PHONE, VISIBLE_DIAGRAMS, Browser
 from selenium.webdriver import ActionChains
 from selenium.webdriver.common.by import By
 
 SCENARIO = Path(__file__).parent / "shop" / "shop.toml"
+DEPTH_SCRIPT = Path(__file__).parents[2] / "src" / "html" / "page" / "depth.js"
 EXIT_VIOLATED = 100
 
 
@@ -23,6 +25,7 @@ class Reports:
     ferret: str
     run: Path
     exploration: Path
+    builtin: Path
 
 
 def failed_report(ferret: str, out: Path, *command: str) -> Path:
@@ -31,6 +34,11 @@ def failed_report(ferret: str, out: Path, *command: str) -> Path:
     arguments = [ferret, *command, SCENARIO, "--out", out]
     done = subprocess.run(arguments, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == EXIT_VIOLATED, done.stdout + done.stderr
+    return out / "report.html"
+
+
+def builtin_report(ferret: str, out: Path) -> Path:
+    subprocess.run([ferret, "live", Path(__file__).with_name("backlog.toml"), "--out", out], check=True)
     return out / "report.html"
 
 
@@ -55,6 +63,7 @@ def test_the_first_screen_explains_the_failure(browser: Browser, reports: Report
     text = browser.text("header") + browser.text("#diagnosis")
     for part in ["order-3 was never billed", "Failure point", "<img src=x", "acked order-3", "ferret live"]:
         assert text.count(part) == 1, f"{part}: {text}"
+    assert "after its ack" in browser.text(".incident") and "ack only after the work" in text, text
     assert browser.js("return document.images.length") == 0
 
 
@@ -71,6 +80,45 @@ def test_the_timeline_opens_on_the_load_and_the_fault(browser: Browser, reports:
     begin, end = (float(seconds) * 1e9 for seconds in re.findall(r"[\d.]+", browser.text("#span"))[:2])
     run = browser.js("return JSON.parse(document.getElementById('record').textContent)")
     assert begin < run["faults"][0]["from"] < end < run["phases"][2], (begin, end, run)
+
+
+def test_a_live_run_has_leaders_and_depths_and_names_their_source(browser: Browser, reports: Reports) -> None:
+    for page in [reports.run, reports.builtin]:
+        browser.open(page, fragment="#timeline")
+        assert json.loads(browser.text("#record"))["leaders"][0][:2] == ["orders", "n1"]
+        assert "Leaders are sampled" in browser.text("#panel-cluster")
+        assert "not read from the broker" in browser.text("#panel-queue-1")
+    browser.shoot("live-timeline")
+    readout = """const canvas = document.querySelector(`#${arguments[0]} canvas`), box = canvas.getBoundingClientRect();
+        const place = { clientX: box.right - 12, clientY: box.top + 28 };
+        canvas.dispatchEvent(new PointerEvent("pointermove", { ...place, bubbles: true, pointerType: "mouse" }));
+        return document.querySelector(".readout").textContent;"""
+    assert "last reported leader: n1" in browser.js(readout, "panel-cluster")
+    assert re.search("ready[1-9]", browser.js(readout, "panel-queue-1"))
+
+
+def test_the_depth_counts_only_what_the_traffic_shows(browser: Browser, _: Reports) -> None:
+    # Message 1 is redelivered, 2 is acked automatically, and 3 is dead-lettered without a delivery.
+    publishes = {"rows": 3, "at": [0, 0, 0], "queue": [0, 0, 0]}
+    receipts = {"rows": 4, "at": [2, 4, 6, 7], "publish": [1, 1, 2, 3], "queue": [0, 0, 0, 1], "channel": [0] * 4}
+    tables = {"publishes": publishes, "receipts": receipts | {"how": [0, 1, 0, 0], "settled": [0, 1, 0, 0]}}
+    layout = {"queues": ["orders", "dead"], "channels": [[0, 0]]}
+    index = {"outcomeAt": [1, 1, 1], "settledAt": [3, 5, 9, 9]}
+    script = DEPTH_SCRIPT.read_text() + "return estimateDepths(1, ...arguments, () => true)"
+    orders, dead = browser.js(script, layout, tables, index)
+    assert orders["at"] == [0, 1, 2, 3, 4, 5, 6]
+    assert orders["depth"] == [0, 2, 1, 2, 1, 1, 0]
+    assert orders["held"] == [[0, 0, 1, 0, 1, 0, 0]]
+    assert (orders["undelivered"][-1], dead["depth"], dead["indirect"]) == (1, [0], 1)
+
+
+def test_a_finding_shows_the_life_of_its_message_once(browser: Browser, reports: Reports) -> None:
+    # A finding names a message in a sentence and has no diagram.
+    page = reports.run.read_text().replace('<p class="case">', '<p class="case">See orders/3. ', 1)
+    finding = reports.run.with_name("finding.html")
+    finding.write_text(re.sub('<table class="events">.*?</table>', "", page, count=1))
+    browser.open(finding)
+    assert "publishes orders/3" in browser.text("#diagnosis .events") and browser.js(VISIBLE_DIAGRAMS) == 1
 
 
 def test_each_process_has_one_lane_and_a_mark_opens_the_log(browser: Browser, reports: Reports) -> None:
@@ -147,7 +195,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="ferret-reports-") as folder:
         run = failed_report(arguments.ferret, Path(folder, "run"), "live")
         exploration = failed_report(arguments.ferret, Path(folder, "exploration"), "explore", "--live")
-        run_tests(Reports(arguments.ferret, run, exploration), arguments.screenshots)
+        builtin = builtin_report(arguments.ferret, Path(folder, "builtin"))
+        run_tests(Reports(arguments.ferret, run, exploration, builtin), arguments.screenshots)
 
 
 if __name__ == "__main__":

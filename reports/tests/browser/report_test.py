@@ -9,7 +9,9 @@ of wall time, the best of a few. `--screenshots DIR` leaves pictures of what was
 
 import argparse
 import base64
+import itertools
 import json
+import math
 import os
 import pathlib
 import shutil
@@ -31,6 +33,7 @@ EVENTS_MIN = 1_000_000
 BYTES_MAX = 8_000_000
 PAINTS = 3
 READY_SECONDS_MAX = 60
+VISIBLE_DIAGRAMS = "return [...document.querySelectorAll('.events')].filter((it) => it.checkVisibility()).length"
 
 
 class Browser:
@@ -121,6 +124,9 @@ def test_a_violation_is_read_from_the_first_screen(browser, page):
     box = browser.js("return document.querySelector('.witness .events').getBoundingClientRect().bottom")
     assert box <= LAPTOP[1], f"the witness' picture ends at {box}, below the first screen"
     assert browser.js("return document.querySelectorAll('.witness td.line i.down').length") > 0
+    shown = browser.js("return document.querySelector('main').innerText")
+    assert shown.lower().count(browser.text("#diagnosis .case").lower().rstrip(".")) == 1, shown
+    assert browser.js(VISIBLE_DIAGRAMS) == 1
     browser.shoot("violation-laptop-light")
     browser.check_quiet()
 
@@ -141,6 +147,7 @@ def test_a_message_is_found_by_its_name_and_its_life_told(browser, page):
 
 def test_keys_zoom_move_and_switch_the_theme(browser, page):
     browser.open(page)
+    browser.press("0")
     whole = browser.text("#span")
     browser.press("+")
     near = browser.text("#span")
@@ -193,6 +200,7 @@ def test_the_pointer_reads_out_and_opens_a_message(browser, page):
 
 def test_what_was_acked_is_not_shown_as_held_after_a_restart(browser, page):
     browser.open(page)
+    browser.press("0")
     for panel in browser.js("return [...document.querySelectorAll('[id^=panel-queue-]')].map((figure) => figure.id)"):
         browser.js("document.getElementById(arguments[0]).scrollIntoView()", panel)
         browser.settle()
@@ -271,12 +279,54 @@ def test_a_phone_shows_what_happened_whatever_the_number_of_life_lines(browser, 
         browser.open(page, PHONE, dark)
         lines = browser.js("return document.querySelectorAll('.witness .events th.line').length")
         assert lines >= 5, f"{lines} life-lines are too few to prove anything"
+        browser.js("document.querySelector('.case a').click()")
+        browser.settle()
         for table in [".witness", "#life"]:
             told = f"return [...document.querySelectorAll('{table} .events tbody td.what')].map((cell) => cell.getBoundingClientRect())"
             boxes = [box for box in browser.js(told) if box["width"] > 0]
             assert boxes and all(box["right"] <= PHONE[0] and box["width"] > 150 for box in boxes), f"{table}: {boxes}"
             browser.js("document.querySelector(arguments[0]).scrollIntoView()", table)
             browser.shoot(f"life-lines-{table.strip('.#')}-phone-{'dark' if dark else 'light'}")
+    browser.check_quiet()
+
+
+def test_the_timeline_opens_on_the_load_and_the_faults(browser, page):
+    browser.open(page)
+    run, span = json.loads(browser.text("#record")), browser.text("#span").split()
+    last = max(run["phases"][0], *(fault["to"] for fault in run["faults"]))
+    assert float(span[0]) == 0 and last <= float(span[3]) * 1e9 <= last * 1.06 < run["end"], (span, run["phases"])
+
+
+def test_no_node_has_a_colour_like_a_fault_or_another_node(browser, page):
+    """Distances are in Oklab, where 0.02 is just noticeable."""
+    browser.open(page)
+    script = "document.body.style.color = `oklab(from var(--${arguments[0]}) l a b)`; return getComputedStyle(document.body).color"
+    count = int(page.read_text().split("const NODE_COLOURS = ")[1].split(";")[0])
+    for theme in ["light", "dark"]:
+        browser.js("document.documentElement.dataset.theme = arguments[0]", theme)
+        nodes, faults = [f"n{node}" for node in range(count)], ["fault", "other", "bad"]
+        oklab = {name: [float(part) for part in browser.js(script, name)[6:-1].split()] for name in nodes + faults}
+        for pairs, least in [(itertools.product(nodes, faults), 0.18), (itertools.combinations(nodes, 2), 0.08)]:
+            for one, other in pairs:
+                assert math.dist(oklab[one], oklab[other]) >= least, (theme, one, other)
+
+
+def test_a_phone_folds_the_details_and_links_open_them(browser, page):
+    visible = "return document.querySelector(arguments[0]).checkVisibility()"
+    browser.open(page, PHONE)
+    height = browser.js("return document.body.scrollHeight")
+    assert height < 4 * PHONE[1], height
+    for fragment, content in {"#run-1-fault-1": "td", "#losses": "p", "#panel-confirm": "canvas"}.items():
+        assert not browser.js(visible, f"{fragment} {content}"), fragment
+        browser.js("location.hash = arguments[0]", fragment)
+        browser.settle()
+        assert browser.js(visible, f"{fragment} {content}"), fragment
+    assert browser.js("return document.querySelector('#panel-confirm canvas').getContext('2d').getImageData(3, 3, 1, 1).data[3]")
+    browser.open(page, PHONE, fragment="#run-1-fault-1")
+    top = browser.js("return document.getElementById('run-1-fault-1').getBoundingClientRect().top")
+    assert browser.js(visible, "#run-1-fault-1") and 0 <= top < PHONE[1], top
+    browser.js("for (const it of document.querySelectorAll('details')) it.open = true")
+    assert browser.js("return document.documentElement.scrollWidth") <= PHONE[0]
     browser.check_quiet()
 
 
@@ -455,6 +505,9 @@ def main():
         (test_an_overview_leads_to_its_runs, sweep),
         (test_a_phone_scrolls_only_downwards, {"violation": violation, "pass": passing, "overview": sweep}),
         (test_a_phone_shows_what_happened_whatever_the_number_of_life_lines, loss),
+        (test_the_timeline_opens_on_the_load_and_the_faults, passing),
+        (test_no_node_has_a_colour_like_a_fault_or_another_node, loss),
+        (test_a_phone_folds_the_details_and_links_open_them, loss),
         (test_paper_is_white, passing),
         (test_a_store_is_listed_filtered_and_compared, folder, arguments.ferret),
         (test_a_page_in_a_store_works_and_cannot_read_the_rest, folder, arguments.ferret),

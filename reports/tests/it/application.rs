@@ -3,8 +3,8 @@
 use std::slice;
 
 use ferret_reports::{
-    ApplicationRecord, CheckRecord, InvariantResult, InvariantVerdict, LinkedMessage, LinkedRun, MessageLedger,
-    OutputLine, ProcessLife, ProcessRecord, RunRecord, SkippedRuns, Verdict, WitnessEvent, WitnessKind,
+    ApplicationRecord, CheckRecord, InvariantResult, InvariantVerdict, LinkedMessage, LinkedRun, MessageIncident,
+    MessageLedger, OutputLine, ProcessLife, ProcessRecord, RunRecord, SkippedRuns, Verdict, WitnessEvent, WitnessKind,
     add_remedy_html, rejudge_run_html, render_annotations, render_application_html, render_junit, render_markdown,
     render_overview_html,
 };
@@ -85,6 +85,21 @@ fn a_finding_shows_its_own_remedy_and_its_first_case_once() {
     run.reasons = vec![run.invariants[0].reason()];
     let screen = first_screen(&page(&run, &application));
     assert_once_in_order(&screen, &[LOST, "acked order-3", "Usual fix", "Use manual acks"]);
+}
+
+#[test]
+fn the_failure_point_among_several_faults_is_unknown_without_an_incident() {
+    let (mut run, mut application) = failed(&[LOST]);
+    run.faults.push(run.faults[0].clone());
+    (run.faults[1].description, run.faults[1].began_ns) = ("pause n2".into(), Some(5));
+    let screen = first_screen(&page(&run, &application));
+    assert_once_in_order(&screen, &["Unknown", "pause n2", "after ack 3", "Next step", "ferret explore"]);
+
+    let incident = MessageIncident { what: "It came twice".into(), remedy: Some("Skip it".into()), faults: vec![0] };
+    application.checks[0].incidents = vec![incident];
+    let screen = first_screen(&page(&run, &application));
+    assert_once_in_order(&screen, &["after ack 3", "1 more fault", "It came twice", "Usual fix", "Skip it"]);
+    assert!(["Unknown", "pause n2", "Next step"].iter().all(|part| !screen.contains(part)), "{screen}");
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn the_earliest_violation_is_listed_first_everywhere() {
         let position = |name: &String| rest.find(name.as_str()).expect("each is named");
         [&sooner, &later].into_iter().min_by_key(|name| position(name)).cloned()
     };
-    for (page, from) in [(page(&run), "<h1"), (page(&run), "class=\"why\""), (page(&run), "section class=\"witness")] {
+    for (page, from) in [(page(&run), "<h1"), (page(&run), "class=\"witness")] {
         assert_eq!(first_of(&page, from), Some(sooner.clone()), "{from}");
     }
     for from in ["<h3>", "class=\"why\""] {
@@ -151,13 +151,21 @@ fn ids_are_unique_and_every_link_has_its_target() {
 
 #[test]
 fn the_verdict_and_its_reason_come_before_everything_else() {
-    let page = page(&sample::violated(7));
+    let mut run = sample::violated(7);
+    let result = run.invariants.iter_mut().find(|it| it.verdict == InvariantVerdict::Violated).unwrap();
+    result.lost = Some("1 confirmed message was lost".into());
+    run.reasons = vec![result.reason()];
+    let page = page(&run);
+    for once in ["1 confirmed message was lost", "pub-1/417 was confirmed at", "no-confirmed-loss is violated"] {
+        assert_eq!(page.matches(once).count(), 1, "{once}");
+    }
     let at = |text: &str| page.find(text).unwrap_or_else(|| panic!("{text} is missing"));
     let order = [
-        "Violated</span> no-confirmed-loss is violated under 3 faults",
-        "<p class=\"why\">no-confirmed-loss: message pub-1/417",
-        "--seed 7 --sabotage confirm-before-sync",
+        "Violated</span> 1 confirmed message was lost</h1>",
         "no-confirmed-loss is violated</h3>",
+        "Message pub-1/417",
+        "ferret explain",
+        "--seed 7 --sabotage confirm-before-sync",
         "Timeline, in virtual time",
         "All 3 faults took effect",
         "Never received: 1 message of 2 confirmed",

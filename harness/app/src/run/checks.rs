@@ -11,6 +11,7 @@ use ferret_scenario::application::Check;
 use super::quiet::{Activity, RAISE_LIVENESS, STOP_THE_LOAD};
 use crate::{
     findings::holds,
+    incidents::incidents,
     ledger::{Account, Ledger},
     recording::{Answer, Recording, Seen, Settlement},
     services::launcher::{SharedOutput, describe_exit},
@@ -75,7 +76,16 @@ impl CheckRun {
                 result.witness = witness(messages.first(), faults);
             }
         }
-        (result, CheckRecord::new(name.clone(), outcome, lines, messages))
+        let mut record = CheckRecord::new(name.clone(), outcome, lines, messages);
+        if let Some(message) = record.messages.first().filter(|_| result.verdict == InvariantVerdict::Violated) {
+            let accounts = ledger.accounts.iter().filter(|it| it.message_id.as_ref() == Some(&message.id));
+            let accounts: Vec<_> = accounts.collect();
+            // An id that many publishes share does not identify a message.
+            if accounts.len() <= EVENTS_MAX {
+                record.incidents = incidents(&accounts, ledger, faults);
+            }
+        }
+        (result, record)
     }
 }
 

@@ -3,4 +3,5 @@
 mod fates;
 mod findings;
 mod generated;
+mod incidents;
 pub(crate) mod script;

@@ -13,9 +13,9 @@ const SEPARATORS: &str = "\"'`,;=()[]{}<>";
 
 /// A check and its 1-based position. Element ids use positions, because names and message ids are untrusted.
 #[derive(Clone, Copy)]
-pub(super) struct Check<'a> {
+pub(in crate::html) struct Check<'a> {
     number: usize,
-    pub(super) record: &'a CheckRecord,
+    pub(in crate::html) record: &'a CheckRecord,
 }
 
 pub(in crate::html) fn checks(run: &RunRecord, application: &ApplicationRecord) -> Markup {
@@ -27,16 +27,16 @@ pub(in crate::html) fn checks(run: &RunRecord, application: &ApplicationRecord) 
 }
 
 impl<'a> Check<'a> {
-    pub(super) fn all(application: &'a ApplicationRecord) -> impl Iterator<Item = Self> {
+    pub(in crate::html) fn all(application: &'a ApplicationRecord) -> impl Iterator<Item = Self> {
         (1..).zip(&application.checks).map(|(number, record)| Self { number, record })
     }
 
-    pub(super) fn anchor(self) -> String {
+    pub(in crate::html) fn anchor(self) -> String {
         format!("check-{}", self.number)
     }
 
     /// Renders a line of output. Each word that is the id of a message links to that message's events.
-    pub(super) fn linked(self, line: &str) -> Markup {
+    pub(in crate::html) fn linked(self, line: &str) -> Markup {
         let is_separator = |c: char| c.is_whitespace() || SEPARATORS.contains(c);
         let find = |id: &str| self.record.messages.iter().enumerate().find(|(_, it)| it.id == id && !id.is_empty());
         html! {
@@ -54,7 +54,7 @@ impl<'a> Check<'a> {
     }
 
     fn article(self, run: &RunRecord) -> Markup {
-        let CheckRecord { name, outcome, output, messages } = self.record;
+        let CheckRecord { name, outcome, output, messages, .. } = self.record;
         let result = run.invariants.iter().find(|result| result.name == *name);
         html! {
             article.cause.(result.map_or("void", result_tone)) id=(self.anchor()) {

@@ -32,7 +32,7 @@ pub(in crate::html) fn log(run: &RunRecord, application: &ApplicationRecord) -> 
     entries.sort_by_key(|entry| (entry.at_ns, entry.kind));
     let lines = application.processes.iter().map(|process| process.output.len()).sum();
     html! {
-        section { details #log open {
+        section { details.fold #log open {
             summary { h3 { "Log: " (plural(lines, "line")) " of output" } }
             div.scroll tabindex="0" { table { tbody {
                 @for Entry { at_ns, kind, who, text, id } in entries {

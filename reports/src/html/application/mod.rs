@@ -1,16 +1,18 @@
-//! The parts of a run's page that only an application has: the first screen, the checks and the log.
+//! The parts of a run's page that only an application has: the checks and the log.
 //!
 //! The page embeds their input as JSON. The script draws the lanes of the processes from it, and the page can be
 //! rendered again for another verdict.
 
 mod checks;
-mod diagnosis;
 mod log;
 
 use maud::{Markup, PreEscaped, html};
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::{checks::checks, diagnosis::first_screen, log::log};
+pub(super) use self::{
+    checks::{Check, checks},
+    log::log,
+};
 use crate::{ApplicationRecord, escape::json_in_script};
 
 /// Untrusted text cannot forge this tag, because `<` is always escaped.

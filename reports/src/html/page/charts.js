@@ -233,8 +233,10 @@ function queueChart(run, queue, gaps, peaks = [0]) {
         const [from, to] = [plot.at(plot.left + pixel), plot.at(plot.left + pixel + 1)];
         const step = peak(from, to);
         places[pixel] = step === undefined ? lastBefore(queue.at, to) : -1;
+        // A pixel shows its peak, so that a short backlog is not missed.
+        for (let i = places[pixel] - 1; i >= 0 && queue.at[i] >= from; i--) if (total[i] > total[places[pixel]]) places[pixel] = i;
         tops[pixel] = step ?? total[places[pixel]];
-        most = Math.max(most, tops[pixel] ?? 0);
+        most = Math.max(most, tops[pixel] ?? 0, queue.undelivered?.[places[pixel]] ?? 0);
       }
       const y = linearAxis(context, plot, most, top, height);
       const bottom = y(0);
@@ -258,12 +260,20 @@ function queueChart(run, queue, gaps, peaks = [0]) {
       context.beginPath();
       for (let pixel = 0; pixel < pixels; pixel++) if (tops[pixel] !== undefined) context.lineTo(plot.left + pixel + 0.5, y(tops[pixel]));
       context.stroke();
+      if (!queue.undelivered) return;
+      context.strokeStyle = ink.colours.warn;
+      context.setLineDash(DASHES[1]);
+      context.beginPath();
+      places.forEach((place, pixel) => { if (queue.undelivered[place]) context.lineTo(plot.left + pixel, y(queue.undelivered[place])); });
+      context.stroke();
+      context.setLineDash([]);
     },
     hover(at) {
       if (peak(at) !== undefined) return [["at most, ready or unacked", count(peak(at))], ["over", duration(gaps.every / 1e6)]];
       const place = lastBefore(queue.at, at);
       if (place < 0) return [["", "empty"]];
       return [["ready", count(queue.depth[place])],
+        ...queue.undelivered?.[place] ? [["confirmed, never delivered", count(queue.undelivered[place])]] : [],
         ...queue.held.map((held, node) => [`unacked via ${run.nodes[node]}`, count(held[place])])];
     },
   };

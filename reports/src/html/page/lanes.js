@@ -101,7 +101,7 @@ function phaseLane(run) {
   };
 }
 
-/** Who leads a group, in which term. */
+/** Who leads a group, in which term. A live run has no terms, and a gap there means that the leader is unknown. */
 function leaderLane(run, group) {
   const spans = run.leaders.filter(([name]) => name === group)
     .map(([, node, term, from, to]) => ({ node, term, from: from / 1e6, to: (to ?? run.end) / 1e6 }));
@@ -117,12 +117,17 @@ function leaderLane(run, group) {
         context.fillRect(clip[0], top + 2, Math.max(1, clip[1] - 1), 15);
         context.fillStyle = ink.colours.on;
         context.font = FONT_BOLD;
-        const label = [`${node} · term ${term}`, `${node} t${term}`, node].find((text) => context.measureText(text).width + 10 < clip[1]);
+        const labels = run.live ? [node] : [`${node} · term ${term}`, `${node} t${term}`, node];
+        const label = labels.find((text) => context.measureText(text).width + 10 < clip[1]);
         if (label) context.fillText(label, clip[0] + 5, top + 10);
         context.font = FONT;
       }
     },
-    hover: (at) => spans.filter(({ from, to }) => from <= at && at <= to).map(({ node, term }) => [group, `led by ${node}, term ${term}`]),
+    hover(at) {
+      const current = spans.filter(({ from, to }) => from <= at && at <= to);
+      if (run.live) return [[group, current.length ? `last reported leader: ${current[0].node}` : "no known leader"]];
+      return current.map(({ node, term }) => [group, `led by ${node}, term ${term}`]);
+    },
   };
 }
 

@@ -25,7 +25,7 @@ function lifeOf(publish, run, layout, tables, index) {
   const outcome = publishes.outcome[publish];
   let last = index.outcomeAt[publish];
   if (outcome) tell(last, client, outcome === OUTCOME.confirmed ? "client" : "client doubt",
-    outcome === OUTCOME.confirmed ? "receives the confirm" : outcome === OUTCOME.unknown ? "gives up: it will never know" : `receives the answer: ${OUTCOME_WORDS[outcome]}`, { order: "outcome" });
+    outcome === OUTCOME.confirmed ? "receives the confirm" : outcome === OUTCOME.unknown ? "gets no confirm" : `receives the answer: ${OUTCOME_WORDS[outcome]}`, { order: "outcome" });
 
   for (let row = 0; row < receipts.rows; row++) {
     if (receipts.publish[row] - 1 !== publish) continue;
@@ -95,7 +95,7 @@ function lifeOf(publish, run, layout, tables, index) {
     if (to !== null && to / 1e6 >= began && to / 1e6 <= until) tell(to / 1e6, who, "up", "starts again", { comes: true });
   }
   for (const [name, who, term, from] of run.leaders) {
-    if (name === queue && from / 1e6 > began && from / 1e6 <= until) tell(from / 1e6, who, "node", `becomes leader of ${queue} in term ${term}`);
+    if (name === queue && from / 1e6 > began && from / 1e6 <= until) tell(from / 1e6, who, "node", run.live ? `is reported as the leader of ${queue}` : `becomes leader of ${queue} in term ${term}`);
   }
   run.faults.forEach((fault, i) => {
     if (fault.from === null) return;
@@ -141,7 +141,7 @@ function nearbyEntries(began, last, run, index, tables, group, queue, tell) {
   });
 }
 
-function drawLife(host, life, run, { onClose, onShow }) {
+function lifeDiagram(life, run) {
   const lines = [];
   const addLine = (who, disk) => {
     if (who !== "faults" && who !== "run" && !lines.some((line) => line.who === who && line.disk === disk)) lines.push({ who, disk });
@@ -187,6 +187,10 @@ function drawLife(host, life, run, { onClose, onShow }) {
     if (event.ends) struck.delete(event.fault);
     if (event.goes) down.add(event.who);
   });
+  return element("div", { class: "scroll" }, element("table", { class: "events" }, element("thead", {}, head), element("tbody", {}, ...body)));
+}
+
+function drawLife(host, life, run, { onClose, onShow }) {
   const facts = [life.number ? `message ${count(life.number)} of its queue` : "its number in the queue is not known", life.entry ? `log entry ${count(life.entry)}` : null]
     .filter(Boolean).join(", ");
   host.replaceChildren(
@@ -195,6 +199,6 @@ function drawLife(host, life, run, { onClose, onShow }) {
       element("span", { class: "buttons" },
         element("button", { type: "button", onclick: onShow }, "Show in timeline"),
         element("button", { type: "button", "aria-label": "Close", onclick: onClose }, "Close"))),
-    element("div", { class: "scroll" }, element("table", { class: "events" }, element("thead", {}, head), element("tbody", {}, ...body))));
+    lifeDiagram(life, run));
   host.hidden = false;
 }

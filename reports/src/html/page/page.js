@@ -63,9 +63,11 @@ const theme = (() => {
 /** Opens what a link leads into. */
 function reveal() {
   const target = /^#[\w-]+$/.test(location.hash) && document.getElementById(location.hash.slice(1));
-  const closed = target && target.closest("details:not([open])");
-  if (!closed) return;
-  closed.open = true;
+  if (!target) return;
+  const closed = [...document.querySelectorAll("details:not([open])")]
+    .filter((details) => details.contains(target) || details.matches(".fold") && details.parentElement === target);
+  if (closed.length === 0) return;
+  for (const details of closed) details.open = true;
   target.scrollIntoView();
 }
 addEventListener("hashchange", reveal);

@@ -27,12 +27,13 @@ class Panels {
   }
 
   /** `content`: lanes with heights of their own, or one chart. `axis`: whether it has the times below it. `gaps`:
-   * those of a long run, if it shows only the events that are left there. */
-  add(id, title, keys, content, { axis = false, sticky = false, gaps } = {}) {
+   * those of a long run, if it shows only the events that are left there. `note`: the limits of its data. */
+  add(id, title, keys, content, { axis = false, sticky = false, gaps, note } = {}) {
     const canvas = element("canvas", { "aria-hidden": "true" });
     const legend = element("ul", { class: "key" }, ...keys.map(([sign, words]) => element("li", {}, keySign(sign), words)));
     const head = title ? [element("div", { class: "head" }, element("h4", {}, title), legend)] : [];
     const figure = element("figure", { id: `panel-${id}`, class: sticky ? "sticky" : "" }, ...head, canvas);
+    if (note) figure.append(element("figcaption", {}, note));
     const panel = { id, canvas, figure, lanes: content, axis, gaps, stale: true, isLanes: Array.isArray(content) };
     this.panels.push(panel);
     this.longest = undefined;

@@ -93,7 +93,7 @@ function processLane(record, position, traffic, colours) {
 }
 
 /**
- * The period with the application's messages and the faults, in milliseconds and with a margin. Null if there is none.
+ * The period with the messages and the faults, in milliseconds and with a margin. Null if there is none.
  * @param {{ end: number, phases: (number | null)[], faults: { from: number | null, to: number | null }[] }} run
  * @param {Iterable<number>[]} operations The times of the publishes and of the deliveries.
  * @returns {[number, number] | null}

@@ -1,6 +1,8 @@
 // Puts a run's page together: unpacks the events once the page is in sight, then wires lanes, search and keys.
 
 const LINKS_WITHOUT_ASKING = 12;
+/** An application can have a temporary queue for each request. A live run shows only the busiest queues. */
+const LIVE_QUEUES_MAX = 8;
 /** A client and a number: `pub-1/417`, `worker#2/9`. */
 const MESSAGE_NAME = /[\w.#-]+\/\d+/;
 
@@ -23,8 +25,8 @@ async function openRun() {
   const run = parsed("record");
   const layout = parsed("layout") ?? EMPTY;
   const application = parsed("application")?.record;
-  const log = document.getElementById("log");
-  if (log && matchMedia("(max-width: 720px)").matches && !/^#(log|output-)/.test(location.hash)) log.open = false;
+  foldSections();
+  reveal();
   // The first screen is there already: let the browser show it before anything else.
   await new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve)));
   const tables = layout.tables ? await decode(layout, document.getElementById("events").textContent) : emptyTables();
@@ -35,7 +37,8 @@ async function openRun() {
 
   const view = new View(run.end / 1e6);
   // A long run lacks its early events, but its load began at 0.
-  const active = application && activeSpan(run, [tables.publishes.at, tables.receipts.at, layout.gaps ? [0] : []]);
+  const load = application ? [tables.receipts.at, layout.gaps ? [0] : []] : [[0, (run.phases[0] ?? run.end) / 1e6]];
+  const active = activeSpan(run, [tables.publishes.at, ...load]);
   if (active) view.set(...active);
   const openingSpan = view.span;
   const section = document.getElementById("timeline");
@@ -48,14 +51,16 @@ async function openRun() {
 
   function openFault(fault, { scroll = true } = {}) {
     const row = document.getElementById(`run-1-fault-${run.faults.indexOf(fault) + 1}`);
-    if (scroll && row) location.hash = row.id;
+    if (!scroll || !row) return;
+    location.hash = row.id;
+    reveal();
   }
   function showFault(fault) {
     if (fault.from === null) return;
     view.show(fault.from / 1e6, (fault.to ?? run.end) / 1e6);
     section.scrollIntoView({ block: "start" });
   }
-  function select(publish, { land = false, stay = false } = {}) {
+  function select(publish, { land = false } = {}) {
     selected = publish;
     const told = lifeOf(publish, run, layout, tables, index);
     panels.marks = told.rows.filter((row) => row.mark?.startsWith("client") || row.fatal)
@@ -66,7 +71,7 @@ async function openRun() {
     };
     drawLife(life, told, run, { onShow: show, onClose: () => { life.hidden = true; panels.marks = []; selected = -1; panels.redraw(); } });
     if (land) view.show(told.from, Math.max(told.to, told.from + 2));
-    if (!stay) life.scrollIntoView({ block: "start" });
+    life.scrollIntoView({ block: "start" });
     panels.redraw();
   }
 
@@ -74,10 +79,11 @@ async function openRun() {
   const panels = new Panels(run, view, host);
   const { gaps } = layout;
   if (gaps) section.querySelector(".tools").after(element("p", { class: "caption", id: "gaps" }, gaps.words));
-  const groups = [...new Set(run.leaders.map(([group]) => group))].sort((a, b) => (a === "meta") - (b === "meta") || (a < b ? -1 : 1));
+  const live = run.live ? liveQueues(run, layout, tables, index) : undefined;
+  const groups = live?.led ?? [...new Set(run.leaders.map(([group]) => group))].sort((a, b) => (a === "meta") - (b === "meta") || (a < b ? -1 : 1));
   const links = linkLanes(run, layout, tables);
   const shownLinks = (all) => all || links.length <= LINKS_WITHOUT_ASKING ? links : links.filter((lane) => lane.disturbed);
-  panels.add("cluster", "Cluster", [["band", "a fault at work"], ["fill n0", "who leads, by the node's colour"]], [faultLane(run, openFault), phaseLane(run), ...groups.map((group) => leaderLane(run, group))], { axis: true });
+  panels.add("cluster", "Cluster", [["band", "an active fault"], ...groups.length ? [["fill n0", "the leader, in its node's colour"]] : []], [faultLane(run, openFault), phaseLane(run), ...groups.map((group) => leaderLane(run, group))], { axis: true, note: live?.leaderNote });
   const processes = application?.processes ?? [];
   const clientKeys = [["fill busy", "confirmed, or delivered afresh"], ["fill other", "unknown or refused, or redelivered"], ["under n1", "connected to that node"]];
   /** The operations of a process. If it both consumes and publishes, its deliveries are above its publishes. */
@@ -91,6 +97,11 @@ async function openRun() {
     panels.add("processes", "Processes", [["running", "running"], ["tick", "killed or exited"], ["tick n2", "a line of output"], ...clientKeys],
       processes.map((process, position) => processLane(process, position, traffic(process.name), ink.colours)), { axis: true, gaps });
   }
+  const byNode = run.nodes.map((name, node) => [`fill n${node % NODE_COLOURS}`, `unacked via ${name}`]);
+  live?.queues.forEach((queue, position) => {
+    const keys = [["fill busy", "ready"], ...byNode, ...queue.undelivered.at(-1) ? [["dashed warn", "confirmed, never delivered"]] : []];
+    panels.add(`queue-${position + 1}`, `Queue ${queue.name}, estimated depth`, keys, queueChart(run, queue), { gaps, note: depthNote(queue, position, live.omitted, layout) });
+  });
   // Of real nodes, only their size is known.
   const seenInside = tables.disks.syncs.some((syncs) => syncs > 0);
   if (seenInside) {
@@ -113,13 +124,13 @@ async function openRun() {
     panels.add("disk", "On each node's disk, in KiB", nodeLines, growthChart(run, tables, "stored"));
     panels.add("memory", `${seenInside ? "Messages in each" : "Each"} node's memory, in KiB`, nodeLines, growthChart(run, tables, "memory"));
   }
-  const byNode = run.nodes.map((name, node) => [`fill n${node % NODE_COLOURS}`, `unacked via ${name}`]);
   layout.groups.forEach((name, group) => {
     if (group === 0) return;
     panels.add(`queue-${group}`, `Queue ${name}`, [["fill busy", "ready"], ...byNode], queueChart(run, index.queues[group], gaps, gaps?.depths[group]));
     panels.add(`commit-${group}`, `Commit index of ${name}, by replica`, nodeLines, commitChart(run, index, group),
       { axis: group === layout.groups.length - 1, gaps });
   });
+  foldPanels(host, () => panels.redraw());
   overviewStrip(run, view, index, panels, host.parentElement.querySelector(".overview-strip"), gaps);
   view.onChange(tellSpan);
   tellSpan();
@@ -185,25 +196,55 @@ async function openRun() {
   for (const button of document.querySelectorAll("[data-fault]")) {
     button.addEventListener("click", () => showFault(run.faults[Number(button.dataset.fault) - 1]));
   }
-  // An application's page opens only a message that its main finding names.
-  const focus = application ? [...document.querySelectorAll("#diagnosis p")].map((it) => it.textContent) : run.focus;
-  if (location.hash) follow();
-  else for (const text of focus) {
-    const [name] = MESSAGE_NAME.exec(text) ?? [];
-    const row = name ? index.findMessage(name) : -1;
-    if (row < 0) continue;
-    // It belongs to the first screen, right below the witness that names it.
-    document.querySelector(".witness")?.after(life);
-    select(row, { stay: true });
-    break;
-  }
+  addLifeToEvidence(run, layout, tables, index);
+  // The panels have moved the target of the address, and may contain it.
+  reveal();
+  document.getElementById(location.hash.slice(1))?.scrollIntoView();
+  follow();
   linkMessages(index);
   document.documentElement.dataset.ready = "";
 }
 
+/** The queues that a live run shows, the busiest first, and the names of those that get a leader lane. */
+function liveQueues(run, layout, tables, index) {
+  const isConfirmed = (row) => tables.publishes.outcome[row] === OUTCOME.confirmed;
+  const depths = estimateDepths(run.nodes.length, layout, tables, index, isConfirmed);
+  const known = new Set(run.leaders.map(([name]) => name));
+  const queues = depths.map((depth, queue) => ({ ...depth, name: layout.queues[queue] }))
+    .filter((queue) => queue.at.length > 1 || queue.indirect > 0 || known.has(queue.name))
+    // The history files a publish that reached no queue under its exchange.
+    .filter((queue) => known.has(queue.name) || !/^(exchange |the default exchange$)/.test(queue.name))
+    .sort((a, b) => b.at.length - a.at.length);
+  const led = [...new Set([...queues.map(({ name }) => name).filter((name) => known.has(name)), ...known])];
+  const hidden = led.splice(LIVE_QUEUES_MAX).length;
+  const leaderNote = known.size === 0 ? "The leaders are unknown. Ferret samples them only in a cluster that it has started."
+    : "Leaders are sampled, so a change appears late. A paused or isolated leader stays until another is reported. "
+      + `In a gap, no leader is known.${hidden ? ` Not shown: ${some(hidden, "queue")}.` : ""}`;
+  return { queues, omitted: queues.splice(LIVE_QUEUES_MAX).length, led, leaderNote };
+}
+
+function depthNote(queue, position, omitted, layout) {
+  return [
+    position === 0 && "Counted from the clients' publishes, deliveries and acks, not read from the broker.",
+    position === 0 && omitted > 0 && `Not shown: ${some(omitted, "queue")} with less traffic.`,
+    position === 0 && !layout.drained && "The final drain did not finish, so the depth may be too low.",
+    queue.undelivered.at(-1) > 0 && "It is unknown how long the undelivered messages were in the queue.",
+    queue.indirect > 0 && `Not counted as ready: ${some(queue.indirect, "message")} with an unknown time of arrival, such as dead letters.`,
+  ].filter(Boolean).join(" ");
+}
+
+/** If the evidence names a message and has no diagram, adds what the clients saw of that message. */
+function addLifeToEvidence(run, layout, tables, index) {
+  const sentence = document.querySelector("#diagnosis:not(:has(.events)) .case");
+  const row = index.findMessage(MESSAGE_NAME.exec(sentence?.textContent ?? "")?.[0] ?? "");
+  if (row < 0) return;
+  const rows = lifeOf(row, run, layout, tables, index).rows.filter((event) => event.goes || !(event.ends || run.nodes.includes(event.who)));
+  sentence.after(lifeDiagram({ rows: rows.map((event) => event.begins ? { ...event, what: run.faults[event.fault].kind } : event) }, run));
+}
+
 /** Names of messages in sentences become links to them. */
 function linkMessages(index) {
-  for (const place of document.querySelectorAll(".why, .more li, .witness > p, .facts p, .witness summary p, .witness td.what")) {
+  for (const place of document.querySelectorAll(".why, .facts p, .witness summary p, .witness td.what")) {
     const walker = document.createTreeWalker(place, NodeFilter.SHOW_TEXT);
     const texts = [];
     while (walker.nextNode()) texts.push(walker.currentNode);

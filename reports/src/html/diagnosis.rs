@@ -1,0 +1,293 @@
+//! The first screen of a run's page.
+//!
+//! A failure has five parts: the consequence, the failure point, the evidence, the remedy and the command that repeats
+//! the run. In the record, a reason repeats an explanation, which repeats a witness event. The page shows each once.
+//!
+//! With the built-in clients, the broker is under test, and the witness already has the faults that matter.
+
+use maud::{Markup, html};
+
+use super::application::{Application, Check};
+use crate::{
+    ApplicationRecord, FaultRecord, InvariantResult, MessageIncident, RunRecord, Verdict, WitnessEvent, WitnessKind,
+    escape::clip,
+    finding,
+    html::{
+        badge, fault_id, output_block, overview, paragraph, result_icon, result_tone,
+        run::{NUMBER, parameters, sentence, sentence_case},
+        time_link, tone, witness,
+    },
+    quantity::plural,
+    quoted,
+};
+
+/// The invariant that a process violates when it fails.
+const PROCESS_FAILURE: &str = "app-command";
+/// The fault table has the other faults.
+const FAULTS_MAX: usize = 4;
+/// Further findings share one folded section.
+const FINDINGS_MAX: usize = 3;
+const HEADING_CHARACTERS_MAX: usize = 200;
+
+pub(super) fn first_screen(run: &RunRecord, application: Option<&Application>) -> Markup {
+    let empty = ApplicationRecord::default();
+    let record = application.map_or(&empty, |it| &it.record);
+    let results = finding::by_severity(&run.invariants).into_iter().filter(|result| witness::has_section(result));
+    let mut findings: Vec<_> = results.map(|result| Finding::new(result, record)).collect();
+    let mut reasons = finding::reasons(run);
+    reasons.retain(|reason| !findings.iter().any(|finding| finding.explains(reason)));
+    let main = main_finding(run, &findings).map(|index| findings.remove(index));
+    let (listed, folded) = findings.split_at(findings.len().min(FINDINGS_MAX));
+    let label = if record.replayable == Some(false) { "Run again" } else { run.replay_label() };
+    let command = overview::command(label, &run.replay);
+    html! {
+        header.hero.(tone(run.verdict)) {
+            h1 {
+                (badge(run.verdict)) " "
+                @if let Some(main) = &main { (main.heading()) }
+                @else { (sentence_case(&finding::headline(run))) }
+            }
+            @for reason in &reasons { (paragraph(reason)) }
+        }
+        @if let Some(main) = &main {
+            section.witness.bad #diagnosis {
+                h3 id=(witness::anchor(main.result, NUMBER)) { (main.title()) }
+                dl.facts {
+                    @if let Some(application) = application { (main.application_facts(run, application)) }
+                    @else { (main.broker_facts(run)) }
+                }
+                (command)
+            }
+        }
+        section.identity { (parameters(run, record.replayable)) @if main.is_none() { (command) } }
+        @for note in &record.notes { p.note { (note) } }
+        @for (index, finding) in listed.iter().enumerate() { (finding.section(run, index == 0 && main.is_none())) }
+        @if !folded.is_empty() {
+            details.fold #findings {
+                summary { (plural(folded.len(), "more finding")) }
+                @for finding in folded { (finding.section(run, false)) }
+            }
+        }
+    }
+}
+
+/// Selects the violation for the heading. A process that has given up explains the checks that fail after it.
+fn main_finding(run: &RunRecord, findings: &[Finding<'_>]) -> Option<usize> {
+    // An expected violation is not among the reasons.
+    let is_cause = |it: &Finding<'_>| run.verdict == Verdict::Violated && run.reasons.contains(&it.result.reason());
+    let process = findings.iter().position(|it| is_cause(it) && it.result.name == PROCESS_FAILURE);
+    process.filter(|_| findings.iter().any(|it| it.check.is_some())).or_else(|| findings.iter().position(is_cause))
+}
+
+/// The faults that the first screen names.
+struct FailurePoint<'a> {
+    /// In time order, each with its index in the record.
+    named: Vec<(u32, &'a FaultRecord)>,
+    /// The number of faults that had an effect.
+    effective: usize,
+    /// Whether `named` has only faults that coincide with an incident.
+    is_narrowed: bool,
+}
+
+impl<'a> FailurePoint<'a> {
+    fn new(run: &'a RunRecord, incidents: &[MessageIncident]) -> Self {
+        let mut named: Vec<_> = (0..).zip(&run.faults).filter(|(_, fault)| fault.bit).collect();
+        let coincides = |index: &u32| incidents.iter().any(|incident| incident.faults.contains(index));
+        let (effective, is_narrowed) = (named.len(), named.iter().any(|(index, _)| coincides(index)));
+        named.retain(|(index, _)| !is_narrowed || coincides(index));
+        named.sort_by_key(|(_, fault)| fault.began_ns);
+        named.truncate(FAULTS_MAX);
+        Self { named, effective, is_narrowed }
+    }
+
+    fn render(&self, run: &RunRecord) -> Markup {
+        html! {
+            @if run.faults.is_empty() { "None. The run had no faults." }
+            @else if self.effective == 0 { "None. No fault had an effect." }
+            @else if self.effective > 1 && !self.is_narrowed { "Unknown. These faults had an effect:" }
+            @for (index, fault) in &self.named {
+                p {
+                    a.number href={ "#" (fault_id(NUMBER, *index as usize + 1)) } { (fault.step) } " "
+                    (fault.description)
+                    @if let Some(at) = fault.began_ns { ", at " (time_link(at)) }
+                    @if self.effective == 1 && !self.is_narrowed { span.faint { " (the only fault with an effect)" } }
+                }
+            }
+            @if self.effective > self.named.len() {
+                p.faint {
+                    @if self.is_narrowed { "Selected by time. " }
+                    "The run had "
+                    a href={ "#" (fault_id(NUMBER, 1)) } { (plural(self.effective - self.named.len(), "more fault")) }
+                    "."
+                }
+            }
+        }
+    }
+
+    /// Shortens the named faults in `events` to their kind. If the point is narrowed, it removes the other faults.
+    fn abridge(&self, events: &[WitnessEvent]) -> Vec<WitnessEvent> {
+        let mut events = events.to_vec();
+        events.retain_mut(|event| {
+            let WitnessKind::FaultBegan(began) = event.kind else { return true };
+            let Some((_, fault)) = self.named.iter().find(|(index, _)| *index == began) else {
+                return !self.is_narrowed;
+            };
+            event.what.clone_from(&fault.kind);
+            true
+        });
+        events
+    }
+}
+
+fn usual_fix(remedies: &[&str]) -> Markup {
+    html! {
+        @if !remedies.is_empty() { dt { "Usual fix" } dd { @for remedy in remedies { p { (sentence(remedy)) } } } }
+    }
+}
+
+/// The result of an invariant, in parts that do not repeat each other.
+struct Finding<'a> {
+    result: &'a InvariantResult,
+    check: Option<Check<'a>>,
+    consequence: &'a str,
+    evidence: String,
+    output: Vec<&'a str>,
+    events: &'a [WitnessEvent],
+    /// Further instances of the finding. They are independent, so a sequence diagram would mislead.
+    other_cases: &'a [WitnessEvent],
+    incidents: &'a [MessageIncident],
+    remedy: Option<&'a str>,
+}
+
+impl<'a> Finding<'a> {
+    fn new(result: &'a InvariantResult, application: &'a ApplicationRecord) -> Self {
+        let explanation = result.explanation.as_deref().unwrap_or_default();
+        let (prose, mut output) = quoted::split(explanation);
+        let (prose, remedy, events, other_cases) = match split_first_case(prose, &result.witness) {
+            Some((case, remedy)) => (case, remedy, &[][..], &result.witness[1..]),
+            None => (prose, None, &result.witness[..], &[][..]),
+        };
+        let (consequence, evidence) = match result.lost.as_deref().filter(|lost| !lost.is_empty()) {
+            Some(lost) => (lost, prose),
+            None => prose.split_once(". ").unwrap_or((prose, "")),
+        };
+        // The consequence of a failed check is its last line.
+        let evidence = match output.pop_if(|line| line.trim() == consequence) {
+            Some(_) => format!("{}. Before its last line, it printed:", quoted::without_output(explanation)),
+            None => evidence.to_owned(),
+        };
+        let check = Check::all(application).find(|check| check.record.name == result.name);
+        let incidents = check.map_or(&[][..], |check| &check.record.incidents[..]);
+        Self { result, check, consequence, evidence, output, events, other_cases, incidents, remedy }
+    }
+
+    fn explains(&self, reason: &str) -> bool {
+        self.result.explanation.as_ref().is_some_and(|explanation| reason.ends_with(explanation))
+    }
+
+    fn title(&self) -> Markup {
+        let result = self.result;
+        html! {
+            (result_icon(result))
+            @if result.is_warning() { "Warning: " (result.name) } @else { (result.name) " is " (result.word()) }
+        }
+    }
+
+    fn linked(&self, line: &str) -> Markup {
+        self.check.map_or_else(|| html! { (line) }, |check| check.linked(line))
+    }
+
+    /// Only Ferret's own words are capitalized: a check's output and a process's name stay as they are.
+    fn heading(&self) -> Markup {
+        let text = clip(self.consequence, HEADING_CHARACTERS_MAX);
+        self.linked(&if self.check.is_none() && self.result.lost.is_some() { sentence_case(&text) } else { text })
+    }
+
+    fn remedies(&self) -> Vec<&str> {
+        self.remedy.into_iter().chain(self.incidents.iter().filter_map(|it| it.remedy.as_deref())).collect()
+    }
+
+    fn section(&self, run: &RunRecord, is_open: bool) -> Markup {
+        html! {
+            details.witness.(result_tone(self.result)) id=(witness::anchor(self.result, NUMBER)) open[is_open] {
+                summary { h3 { (self.title()) } p { (self.linked(self.consequence)) } }
+                dl.facts { (self.evidence(run, self.events, false)) (usual_fix(&self.remedies())) }
+            }
+        }
+    }
+
+    fn broker_facts(&self, run: &RunRecord) -> Markup {
+        html! {
+            (self.evidence(run, self.events, true))
+            dt { "Next step" }
+            @if run.broker.is_some() { dd { "Read the logs of the nodes at these times." } }
+            @else { dd { "Run " code { "ferret explain" } " on this run's folder, to see what each replica did." } }
+        }
+    }
+
+    fn application_facts(&self, run: &RunRecord, application: &Application) -> Markup {
+        let point = FailurePoint::new(run, self.incidents);
+        let remedies = self.remedy.or(application.remedy.as_deref()).map_or_else(|| self.remedies(), |it| vec![it]);
+        html! {
+            dt { "Failure point" } dd { (point.render(run)) }
+            (self.evidence(run, &point.abridge(self.events), true))
+            (usual_fix(&remedies))
+            @if remedies.is_empty() && !application.record.processes.is_empty() {
+                dt { "Next step" }
+                dd {
+                    "Read the " a href="#log" { "log" } " of the processes."
+                    @if self.check.is_some_and(|check| check.record.messages.is_empty()) {
+                        " The check printed no " code { "message_id" } " that Ferret saw in a publish."
+                    }
+                    @if point.effective > 1 && self.check.is_some() {
+                        " " code { "ferret explore" } " tries one fault at a time."
+                    }
+                }
+            }
+        }
+    }
+
+    /// `is_main` says that the page's heading is this finding's consequence.
+    fn evidence(&self, run: &RunRecord, events: &[WitnessEvent], is_main: bool) -> Markup {
+        let evidence = html! {
+            @if is_main && self.consequence.chars().count() > HEADING_CHARACTERS_MAX {
+                p { (self.linked(self.consequence)) }
+            }
+            @if !self.evidence.is_empty() { p.case { (sentence(&self.capitalized_evidence())) } }
+            (output_block(self.output.iter().map(|line| self.linked(line))))
+            @if let Some(check) = self.check.filter(|check| check.record.output.len() > self.output.len() + 1) {
+                p.caption { a href={ "#" (check.anchor()) } { "All output of the check" } }
+            }
+            @for incident in self.incidents { p.incident { (sentence(&incident.what)) } }
+            @if events.iter().any(|event| !matches!(event.kind, WitnessKind::FaultBegan(_))) {
+                (witness::diagram(run, events, Some(NUMBER)))
+            }
+            @if !self.other_cases.is_empty() {
+                details.examples {
+                    summary { (plural(self.other_cases.len(), "more example")) }
+                    @for case in self.other_cases {
+                        p { "At " (time_link(case.at_ns)) ", " (case.who) " " (sentence(&case.what)) }
+                    }
+                }
+            }
+        };
+        html! { @if !evidence.0.is_empty() { dt { "Evidence" } dd { (evidence) } } }
+    }
+
+    /// The evidence may begin with the name of a client or a queue, which must keep its spelling.
+    fn capitalized_evidence(&self) -> String {
+        match self.evidence.split(' ').next() {
+            Some("a" | "an" | "at" | "the" | "message") => sentence_case(&self.evidence),
+            _ => self.evidence.clone(),
+        }
+    }
+}
+
+/// Splits an explanation of the form "at TIME, WHO FIRST-EVENT. REMEDY". The record has no field for the remedy.
+fn split_first_case<'a>(prose: &'a str, witness: &[WitnessEvent]) -> Option<(&'a str, Option<&'a str>)> {
+    let first = &witness.first().filter(|_| prose.starts_with("at "))?.what;
+    match prose.split_at(prose.find(first)? + first.len()) {
+        (case, "") => Some((case, None)),
+        (case, rest) => Some((case, Some(rest.strip_prefix(". ")?))),
+    }
+}

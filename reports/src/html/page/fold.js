@@ -1,0 +1,44 @@
+// Folds the details of a run's page on a narrow screen. This file uses no name from the other scripts.
+
+const NARROW_SCREEN = matchMedia("(max-width: 720px)");
+/** The panels of the timeline that stay open. */
+const MAIN_PANELS = "#panel-cluster, #panel-processes, #panel-nodes";
+
+/**
+ * @param {Node | string} title
+ * @param {Node[]} content
+ * @returns {HTMLDetailsElement}
+ */
+function folded(title, content) {
+  const [details, summary] = [document.createElement("details"), document.createElement("summary")];
+  details.className = "fold";
+  summary.append(title);
+  details.append(summary, ...content);
+  return details;
+}
+
+/** Leaves only the heading of each section below the timeline. */
+// oxlint-disable-next-line no-unused-vars -- run.js calls it
+function foldSections() {
+  if (!NARROW_SCREEN.matches) return;
+  document.getElementById("log")?.removeAttribute("open");
+  for (const section of document.querySelectorAll("#timeline ~ section, .columns section")) {
+    const [heading, ...content] = section.children;
+    if (heading?.matches("h3") && content.length > 0) section.append(folded(heading, content));
+  }
+}
+
+/**
+ * Leaves the main panels and the chart of the first queue.
+ * @param {HTMLElement} host
+ * @param {() => void} redraw
+ */
+// oxlint-disable-next-line no-unused-vars -- run.js calls it
+function foldPanels(host, redraw) {
+  if (!NARROW_SCREEN.matches) return;
+  const queue = host.querySelector("[id^=panel-queue-]");
+  const others = [...host.querySelectorAll(`figure:not(${MAIN_PANELS})`)].filter((figure) => figure !== queue);
+  const details = folded(`${others.length} more charts`, others);
+  details.addEventListener("toggle", redraw);
+  host.append(details);
+}
