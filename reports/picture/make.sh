@@ -18,7 +18,7 @@ report=$(dirname "$(ls "$folder"/power-cut/*/history.jsonl.gz)")/report.html
 # Chromium does not start as root with its sandbox, and needs it for everybody else.
 sandbox=$([ "$(id -u)" -ne 0 ] || echo --no-sandbox)
 chromium --headless=new $sandbox --disable-gpu --hide-scrollbars --user-data-dir="$folder/browser" \
-    --window-size=1200,646 --virtual-time-budget=5000 --screenshot="$folder/report.png" "file://$report" 2>/dev/null
+    --window-size=1200,612 --virtual-time-budget=5000 --screenshot="$folder/report.png" "file://$report" 2>/dev/null
 mv "$folder/report.png" "$here/report.png"
 bytes=$(wc -c <"$here/report.png")
 [ "$bytes" -lt 200000 ] || { echo "$here/report.png has $bytes bytes, which is too many for a README" >&2; exit 1; }
