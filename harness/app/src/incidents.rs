@@ -19,10 +19,12 @@ pub fn incidents(accounts: &[&Account<'_>], ledger: &Ledger<'_>, faults: &[Fault
     let mut deliveries: Vec<&Delivery> = accounts.iter().flat_map(|it| it.deliveries.iter().copied()).collect();
     deliveries.retain(|delivery| !recording.connection(delivery.channel).is_drain);
     deliveries.sort_by_key(|delivery| (delivery.queue, delivery.at));
+    let is_queued = accounts.iter().any(|account| account.find(|outcome| *outcome == Outcome::Queued).is_some());
     let found = [
         accounts.last().and_then(|last| unfinished(last, &deliveries, ledger, faults)),
         deliveries.windows(2).find_map(|pair| repeat(pair[0], pair[1], recording, faults)),
-        deliveries.iter().find_map(|delivery| ack_before_fault(delivery, &deliveries, recording, faults)),
+        // If the drain found the message, its ack may not have reached the queue.
+        deliveries.iter().filter(|_| !is_queued).find_map(|it| ack_before_fault(it, &deliveries, recording, faults)),
     ];
     found.into_iter().flatten().collect()
 }
@@ -86,7 +88,7 @@ fn ack_before_fault(
     let faults = faults_during(faults, acked, ended);
     (is_last && ended <= acked + PROCESSING_TIME && !faults.is_empty()).then(|| MessageIncident {
         what: format!(
-            "The channel of {} ended {} after its ack, and the message was not delivered again",
+            "The channel of {} ended {} after its ack, and its queue did not redeliver the message",
             recording.client_name(delivery.channel),
             took(ended.saturating_sub(acked))
         ),

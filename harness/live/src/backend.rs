@@ -250,7 +250,7 @@ impl Backend for LiveBackend {
         if faults == Faults::On {
             self.injector.act(&mut self.cluster)?;
         }
-        let down: Vec<_> = self.cluster.without_process().collect();
+        let down: Vec<_> = self.cluster.without_process().chain(self.cluster.booting().map(|(node, _)| node)).collect();
         self.leaders.sample(&self.view.borrow(), &down, self.recorder.now());
         sleep(POLL_INTERVAL).await;
         self.recorder.end_tick();

@@ -115,7 +115,7 @@ impl<'a> FailurePoint<'a> {
             }
             @if self.effective > self.named.len() {
                 p.faint {
-                    @if self.is_narrowed { "Selected by time. " }
+                    @if self.is_narrowed { "Active during the events below. " }
                     "The run had "
                     a href={ "#" (fault_id(NUMBER, 1)) } { (plural(self.effective - self.named.len(), "more fault")) }
                     "."

@@ -73,7 +73,7 @@ impl Ledger<'_> {
                 format!("was deleted with the temporary {place} when its subscriber was cut off")
             }
             Outcome::Lost(Loss::AutoAck) => {
-                format!("left {place} as a consumer with automatic acks ended, and never reached it")
+                format!("never arrived, and may have left {place} as a consumer with automatic acks ended")
             }
             Outcome::Lost(_) if entry.deliveries > 0 => {
                 format!("was delivered from {place}, was never acked, and is gone")
