@@ -16,15 +16,14 @@ const PROCESSING_TIME: Time = SECOND;
 /// Returns the incidents of the publishes that have one `message_id`.
 pub fn incidents(accounts: &[&Account<'_>], ledger: &Ledger<'_>, faults: &[FaultRecord]) -> Vec<MessageIncident> {
     let recording = ledger.evidence.recording;
-    let mut deliveries: Vec<&Delivery> = accounts.iter().flat_map(|it| it.deliveries.iter().copied()).collect();
+    let with_drain: Vec<&Delivery> = accounts.iter().flat_map(|it| it.deliveries.iter().copied()).collect();
+    let mut deliveries = with_drain.clone();
     deliveries.retain(|delivery| !recording.connection(delivery.channel).is_drain);
     deliveries.sort_by_key(|delivery| (delivery.queue, delivery.at));
-    let is_queued = accounts.iter().any(|account| account.find(|outcome| *outcome == Outcome::Queued).is_some());
     let found = [
         accounts.last().and_then(|last| unfinished(last, &deliveries, ledger, faults)),
         deliveries.windows(2).find_map(|pair| repeat(pair[0], pair[1], recording, faults)),
-        // If the drain found the message, its ack may not have reached the queue.
-        deliveries.iter().filter(|_| !is_queued).find_map(|it| ack_before_fault(it, &deliveries, recording, faults)),
+        deliveries.iter().find_map(|delivery| ack_before_fault(delivery, &with_drain, recording, faults)),
     ];
     found.into_iter().flatten().collect()
 }
