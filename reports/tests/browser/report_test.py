@@ -9,9 +9,7 @@ of wall time, the best of a few. `--screenshots DIR` leaves pictures of what was
 
 import argparse
 import base64
-import itertools
 import json
-import math
 import os
 import pathlib
 import shutil
@@ -21,6 +19,7 @@ import sys
 import tempfile
 import time
 
+import layout_cases
 from selenium import webdriver
 from selenium.webdriver.chrome.options import Options
 from selenium.webdriver.chrome.service import Service
@@ -290,46 +289,6 @@ def test_a_phone_shows_what_happened_whatever_the_number_of_life_lines(browser, 
     browser.check_quiet()
 
 
-def test_the_timeline_opens_on_the_load_and_the_faults(browser, page):
-    browser.open(page)
-    run, span = json.loads(browser.text("#record")), browser.text("#span").split()
-    last = max(run["phases"][0], *(fault["to"] for fault in run["faults"]))
-    assert float(span[0]) == 0 and last <= float(span[3]) * 1e9 <= last * 1.06 < run["end"], (span, run["phases"])
-
-
-def test_no_node_has_a_colour_like_a_fault_or_another_node(browser, page):
-    """Distances are in Oklab, where 0.02 is just noticeable."""
-    browser.open(page)
-    script = "document.body.style.color = `oklab(from var(--${arguments[0]}) l a b)`; return getComputedStyle(document.body).color"
-    count = int(page.read_text().split("const NODE_COLOURS = ")[1].split(";")[0])
-    for theme in ["light", "dark"]:
-        browser.js("document.documentElement.dataset.theme = arguments[0]", theme)
-        nodes, faults = [f"n{node}" for node in range(count)], ["fault", "other", "bad"]
-        oklab = {name: [float(part) for part in browser.js(script, name)[6:-1].split()] for name in nodes + faults}
-        for pairs, least in [(itertools.product(nodes, faults), 0.18), (itertools.combinations(nodes, 2), 0.08)]:
-            for one, other in pairs:
-                assert math.dist(oklab[one], oklab[other]) >= least, (theme, one, other)
-
-
-def test_a_phone_folds_the_details_and_links_open_them(browser, page):
-    visible = "return document.querySelector(arguments[0]).checkVisibility()"
-    browser.open(page, PHONE)
-    height = browser.js("return document.body.scrollHeight")
-    assert height < 4 * PHONE[1], height
-    for fragment, content in {"#run-1-fault-1": "td", "#losses": "p", "#panel-confirm": "canvas"}.items():
-        assert not browser.js(visible, f"{fragment} {content}"), fragment
-        browser.js("location.hash = arguments[0]", fragment)
-        browser.settle()
-        assert browser.js(visible, f"{fragment} {content}"), fragment
-    assert browser.js("return document.querySelector('#panel-confirm canvas').getContext('2d').getImageData(3, 3, 1, 1).data[3]")
-    browser.open(page, PHONE, fragment="#run-1-fault-1")
-    top = browser.js("return document.getElementById('run-1-fault-1').getBoundingClientRect().top")
-    assert browser.js(visible, "#run-1-fault-1") and 0 <= top < PHONE[1], top
-    browser.js("for (const it of document.querySelectorAll('details')) it.open = true")
-    assert browser.js("return document.documentElement.scrollWidth") <= PHONE[0]
-    browser.check_quiet()
-
-
 def test_paper_is_white(browser, page):
     browser.open(page, dark=True)
     browser.js("dispatchEvent(new Event('beforeprint'))")
@@ -505,9 +464,9 @@ def main():
         (test_an_overview_leads_to_its_runs, sweep),
         (test_a_phone_scrolls_only_downwards, {"violation": violation, "pass": passing, "overview": sweep}),
         (test_a_phone_shows_what_happened_whatever_the_number_of_life_lines, loss),
-        (test_the_timeline_opens_on_the_load_and_the_faults, passing),
-        (test_no_node_has_a_colour_like_a_fault_or_another_node, loss),
-        (test_a_phone_folds_the_details_and_links_open_them, loss),
+        (layout_cases.test_the_timeline_opens_on_the_load_and_the_faults, passing),
+        (layout_cases.test_no_node_has_a_colour_like_a_fault_or_another_node, loss),
+        (layout_cases.test_a_phone_folds_the_details_and_links_open_them, loss, PHONE),
         (test_paper_is_white, passing),
         (test_a_store_is_listed_filtered_and_compared, folder, arguments.ferret),
         (test_a_page_in_a_store_works_and_cannot_read_the_rest, folder, arguments.ferret),

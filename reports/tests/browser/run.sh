@@ -4,6 +4,7 @@
 # Usage: reports/tests/browser/run.sh [FERRET_BINARY] (default: target/release/ferret)
 # SCREENSHOTS=DIR in the environment leaves pictures of what was seen.
 set -eu
+export PYTHONDONTWRITEBYTECODE=1
 here=$(dirname "$0")
 root=$(cd "$here/../../.." && pwd)
 ferret=${1:-$root/target/release/ferret}

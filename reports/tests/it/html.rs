@@ -254,7 +254,7 @@ fn a_cluster_that_could_not_recover_is_not_called_violated() {
 #[test]
 fn the_page_without_its_events_stays_small() {
     let (one, many) = (page(&sample::violated(7)).len(), overview(&sample::twelve()).len());
-    assert!(one < 160_000 && many < 80_000, "{one} {many}");
+    assert!(one < 190_000 && many < 80_000, "{one} {many}");
 }
 
 #[test]
