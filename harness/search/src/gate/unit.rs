@@ -4,12 +4,13 @@
 //! advance, although the runs of an exploration are not.
 
 use ferret_reports::{ExplorationRecord, FailureCause, GateCheck, RunRecord, Verdict};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::judge::{describe_failure, edited_since};
 use crate::parts::{self, MergeError, Part};
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Unit {
     /// The scenario's name with a suffix. Only the repetitions of a live scenario share it.
     pub name: String,
@@ -27,7 +28,7 @@ pub struct Unit {
     pub runs: Vec<RunRecord>,
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum UnitState {
     Missing,

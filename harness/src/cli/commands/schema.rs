@@ -4,7 +4,7 @@ use std::io;
 
 use clap::{Args, ValueEnum};
 
-use crate::cli::{exit, terminal::streams::Streams};
+use crate::cli::{commands::gate::unit_files::SweepFile, exit, terminal::streams::Streams};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -43,7 +43,7 @@ pub(crate) fn schema(args: &SchemaArgs, streams: &mut Streams<'_>) -> io::Result
         SchemaKind::Scenario => serde_json::to_string_pretty(&crate::scenario::schema()),
         SchemaKind::Gate => serde_json::to_string_pretty(&crate::gate::schema()),
         SchemaKind::Run => serde_json::to_string_pretty(&ferret_reports::run_file_schema()),
-        SchemaKind::Sweep => serde_json::to_string_pretty(&ferret_reports::sweep_schema()),
+        SchemaKind::Sweep => serde_json::to_string_pretty(&schemars::schema_for!(SweepFile).to_value()),
         SchemaKind::Verdict => serde_json::to_string_pretty(&ferret_reports::gate_schema()),
     };
     let text = text.map_err(io::Error::other)?;

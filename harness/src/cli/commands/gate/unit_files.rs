@@ -6,6 +6,7 @@
 use std::{io, path::Path};
 
 use ferret_reports::{RunRecord, SkippedRun, SweepRecord, SweptRun, SweptScenario, Verdict};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -24,18 +25,21 @@ use crate::{
 };
 
 /// The contents of `sweep.json`.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "SweepRecord")]
 pub(crate) struct SweepFile {
     #[serde(flatten)]
     pub(crate) sweep: SweepRecord,
+    /// The live runs and explorations of a gate. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) entries: Option<StoredUnits>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct StoredUnits {
+    /// The number of simulated scenarios, which come first in `scenarios`.
     simulated_scenarios: usize,
-    /// Includes the units of other partitions.
+    /// One for each live run and each exploration. Includes the units of other partitions.
     units: Vec<Unit>,
     /// The number of runs of each unit.
     run_counts: Vec<usize>,
