@@ -9,7 +9,7 @@ use warren_platform::Sabotage;
 
 use super::{
     Policy,
-    comparison::Comparison,
+    comparison::{Comparison, pluralize},
     edits::Edits,
     policy::{Planted, WithLine},
     unit::{self, Unit},
@@ -151,11 +151,11 @@ fn check_extra_runs(more: &[RunRecord], line: u32) -> Option<GateCheck> {
 fn check_bug_detected(policy: &Policy, bug: Sabotage, detections: usize, records: &[RunRecord]) -> GateCheck {
     let (verdict, finding) = match detections {
         0 => {
-            let runs = if records.len() == 1 { "1 run".to_owned() } else { format!("{} runs", records.len()) };
+            let runs = pluralize(records.len(), "run");
             let finding = format!("not detected in {runs}: add more `seeds`, or faults that trigger the bug");
             (Verdict::Vacuous, finding)
         }
-        detections => (Verdict::Pass, format!("detected in {detections} of {} runs", records.len())),
+        detections => (Verdict::Pass, format!("detected in {detections} of {}", pluralize(records.len(), "run"))),
     };
     GateCheck { name: format!("planted {}", bug.name()), verdict, finding, line: policy.scenarios_line, replay: None }
 }
@@ -186,7 +186,10 @@ fn check_threshold(threshold: &WithLine<Threshold>, all: &[RunRecord]) -> GateCh
             }
             match crossed {
                 0 => (Verdict::Pass, place),
-                crossed => (Verdict::Threshold, format!("crossed in {crossed} of {} runs: {place}", measured.len())),
+                crossed => (
+                    Verdict::Threshold,
+                    format!("crossed in {crossed} of {}: {place}", pluralize(measured.len(), "run")),
+                ),
             }
         }
     };
@@ -227,13 +230,17 @@ fn check_sometimes(sometimes: &WithLine<Sometimes>, records: &[RunRecord]) -> Ga
     let runs = records.iter().filter(|record| of(record) > 0).count();
     let times: u64 = records.iter().map(of).sum();
     let (verdict, finding) = match runs {
-        0 => (Verdict::Vacuous, format!("never happened in {} runs", records.len())),
-        runs => (Verdict::Pass, format!("{times} times in {runs} of {} runs", records.len())),
+        0 => (Verdict::Vacuous, format!("never happened in {}", pluralize(records.len(), "run"))),
+        runs => (
+            Verdict::Pass,
+            format!("{} in {runs} of {}", pluralize(times as usize, "time"), pluralize(records.len(), "run")),
+        ),
     };
     GateCheck { name: format!("sometimes {name}"), verdict, finding, line: sometimes.line, replay: None }
 }
 
 fn check_planted_bug(planted: &WithLine<Planted>, result: &PlantedBugResult) -> GateCheck {
+    let runs = pluralize(result.runs as usize, "run");
     let (verdict, finding) = match (&result.catch, result.stopped) {
         (Some(catch), _) => (Verdict::Pass, format!("caught by {} in run {}", catch.by.join(", "), result.runs)),
         (None, Some(stopped)) => {
@@ -242,7 +249,7 @@ fn check_planted_bug(planted: &WithLine<Planted>, result: &PlantedBugResult) -> 
                 Stopped::Failures => "a run had already failed",
                 Stopped::Interrupt => "interrupted",
             };
-            (Verdict::Incomplete, format!("not caught in {} runs; {why}", result.runs))
+            (Verdict::Incomplete, format!("not caught in {runs}; {why}"))
         }
         (None, None) => {
             let expected: Vec<&str> = planted.what.caught_by.iter().map(|invariant| invariant.name()).collect();
@@ -251,7 +258,7 @@ fn check_planted_bug(planted: &WithLine<Planted>, result: &PlantedBugResult) -> 
                 [] => String::new(),
                 others => format!("; only by {}", others.join(", ")),
             };
-            (Verdict::Vacuous, format!("not caught{by} in {} runs{others}", result.runs))
+            (Verdict::Vacuous, format!("not caught{by} in {runs}{others}"))
         }
     };
     let replay = result.catch.as_ref().map(|catch| catch.replay.clone());

@@ -79,3 +79,21 @@ fn sabotage_skips_the_entries_and_needs_simulated_scenarios() {
         assert!(output.code == code && output.err.contains(expected), "{}", output.err);
     }
 }
+
+#[test]
+fn the_schema_of_a_sweep_describes_its_entries() {
+    let workspace = workspace();
+    workspace.write("gate.toml", &format!("{POLICY}[[live]]\nscenarios = ['s']"));
+    let output = gate(&workspace, &["--from", "@base"], &good());
+    assert!(output.out.contains("gate main: incomplete (1 of 7 checks failed)"), "{}", output.out);
+    let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
+    let schema = parse(&workspace.ferret(&["schema", "sweep"], &good()).out);
+    let (sweep, types) = (parse(&workspace.read("out/sweep.json")), &schema["$defs"]);
+    let entries = &sweep["entries"];
+    for (value, schema) in [(&sweep, &schema), (entries, &types["StoredUnits"]), (&entries["units"][0], &types["Unit"])]
+    {
+        for key in value.as_object().unwrap().keys() {
+            assert!(schema["properties"].get(key).is_some(), "{key}");
+        }
+    }
+}

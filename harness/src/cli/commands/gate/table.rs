@@ -6,6 +6,7 @@ use ferret_reports::{GateCheck, GateRecord, MetricMove, Verdict};
 use warren_types::table::align;
 
 use crate::cli::terminal::{
+    invalid::pluralize,
     outcome::verdict_name,
     style::{Style, wrapped},
 };
@@ -15,15 +16,14 @@ const CHANGES_MAX: usize = 20;
 
 /// Formats the gate's verdict, the result of each check, and the changed metrics.
 pub(crate) fn table(record: &GateRecord, style: Style) -> String {
-    let passed = record.checks.iter().filter(|check| check.verdict == Verdict::Pass).count();
-    let mut text = String::new();
+    let total = record.checks.len();
+    let tally = match record.checks.iter().filter(|check| check.verdict != Verdict::Pass).count() {
+        0 => format!("{total} of {total} checks"),
+        failed => format!("{failed} of {} failed", pluralize(total as u64, "check")),
+    };
     let headline = format!("gate {}: {}", record.name, verdict_name(record.verdict));
-    let _ = writeln!(
-        text,
-        "{} ({passed} of {} checks)",
-        if record.verdict == Verdict::Pass { style.good(&headline) } else { style.bad(&headline) },
-        record.checks.len()
-    );
+    let headline = if record.verdict == Verdict::Pass { style.good(&headline) } else { style.bad(&headline) };
+    let text = format!("{headline} ({tally})\n");
     text + &format_checks(&record.checks, style) + &format_changes(&record.significant_moves(), style)
 }
 
