@@ -42,8 +42,8 @@ pub use gate::*;
 pub use history::{HistoryOperation, HistoryRecord};
 pub use html::{
     LinkedRun, POLICY as PAGE_POLICY, add_remedy_html, is_history_html, rejudge_run_html, render_application_html,
-    render_calls_html, render_difference_html, render_exploration_html, render_history_html, render_load_html,
-    render_overview_html, render_run_html, render_scenario_html, render_store_html,
+    render_calls_html, render_difference_html, render_exploration_html, render_gate_html, render_history_html,
+    render_load_html, render_overview_html, render_run_html, render_scenario_html, render_store_html,
 };
 pub use junit::{render_exploration_junit, render_gate_junit, render_junit};
 pub use ledger::{Fate, MessageFate, MessageLedger, RunFile};
@@ -60,7 +60,7 @@ pub use warning::ScenarioWarning;
 #[doc(hidden)]
 pub use crate::compat::root::*;
 
-/// The JSON schema of `sweep.json` ([`SweepRecord`]).
+/// The JSON schema of [`SweepRecord`]: `sweep.json` without the `entries` of a gate.
 pub fn sweep_schema() -> serde_json::Value {
     schemars::schema_for!(SweepRecord).to_value()
 }

@@ -11,6 +11,8 @@ use crate::{
     quantity::plural,
 };
 
+const CAUSES_SHOWN: usize = 5;
+
 /// Renders the page of an exploration.
 ///
 /// `baseline` is the run without faults. `root` is the URL of the folder of the results, relative to the page and
@@ -38,10 +40,10 @@ pub fn render_exploration_html(
             @if !record.causes.is_empty() {
                 section #causes {
                     h2 { (plural(record.causes.len(), "cause")) }
-                    @for it in &record.causes { (cause(record, it, root)) }
+                    (causes(record, CAUSES_SHOWN, root))
                 }
             }
-            @if !record.points.is_empty() { (matrix(record, root)) }
+            @if !record.points.is_empty() { section #matrix { h2 { "Events by faults" } (matrix(record, root)) } }
             @if !record.untested.is_empty() {
                 section #untested {
                     h2 { "Not tested" }
@@ -52,6 +54,26 @@ pub fn render_exploration_html(
         }
     };
     layout::page(&format!("{}: exploration of {}", verdict.word(), record.scenario), layout::Kind::Overview, body)
+}
+
+/// An exploration on the page of a gate. The causes are folded, because the gate lists them as checks.
+pub(super) fn gate_section(record: &ExplorationRecord, is_open: bool) -> Markup {
+    html! {
+        details.scenario-runs.exploration open[is_open] {
+            summary { h3 { (record.headline()) } }
+            (scope(record, None))
+            @if !record.points.is_empty() { (matrix(record, ".")) }
+            @if !record.untested.is_empty() {
+                h4 { "Not tested" }
+                ul.more { @for note in &record.untested { li { (sentence(note)) } } }
+            }
+            (causes(record, 0, "."))
+        }
+    }
+}
+
+fn causes(record: &ExplorationRecord, shown: usize, root: &str) -> Markup {
+    overview::fold_after(shown, "cause", record.causes.iter().map(|it| cause(record, it, root)))
 }
 
 fn scope(record: &ExplorationRecord, baseline: Option<LinkedRun<'_>>) -> Markup {
@@ -112,8 +134,7 @@ fn point_list(points: &[&FailurePoint], root: &str) -> Markup {
 fn matrix(record: &ExplorationRecord, root: &str) -> Markup {
     let faults = record.columns();
     html! {
-        section #matrix {
-            h2 { "Events by faults" }
+        div.matrix {
             div.scroll { table {
                 thead { tr { (column("Event")) @for fault in &faults { (column(fault)) } } }
                 tbody {

@@ -7,6 +7,7 @@
 mod application;
 mod diagnosis;
 mod exploration;
+mod gate;
 mod history;
 mod layout;
 mod ledger;
@@ -26,6 +27,7 @@ mod witness;
 
 use application::Application;
 pub use exploration::render_exploration_html;
+pub use gate::render_gate_html;
 pub use history::{is_history_html, render_history_html};
 pub use layout::POLICY;
 pub use load::render_load_html;
@@ -93,9 +95,10 @@ fn run_page(run: &RunRecord, events: &run::Events, application: Option<&Applicat
 fn tone(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Pass => "good",
-        Verdict::Violated | Verdict::NotDeterministic | Verdict::Internal | Verdict::Regression => "bad",
+        Verdict::Violated | Verdict::NotDeterministic | Verdict::Internal | Verdict::Regression | Verdict::Vacuous => {
+            "bad"
+        }
         Verdict::Threshold | Verdict::Undecided | Verdict::Incomplete => "warn",
-        Verdict::Vacuous => "void",
     }
 }
 
@@ -121,6 +124,7 @@ fn invariant_tone(verdict: InvariantVerdict) -> &'static str {
 fn verdict_icon(verdict: Verdict) -> Markup {
     match verdict {
         Verdict::Threshold | Verdict::Incomplete => icon("over"),
+        Verdict::Vacuous => icon("void"),
         other => icon(tone(other)),
     }
 }

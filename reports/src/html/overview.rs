@@ -1,4 +1,6 @@
 //! The overview of a sweep: the overall verdict, the failures grouped by cause, and the results of each seed.
+//!
+//! Every list shows its worst items and folds the rest, so the page's length does not depend on the number of runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +13,10 @@ use crate::{
     quoted,
 };
 
-/// The maximum number of seeds that are listed for one cause.
-const SEEDS_MAX: usize = 60;
+/// The maximum number of runs, and of scenarios, that one cause shows.
+const NAMED_MAX: usize = 6;
+const CAUSES_SHOWN: usize = 5;
+const WARNINGS_SHOWN: usize = 2;
 
 pub(super) fn overview(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdict: Verdict) -> Markup {
     let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
@@ -22,37 +26,55 @@ pub(super) fn overview(runs: &[LinkedRun<'_>], unmade: &SkippedRuns, verdict: Ve
         main.overview #top {
             header.hero.(if is_empty { "void" } else { tone(verdict) }) {
                 h1 { @if !is_empty { (badge(verdict)) " " } (heading(&records, unmade, verdict)) }
-                p.why {
-                    (totals(&records))
-                    @if !unmade.runs.is_empty() {
-                        " Skipped: " (plural(unmade.runs.len(), "run")) "; " (unmade.why) "."
-                    }
-                }
+                p.why { (totals(&records, runs)) (skipped(unmade)) }
             }
-            @if !runs.is_empty() {
-                (causes(runs))
-                (warnings(&records))
-                (sweep::matrices(runs))
-                (sweep::coverage(&records))
-            }
+            (sections(runs))
         }
+    }
+}
+
+pub(super) fn skipped(unmade: &SkippedRuns) -> Markup {
+    html! { @if !unmade.runs.is_empty() { " Skipped: " (plural(unmade.runs.len(), "run")) "; " (unmade.why) "." } }
+}
+
+/// The causes, the warnings, the seeds and the coverage of `runs`.
+pub(super) fn sections(runs: &[LinkedRun<'_>]) -> Markup {
+    let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
+    html! {
+        @if !runs.is_empty() {
+            (causes(runs))
+            (warnings(&records))
+            (sweep::scenarios(runs))
+            (sweep::coverage(&records))
+        }
+    }
+}
+
+/// Shows the first `shown` items, and folds the others under a label such as "3 more causes".
+pub(super) fn fold_after(shown: usize, noun: &str, items: impl IntoIterator<Item = Markup>) -> Markup {
+    let items: Vec<Markup> = items.into_iter().collect();
+    let (first, rest) = items.split_at(shown.min(items.len()));
+    let noun = if first.is_empty() { noun.to_owned() } else { format!("more {noun}") };
+    html! {
+        (join(first, " "))
+        @if !rest.is_empty() { details.fold { summary { (plural(rest.len(), &noun)) } (join(rest, " ")) } }
     }
 }
 
 /// Lists each warning once per scenario.
 pub(super) fn warnings(runs: &[&RunRecord]) -> Markup {
     let warnings = ScenarioWarning::all(runs.iter().copied());
+    let cards = warnings.iter().map(|warning| {
+        html! {
+            article.cause.warn {
+                h3 { (warning.run.scenario.name) ": " (warning.title()) }
+                (paragraph(&warning.result.warning_text()))
+            }
+        }
+    });
     html! {
         @if !warnings.is_empty() {
-            section #warnings {
-                h2 { "Warnings" }
-                @for warning in warnings {
-                    article.cause.warn {
-                        h3 { (warning.run.scenario.name) ": " (warning.title()) }
-                        (paragraph(&warning.result.warning_text()))
-                    }
-                }
-            }
+            section #warnings { h2 { "Warnings" } (fold_after(WARNINGS_SHOWN, "warning", cards)) }
         }
     }
 }
@@ -80,44 +102,57 @@ fn causes(runs: &[LinkedRun<'_>]) -> Markup {
     html! {
         section #causes {
             h2 { "Failures by cause: " (plural(causes.len(), "cause")) }
-            @for (index, cause) in causes.iter().enumerate() {
-                @let example = cause.runs[0].record;
-                article.cause.(tone(example.verdict)) id={ "cause-" (index + 1) } {
-                    h3 { (badge(example.verdict)) (title(cause)) }
-                    p.times {
+            (fold_after(CAUSES_SHOWN, "cause", (1..).zip(&causes).map(|(number, cause)| cause_card(number, cause))))
+        }
+    }
+}
+
+fn cause_card(number: usize, cause: &Cause<'_>) -> Markup {
+    let example = cause.runs[0].record;
+    html! {
+        article.cause.(tone(example.verdict)) id={ "cause-" (number) } {
+            details open[number == 1] {
+                summary {
+                    h3 { (badge(example.verdict)) " " (title(cause)) }
+                    span.times {
                         (plural(cause.runs.len(), "run")) " in " (scenarios(&cause.runs))
                         (other_violations(&cause.runs))
                     }
-                    (paragraph(&finding::reasons(example)[0]))
-                    (replay(example))
-                    @if let Some(first) = example.violated().next() {
+                }
+                (paragraph(&finding::reasons(example)[0]))
+                (replay(example))
+                div.seeds { (chips(&cause.runs)) }
+                @if let Some(first) = example.violated().next().filter(|first| !first.witness.is_empty()) {
+                    details.fold {
+                        summary { "Witness of seed " (example.seed) ": " (plural(first.witness.len(), "event")) }
                         (witness::diagram(example, &first.witness, None))
                     }
-                    p.seeds { (chips(&cause.runs)) }
                 }
             }
         }
     }
 }
 
-fn scenarios(runs: &[LinkedRun<'_>]) -> String {
+fn scenarios(runs: &[LinkedRun<'_>]) -> Markup {
     let names: BTreeSet<&str> = runs.iter().map(|run| run.record.scenario.name.as_str()).collect();
-    names.into_iter().collect::<Vec<_>>().join(", ")
+    html! {
+        (join(names.iter().take(NAMED_MAX), ", "))
+        @if let Some(more) = excess(names.len(), NAMED_MAX) { " and " (count(more)) " more" }
+    }
 }
 
 fn chips(runs: &[LinkedRun<'_>]) -> Markup {
     let single_scenario = runs.iter().all(|run| run.record.scenario.name == runs[0].record.scenario.name);
-    html! {
-        @for LinkedRun { record, page } in runs.iter().take(SEEDS_MAX) {
+    let chips = runs.iter().map(|LinkedRun { record, page }| {
+        html! {
             a.chip.(tone(record.verdict)) href=(page) title=(finding::headline(record)) {
                 (verdict_icon(record.verdict))
                 @if !single_scenario { (record.scenario.name) " " }
                 "seed " (record.seed)
             }
-            " "
         }
-        @if let Some(more) = excess(runs.len(), SEEDS_MAX) { "and " (count(more)) " more" }
-    }
+    });
+    fold_after(NAMED_MAX, "run", chips)
 }
 
 pub(super) fn replay(run: &RunRecord) -> Markup {
@@ -171,7 +206,7 @@ fn title(cause: &Cause<'_>) -> String {
 }
 
 /// The page title without the verdict, which the badge shows.
-fn heading(runs: &[&RunRecord], unmade: &SkippedRuns, verdict: Verdict) -> String {
+pub(super) fn heading(runs: &[&RunRecord], unmade: &SkippedRuns, verdict: Verdict) -> String {
     let text = finding::overall(runs, unmade, verdict);
     match text.split_once(": ") {
         Some((_, rest)) => capitalize(rest),
@@ -179,7 +214,8 @@ fn heading(runs: &[&RunRecord], unmade: &SkippedRuns, verdict: Verdict) -> Strin
     }
 }
 
-fn totals(runs: &[&RunRecord]) -> String {
+/// Sums up `runs`. Only the scenarios of the `listed` runs are counted.
+pub(super) fn totals(runs: &[&RunRecord], listed: &[LinkedRun<'_>]) -> String {
     if runs.is_empty() {
         return "There are no results.".to_owned();
     }
@@ -192,17 +228,20 @@ fn totals(runs: &[&RunRecord]) -> String {
     let faults = runs.iter().flat_map(|run| &run.faults).filter(|fault| fault.bit).count();
     let took = match runs.iter().all(|run| run.broker.is_some()) {
         true => format!("in {} on real processes", seconds(wall)),
+        false if runs.iter().any(|run| run.broker.is_some()) => {
+            format!("in {}, partly on real processes", seconds(wall))
+        }
         false => {
             let ratio = speed(simulated, wall).map_or(String::new(), |ratio| format!(", {ratio} real time"));
             format!("{} simulated in {}{ratio}", seconds(simulated), seconds(wall))
         }
     };
-    let scenarios: BTreeSet<&str> = runs.iter().map(|run| run.scenario.name.as_str()).collect();
+    let scenarios: BTreeSet<&str> = listed.iter().map(|run| run.record.scenario.name.as_str()).collect();
     format!(
-        "{} over {}: {} messages published and {} confirmed under {}, {took}.",
+        "{} over {}: {} published and {} confirmed under {}, {took}.",
         capitalize(&plural(scenarios.len(), "scenario")),
         plural(runs.len(), "run"),
-        count(published),
+        plural(published as usize, "message"),
         count(confirmed),
         plural(faults, "fault"),
     )

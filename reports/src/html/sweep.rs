@@ -1,137 +1,153 @@
-//! Results across the seeds of each scenario: the matrix of seeds and invariants, and `sometimes` coverage.
+//! Results across the seeds of each scenario: the seeds by verdict, the invariants, and `sometimes` coverage.
 
-use std::{collections::BTreeMap, fmt::Write};
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use maud::{Markup, html};
 
-use super::{LinkedRun, column, icon, number_column, result_tone, tone};
+use super::{
+    LinkedRun, column, icon, join, number_column, overview::fold_after, result_icon, result_tone, tone, verdict_icon,
+};
 use crate::{
-    RunRecord, SometimesResult, Verdict,
-    escape::clip,
-    finding,
+    InvariantResult, InvariantVerdict, RunRecord, SometimesResult, Verdict, finding,
     quantity::{count, plural},
 };
 
-/// The side of a cell in pixels, including the gap to the next cell.
-const CELL: usize = 14;
-const GAP: usize = 2;
-const NAME_WIDTH: usize = 168;
-const HEAD: usize = 46;
-/// The column limit of a matrix. Further seeds continue in another matrix below.
-const SEEDS_PER_BLOCK: usize = 60;
+const SCENARIOS_SHOWN: usize = 8;
+const SCENARIOS_OPEN: usize = 2;
+/// Seeds are folded after this many, or after `DIGITS_SHOWN` digits. Both fill about four rows on a phone.
+const SEEDS_SHOWN: usize = 20;
+const DIGITS_SHOWN: usize = 80;
 
-/// Groups runs by scenario name and path, in order of first appearance.
-fn by_scenario<'a>(runs: &[LinkedRun<'a>]) -> Vec<(&'a str, Vec<LinkedRun<'a>>)> {
-    let mut groups: Vec<(&str, &str, Vec<LinkedRun<'_>>)> = Vec::new();
-    for run in runs {
-        let scenario = &run.record.scenario;
-        match groups.iter_mut().find(|(name, path, _)| *name == scenario.name && *path == scenario.path) {
-            Some((.., members)) => members.push(*run),
-            None => groups.push((&scenario.name, &scenario.path, vec![*run])),
-        }
+/// The runs of one scenario file, the worst first. Never empty.
+struct ScenarioRuns<'a>(Vec<LinkedRun<'a>>);
+
+impl ScenarioRuns<'_> {
+    fn worst(&self) -> &RunRecord {
+        self.0[0].record
     }
-    groups.into_iter().map(|(name, _, members)| (name, members)).collect()
+
+    fn failed(&self) -> usize {
+        self.0.iter().filter(|run| run.record.verdict != Verdict::Pass).count()
+    }
 }
 
-pub(super) fn matrices(runs: &[LinkedRun<'_>]) -> Markup {
+/// Lists the scenarios with their seeds, failures first.
+pub(super) fn scenarios(runs: &[LinkedRun<'_>]) -> Markup {
+    let all = by_scenario(runs);
+    let failed = all.iter().filter(|scenario| scenario.failed() > 0).count();
+    let mut cards = all.iter().enumerate().map(|(index, scenario)| {
+        let namesakes = all.iter().filter(|other| other.worst().scenario.name == scenario.worst().scenario.name);
+        let is_open = index < failed.min(SCENARIOS_OPEN) || all.len() <= SCENARIOS_OPEN;
+        scenario_card(scenario, namesakes.count() > 1, is_open)
+    });
     html! {
         section #seeds {
             h2 { "Seeds and invariants" }
-            (legend())
-            @for (name, members) in by_scenario(runs) {
-                @let passed = members.iter().filter(|run| run.record.verdict == Verdict::Pass).count();
-                article.matrix {
-                    h3 { (name) }
-                    p.times { (passed) " of " (plural(members.len(), "run")) " pass" }
-                    @for block in members.chunks(SEEDS_PER_BLOCK) { (matrix(block)) }
-                }
-            }
+            (fold_after(SCENARIOS_SHOWN, "failed scenario", cards.by_ref().take(failed)))
+            (fold_after(SCENARIOS_SHOWN.saturating_sub(failed), "passing scenario", cards))
         }
     }
 }
 
-fn legend() -> Markup {
-    let square = |tone: &str, symbol: Option<&str>| {
+fn by_scenario<'a>(runs: &[LinkedRun<'a>]) -> Vec<ScenarioRuns<'a>> {
+    let mut groups: BTreeMap<_, Vec<LinkedRun<'a>>> = BTreeMap::new();
+    for run in runs {
+        groups.entry((&run.record.scenario.name, &run.record.scenario.path)).or_default().push(*run);
+    }
+    groups.values_mut().for_each(|runs| runs.sort_by_key(|run| (Reverse(run.record.verdict), run.record.seed)));
+    let mut all: Vec<_> = groups.into_values().map(ScenarioRuns).collect();
+    all.sort_by_cached_key(|scenario| Reverse((scenario.worst().verdict, scenario.failed())));
+    all
+}
+
+fn scenario_card(scenario: &ScenarioRuns<'_>, needs_path: bool, is_open: bool) -> Markup {
+    let (runs, worst) = (&scenario.0, scenario.worst());
+    html! {
+        details.scenario-runs open[is_open] {
+            summary {
+                h3 {
+                    span.state.(tone(worst.verdict)) { (verdict_icon(worst.verdict)) } (worst.scenario.name)
+                    @if needs_path { " (" (worst.scenario.path) ")" }
+                }
+                " " span.times {
+                    (tally(scenario.failed(), runs.len(), "run"))
+                    @if let Some(broker) = &worst.broker { " on " (broker) }
+                }
+            }
+            @for alike in runs.chunk_by(|one, next| one.record.verdict == next.record.verdict) {
+                h4 { (alike[0].record.verdict.word()) ": " (plural(alike.len(), "seed")) }
+                (seed_grid(alike))
+            }
+            (invariants(runs))
+        }
+    }
+}
+
+/// "3 of 20 runs failed", or "20 runs passed".
+pub(super) fn tally(failed: usize, total: usize, noun: &str) -> String {
+    match failed {
+        0 => format!("{} passed", plural(total, noun)),
+        _ if total == 1 => format!("1 {noun} failed"),
+        _ => format!("{} of {} failed", count(failed as u64), plural(total, noun)),
+    }
+}
+
+/// Links of equal width, each with the seed and the verdict of a run.
+fn seed_grid(runs: &[LinkedRun<'_>]) -> Markup {
+    let digits = runs.iter().map(|run| run.record.seed).max().unwrap_or(0).to_string().len();
+    let cells = runs.iter().map(|LinkedRun { record, page }| {
+        let title = (record.verdict != Verdict::Pass).then(|| finding::headline(record));
         html! {
-            svg viewBox="0 0 14 14" {
-                rect.(tone) x="1" y="1" width="12" height="12" {}
-                @if let Some(symbol) = symbol { path.cross d=(symbol) {} }
-            }
+            a.chip.(tone(record.verdict)) href=(page) title=[title] { (verdict_icon(record.verdict)) (record.seed) }
         }
-    };
-    html! {
-        ul.legend {
-            li { (square("good", None)) "holds" }
-            li { (square("bad", Some("M4 4l6 6M10 4l-6 6"))) "violated" }
-            li { (square("warn", Some("M4 7h6"))) "warning, undecided or not recoverable" }
-            li { svg viewBox="0 0 14 14" { rect.void x="4.5" y="4.5" width="5" height="5" {} } "nothing to check" }
-        }
-    }
+    });
+    let shown = SEEDS_SHOWN.min(DIGITS_SHOWN / digits);
+    html! { div.seed-grid style={ "--digits:" (digits) } { (fold_after(shown, "seed", cells)) } }
 }
 
-/// One column per seed, one row for the verdict and one per invariant.
-fn matrix(runs: &[LinkedRun<'_>]) -> Markup {
-    let mut names: Vec<&str> = Vec::new();
-    for invariant in runs.iter().flat_map(|run| &run.record.invariants) {
-        if !names.contains(&invariant.name.as_str()) {
-            names.push(&invariant.name);
+/// The runs in which an invariant had the same result.
+struct InvariantRuns<'a> {
+    result: &'a InvariantResult,
+    runs: Vec<LinkedRun<'a>>,
+}
+
+/// Lists the seeds of each violation, warning and undecided result. The other results are only counted.
+fn invariants(runs: &[LinkedRun<'_>]) -> Markup {
+    let mut groups = BTreeMap::new();
+    for run in runs {
+        for result in &run.record.invariants {
+            let key = (result.verdict != InvariantVerdict::Violated, result.word(), &result.name);
+            groups.entry(key).or_insert(InvariantRuns { result, runs: Vec::new() }).runs.push(*run);
         }
     }
-    let rows = names.len() + 1;
-    let (width, height) = (NAME_WIDTH + runs.len() * CELL + 4, HEAD + rows * CELL + 6);
-    let mut cells: BTreeMap<&str, String> = BTreeMap::new();
-    for (column, run) in runs.iter().enumerate() {
-        let x = NAME_WIDTH + column * CELL;
-        cell(&mut cells, tone(run.record.verdict), x, HEAD);
-        for invariant in &run.record.invariants {
-            let row = names.iter().position(|name| *name == invariant.name).map_or(0, |row| row + 1);
-            cell(&mut cells, result_tone(invariant), x, HEAD + row * CELL + 4);
-        }
-    }
+    let (ordinary, notable): (Vec<_>, Vec<_>) =
+        groups.values().partition(|group| matches!(result_tone(group.result), "good" | "void"));
+    let counted = |group: &&InvariantRuns<'_>| match group.runs.len() {
+        some if some < runs.len() => format!("{} (in {})", group.result.name, plural(some, "run")),
+        _ => group.result.name.clone(),
+    };
     html! {
-        div.scroll {
-            svg.cells width=(width) height=(height) viewBox={ "0 0 " (width) " " (height) } role="img"
-                aria-label="Verdicts by seed and invariant" {
-                text.name.total x=(NAME_WIDTH - 8) y=(HEAD + CELL - 4) { "verdict" }
-                @for (index, name) in names.iter().enumerate() {
-                    text.name x=(NAME_WIDTH - 8) y=(HEAD + (index + 2) * CELL) { (clip(name, 24)) }
-                }
-                @for (class, path) in &cells { path.(class) d=(path) {} }
-                @for (column, LinkedRun { record, page }) in runs.iter().enumerate() {
-                    @let x = NAME_WIDTH + column * CELL;
-                    a.seed.failed[record.verdict != Verdict::Pass] href=(page) {
-                        title { (tooltip(record)) }
-                        rect x=(x) y="0" width=(CELL) height=(height) {}
-                        text transform={ "translate(" (x + CELL - 4) " " (HEAD - 6) ") rotate(-90)" } { (record.seed) }
+        @if !groups.is_empty() {
+            details.fold {
+                summary { "Invariants" }
+                @for InvariantRuns { result, runs } in notable {
+                    h4 {
+                        span.state.(result_tone(result)) { (result_icon(result)) }
+                        (result.name) ": " (result.word()) " in " (plural(runs.len(), "run"))
                     }
+                    (seed_grid(runs))
+                }
+                @for alike in ordinary.chunk_by(|one, next| one.result.verdict == next.result.verdict) {
+                    @let result = alike[0].result;
+                    h4 {
+                        span.state.(result_tone(result)) { (result_icon(result)) }
+                        @if result.verdict == InvariantVerdict::Holds { "Holds" } @else { "Nothing to check" }
+                    }
+                    p.times { (join(alike.iter().map(counted), ", ")) }
                 }
             }
         }
     }
-}
-
-fn tooltip(run: &RunRecord) -> String {
-    let violated: Vec<&str> = run.violated().map(|invariant| invariant.name.as_str()).collect();
-    let summary =
-        if violated.is_empty() { finding::headline(run) } else { format!("{} violated", violated.join(", ")) };
-    format!("seed {}: {}, {summary}", run.seed, run.verdict.word().to_lowercase())
-}
-
-/// Adds a cell to the SVG path of its tone. A second path holds a symbol for colour-blind readers.
-fn cell(cells: &mut BTreeMap<&str, String>, tone: &'static str, x: usize, y: usize) {
-    let side = CELL - GAP;
-    let path = cells.entry(tone).or_default();
-    let _ = if tone == "void" {
-        write!(path, "M{} {}h5v5h-5z", x + 4, y + 4)
-    } else {
-        write!(path, "M{x} {y}h{side}v{side}h-{side}z")
-    };
-    let sign = match tone {
-        "bad" => format!("M{} {}l6 6m0 -6l-6 6", x + 3, y + 3),
-        "warn" => format!("M{} {}h6", x + 3, y + 6),
-        _ => return,
-    };
-    cells.entry("~sign").or_default().push_str(&sign);
 }
 
 /// The totals of one `sometimes` condition over the runs of one scenario.
@@ -141,6 +157,12 @@ struct Coverage {
     occurrences: u64,
     runs_reached: usize,
     runs: usize,
+}
+
+impl Coverage {
+    fn is_missed(&self) -> bool {
+        self.required && self.runs_reached == 0
+    }
 }
 
 /// The table of `sometimes` conditions, with one row per scenario.
@@ -161,18 +183,30 @@ pub(super) fn coverage(runs: &[&RunRecord]) -> Markup {
     let mut names: Vec<&str> = scenarios.values().flat_map(|coverage| coverage.keys().copied()).collect();
     names.sort_unstable();
     names.dedup();
+    let missed = scenarios.values().flat_map(BTreeMap::values).filter(|it| it.is_missed()).count();
+    let mut rows: Vec<_> = scenarios.iter().collect();
+    rows.sort_by_key(|(_, coverage)| !coverage.values().any(Coverage::is_missed));
     html! {
         section #sometimes {
             h2 { "Coverage of “sometimes” conditions" }
-            p.caption { "Runs that reached each condition, and total occurrences. Required conditions are underlined." }
-            div.scroll { table.coverage {
-                thead { tr { (column("Scenario")) @for name in &names { (number_column(name)) } } }
-                tbody {
-                    @for (scenario, coverage) in &scenarios {
-                        tr { th scope="row" { (scenario) } @for name in &names { (coverage_cell(coverage.get(name))) } }
-                    }
+            // A partition passes with missed conditions, because another partition may reach them.
+            @if missed > 0 && runs.iter().any(|run| run.verdict != Verdict::Pass) {
+                p.state.bad { (icon("bad")) (plural(missed, "required condition")) " never happened" }
+            }
+            details.fold {
+                summary { (plural(names.len(), "condition")) " in " (plural(rows.len(), "scenario")) }
+                p.caption {
+                    "Runs that reached each condition, and total occurrences. Required conditions are underlined."
                 }
-            } }
+                div.scroll { table.coverage {
+                    thead { tr { (column("Scenario")) @for name in &names { (number_column(name)) } } }
+                    tbody {
+                        @for (scenario, row) in rows {
+                            tr { th scope="row" { (scenario) } @for name in &names { (coverage_cell(row.get(name))) } }
+                        }
+                    }
+                } }
+            }
         }
     }
 }
@@ -181,7 +215,7 @@ fn coverage_cell(coverage: Option<&Coverage>) -> Markup {
     let Some(&Coverage { required, occurrences, runs_reached, runs }) = coverage else {
         return html! { td.r.faint { "–" } };
     };
-    let missing = required && runs_reached == 0;
+    let missing = coverage.is_some_and(Coverage::is_missed);
     html! {
         td.r.required[required].state[missing].bad[missing].faint[!required && runs_reached == 0] {
             @if missing { (icon("bad")) }

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// An exploration of one event. The points at the indexes `failures` share a cause.
-fn explored(points: &[(&str, Verdict)], failures: &[usize]) -> ExplorationRecord {
+pub(crate) fn explored(points: &[(&str, Verdict)], failures: &[usize]) -> ExplorationRecord {
     let mut record = ExplorationRecord::default();
     (record.scenario, record.untested) = ("shop".into(), vec!["nodes were not killed".into()]);
     for (index, &(fault, verdict)) in points.iter().enumerate() {

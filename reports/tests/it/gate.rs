@@ -7,7 +7,7 @@ use ferret_reports::{
 
 use crate::{hostile, sample};
 
-fn gate(text: &str) -> GateRecord {
+pub(crate) fn gate(text: &str) -> GateRecord {
     let check = |verdict| GateCheck {
         name: text.to_owned(),
         verdict,

@@ -6,6 +6,7 @@ mod gate;
 mod html;
 mod junit;
 mod markdown;
+mod overview;
 mod sample;
 mod schema;
 mod warnings;

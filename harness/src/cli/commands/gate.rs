@@ -368,7 +368,8 @@ pub(crate) fn gate<S: Simulate>(
     let results_hash = whole.results_hash.clone();
     let evidence = Evidence { sabotage, more: &more, results_hash, ..evidence(&sweep_result, &planted, comparison) };
     let record = judge::judge_with_units(&policy, evidence, (&units, &records), edits.as_ref());
-    artifacts.write_summary(&records, (&whole, &skipped), Summary::Gate(&record));
+    let explorations: Vec<_> = units.iter().filter_map(Unit::exploration).collect();
+    artifacts.write_summary(&records, (&whole, &skipped), Summary::Gate(&record, &explorations));
     output::print_verdict(args, &record, (&sweep_result, &units), streams)?;
     artifacts.finish(record.verdict.exit_code(), format, streams)
 }

@@ -24,7 +24,7 @@ use ferret_app::Observations;
 use ferret_reports::{
     ApplicationRecord, ExplorationRecord, GateRecord, LinkedRun, MessageLedger, RunFile, RunRecord, SkippedRuns,
     SweepRecord, SweptRun, Verdict, add_remedy_html, rejudge_run_html, render_application_html,
-    render_exploration_html, render_exploration_junit, render_exploration_summary, render_gate_junit,
+    render_exploration_html, render_exploration_junit, render_exploration_summary, render_gate_html, render_gate_junit,
     render_gate_markdown, render_junit, render_markdown, render_overview_html, render_run_html,
 };
 
@@ -205,7 +205,7 @@ impl Artifacts {
                     render_exploration_summary(exploration, records, *verdict),
                 )
             }
-            Summary::Gate(gate) => {
+            Summary::Gate(gate, _) => {
                 let json = serde_json::to_vec_pretty(gate).map_err(io::Error::other)?;
                 write_file(&self.folder.join("gate.json"), json)?;
                 (render_gate_junit(records, unmade, gate), render_gate_markdown(records, unmade, *verdict, gate))
@@ -220,6 +220,10 @@ impl Artifacts {
         if let Summary::Exploration(exploration) = summary {
             write_file(&self.report(), render_exploration_html(exploration, *verdict, linked.next(), "."))?;
             return self.add_remedies(exploration, records);
+        }
+        if let Summary::Gate(gate, explorations) = summary {
+            let page = render_gate_html(&linked.collect::<Vec<_>>(), unmade, gate, explorations);
+            return write_file(&self.report(), page);
         }
         // Use the only run's report as the top-level report if its verdict equals the sweep's verdict.
         if let ([page], [record]) = (&pages[..], records)
@@ -250,8 +254,8 @@ impl Artifacts {
 #[derive(Clone, Copy)]
 pub(crate) enum Summary<'a> {
     Runs,
-    /// The gate's checks, followed by the runs.
-    Gate(&'a GateRecord),
+    /// The gate's checks and explorations, followed by the runs.
+    Gate(&'a GateRecord, &'a [&'a ExplorationRecord]),
     /// The causes and the matrix of an exploration.
     Exploration(&'a ExplorationRecord),
 }
