@@ -1,15 +1,17 @@
 //! The input of the `ferret serve` pages. These types hold a subset of each record, because a store can have thousands.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 
 #[doc(hidden)]
 pub use crate::compat::store::*;
-use crate::{InvariantVerdict, MessageCounts, Quantiles, Verdict, WitnessEvent, is_reason};
+use crate::{GateCheck, InvariantVerdict, MessageCounts, Quantiles, Verdict, WitnessEvent, is_reason};
 
 /// One invocation of `ferret run`, `ferret gate` or `ferret merge`, read from its output folder.
 #[derive(Clone, Debug)]
 pub struct StoredInvocation {
-    /// The folder, relative to the store: `20260419-142501-1f3c` or `demo/found`.
+    /// The folder, relative to the store: `20260419-142501-1f3c` or `demo/found`. `.` is the store itself.
     pub id: String,
     /// Unix time, in seconds.
     pub time: u64,
@@ -24,6 +26,37 @@ pub struct StoredInvocation {
     pub runs: Vec<StoredRun>,
     /// One error message for each record that is unreadable or does not belong to this invocation.
     pub unreadable: Vec<String>,
+}
+
+/// The facts about a store that [`StoredInvocation`] and [`StoredRun`] do not hold. Its methods render the pages.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct StoreDetails {
+    /// The live runs, by [`StoredRun::folder`].
+    pub live: BTreeMap<String, StoredLiveRun>,
+    /// The checks of each gate, by [`StoredInvocation::id`].
+    pub checks: BTreeMap<String, Vec<GateCheck>>,
+    /// The folders that were not searched for results, each with the reason.
+    pub unsearched: Vec<String>,
+}
+
+/// How a live run was made.
+#[derive(Clone, Debug)]
+pub struct StoredLiveRun {
+    /// The broker's name and version.
+    pub broker: String,
+    /// The command line. The caller masks its passwords.
+    pub command: String,
+}
+
+impl StoreDetails {
+    pub(crate) fn live_run(&self, run: &StoredRun) -> Option<&StoredLiveRun> {
+        self.live.get(&run.folder)
+    }
+
+    pub(crate) fn broker(&self, run: &StoredRun) -> Option<&str> {
+        self.live_run(run).map(|live| live.broker.as_str())
+    }
 }
 
 /// The summary fields of a `run.json`.
@@ -99,14 +132,19 @@ pub struct StoreFilter {
 
 impl StoreFilter {
     pub fn picks(&self, call: &StoredInvocation) -> bool {
+        self.matches(call, &StoreDetails::default())
+    }
+
+    /// Also looks for the words in the brokers and commands of live runs.
+    pub(crate) fn matches(&self, call: &StoredInvocation, details: &StoreDetails) -> bool {
         let tagged = |tag: &String| call.runs.iter().any(|run| run.scenario.tags.contains(tag));
         self.verdict.is_none_or(|verdict| verdict == call.verdict)
             && self.tag.as_ref().is_none_or(tagged)
-            && self.text.split_whitespace().all(|word| mentions(call, &word.to_lowercase()))
+            && self.text.split_whitespace().all(|word| mentions(call, details, &word.to_lowercase()))
     }
 }
 
-fn mentions(call: &StoredInvocation, word: &str) -> bool {
+fn mentions(call: &StoredInvocation, details: &StoreDetails, word: &str) -> bool {
     let has = |text: &str| text.to_lowercase().contains(word);
     has(&call.id)
         || has(&call.request)
@@ -116,6 +154,7 @@ fn mentions(call: &StoredInvocation, word: &str) -> bool {
                 || run.scenario.tags.iter().any(|tag| has(tag))
                 || run.sabotage.as_deref().is_some_and(has)
                 || run.violated().any(has)
+                || details.live_run(run).is_some_and(|live| has(&live.broker) || has(&live.command))
         })
 }
 

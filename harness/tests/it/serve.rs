@@ -1,5 +1,7 @@
 //! Tests `ferret serve` over a real socket, with a result store that `ferret run` wrote using the fake simulator.
 
+mod listing;
+
 use std::{
     ffi::OsString,
     fs,
@@ -235,7 +237,7 @@ fn a_scenario_is_shown_across_all_sweeps() {
     let server = Server::of(store());
     let page = server.get("/scenario?name=calm");
     assert_eq!(page.status, 200);
-    assert!(page.body.contains("3 of 4 runs pass."), "{}", page.body);
+    assert!(page.body.contains("1 of 4 runs failed."), "{}", page.body);
     assert_eq!(page.body.matches("<figure>").count(), 4, "no chart of recovery, which none has measured");
     // Each chart shows four runs. The two with a planted bug are drawn as rings.
     assert_eq!(page.body.matches("<circle class=\"n0\"").count(), 3);

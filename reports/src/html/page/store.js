@@ -30,7 +30,7 @@ if (picked) {
   let order = [];
   const tell = () => {
     picked.hidden = order.length === 0;
-    picked.firstChild.textContent = order.length === 2 ? order.join(" → ") : `${order[0] ?? ""}: pick another one`;
+    picked.firstChild.textContent = order.length === 2 ? order.join(" → ") : `${order[0] ?? ""}: select a second one to compare`;
     picked.lastChild.disabled = order.length !== 2;
   };
   for (const box of boxes) {

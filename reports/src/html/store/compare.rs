@@ -1,6 +1,6 @@
 //! Comparison pages: two invocations run by run, or two runs event by event.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use maud::{Markup, html};
 
@@ -10,10 +10,12 @@ use super::{
         layout::{self, Kind},
         number_column,
     },
-    bar, report_link, scenario_link, verdict_link,
+    bar,
+    list::live_lines,
+    live_line, report_link, scenario_link, verdict_link,
 };
 use crate::{
-    Difference, Divergence, StoredInvocation, StoredRun, Verdict, WitnessEvent,
+    Difference, Divergence, StoreDetails, StoredInvocation, StoredRun, Verdict, WitnessEvent,
     escape::url_component,
     quantity::{count, duration, plural},
 };
@@ -24,7 +26,7 @@ type RunIndex<'a> = BTreeMap<(&'a str, u64, &'a str), &'a StoredRun>;
 fn index_runs(call: &StoredInvocation) -> RunIndex<'_> {
     let mut index = RunIndex::new();
     for run in &call.runs {
-        let relative = run.folder.strip_prefix(&call.id).unwrap_or(&run.folder);
+        let relative = run.folder.strip_prefix(&format!("{}/", call.id)).unwrap_or(&run.folder);
         index.insert((&run.scenario.name, run.seed, relative), run);
     }
     index
@@ -32,9 +34,36 @@ fn index_runs(call: &StoredInvocation) -> RunIndex<'_> {
 
 /// Renders two invocations side by side: a row for each run that both have, and counts of the other runs.
 pub fn render_calls_html(first: &StoredInvocation, second: &StoredInvocation) -> String {
+    calls_page(first, second, &StoreDetails::default())
+}
+
+impl StoreDetails {
+    /// Renders the page of [`render_calls_html`] with these details.
+    pub fn render_calls(&self, first: &StoredInvocation, second: &StoredInvocation) -> String {
+        calls_page(first, second, self)
+    }
+
+    /// Renders the page of [`render_difference_html`] with these details.
+    pub fn render_difference(
+        &self,
+        first: &StoredRun,
+        second: &StoredRun,
+        difference: Result<&Difference, &str>,
+    ) -> String {
+        difference_page(first, second, difference, self)
+    }
+
+    /// Returns `None` if either run is live, because only a simulation has a trace.
+    fn have_same_trace(&self, one: &StoredRun, other: &StoredRun) -> Option<bool> {
+        self.live_run(one).or(self.live_run(other)).is_none().then(|| one.trace_hash == other.trace_hash)
+    }
+}
+
+fn calls_page(first: &StoredInvocation, second: &StoredInvocation, details: &StoreDetails) -> String {
     let (one, other) = (index_runs(first), index_runs(second));
-    let both: Vec<_> = one.iter().filter_map(|(key, run)| Some((*run, *other.get(key)?))).collect();
-    let same = both.iter().filter(|(one, other)| one.trace_hash == other.trace_hash).count();
+    let mut both: Vec<_> = one.iter().filter_map(|(key, run)| Some((*run, *other.get(key)?))).collect();
+    both.sort_by_key(|(one, other)| Reverse(one.verdict.max(other.verdict)));
+    let same = both.iter().filter(|(one, other)| details.have_same_trace(one, other) == Some(true)).count();
     let unmatched =
         |mine: &RunIndex<'_>, theirs: &RunIndex<'_>| mine.keys().filter(|key| !theirs.contains_key(*key)).count();
     let body = html! {
@@ -44,7 +73,7 @@ pub fn render_calls_html(first: &StoredInvocation, second: &StoredInvocation) ->
                 h1 { (plural(both.len(), "run")) " in both" }
                 dl.sides {
                     @for (label, call) in [("first", first), ("second", second)] {
-                        (side(label, &call.id, call.page, call.verdict, &call.request))
+                        (side(label, &call.id, call.page, call.verdict, &call.request, live_lines(call, details)))
                     }
                 }
                 p.why {
@@ -60,7 +89,7 @@ pub fn render_calls_html(first: &StoredInvocation, second: &StoredInvocation) ->
                         (number_column("confirm p99")) (number_column("unavailable")) (number_column("recovery"))
                         (column(""))
                     } }
-                    tbody { @for (one, other) in both { (pair_row(one, other)) } }
+                    tbody { @for (one, other) in both { (pair_row(one, other, details)) } }
                 } }
             }
         }
@@ -68,7 +97,7 @@ pub fn render_calls_html(first: &StoredInvocation, second: &StoredInvocation) ->
     layout::page("Two invocations compared", Kind::Store, body)
 }
 
-fn pair_row(first: &StoredRun, second: &StoredRun) -> Markup {
+fn pair_row(first: &StoredRun, second: &StoredRun, details: &StoreDetails) -> Markup {
     let p99 = |run: &StoredRun| run.latency.confirm.map(|confirm| confirm.p99_ns);
     let url = format!("/compare?a={}&b={}", url_component(&first.folder), url_component(&second.folder));
     html! {
@@ -77,7 +106,7 @@ fn pair_row(first: &StoredRun, second: &StoredRun) -> Markup {
             td.r { (first.seed) }
             td { (verdict_link(first)) }
             td { (verdict_link(second)) }
-            td { @if first.trace_hash == second.trace_hash { "same" } @else { "differs" } }
+            td { (details.have_same_trace(first, second).map_or("live", |same| if same { "same" } else { "differs" })) }
             td.r { (change(p99(first), p99(second))) }
             td.r { (change(Some(first.latency.unavailable_max_ns), Some(second.latency.unavailable_max_ns))) }
             td.r { (change(first.latency.recovery_max(), second.latency.recovery_max())) }
@@ -92,13 +121,14 @@ fn change(old: Option<u64>, new: Option<u64>) -> Markup {
 }
 
 /// One side of a comparison, with a link to its report.
-fn side(label: &str, folder: &str, has_report: bool, verdict: Verdict, note: &str) -> Markup {
+fn side(label: &str, folder: &str, has_report: bool, verdict: Verdict, note: &str, live: Markup) -> Markup {
     html! {
         div {
             dt { (label) }
             dd {
                 (badge(verdict)) (report_link(folder, has_report, None, folder))
                 @if !note.is_empty() { " " code { (note) } }
+                (live)
             }
         }
     }
@@ -106,6 +136,16 @@ fn side(label: &str, folder: &str, has_report: bool, verdict: Verdict, note: &st
 
 /// Renders the result of `ferret diff`. If the histories are unavailable, `difference` is an `Err` with the reason.
 pub fn render_difference_html(first: &StoredRun, second: &StoredRun, difference: Result<&Difference, &str>) -> String {
+    difference_page(first, second, difference, &StoreDetails::default())
+}
+
+fn difference_page(
+    first: &StoredRun,
+    second: &StoredRun,
+    difference: Result<&Difference, &str>,
+    details: &StoreDetails,
+) -> String {
+    let live = |run: &StoredRun| details.live_run(run).map(live_line).unwrap_or_default();
     let title = |run: &StoredRun| format!("{} seed {}", run.scenario.name, run.seed);
     let (one, other) = (title(first), title(second));
     let heading = if one == other { one } else { format!("{one} and {other}") };
@@ -117,7 +157,7 @@ pub fn render_difference_html(first: &StoredRun, second: &StoredRun, difference:
                 h1 { (heading) }
                 dl.sides {
                     @for (label, run) in [("first", first), ("second", second)] {
-                        (side(label, &run.folder, run.page, run.verdict, &note(run)))
+                        (side(label, &run.folder, run.page, run.verdict, &note(run), live(run)))
                     }
                 }
             }

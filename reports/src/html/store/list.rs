@@ -1,30 +1,63 @@
 //! The filterable list of stored invocations, each with its verdict and its failed runs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use maud::{Markup, Render, html};
 
 use super::{
     super::{
-        badge, excess, join,
+        badge, excess, icon, join,
         layout::{self, Kind},
+        overview::fold_after,
+        sweep::tally,
         tone, verdict_icon,
     },
-    ROWS_MAX, bar, compare_bar, compare_checkbox, report_link, run_chip, scenario_link, timestamp,
+    ROWS_MAX, bar, compare_bar, compare_checkbox, live_line, report_link, run_chip, scenario_link, timestamp,
 };
 use crate::{
-    StoreFilter, StoredInvocation, StoredRun, Verdict,
+    GateCheck, StoreDetails, StoreFilter, StoredInvocation, StoredRun, Verdict,
     escape::{clip, url_component},
     quantity::{count, plural, seconds},
     quoted,
 };
 
-/// The maximum number of scenarios, of causes, and of runs per cause in one list item.
-const NAMED_MAX: usize = 6;
+/// The maximum number of scenarios, and of runs per cause, in one list item.
+const NAMED_MAX: usize = 4;
+/// A list item folds its commands, checks and causes after this many of each.
+const LINES_SHOWN: usize = 2;
+const INVOCATIONS_SHOWN: usize = 20;
 
 /// Renders the invocations that match `filter`. `calls` must be the whole store, newest first.
 pub fn render_store_html(store: &str, calls: &[StoredInvocation], filter: &StoreFilter) -> String {
-    let shown: Vec<&StoredInvocation> = calls.iter().filter(|call| filter.picks(call)).collect();
+    StoreDetails::default().render_list(store, calls, filter, false)
+}
+
+impl StoreDetails {
+    /// Renders the page of [`render_store_html`] with these details. `failed_only` omits the invocations that pass.
+    pub fn render_list(
+        &self,
+        store: &str,
+        calls: &[StoredInvocation],
+        filter: &StoreFilter,
+        failed_only: bool,
+    ) -> String {
+        page(store, (calls, self), filter, failed_only)
+    }
+}
+
+fn page(
+    store: &str,
+    (calls, details): (&[StoredInvocation], &StoreDetails),
+    filter: &StoreFilter,
+    failed_only: bool,
+) -> String {
+    let candidates = calls.iter().filter(|call| !failed_only || call.verdict != Verdict::Pass);
+    let shown: Vec<&StoredInvocation> = candidates.filter(|call| filter.matches(call, details)).collect();
+    let (newest, older) = shown[..shown.len().min(ROWS_MAX)].split_at(shown.len().min(INVOCATIONS_SHOWN));
+    let list = |calls: &[&StoredInvocation]| html! { ol.calls { @for call in calls { (item(call, details)) } } };
     let body = html! {
         (bar("", Some(&filter.text)))
         main.overview #top {
@@ -35,16 +68,20 @@ pub fn render_store_html(store: &str, calls: &[StoredInvocation], filter: &Store
                     " in " code { (store) }
                 }
             }
-            (filter_chips(calls, filter))
+            (filter_chips(calls, filter, failed_only))
+            (unsearched(&details.unsearched))
             @if calls.is_empty() {
                 p.why {
-                    "Nothing was run yet. Type " code { "ferret demo" } " or " code { "ferret run scenarios/smoke" }
+                    "No results found. Type " code { "ferret demo" } " or " code { "ferret run scenarios/smoke" }
                     ", and reload this page."
                 }
             } @else if shown.is_empty() {
                 p.why { "Nothing matches the filter. " a href="/" { "Show all" } "." }
             }
-            ol.calls { @for call in shown.iter().take(ROWS_MAX) { (item(call)) } }
+            (list(newest))
+            @if !older.is_empty() {
+                details.fold { summary { (plural(older.len(), "older invocation")) } (list(older)) }
+            }
             @if let Some(more) = excess(shown.len(), ROWS_MAX) {
                 p.caption { "Older invocations not shown: " (count(more)) ". Use the filter to find them." }
             }
@@ -54,16 +91,36 @@ pub fn render_store_html(store: &str, calls: &[StoredInvocation], filter: &Store
     layout::page("Runs", Kind::Store, body)
 }
 
-/// Links that toggle the filter for a verdict or a tag.
-fn filter_chips(calls: &[StoredInvocation], filter: &StoreFilter) -> Markup {
+fn unsearched(folders: &[String]) -> Markup {
+    html! {
+        @if !folders.is_empty() {
+            details.fold #unsearched {
+                summary { "Some folders were not searched" }
+                ul.more {
+                    @for folder in folders.iter().take(ROWS_MAX) { li { (folder) } }
+                    @if let Some(more) = excess(folders.len(), ROWS_MAX) { li { "and " (count(more)) " more" } }
+                }
+                p.caption { "To search one of them, run " code { "ferret serve FOLDER" } "." }
+            }
+        }
+    }
+}
+
+/// Links that toggle the filter for all failures, a verdict or a tag.
+fn filter_chips(calls: &[StoredInvocation], filter: &StoreFilter, failed_only: bool) -> Markup {
     let mut verdicts = Vec::new();
-    for verdict in Verdict::ALL {
+    let failed = calls.iter().filter(|call| call.verdict != Verdict::Pass).count();
+    if failed > 0 || failed_only {
+        let url = list_url(&StoreFilter { verdict: None, ..filter.clone() }, !failed_only);
+        verdicts.push(chip(&url, "bad", failed_only, html! { (icon("bad")) "All failures " small { (failed) } }));
+    }
+    for verdict in Verdict::ALL.into_iter().rev() {
         let times = calls.iter().filter(|call| call.verdict == verdict).count();
         let chosen = filter.verdict == Some(verdict);
         if times > 0 || chosen {
             let toggled = StoreFilter { verdict: (!chosen).then_some(verdict), ..filter.clone() };
             let label = html! { (verdict_icon(verdict)) (verdict.word()) " " small { (times) } };
-            verdicts.push(chip(&toggled, tone(verdict), chosen, label));
+            verdicts.push(chip(&list_url(&toggled, false), tone(verdict), chosen, label));
         }
     }
     let mut tags: BTreeSet<&str> =
@@ -73,7 +130,7 @@ fn filter_chips(calls: &[StoredInvocation], filter: &StoreFilter) -> Markup {
     for tag in tags {
         let chosen = filter.tag.as_deref() == Some(tag);
         let toggled = StoreFilter { tag: (!chosen).then(|| tag.to_owned()), ..filter.clone() };
-        tagged.push(chip(&toggled, "void", chosen, tag));
+        tagged.push(chip(&list_url(&toggled, failed_only), "void", chosen, tag));
     }
     html! {
         @for (name, chips) in [("Verdict", verdicts), ("Tag", tagged)] {
@@ -82,16 +139,18 @@ fn filter_chips(calls: &[StoredInvocation], filter: &StoreFilter) -> Markup {
     }
 }
 
-fn chip(target: &StoreFilter, tone: &str, chosen: bool, label: impl Render) -> Markup {
-    html! { a.chip.(tone) href=(list_url(target)) aria-current=[chosen.then_some("true")] { (label) } }
+fn chip(url: &str, tone: &str, chosen: bool, label: impl Render) -> Markup {
+    html! { a.chip.(tone) href=(url) aria-current=[chosen.then_some("true")] { (label) } }
 }
 
-fn list_url(filter: &StoreFilter) -> String {
+fn list_url(filter: &StoreFilter, failed_only: bool) -> String {
     let mut parts = Vec::new();
     if !filter.text.is_empty() {
         parts.push(format!("text={}", url_component(&filter.text)));
     }
-    if let Some(verdict) = filter.verdict {
+    if failed_only {
+        parts.push("verdict=failed".to_owned());
+    } else if let Some(verdict) = filter.verdict {
         parts.push(format!("verdict={}", verdict.name()));
     }
     if let Some(tag) = &filter.tag {
@@ -100,22 +159,19 @@ fn list_url(filter: &StoreFilter) -> String {
     if parts.is_empty() { "/".to_owned() } else { format!("/?{}", parts.join("&")) }
 }
 
-fn item(call: &StoredInvocation) -> Markup {
+fn item(call: &StoredInvocation, details: &StoreDetails) -> Markup {
     let failed: Vec<&StoredRun> = call.runs.iter().filter(|run| run.verdict != Verdict::Pass).collect();
     let wall: f64 =
         call.runs.iter().map(|run| run.wall_seconds).filter(|wall| wall.is_finite()).fold(0.0, |sum, one| sum + one);
     let outcome = match failed.len() {
-        _ if call.runs.len() == 1 => "1 run".to_owned(),
         0 => plural(call.runs.len(), "run"),
-        failed => format!("{failed} of {} failed", plural(call.runs.len(), "run")),
+        failed => tally(failed, call.runs.len(), "run"),
     };
-    // The other runs of an exploration are variants of the first run's scenario.
-    let named = call.runs.get(..1).filter(|_| call.request == "explore").unwrap_or(&call.runs);
     let seeds = seeds_of(call.runs.iter().map(|run| run.seed));
     html! {
         li.call {
-            label.pick { (compare_checkbox(&call.id)) }
             div {
+                (compare_checkbox(&call.id))
                 p.head {
                     (badge(call.verdict)) " " (report_link(&call.id, call.page, Some("id"), &call.id))
                     " " span.faint { (timestamp(call.time)) }
@@ -123,9 +179,11 @@ fn item(call: &StoredInvocation) -> Markup {
                     " " @if !call.request.is_empty() { code { (call.request) } }
                 }
                 p.what {
-                    (scenario_links(named))
+                    (scenario_links(&without_points(call)))
                     " " span.faint { (seeds) " · " (outcome) " · " (seconds(wall)) " of runs" }
                 }
+                (live_lines(call, details))
+                @if let Some(checks) = details.checks.get(&call.id) { (failed_checks(checks)) }
                 (failures(&failed))
                 @if let Some(reason) = call.unreadable.first() {
                     p.state.warn {
@@ -137,7 +195,35 @@ fn item(call: &StoredInvocation) -> Markup {
     }
 }
 
-fn scenario_links(runs: &[StoredRun]) -> Markup {
+/// Omits the failure points of explorations. They follow the run without faults, and are named `SCENARIO.NUMBER-…`.
+fn without_points(call: &StoredInvocation) -> Vec<&StoredRun> {
+    let mut runs: Vec<&StoredRun> = call.runs.iter().collect();
+    runs.dedup_by(|run, first| {
+        let suffix = run.scenario.name.strip_prefix(&first.scenario.name).and_then(|rest| rest.strip_prefix('.'));
+        call.request == "explore" || suffix.is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
+    });
+    runs
+}
+
+/// The broker and the command of each live scenario. Repetitions differ only in their seed, and are omitted.
+pub(super) fn live_lines(call: &StoredInvocation, details: &StoreDetails) -> Markup {
+    let runs = without_points(call);
+    let mut live: Vec<_> = runs.iter().filter_map(|run| Some((&run.scenario.name, details.live_run(run)?))).collect();
+    let mut seen = BTreeSet::new();
+    live.retain(|&(name, live)| seen.insert((name, &live.broker)));
+    fold_after(LINES_SHOWN, "command", live.into_iter().map(|(_, live)| live_line(live)))
+}
+
+fn failed_checks(checks: &[GateCheck]) -> Markup {
+    let mut failed: Vec<_> = checks.iter().filter(|check| check.verdict != Verdict::Pass).collect();
+    failed.sort_by_key(|check| Reverse(check.verdict));
+    let line = |check: &GateCheck| {
+        html! { p.failed { b { (check.name) } ": " (clip(quoted::without_output(&check.finding), 160)) } }
+    };
+    fold_after(LINES_SHOWN, "failed check", failed.into_iter().map(line))
+}
+
+fn scenario_links(runs: &[&StoredRun]) -> Markup {
     let names: BTreeSet<&str> = runs.iter().map(|run| run.scenario.name.as_str()).collect();
     html! {
         (join(names.iter().copied().take(NAMED_MAX).map(scenario_link), ", "))
@@ -156,9 +242,9 @@ fn seeds_of(seeds: impl Iterator<Item = u64>) -> String {
     }
 }
 
-/// Links to the failed runs, grouped by cause.
+/// Links to the failed runs, grouped by cause, the worst first.
 fn failures(failed: &[&StoredRun]) -> Markup {
-    let mut causes: BTreeMap<String, Vec<&StoredRun>> = BTreeMap::new();
+    let mut causes: BTreeMap<_, Vec<&StoredRun>> = BTreeMap::new();
     for run in failed {
         let violated: Vec<&str> = run.violated().collect();
         let cause = match (&violated[..], run.reasons.first()) {
@@ -168,10 +254,10 @@ fn failures(failed: &[&StoredRun]) -> Markup {
             ([only], _) => format!("{only} violated"),
             ([first, ..], _) => format!("{first} and others violated"),
         };
-        causes.entry(cause).or_default().push(run);
+        causes.entry((Reverse(run.verdict), cause)).or_default().push(run);
     }
-    html! {
-        @for (cause, runs) in causes.iter().take(NAMED_MAX) {
+    let lines = causes.iter().map(|((_, cause), runs)| {
+        html! {
             p.failed {
                 (cause) " "
                 @for run in runs.iter().take(NAMED_MAX) {
@@ -180,7 +266,8 @@ fn failures(failed: &[&StoredRun]) -> Markup {
                 @if let Some(more) = excess(runs.len(), NAMED_MAX) { "and " (more) " more" }
             }
         }
-    }
+    });
+    fold_after(LINES_SHOWN, "cause", lines)
 }
 
 #[cfg(test)]

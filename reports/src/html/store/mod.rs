@@ -12,7 +12,7 @@ pub use self::{
     over_time::render_scenario_html,
 };
 use super::{layout, tone, verdict_icon};
-use crate::{StoredRun, escape::url_component};
+use crate::{StoredLiveRun, StoredRun, escape::url_component};
 
 /// The row limit of a list. The oldest rows are omitted.
 const ROWS_MAX: usize = 200;
@@ -21,7 +21,7 @@ fn bar(title: &str, filter: Option<&str>) -> Markup {
     let search = html! {
         span.search {
             @if let Some(text) = filter {
-                input #filter type="search" placeholder="scenario, tag, invariant, option" aria-label="Filter the list"
+                input #filter type="search" placeholder="scenario, tag, invariant, command" aria-label="Filter the list"
                     autocomplete="off" value=(text);
                 kbd { "/" }
             }
@@ -36,7 +36,13 @@ fn compare_bar() -> Markup {
 }
 
 fn compare_checkbox(folder: &str) -> Markup {
-    html! { input type="checkbox" data-pick=(folder) aria-label={ "Pick " (folder) " to compare" }; }
+    html! {
+        label.pick { input type="checkbox" data-pick=(folder) aria-label={ "Compare " (folder) }; " Compare" }
+    }
+}
+
+fn live_line(live: &StoredLiveRun) -> Markup {
+    html! { p.live { "Live on " b { (live.broker) } " " code { (live.command) } } }
 }
 
 /// A link to the report in `folder`, or a disabled link if the report is missing.
@@ -44,8 +50,9 @@ fn report_link(folder: &str, has_report: bool, class: Option<&str>, content: imp
     if !has_report {
         return html! { a class=[class] aria-disabled="true" title="report.html is missing" { (content) } };
     }
-    let segments: Vec<String> = folder.split('/').map(url_component).collect();
-    html! { a class=[class] href={ "/files/" (segments.join("/")) "/report.html" } { (content) } }
+    let segments: Vec<String> =
+        folder.split('/').filter(|part| !matches!(*part, "" | ".")).chain(["report.html"]).map(url_component).collect();
+    html! { a class=[class] href={ "/files/" (segments.join("/")) } { (content) } }
 }
 
 fn scenario_link(name: &str) -> Markup {

@@ -8,19 +8,35 @@ use super::{
     super::{
         column, join,
         layout::{self, Kind},
-        number_column, tenths, tone,
+        number_column,
+        sweep::tally,
+        tenths, tone,
     },
-    ROWS_MAX, bar, compare_bar, compare_checkbox, report_link, timestamp, verdict_link,
+    ROWS_MAX, bar, compare_bar, compare_checkbox, live_line, report_link, timestamp, verdict_link,
 };
 use crate::{
-    StoredRun, Verdict,
+    StoreDetails, StoredRun, Verdict,
+    escape::clip,
     quantity::{count, duration, plural},
+    quoted,
 };
 
 /// Renders one scenario over time. `runs` pairs each run with the Unix time of its invocation, oldest first.
 pub fn render_scenario_html(name: &str, runs: &[(u64, &StoredRun)]) -> String {
+    page(name, runs, &StoreDetails::default())
+}
+
+impl StoreDetails {
+    /// Renders the page of [`render_scenario_html`] with these details.
+    pub fn render_scenario(&self, name: &str, runs: &[(u64, &StoredRun)]) -> String {
+        page(name, runs, self)
+    }
+}
+
+fn page(name: &str, runs: &[(u64, &StoredRun)], details: &StoreDetails) -> String {
+    let chart = |title: &str, value: Metric| chart(title, runs, details, value);
     let description = runs.last().map_or("", |(_, run)| run.scenario.description.as_str());
-    let passed = runs.iter().filter(|(_, run)| run.verdict == Verdict::Pass).count();
+    let failed = runs.iter().filter(|(_, run)| run.verdict != Verdict::Pass).count();
     let body = html! {
         (bar("a scenario over time", None))
         main.overview #top {
@@ -28,19 +44,19 @@ pub fn render_scenario_html(name: &str, runs: &[(u64, &StoredRun)]) -> String {
                 h1 { (name) }
                 p.why { (description) }
                 p.caption {
-                    (passed) " of " (plural(runs.len(), "run")) " pass. Oldest left, newest right; "
-                    "a line joins runs of one seed, a ring is a run with a planted bug."
+                    (tally(failed, runs.len(), "run")) ". Oldest left, newest right; a tall bar is a failure, "
+                    "a line joins runs of one seed and broker, a ring is a run with a planted bug."
                 }
             }
             @if !runs.is_empty() {
                 section.small-charts {
                     (verdicts(runs))
-                    (chart("confirm p99", runs, |run| run.latency.confirm.map(|confirm| confirm.p99_ns)))
-                    (chart("longest unavailability", runs, |run| Some(run.latency.unavailable_max_ns)))
-                    (chart("longest recovery", runs, |run| run.latency.recovery_max()))
-                    (chart("simulated", runs, |run| Some((run.virtual_seconds.max(0.0) * 1e9) as u64)))
+                    (chart("confirm p99", |run| run.latency.confirm.map(|confirm| confirm.p99_ns)))
+                    (chart("longest unavailability", |run| Some(run.latency.unavailable_max_ns)))
+                    (chart("longest recovery", |run| run.latency.recovery_max()))
+                    (chart("length of the run", |run| Some((run.virtual_seconds.max(0.0) * 1e9) as u64)))
                 }
-                (table(runs))
+                (table(runs, details))
             }
         }
         (compare_bar())
@@ -83,7 +99,7 @@ fn data_point(run: &StoredRun, value: &str, shape: Markup) -> Markup {
     report_link(&run.folder, run.page, None, content)
 }
 
-fn chart(title: &str, runs: &[(u64, &StoredRun)], value: Metric) -> Markup {
+fn chart(title: &str, runs: &[(u64, &StoredRun)], details: &StoreDetails, value: Metric) -> Markup {
     let points: Vec<(f64, u64, &StoredRun)> = runs
         .iter()
         .enumerate()
@@ -94,13 +110,14 @@ fn chart(title: &str, runs: &[(u64, &StoredRun)], value: Metric) -> Markup {
     let last = points.last().map_or(0, |(_, value, _)| *value);
     // Runs with a planted bug are not comparable, so the lines skip them.
     let healthy = || points.iter().filter(|(.., run)| run.sabotage.is_none());
-    let mut times: BTreeMap<u64, usize> = BTreeMap::new();
-    healthy().for_each(|(.., run)| *times.entry(run.seed).or_default() += 1);
-    let mut seeds: Vec<u64> = times.keys().copied().collect();
+    let series = |run: &StoredRun| (run.seed, details.broker(run));
+    let mut times: BTreeMap<_, usize> = BTreeMap::new();
+    healthy().for_each(|(.., run)| *times.entry(series(run)).or_default() += 1);
+    let mut seeds: Vec<_> = times.keys().copied().collect();
     seeds.sort_by_key(|seed| std::cmp::Reverse(times[seed]));
     seeds.truncate(LINES_MAX);
-    let hue = |seed: u64| {
-        let index = seeds.iter().position(|known| *known == seed);
+    let hue = |run: &StoredRun| {
+        let index = seeds.iter().position(|known| *known == series(run));
         index.map_or("nx".to_owned(), |index| format!("n{index}"))
     };
     html! {
@@ -108,15 +125,15 @@ fn chart(title: &str, runs: &[(u64, &StoredRun)], value: Metric) -> Markup {
             h3 { (title) " " small { "max " (duration(max)) ", latest " (duration(last)) } }
             svg viewBox={ "0 0 " (CHART.0) " " (CHART.1) } role="img" aria-label={ (title) " of each run" } {
                 path.base d={ "M0 " (CHART.1 - 5.5) "H" (CHART.0) } {}
-                @for seed in seeds.iter().filter(|seed| times[seed] > 1) {
-                    @let of_seed = healthy().filter(|(.., run)| run.seed == *seed);
+                @for (index, seed) in seeds.iter().enumerate().filter(|(_, seed)| times[*seed] > 1) {
+                    @let of_seed = healthy().filter(|(.., run)| series(run) == *seed);
                     @let line = of_seed.map(|(x, value, _)| format!("{x:.1} {:.1}", y(*value)));
-                    path.series.(hue(*seed)) d={ "M" (join(line, "L")) } {}
+                    path.series.(format!("n{index}")) d={ "M" (join(line, "L")) } {}
                 }
                 @for &(x, value, run) in &points {
                     @let planted = run.sabotage.is_some();
                     (data_point(run, &duration(value), html! {
-                        circle.(hue(run.seed)).planted[planted] cx=(tenths(x)) cy=(tenths(y(value))) r="3" {}
+                        circle.(hue(run)).planted[planted] cx=(tenths(x)) cy=(tenths(y(value))) r="3" {}
                     }))
                 }
             }
@@ -124,24 +141,27 @@ fn chart(title: &str, runs: &[(u64, &StoredRun)], value: Metric) -> Markup {
     }
 }
 
-/// Lists the runs, newest first.
-fn table(runs: &[(u64, &StoredRun)]) -> Markup {
+/// Lists the runs, failures first and then newest first.
+fn table(runs: &[(u64, &StoredRun)], details: &StoreDetails) -> Markup {
+    let mut rows: Vec<_> = runs.iter().rev().collect();
+    rows.sort_by_key(|(_, run)| run.verdict == Verdict::Pass);
     html! {
         section {
-            h2 { "Runs" }
-            div.scroll { table.pairs {
+            h2 { "Runs, failures first" }
+            div.scroll.tall { table.pairs {
                 thead { tr {
                     (column("")) (column("Verdict")) (number_column("Seed")) (column("Time"))
                     (number_column("Published")) (number_column("confirm p99")) (number_column("unavailable"))
-                    (column("Violations"))
+                    (column("Details"))
                 } }
-                tbody { @for (time, run) in runs.iter().rev().take(ROWS_MAX) { (row(*time, run)) } }
+                tbody { @for (time, run) in rows.into_iter().take(ROWS_MAX) { (row(*time, run, details)) } }
             } }
+            @if runs.len() > ROWS_MAX { p.caption { (plural(runs.len() - ROWS_MAX, "more run")) " not shown." } }
         }
     }
 }
 
-fn row(time: u64, run: &StoredRun) -> Markup {
+fn row(time: u64, run: &StoredRun, details: &StoreDetails) -> Markup {
     html! {
         tr {
             td { (compare_checkbox(&run.folder)) }
@@ -151,7 +171,14 @@ fn row(time: u64, run: &StoredRun) -> Markup {
             td.r { (count(run.messages.published)) }
             td.r { (run.latency.confirm.map_or("–".to_owned(), |confirm| duration(confirm.p99_ns))) }
             td.r { (duration(run.latency.unavailable_max_ns)) }
-            td.what { (join(run.violated(), ", ")) @if let Some(bug) = &run.sabotage { " " code { (bug) } } }
+            td.what {
+                (join(run.violated(), ", "))
+                @if let (None, Some(reason)) = (run.violated().next(), run.reasons.first()) {
+                    (clip(quoted::without_output(reason), 110))
+                }
+                @if let Some(bug) = &run.sabotage { " " code { (bug) } }
+                @if let Some(live) = details.live_run(run) { (live_line(live)) }
+            }
         }
     }
 }

@@ -6,7 +6,9 @@
 //! Stored files are untrusted, so each is served in a sandbox with a unique origin. A report therefore has no browser
 //! storage, and its theme setting lasts only while the page is open.
 
+mod masking;
 mod pages;
+mod search;
 mod store;
 
 use std::{
@@ -48,6 +50,9 @@ Examples:
   ssh -L 7979:127.0.0.1:7979 HOST
       How to see what `ferret serve` shows on another machine: it listens on the loopback address
       only, because it has no authentication.
+
+Results are found at any depth. The search does not follow symbolic links, and skips folders such
+as node_modules and .git; the list names the folders that were not searched.
 
 The server is read-only. Press Ctrl-C to stop it.
 

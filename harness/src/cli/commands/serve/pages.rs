@@ -2,10 +2,7 @@
 
 use std::{borrow::Cow, path::Path};
 
-use ferret_reports::{
-    StoreFilter, StoredInvocation, StoredRun, Verdict, render_calls_html, render_difference_html, render_scenario_html,
-    render_store_html,
-};
+use ferret_reports::{StoreDetails, StoreFilter, StoredInvocation, StoredRun, Verdict};
 use hyper::StatusCode;
 
 use crate::cli::{
@@ -69,7 +66,8 @@ pub(crate) fn page(store: &Store, path: &str, query: &str) -> Page {
 }
 
 fn list<'q>(store: &Store, parameter: impl Fn(&str) -> Option<Cow<'q, str>>) -> Page {
-    let verdict = parameter("verdict").map(|name| Verdict::from_name(&name));
+    let failed_only = parameter("verdict").is_some_and(|name| name == "failed");
+    let verdict = parameter("verdict").filter(|_| !failed_only).map(|name| Verdict::from_name(&name));
     let verdict = match verdict {
         Some(None) => return Page::not_found("There is no such verdict."),
         Some(verdict) => verdict,
@@ -80,12 +78,13 @@ fn list<'q>(store: &Store, parameter: impl Fn(&str) -> Option<Cow<'q, str>>) -> 
         verdict,
         tag: parameter("tag").map(Cow::into_owned),
     };
-    Page::html(render_store_html(&store.name, &store.sweeps(), &filter))
+    let (calls, details) = store.sweeps();
+    Page::html(details.render_list(&store.name, &calls, &filter, failed_only))
 }
 
 /// Renders the comparison of two sweeps or two runs. A sweep with a single run is treated as that run.
 fn compare(store: &Store, first: &str, second: &str) -> Page {
-    let calls = store.sweeps();
+    let (calls, details) = store.sweeps();
     let call = |id: &str| calls.iter().find(|call| call.id == id);
     let run_of = |id: &str| match call(id) {
         Some(StoredInvocation { runs, .. }) if runs.len() == 1 => Some(runs[0].folder.clone()),
@@ -94,7 +93,7 @@ fn compare(store: &Store, first: &str, second: &str) -> Page {
     };
     match (run_of(first), run_of(second), call(first), call(second)) {
         (Some(first), Some(second), ..) => compare_runs(store, &first, &second),
-        (_, _, Some(first), Some(second)) => Page::html(render_calls_html(first, second)),
+        (_, _, Some(first), Some(second)) => Page::html(details.render_calls(first, second)),
         _ => Page::not_found(
             "A sweep of several runs cannot be compared with a single run. Choose two sweeps or two runs.",
         ),
@@ -102,7 +101,9 @@ fn compare(store: &Store, first: &str, second: &str) -> Page {
 }
 
 fn compare_runs(store: &Store, first: &str, second: &str) -> Page {
-    let (Some((first_folder, first)), Some((second_folder, second))) = (store.run(first), store.run(second)) else {
+    let mut details = StoreDetails::default();
+    let runs = (store.run(first, &mut details), store.run(second, &mut details));
+    let (Some((first_folder, first)), Some((second_folder, second))) = runs else {
         return Page::not_found("There is no such run in the store.");
     };
     let read = |folder: &Path| {
@@ -120,11 +121,11 @@ fn compare_runs(store: &Store, first: &str, second: &str) -> Page {
         Ok(((one, one_history), (other, other_history))) => Ok(difference((one, one_history), (other, other_history))),
         Err(error) => Err(error.to_string()),
     };
-    Page::html(render_difference_html(&first, &second, difference.as_ref().map_err(String::as_str)))
+    Page::html(details.render_difference(&first, &second, difference.as_ref().map_err(String::as_str)))
 }
 
 fn scenario(store: &Store, name: &str) -> Page {
-    let calls = store.sweeps();
+    let (calls, details) = store.sweeps();
     let mut all: Vec<(u64, &StoredRun)> = Vec::new();
     for call in calls.iter().rev() {
         all.extend(call.runs.iter().filter(|run| run.scenario.name == name).map(|run| (call.time, run)));
@@ -132,7 +133,7 @@ fn scenario(store: &Store, name: &str) -> Page {
     if all.is_empty() {
         return Page::not_found("The store has no run of that scenario.");
     }
-    Page::html(render_scenario_html(name, &all))
+    Page::html(details.render_scenario(name, &all))
 }
 
 fn file(store: &Store, address: &str) -> Page {

@@ -9,10 +9,16 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use ferret_reports::{GateRecord, StoredInvocation, StoredRun, SweepRecord, SweptRun, Verdict};
+use ferret_reports::{
+    GateRecord, StoreDetails, StoredInvocation, StoredLiveRun, StoredRun, SweepRecord, SweptRun, Verdict,
+};
 use percent_encoding::percent_decode_str;
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, de::DeserializeOwned};
 
+use super::{
+    masking::mask_command,
+    search::{ENTRIES_MAX, Search, relative},
+};
 use crate::cli::{
     files::{
         layout::{REPORT_FILE, RUN_FILE, SWEEP_FILE},
@@ -21,10 +27,9 @@ use crate::cli::{
     terminal::escape::Shown,
 };
 
-/// The maximum folder depth at which the store is searched for sweeps.
-const SEARCH_DEPTH: u32 = 2;
 /// The maximum size of a served file, because each file is read entirely into memory.
 const BYTES_MAX: u64 = 256 << 20;
+const UNFINISHED: &str = "Ferret may still be running, or may have been killed";
 
 /// The served folder, with a cache of its run records.
 pub(crate) struct Store {
@@ -39,7 +44,17 @@ pub(crate) struct Store {
 /// A file's modification time and length.
 type FileStamp = (Option<SystemTime>, u64);
 /// A parsed run record, or the error from reading it.
-type CachedRun = Result<Rc<StoredRun>, String>;
+type CachedRun = Result<Rc<RunSummary>, String>;
+
+/// The part of a `run.json` that the pages show.
+#[derive(Deserialize)]
+struct RunSummary {
+    #[serde(flatten)]
+    run: StoredRun,
+    broker: Option<String>,
+    #[serde(default)]
+    replay: String,
+}
 
 impl Store {
     pub(crate) fn open(folder: &Path) -> io::Result<Self> {
@@ -48,36 +63,39 @@ impl Store {
         Ok(Self { name: folder.shown(), root, cache: RefCell::default() })
     }
 
-    /// Returns all sweeps in the store, newest first.
-    pub(crate) fn sweeps(&self) -> Vec<StoredInvocation> {
-        let mut calls = Vec::new();
-        self.collect(&self.root, SEARCH_DEPTH, &mut calls);
+    /// Returns all invocations in the store, newest first.
+    pub(crate) fn sweeps(&self) -> (Vec<StoredInvocation>, StoreDetails) {
+        let search = Search::run(&self.root, ENTRIES_MAX);
+        let mut details = StoreDetails::default();
+        details.unsearched = search.unsearched;
+        let mut calls: Vec<_> = search.sweeps.iter().map(|folder| self.read_sweep(folder, &mut details)).collect();
+        calls.extend(search.unfinished.iter().map(|(folder, runs)| self.read_unfinished(folder, runs, &mut details)));
         calls.sort_by(|one, other| (other.time, &other.id).cmp(&(one.time, &one.id)));
-        calls
+        (calls, details)
     }
 
-    fn collect(&self, folder: &Path, depth: u32, calls: &mut Vec<StoredInvocation>) {
-        if folder != self.root && folder.join(SWEEP_FILE).is_file() {
-            calls.extend(self.read_sweep(folder));
-            return;
-        }
-        // Skip folders that are unreadable or were deleted during the scan.
-        let Some(entries) = (depth > 0).then(|| fs::read_dir(folder).ok()).flatten() else { return };
-        for entry in entries.flatten() {
-            // Skip symlinks such as `latest`: their target is either listed already or outside the store.
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                self.collect(&entry.path(), depth - 1, calls);
+    /// Lists runs that have no `sweep.json`. The plan is unknown, so they cannot count as a pass.
+    fn read_unfinished(&self, folder: &Path, runs: &[PathBuf], details: &mut StoreDetails) -> StoredInvocation {
+        let mut call = self.empty_invocation(folder);
+        call.unreadable.push(format!("{SWEEP_FILE} is missing. {UNFINISHED}"));
+        for run in runs {
+            match self.read_run(run, details) {
+                Ok(run) => call.runs.push(run),
+                Err(error) => call.unreadable.push(error),
             }
         }
+        call.runs.sort_by_cached_key(|run| (run.scenario.name.clone(), run.seed));
+        call.verdict = call.runs.iter().map(|run| run.verdict).fold(Verdict::Incomplete, Verdict::max);
+        call
     }
 
-    fn read_sweep(&self, folder: &Path) -> Option<StoredInvocation> {
-        let id = folder.strip_prefix(&self.root).ok()?.to_str()?.to_owned();
-        let file = folder.join(SWEEP_FILE);
-        let written = fs::metadata(&file).and_then(|file| file.modified()).ok();
+    fn empty_invocation(&self, folder: &Path) -> StoredInvocation {
+        let id = relative(&self.root, folder).to_string_lossy().into_owned();
+        let metadata = fs::metadata(folder.join(SWEEP_FILE)).or_else(|_| fs::metadata(folder));
+        let written = metadata.and_then(|file| file.modified()).ok();
         let named = id.split('/').find_map(run_id::parse_timestamp);
         let written = written.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map_or(0, |time| time.as_secs());
-        let mut call = StoredInvocation {
+        StoredInvocation {
             time: named.unwrap_or(written),
             id,
             page: self.has_page(folder),
@@ -86,19 +104,32 @@ impl Store {
             gate: None,
             runs: Vec::new(),
             unreadable: Vec::new(),
-        };
+        }
+    }
+
+    fn read_sweep(&self, folder: &Path, details: &mut StoreDetails) -> StoredInvocation {
+        let (mut call, file) = (self.empty_invocation(folder), folder.join(SWEEP_FILE));
         let sweep: SweepRecord = match self.read_json(&file) {
             Ok(sweep) => sweep,
             Err(error) => {
                 call.unreadable.push(error);
-                return Some(call);
+                return call;
             }
         };
         call.verdict = sweep.verdict;
         call.request = sweep.request;
-        if let Ok(gate) = self.read_json::<GateRecord>(&folder.join("gate.json")) {
-            call.verdict = gate.verdict;
-            call.gate = Some(gate.name);
+        let gate_file = folder.join("gate.json");
+        match gate_file.symlink_metadata().is_ok().then(|| self.read_json::<GateRecord>(&gate_file)) {
+            Some(Ok(gate)) => {
+                (call.verdict, call.gate) = (gate.verdict, Some(gate.name));
+                details.checks.insert(call.id.clone(), gate.checks);
+            }
+            Some(Err(error)) => call.unreadable.push(error),
+            // A gate writes `sweep.json` before its other checks, and the summaries after them.
+            None if !call.page && !folder.join("junit.xml").exists() => {
+                call.unreadable.push(format!("{REPORT_FILE} is missing. {UNFINISHED}"));
+            }
+            None => {}
         }
         let planned = (0..sweep.plan.len()).filter(|place| sweep.slice.is_none_or(|slice| slice.holds(*place))).count();
         if sweep.stopped.is_none() && sweep.runs.len() < planned {
@@ -111,13 +142,13 @@ impl Store {
                 call.unreadable.push(format!("{}: no such folder in the store", run.folder));
                 continue;
             };
-            match self.read_run(&place) {
+            match self.read_run(&place, details) {
                 Ok(record) => {
                     if let Some(why) = describe_mismatch(&run, &record) {
                         call.unreadable.push(format!("{}: {why}", record.folder));
                         call.verdict = call.verdict.max(record.verdict);
                     }
-                    call.runs.push(StoredRun { page: self.has_page(&place), ..(*record).clone() });
+                    call.runs.push(record);
                 }
                 Err(error) => call.unreadable.push(error),
             }
@@ -126,11 +157,21 @@ impl Store {
         if !call.unreadable.is_empty() {
             call.verdict = call.verdict.max(Verdict::Incomplete);
         }
-        Some(call)
+        call
     }
 
-    /// Reads the run record in `folder`, using the cache. `folder` must come from [`Self::resolve_inside`].
-    fn read_run(&self, folder: &Path) -> CachedRun {
+    /// Reads the run in `folder`, and adds it to `details` if it is live. `folder` must be a canonical path.
+    fn read_run(&self, folder: &Path, details: &mut StoreDetails) -> Result<StoredRun, String> {
+        let summary = self.read_cached(folder)?;
+        let name = relative(&self.root, folder).to_string_lossy().into_owned();
+        if let Some(broker) = &summary.broker {
+            let live = StoredLiveRun { broker: mask_command(broker), command: mask_command(&summary.replay) };
+            details.live.insert(name.clone(), live);
+        }
+        Ok(StoredRun { folder: name, page: self.has_page(folder), ..summary.run.clone() })
+    }
+
+    fn read_cached(&self, folder: &Path) -> CachedRun {
         let file = folder.join(RUN_FILE);
         let stamp = fs::symlink_metadata(&file).map(|data| (data.modified().ok(), data.len())).unwrap_or_default();
         if let Some((known, run)) = self.cache.borrow().get(&file)
@@ -138,19 +179,15 @@ impl Store {
         {
             return run.clone();
         }
-        let run = self.read_json::<StoredRun>(&file).map(|mut run| {
-            run.folder = folder.strip_prefix(&self.root).unwrap_or(folder).to_string_lossy().into_owned();
-            Rc::new(run)
-        });
+        let run = self.read_json(&file).map(Rc::new);
         self.cache.borrow_mut().insert(file, (stamp, run.clone()));
         run
     }
 
     /// Returns the folder and record of the run at `name`, a path relative to the store.
-    pub(crate) fn run(&self, name: &str) -> Option<(PathBuf, StoredRun)> {
+    pub(crate) fn run(&self, name: &str, details: &mut StoreDetails) -> Option<(PathBuf, StoredRun)> {
         let folder = self.resolve_relative(name)?;
-        let run = self.read_run(&folder).ok()?;
-        let run = StoredRun { page: self.has_page(&folder), ..(*run).clone() };
+        let run = self.read_run(&folder, details).ok()?;
         Some((folder, run))
     }
 
