@@ -14,4 +14,5 @@ if ! "$python" -c "import pika, selenium" 2>/dev/null; then
     "$python" -m pip install --quiet --disable-pip-version-check selenium==4.51.0 pika==1.5.2
 fi
 "$python" "$here/report_test.py" --ferret "$ferret" --scenarios "$root/scenarios" ${SCREENSHOTS:+--screenshots "$SCREENSHOTS"}
+"$python" -B "$here/overview_test.py" --ferret "$ferret" ${SCREENSHOTS:+--screenshots "$SCREENSHOTS"}
 exec "$python" -B "$here/application_test.py" --ferret "$ferret" ${SCREENSHOTS:+--screenshots "$SCREENSHOTS"}
