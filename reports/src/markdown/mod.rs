@@ -51,14 +51,13 @@ pub fn render_gate_markdown(runs: &[RunRecord], unmade: &SkippedRuns, verdict: V
 }
 
 fn gate_summary(gate: &GateRecord) -> String {
-    let passed = gate.checks.iter().filter(|check| check.verdict == Verdict::Pass).count();
-    let mut out = format!(
-        "## {} Gate {}: {} ({passed} of {} checks)\n\n",
-        symbol(gate.verdict),
-        cell(&gate.name),
-        gate.verdict.word(),
-        gate.checks.len()
-    );
+    let total = gate.checks.len();
+    let tally = match gate.checks.iter().filter(|check| check.verdict != Verdict::Pass).count() {
+        0 => format!("{total} of {total} checks"),
+        failed => format!("{failed} of {} failed", crate::quantity::plural(total, "check")),
+    };
+    let mut out =
+        format!("## {} Gate {}: {} ({tally})\n\n", symbol(gate.verdict), cell(&gate.name), gate.verdict.word());
     out.push_str("| | Check | Verdict | Finding |\n|---|---|---|---|\n");
     for check in gate.checks.iter().take(ROWS_MAX) {
         let replay = check.replay.as_ref().map(|replay| format!(" {}", code(replay))).unwrap_or_default();

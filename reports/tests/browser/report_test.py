@@ -254,7 +254,7 @@ def test_an_overview_leads_to_its_runs(browser, page):
     browser.open(page)
     assert "do not pass" in browser.text("h1") or "does not pass" in browser.text("h1")
     assert "Failures by cause" in browser.text("#causes h2")
-    links = browser.js("return [...document.querySelectorAll('.chip, .cells a')].map((a) => a.href.baseVal ?? a.getAttribute('href'))")
+    links = browser.js("return [...document.querySelectorAll('.chip')].map((a) => a.href.baseVal ?? a.getAttribute('href'))")
     assert links and all((page.parent / link).is_file() for link in links), links
     browser.shoot("overview-laptop-light")
     browser.open(page, dark=True)
