@@ -32,7 +32,7 @@ mod tracker;
 pub use self::{
     findings::{Ending, REPEATS, UNCONFIRMED, were},
     host::{Child, Host, Launch, Network, OutputSink, Signal, Stream, Variables, amqp_variables},
-    passwords::{mask_passwords, mask_scenario, mask_urls_in},
+    passwords::{mask_command, mask_passwords, mask_scenario, mask_urls_in},
     recording::Process,
     run::{AppRun, Attached, Judged, Observations},
     services::programs::{check_programs, find_program, programs_hash},

@@ -70,6 +70,7 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
         let output = ferret_run::evaluate_application(&scenario, seed, options, RawRun::default(), Vec::new());
         let mut judged = Judged { output, observations: Observations::default() };
         judged.output.record.scenario.text = ferret_app::mask_scenario(&scenario.text, &scenario.application());
+        judged.output.record.replay = ferret_app::mask_command(&judged.output.record.replay);
         abandon(&mut judged.output.record, error);
         judged
     });

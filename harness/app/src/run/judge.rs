@@ -76,7 +76,7 @@ impl AppRun<'_> {
             // The other reasons only say that nothing happened.
             output.record.reasons.truncate(1);
         }
-        output.record.replay = crate::mask_urls_in(&output.record.replay);
+        output.record.replay = crate::mask_command(&output.record.replay);
         output.record.scenario.text = mask_scenario(&self.scenario.text, &self.application);
         Judged {
             output,

@@ -200,7 +200,7 @@ impl ExploreArgs {
         let options = [("broker", &broker), ("api", &api), ("kill", &self.kill), ("start", &self.start)].into_iter();
         let words: String =
             options.filter_map(|(flag, value)| Some(format!(" --{flag} {}", quoted(value.as_ref()?)))).collect();
-        live::mask_urls_in(&words)
+        crate::app::mask_command(&words)
     }
 }
 

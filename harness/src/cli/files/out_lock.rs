@@ -84,7 +84,7 @@ fn describe_process(arguments: impl Iterator<Item = OsString>) -> String {
         let argument = argument.to_string_lossy();
         format!(" {}", quoted(&mask_passwords(&argument)))
     });
-    let command: String = format!("`ferret{}", arguments.collect::<String>());
+    let command: String = format!("`ferret{}", crate::app::mask_command(&arguments.collect::<String>()));
     let shown: String = command.chars().take(COMMAND_CHARACTERS_MAX).collect();
     let rest = if shown.len() < command.len() { "…" } else { "" };
     format!("{shown}{rest}` (process {})", process::id())

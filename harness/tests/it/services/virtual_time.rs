@@ -123,3 +123,15 @@ fn a_swarm_refuses_a_fault_that_it_never_draws_for_processes() {
     with("['kill', 'loss', 'nack']").run("ferret check shop.toml", 0);
     with("['kill', 'wipe']").expect("ferret check shop.toml", 3, "does not generate `wipe`");
 }
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_password_among_the_arguments_is_neither_printed_nor_stored() {
+    for verb in ["run", "live"] {
+        let shop = Shop::with("");
+        shop.0.write("shop.toml", "version = 1\nname = 'shop'\nrun.duration = '1s'\ncluster.nodes = 1");
+        let output = shop.run(&format!("ferret {verb} shop.toml -- false --password hunter22"), 100);
+        let all = output + &shop.record().to_string();
+        assert!(all.contains("--password PASSWORD") && !all.contains("hunter22"), "{all}");
+    }
+}

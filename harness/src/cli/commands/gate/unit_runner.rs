@@ -193,5 +193,5 @@ fn rerun_command(task: &Task<'_>, command: &[String], seed: u64) -> String {
     let mut words = vec![format!("ferret live {} --seed {seed}{}", quoted(&task.scenario.path), task.broker_options())];
     words.extend(command.first().map(|_| "--".to_owned()));
     words.extend(command.iter().map(|word| quoted(word)));
-    live::mask_urls_in(&words.join(" "))
+    crate::app::mask_command(&words.join(" "))
 }

@@ -175,7 +175,7 @@ fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -
         words.push("--".to_owned());
         words.extend(args.command.iter().map(|word| quoted(&word.to_string_lossy())));
     }
-    live::mask_urls_in(&words.join(" "))
+    crate::app::mask_command(&words.join(" "))
 }
 
 /// Adds `--seed` to a rerun command, before the application's own arguments. Seed 1 is the default.

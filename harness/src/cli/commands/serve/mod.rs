@@ -6,7 +6,6 @@
 //! Stored files are untrusted, so each is served in a sandbox with a unique origin. A report therefore has no browser
 //! storage, and its theme setting lasts only while the page is open.
 
-mod masking;
 mod pages;
 mod search;
 mod store;

@@ -9,16 +9,14 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use ferret_app::mask_command;
 use ferret_reports::{
     GateRecord, StoreDetails, StoredInvocation, StoredLiveRun, StoredRun, SweepRecord, SweptRun, Verdict,
 };
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, de::DeserializeOwned};
 
-use super::{
-    masking::mask_command,
-    search::{ENTRIES_MAX, Search, relative},
-};
+use super::search::{ENTRIES_MAX, Search, relative};
 use crate::cli::{
     files::{
         layout::{REPORT_FILE, RUN_FILE, SWEEP_FILE},
