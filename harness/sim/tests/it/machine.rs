@@ -1,6 +1,14 @@
 //! Tests for a simulated machine's process: start, exit, kill, power loss, pause, slow CPU and clock faults.
 
-use std::{cell::Cell, io::ErrorKind, rc::Rc, time::Duration};
+use std::{
+    cell::Cell,
+    io::ErrorKind,
+    pin::pin,
+    rc::Rc,
+    sync::Arc,
+    task::{Context, Wake, Waker},
+    time::Duration,
+};
 
 use ferret_sim::{ClockRate, MachineId, SimError, World, WorldConfig, entropy::EPOCH};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -230,10 +238,23 @@ fn a_panic_in_any_task_ends_the_simulation_with_its_message_and_machine() {
 
 #[test]
 fn a_panic_in_a_kernel_fails_the_run() {
+    struct PanicsOnWake;
+    impl Wake for PanicsOnWake {
+        fn wake(self: Arc<Self>) {
+            panic!("woken");
+        }
+    }
     let world = world(WorldConfig::default());
-    world.add_machine("n1", warren_platform::NodeId(1), |_| panic!("cannot boot"));
+    // The kernel's own task delivers loopback packets, and so wakes the listener.
+    machine(&world, "n1", |platform| async move {
+        let mut listener = platform.listen("n1:1").await.unwrap();
+        let (mut accept, waker) = (pin!(listener.accept()), Waker::from(Arc::new(PanicsOnWake)));
+        assert!(accept.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        let _stream = platform.connect("n1:1").await;
+        platform.sleep(millis(100)).await;
+    });
     let error = world.run_for(millis(15)).unwrap_err();
-    assert_eq!(error.to_string(), "the simulation panicked in task `kernel`: cannot boot");
+    assert_eq!(error.to_string(), "the simulation panicked in task `kernel`: woken");
 }
 
 #[test]
