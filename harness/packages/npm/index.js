@@ -11,13 +11,15 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const STOP_TIMEOUT_MS = 5000;
 const POLL_MS = 20;
 
-// Ferret runs this in place of an application. It saves the variables, and waits for a line from the test runner. If
-// the runner is killed, the pipe closes and the run ends. With `--serve`, the cluster would keep running.
+// Ferret runs this in place of an application. It saves the variables, and exits with the status that the test runner
+// sends. If the runner is killed, the pipe closes and the run ends. With `--serve`, the cluster would keep running.
 const PLACEHOLDER =
-  'env | grep -E "^(AMQPS?_(URLS?|HOST|PORT|CA)|FERRET_(URL|DATA))=" >"$0~" && mv "$0~" "$0" && read -r _';
+  'env | grep -E "^(AMQPS?_(URLS?|HOST|PORT|CA)|FERRET_(URL|DATA))=" >"$0~" && mv "$0~" "$0"' +
+  ' && read -r status && exit "$status"';
 
 /**
  * @typedef {object} Options
+ * @property {string} [name] The test's name, for its folder of results. The default is the name of the test's file.
  * @property {string} [scenario] The scenario file. The default is `builtin:live/from-tests.toml`.
  * @property {string[]} [args] More options for `ferret live`, such as `['--broker', 'rabbitmq']`.
  * @property {string} [out] The folder for results. The default is `target/ferret`.
@@ -47,26 +49,41 @@ class FerretError extends Error {
  * @returns {Promise<T>}
  */
 async function withFerret(body, options = {}) {
-  const { scenario = 'builtin:live/from-tests.toml', args = [], out = 'target/ferret', timeoutMs = 300_000, ...rest } =
-    options;
+  // `node --test` starts one process for each file. Other runners do not reveal the file.
+  const file = process.env.NODE_TEST_CONTEXT && path.relative('', process.argv[1]);
+  const {
+    name = path.basename(file || 'test'),
+    scenario = 'builtin:live/from-tests.toml',
+    args = [],
+    out = 'target/ferret',
+    timeoutMs = 300_000,
+    ...rest
+  } = options;
   const [unknown] = Object.keys(rest);
-  if (unknown) throw new TypeError(`unknown option ${unknown}: use scenario, args, out or timeoutMs`);
+  if (unknown) throw new TypeError(`unknown option ${unknown}: use name, scenario, args, out or timeoutMs`);
   if (!Number.isInteger(timeoutMs) || timeoutMs <= 0) {
     throw new TypeError(`timeoutMs is ${timeoutMs}: give a positive integer`);
   }
-  const run = new Run([scenario, ...args], out, timeoutMs);
+  const rerun = file ? `node --test '${file.replaceAll("'", "'\\''")}'` : 'npm test';
+  const prefix = path.resolve(out, `${name.replace(/[^\w-]/g, '-').slice(0, 60)}-`);
+  const run = new Run([scenario, ...args, '--rerun-with', rerun], prefix, timeoutMs);
   try {
     const ferret = await run.ready();
     let result;
     try {
       result = await body(ferret);
     } catch (cause) {
-      await run.finish().catch((verdict) => {
-        throw new FerretError(`${cause}\n\n${verdict.message}`, { cause });
-      });
-      throw cause;
+      const verdict = await run.finish(1).catch((error) => error.message);
+      // The test's own error keeps its type and its diff, unless Ferret has found something too.
+      const results = run.results();
+      if (results.length && results.every((it) => it.name === 'app-command' || it.verdict !== 'violated')) throw cause;
+      throw new FerretError(`${cause}\n\n${verdict}`, { cause });
     }
-    await run.finish();
+    await run.finish(0);
+    for (const { name: code, lost, explanation } of run.results().filter((it) => it.warning)) {
+      const text = [lost, explanation].filter(Boolean).join('. ');
+      process.emitWarning(text, { type: 'FerretWarning', code, detail: `report: ${ferret.report}` });
+    }
     return result;
   } finally {
     await run.stop();
@@ -77,12 +94,12 @@ async function withFerret(body, options = {}) {
 class Run {
   /**
    * @param {string[]} args
-   * @param {string} out
+   * @param {string} prefix The start of the output folder's path.
    * @param {number} timeoutMs
    */
-  constructor(args, out, timeoutMs) {
-    fs.mkdirSync(out, { recursive: true });
-    this.out = fs.mkdtempSync(path.resolve(out, 'test-'));
+  constructor(args, prefix, timeoutMs) {
+    fs.mkdirSync(path.dirname(prefix), { recursive: true });
+    this.out = fs.mkdtempSync(prefix);
     this.timeoutMs = timeoutMs;
     this.variables = path.join(fs.mkdtempSync(path.join(os.tmpdir(), 'ferret-')), 'variables');
     const program = process.env.FERRET_PROGRAM || path.join(__dirname, 'bin', 'ferret');
@@ -135,10 +152,23 @@ class Run {
     if (!response.ok) throw new FerretError(`Ferret refused POST ${url}: ${answer.error}`);
   }
 
-  /** Ends the run. Both the exit code and the stored verdict must show a pass. */
-  async finish() {
+  /**
+   * Returns the stored results of the invariants and findings.
+   * @returns {{name: string, verdict: string, warning?: boolean, lost?: string, explanation?: string}[]}
+   */
+  results() {
+    const files = fs.readdirSync(this.out, { recursive: true, encoding: 'utf8' });
+    const runs = files.filter((file) => path.basename(file) === 'run.json');
+    return runs.flatMap((file) => JSON.parse(fs.readFileSync(path.join(this.out, file), 'utf8')).invariants);
+  }
+
+  /**
+   * Ends the run. Both the exit code and the stored verdict must show a pass.
+   * @param {number} status 1 if the test has failed, and otherwise 0.
+   */
+  async finish(status) {
     if (this.hasExited()) throw await this.abort('Ferret exited before the test ended');
-    this.child.stdin?.end('\n');
+    this.child.stdin?.end(`${status}\n`);
     if (!(await until(() => this.hasExited(), this.timeoutMs))) {
       throw await this.abort(`Ferret gave no verdict within ${this.timeoutMs} ms: raise timeoutMs`);
     }
@@ -158,8 +188,7 @@ class Run {
   async abort(reason) {
     await this.stop();
     const output = fs.readFileSync(path.join(this.out, 'output.log'), 'utf8');
-    // This hint would repeat the placeholder command, and not the test.
-    return new FerretError(`${reason}\n${output.replace(/^ {2}run again: .*\n/gm, '')}`.trimEnd());
+    return new FerretError(`${reason}\n${output}`.trimEnd());
   }
 
   /** Ends Ferret if it is running. Its nodes stop when it exits. */

@@ -1,16 +1,16 @@
 // Tests the installed npm package against real clusters.
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { existsSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import amqp from 'amqplib';
 import { withFerret } from 'ferret-chaos';
 
-async function publish(url, key) {
+async function publish(url, key, type = 'quorum') {
   const connection = await amqp.connect(url);
   const channel = await connection.createConfirmChannel();
-  await channel.assertQueue('orders', { arguments: { 'x-queue-type': 'quorum' } });
+  await channel.assertQueue('orders', { arguments: { 'x-queue-type': type } });
   channel.sendToQueue(key, Buffer.from('two coffees'), { persistent: true });
   await channel.waitForConfirms();
   await connection.close();
@@ -36,8 +36,24 @@ test('a wrong routing key fails with the explanation and the report', () =>
 test('a vacuous run fails', () =>
   assert.rejects(withFerret(async (ferret) => (await amqp.connect(ferret.url)).close()), /code 104/));
 
-test('an error of the test is kept', () =>
-  assert.rejects(withFerret((ferret) => publish(ferret.url, 'orders').then(() => assert.fail('mine'))), /mine/));
+test('an error of the test is kept, and fails the stored run', async (t) => {
+  let report;
+  const body = async (ferret) => {
+    report = ferret.report;
+    await publish(ferret.url, 'orders');
+    assert.fail('mine');
+  };
+  await assert.rejects(withFerret(body, { name: t.name }), { name: 'AssertionError', message: 'mine' });
+  assert.match(report, /an-error-of-the-test/);
+  const run = JSON.parse(readFileSync(report.replace('report.html', 'from-tests/seed-1/run.json')));
+  assert.deepEqual([run.verdict, run.replay], ['violated', "node --test 'helper.test.mjs'"]);
+});
+
+test('a warning is emitted', async (t) => {
+  const { mock } = t.mock.method(process, 'emitWarning', () => {});
+  await withFerret((ferret) => publish(ferret.url, 'orders', 'classic'));
+  assert(mock.calls.some((call) => call.arguments[1].code === 'app-durability'));
+});
 
 test('bad options fail before the test runs', async () => {
   await assert.rejects(withFerret(assert.fail, { scenario: 'missing.toml' }), /was ready.*missing.toml/s);

@@ -1,5 +1,6 @@
 """Runs pytest on small projects that use the installed plugin."""
 
+import json
 import shutil
 import subprocess
 import sys
@@ -53,6 +54,7 @@ def test_one_example_passes_and_one_fails_with_the_explanation(project):
     result = project.runpytest_subprocess("example.py")
     result.assert_outcomes(passed=1, failed=1)
     result.stdout.fnmatch_lines(["*test_a_wrong_routing_key*", "*code 100", "*because*app-routing*"])
+    result.stdout.fnmatch_lines(["*run again: pytest example.py::test_a_wrong_routing_key*"])
     report = next(line for line in result.outlines if line.startswith("report: "))
     assert Path(report.removeprefix("report: ")).is_file()
 
@@ -73,6 +75,31 @@ def test_the_test_fails(project, body, expected):
     result = run(project, body)
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines([expected])
+    assert all(json.loads(file.read_text())["verdict"] != "pass" for file in project.path.rglob("sweep.json"))
+
+
+def test_dependent_fixtures_warnings_skips_and_a_marker_without_the_fixture(project):
+    project.makepyfile("""
+        import pika, pytest
+        @pytest.fixture
+        def channel(ferret):
+            connection = pika.BlockingConnection(pika.URLParameters(ferret.url))
+            yield connection.channel()
+            connection.close()
+        def test_classic(channel):
+            channel.confirm_delivery()
+            channel.queue_declare("classic", durable=True)
+            channel.basic_publish("", "classic", b"a")
+        def test_skipped(channel):
+            pytest.skip()
+        @pytest.mark.ferret("a.toml")
+        def test_marker():
+            pass
+    """)
+    result = project.runpytest_subprocess()
+    result.assert_outcomes(passed=1, skipped=1, failed=1)
+    result.stdout.fnmatch_lines(["*add the `ferret` fixture", "*FerretWarning: app-durability: *"])
+    assert [folder.name.split("-")[0] for folder in project.path.glob("target/ferret/test_*")] == ["test_classic"]
 
 
 def test_the_cluster_ends_when_pytest_is_killed(project):

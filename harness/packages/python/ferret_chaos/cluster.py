@@ -11,9 +11,12 @@ from urllib.parse import urlsplit
 
 from .process import FerretError, Process
 
-# Ferret runs this in place of an application. It saves the variables, and waits for a line from the test runner. If
-# the runner is killed, the pipe closes and the run ends. With `--serve`, the cluster would keep running.
-PLACEHOLDER = 'env | grep -E "^(AMQPS?_(URLS?|HOST|PORT|CA)|FERRET_(URL|DATA))=" >"$0~" && mv "$0~" "$0" && read -r _'
+# Ferret runs this in place of an application. It saves the variables, and exits with the status that the test runner
+# sends. If the runner is killed, the pipe closes and the run ends. With `--serve`, the cluster would keep running.
+PLACEHOLDER = (
+    'env | grep -E "^(AMQPS?_(URLS?|HOST|PORT|CA)|FERRET_(URL|DATA))=" >"$0~" && mv "$0~" "$0"'
+    ' && read -r status && exit "$status"'
+)
 
 
 class Ferret:
@@ -51,14 +54,17 @@ class Ferret:
         """Ends all faults, and waits until every node accepts clients."""
         self._post("/heal", "")
 
-    def _finish(self) -> None:
+    def _finish(self, has_failed: bool) -> None:
         """Ends the run, and raises `FerretError` unless it passed."""
         if not self._process.is_running():
             raise self._process.abort("Ferret exited before the test ended")
-        self._process.require_pass(self._timeout_s, b"\n")
+        self._process.require_pass(self._timeout_s, b"1\n" if has_failed else b"0\n")
 
     def _stop(self) -> None:
         self._process.stop()
+
+    def _discard(self) -> None:
+        self._process.discard()
 
     def _wait_for(self, variables: Path) -> None:
         deadline = time.monotonic() + self._timeout_s

@@ -1,15 +1,21 @@
 """The pytest plugin: the `ferret` fixture, and scenario files as tests."""
 
 import re
-from collections.abc import Generator, Iterator, Sequence
+import shlex
+from collections.abc import Callable, Generator, Iterator, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
 from .cluster import Ferret
 from .process import FerretError, Process
 
+if TYPE_CHECKING:
+    from _pytest.fixtures import SubRequest
+
 CLUSTER = pytest.StashKey[Ferret]()
+END_FIXTURES = pytest.StashKey[Callable[[], None]]()
 REQUIRED_KEYS = {"version", "name", "run", "cluster"}
 TYPICAL_KEYS = {"queues", "publishers", "consumers", "processes", "timeline", "swarm"}
 
@@ -25,30 +31,47 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.fixture
-def ferret(request: pytest.FixtureRequest) -> Iterator[Ferret]:
+def ferret(request: pytest.FixtureRequest) -> Ferret:
     """A new cluster for this test. The test fails unless Ferret's verdict is a pass."""
     marker = request.node.get_closest_marker("ferret")
     args = _live_args(*marker.args, **marker.kwargs) if marker else _live_args()
+    args += ["--rerun-with", shlex.join(["pytest", request.node.nodeid])]
     try:
         cluster = Ferret(args, _prefix(request.node), request.config.rootpath, _timeout_s(request.config))
     except FerretError as error:
         raise _failure(error) from None
     request.node.stash[CLUSTER] = cluster
-    yield cluster
-    del request.node.stash[CLUSTER]
-    cluster._stop()
+    request.node.addfinalizer(cluster._stop)
+    return cluster
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_fixture_setup(fixturedef: "pytest.FixtureDef[object]", request: "SubRequest") -> None:
+    if fixturedef.argname == "ferret":
+        request.node.stash[END_FIXTURES] = lambda: fixturedef.finish(request)
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
     """Gets the verdict as part of the test. In the fixture's teardown, the test would already have passed."""
     try:
-        yield
+        try:
+            yield
+        finally:
+            # Fixtures that use the cluster must close their connections before it stops.
+            if CLUSTER in item.stash:
+                item.stash[END_FIXTURES]()
+    except pytest.skip.Exception:
+        if CLUSTER in item.stash:
+            item.stash[CLUSTER]._discard()
+        raise
     except (Exception, pytest.fail.Exception):
-        if error := _finish(item):
+        if error := _finish(item, has_failed=True):
             item.add_report_section("call", "ferret", str(error))
         raise
-    if error := _finish(item):
+    if CLUSTER not in item.stash and any(marker.name == "ferret" for marker in item.own_markers):
+        pytest.fail("this test has the marker `ferret`, but started no cluster: add the `ferret` fixture", False)
+    if error := _finish(item, has_failed=False):
         raise _failure(error)
 
 
@@ -99,10 +122,10 @@ def _live_args(scenario: str | Path = "builtin:live/from-tests.toml", args: Sequ
     return [str(scenario), *args]
 
 
-def _finish(item: pytest.Item) -> FerretError | None:
+def _finish(item: pytest.Item, has_failed: bool) -> FerretError | None:
     try:
         if CLUSTER in item.stash:
-            item.stash[CLUSTER]._finish()
+            item.stash[CLUSTER]._finish(has_failed)
     except FerretError as error:
         return error
     return None

@@ -2,10 +2,11 @@
 
 import json
 import os
-import re
+import shutil
 import subprocess
 import sys
 import tempfile
+import warnings
 from collections.abc import Sequence
 from contextlib import suppress
 from importlib import metadata
@@ -18,13 +19,16 @@ class FerretError(Exception):
     """The run did not pass, or Ferret refused a request."""
 
 
+class FerretWarning(UserWarning):
+    """A finding that does not fail the run."""
+
+
 class Process:
     """One invocation of Ferret, with a new output folder whose path starts with `prefix`."""
 
     def __init__(self, args: Sequence[str], prefix: Path, cwd: Path, command: Sequence[str] = ()) -> None:
         prefix.parent.mkdir(parents=True, exist_ok=True)
         self._out = Path(tempfile.mkdtemp(prefix=f"{prefix.name}-", dir=prefix.parent))
-        self._has_command = bool(command)
         self.report = self._out / "report.html"
         # A scenario's `python3` must find the tests' packages, even if their environment is not activated.
         path = os.pathsep.join([str(Path(sys.executable).parent), *os.get_exec_path()])
@@ -54,17 +58,25 @@ class Process:
             raise self.abort(f"Ferret exited with code {code}" if code > 0 else f"Ferret was killed by signal {-code}")
         with suppress(OSError, ValueError):
             if json.loads((self._out / "sweep.json").read_bytes()).get("verdict") == "pass":
-                return
+                return self._emit_warnings()
         raise self.abort("Ferret exited without a verdict")
 
     def abort(self, reason: str) -> FerretError:
         """Stops Ferret. Returns an error with its output, which has the explanation and the report's path."""
         self.stop()
         output = (self._out / "output.log").read_text("utf-8", "replace")
-        if self._has_command:
-            # This hint would repeat the placeholder command, and not the test.
-            output = re.sub(r"(?m)^  run again: .*\n", "", output)
         return FerretError(f"{reason}\n{output}".rstrip())
+
+    def _emit_warnings(self) -> None:
+        results = (result for run in self._out.glob("*/*/run.json") for result in _invariants(run))
+        for name, result in {result["name"]: result for result in results if result.get("warning")}.items():
+            text = ". ".join(str(result[key]) for key in ("lost", "explanation") if result.get(key))
+            warnings.warn(f"{name}: {text}\nreport: {self.report}", FerretWarning, stacklevel=1)
+
+    def discard(self) -> None:
+        """Ends Ferret, and removes its results."""
+        self.stop()
+        shutil.rmtree(self._out, ignore_errors=True)
 
     def stop(self) -> None:
         """Ends Ferret if it is running. Its nodes stop when it exits."""
@@ -76,6 +88,10 @@ class Process:
         except subprocess.TimeoutExpired:
             self._child.kill()
             self._child.wait()
+
+
+def _invariants(run: Path) -> list[dict[str, object]]:
+    return list(json.loads(run.read_bytes())["invariants"])
 
 
 def _program() -> str:

@@ -131,6 +131,10 @@ pub(crate) struct LiveArgs {
     #[arg(long = "for", value_name = "TIME", value_parser = budget_parser, requires = "command")]
     pub(super) lasts: Option<Duration>,
 
+    /// The command that reports show for repeating the run. The helpers for test runners set it
+    #[arg(long, value_name = "COMMAND", hide = true)]
+    pub(super) rerun_with: Option<String>,
+
     /// List every invariant with its check count, including invariants that hold
     #[arg(short, long)]
     pub(super) verbose: bool,

@@ -152,6 +152,9 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
 }
 
 fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -> String {
+    if let Some(command) = &args.rerun_with {
+        return crate::app::mask_command(command);
+    }
     let mut words = vec!["ferret live".to_owned(), quoted(&scenario.path)];
     let broker = (!matches!(broker_arg, BrokerArg::Warren)).then(|| broker_arg.to_string());
     let lasts = args.lasts.map(|lasts| format!("{}s", lasts.as_secs_f64()));
