@@ -183,7 +183,7 @@ pub(super) fn find(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -> 
         add_problem(
             "note",
             format!("{} messages and no consumers: {names}", count_with_verb(count, "queue")),
-            "The messages stay until they are consumed or the queue is purged.",
+            "Start a consumer. Until then, a TTL or a length limit can drop or dead-letter the messages.",
         );
     }
     let is_stalled = |queue: &Json| queue["consumers_stalled"].as_u64() > Some(0);

@@ -69,7 +69,7 @@ fn repeat(first: &Delivery, next: &Delivery, recording: &Recording, faults: &[Fa
         let what = format!("The message was published again, and queue {queue} delivered both copies");
         (what, one.min(other), one.max(other))
     };
-    let remedy = "If the work was repeated or left half done, store the message's id in the same transaction as the \
+    let remedy = "If the work was repeated, skipped or half done, store the message's id in the same transaction as the \
                   work, and skip stored ids";
     Some(MessageIncident { what, remedy: Some(remedy.to_owned()), faults: faults_during(faults, from, to) })
 }
@@ -87,11 +87,11 @@ fn ack_before_fault(
     let faults = faults_during(faults, acked, ended);
     (is_last && ended <= acked + PROCESSING_TIME && !faults.is_empty()).then(|| MessageIncident {
         what: format!(
-            "The channel of {} ended {} after its ack, and its queue did not redeliver the message",
+            "The channel of {} ended {} after the ack that removed the message",
             recording.client_name(delivery.channel),
             took(ended.saturating_sub(acked))
         ),
-        remedy: Some("If the work is missing, ack only after the work is stored".to_owned()),
+        remedy: Some("If the consumer acks first, ack only after the work is stored".to_owned()),
         faults,
     })
 }

@@ -54,8 +54,12 @@ fn rabbitmq_is_reported_with_its_version_a_wrong_home_or_a_broken_erlang() {
     let folder = tempfile::tempdir().expect("a folder");
     let (home, erl) = (folder.path().join("rabbitmq"), folder.path().join("erlang/bin/erl"));
     write_script(&home.join("sbin/rabbitmq-server"), "exit 1");
-    fs::create_dir_all(home.join("plugins/rabbit_common-4.1.9")).expect("a folder");
     write_script(&erl, "echo 27");
+    assert!(diagnose("rabbitmq", &[("RABBITMQ_HOME", &home)], "limited").contains("was not checked"));
+    let plugin = home.join("plugins/rabbit_common-3.9.0");
+    fs::create_dir_all(&plugin).expect("a folder");
+    assert!(diagnose("rabbitmq", &[("RABBITMQ_HOME", &home)], "limited").contains("3.13 and later"));
+    fs::rename(plugin, home.join("plugins/rabbit_common-4.1.9")).expect("a new name");
     let found = diagnose("rabbitmq", &[("RABBITMQ_HOME", &home)], "ok");
     assert!(found.contains("RabbitMQ 4.1.9") && found.contains("Erlang/OTP 27"), "{found}");
 

@@ -105,6 +105,7 @@ impl<'a> FailurePoint<'a> {
             @if run.faults.is_empty() { "None. The run had no faults." }
             @else if self.effective == 0 { "None. No fault had an effect." }
             @else if self.effective > 1 && !self.is_narrowed { "Unknown. These faults had an effect:" }
+            @else if self.named.len() > 1 { "These faults coincide with the events below. Some may be unrelated:" }
             @for (index, fault) in &self.named {
                 p {
                     a.number href={ "#" (fault_id(NUMBER, *index as usize + 1)) } { (fault.step) } " "
@@ -238,6 +239,7 @@ impl<'a> Finding<'a> {
                     "Read the " a href="#log" { "log" } " of the processes."
                     @if self.check.is_some_and(|check| check.record.messages.is_empty()) {
                         " The check printed no " code { "message_id" } " that Ferret saw in a publish."
+                        @if point.effective > 0 { " Verify that it passes without faults." }
                     }
                     @if point.effective > 1 && self.check.is_some() {
                         " " code { "ferret explore" } " tries one fault at a time."

@@ -49,12 +49,14 @@ export const limits = (queue) => {
   ]);
 };
 
+const OWN_KEY = "each message's own: a key that matches no binding is unroutable";
+
 /** @param {Queue} queue */
 export const deadLetters = (queue) => {
   if (!queue.dead_letter_target) return facts([["Exchange", "none: rejected and expired messages are dropped"]]);
   return facts([
     ["Exchange", setting(queue, "dead-letter-exchange", (it) => `${it || "the default exchange"}`)],
-    ["Routing key", setting(queue, "dead-letter-routing-key", (it) => `${it || '""'}`) ?? "each message's own"],
+    ["Routing key", setting(queue, "dead-letter-routing-key", (it) => `${it || '""'}`) ?? OWN_KEY],
     ["Can reach", targets(queue.vhost, queue.dead_letter_target.queues)],
     ["Unroutable", unroutable(queue)],
     ["Waiting", count(queue.messages_dlx, "message")],

@@ -33,11 +33,7 @@ fn found(script: &Script) -> String {
 #[test]
 fn an_ack_is_an_incident_only_shortly_before_a_disconnect_with_a_fault() {
     let run = |wait| found(start().publish(1).deliver(0).ack().wait(wait).disconnect(false));
-    assert!(
-        run(200).ends_with("200 ms after its ack, and its queue did not redeliver the message [1]"),
-        "{}",
-        run(200)
-    );
+    assert!(run(200).ends_with("200 ms after the ack that removed the message [1]"), "{}", run(200));
     assert_eq!([run(50), run(2_000)], ["", ""]);
     assert_eq!(found(start().publish(1).deliver(0).ack().wait(200).disconnect(false).drain([0])), "");
 }

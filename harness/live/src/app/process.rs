@@ -32,6 +32,7 @@ fn name(pid: u32) -> Option<String> {
     let arguments = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let mut files = arguments.split('\0').skip(1).map(|word| Path::new(&format!("/proc/{pid}/cwd")).join(word));
     let script = files.find(|file| file.is_file()).and_then(|file| Some(format!(" {}", file.file_name()?.display())));
+    let script = script.filter(|script| script.trim() != program.trim());
     Some(format!("{}{}", program.trim_end(), script.unwrap_or_default()))
 }
 

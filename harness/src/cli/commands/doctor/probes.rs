@@ -3,6 +3,7 @@
 use std::{
     env,
     net::{Ipv4Addr, TcpListener, TcpStream},
+    os::unix::fs::PermissionsExt,
     process::Command,
 };
 
@@ -93,12 +94,24 @@ fn rabbitmq() -> Result<Diagnosis, Failure> {
             None => ("no rabbitmq-server is in RABBITMQ_HOME, PATH or /usr/lib/rabbitmq".to_owned(), INSTALL_RABBITMQ),
         });
     };
-    let version = probe::rabbitmq_version(&server).unwrap_or_else(|| "of unknown version".to_owned());
+    if !server.metadata().is_ok_and(|file| file.permissions().mode() & 0o111 != 0) {
+        return Err((format!("{} is not executable", server.display()), INSTALL_RABBITMQ));
+    }
+    let Some(version) = probe::rabbitmq_version(&server) else {
+        return Ok(Diagnosis::Limited {
+            detail: format!("found {}, but no RabbitMQ plugins beside it, so it was not checked", server.display()),
+            remedy: "set RABBITMQ_HOME to the folder that contains sbin and plugins",
+        });
+    };
     let found = format!("found RabbitMQ {version} at {}", server.display());
     let erlang = probe::erlang_release(&server).map_err(|why| (format!("{found}, but {why}"), INSTALL_RABBITMQ))?;
     let detail = format!("{found}, with Erlang/OTP {erlang} (no node was started)");
     Ok(match wrong_home {
         Some(why) => Diagnosis::Limited { detail: format!("{why}; {detail}"), remedy: CORRECT_HOME },
+        None if version.split('.').map_while(|part| part.parse::<u32>().ok()).lt([3, 13]) => Diagnosis::Limited {
+            detail: format!("{detail}; Ferret is tested with 3.13 and later"),
+            remedy: INSTALL_RABBITMQ,
+        },
         None => Diagnosis::Ok { detail },
     })
 }
