@@ -63,7 +63,7 @@ def test_the_first_screen_explains_the_failure(browser: Browser, reports: Report
     text = browser.text("header") + browser.text("#diagnosis")
     for part in ["order-3 was never billed", "Failure point", "<img src=x", "acked order-3", "ferret live"]:
         assert text.count(part) == 1, f"{part}: {text}"
-    assert "after its ack" in browser.text(".incident") and "ack only after the work" in text, text
+    assert "after the ack" in browser.text(".incident") and "ack only after the work" in text, text
     assert browser.js("return document.images.length") == 0
 
 
