@@ -1,4 +1,4 @@
-//! Detects stalled consumers: those that hold deliveries and settle none of them.
+//! Detects stalled consumers. A stalled consumer holds deliveries and settles none.
 //!
 //! The state is local to the consumer's node, and is only shown to operators. Time advances with the driver's ticks, so
 //! deliveries and acks do not read the clock.

@@ -1,7 +1,7 @@
 //! Finds what was unusual about a message that a failed check names: a repeat, a loss, or an ack just before a fault.
 //!
 //! Ferret sees neither the application's storage nor the meaning of the check's output. So an incident states only
-//! what passed the proxy, and its remedy names the condition under which it applies.
+//! the proxy's observations, and its remedy names the condition under which it applies.
 
 use ferret_reports::{FaultRecord, MessageIncident, took};
 

@@ -58,7 +58,7 @@ pub fn mask_urls_in(text: &str) -> String {
     words.map(|word| if word.contains("://") { mask_passwords(word) } else { word.to_owned() }).collect()
 }
 
-/// Masks the passwords in a command line: those of URLs, and the values of secret options and variables.
+/// Masks URL passwords, and the values of secret options and variables, in a command line.
 pub fn mask_command(command: &str) -> String {
     // A quoted URL can contain spaces.
     let is_url = |part: &str| part.split(' ').next().is_some_and(|word| word.contains("://"));

@@ -1,6 +1,6 @@
 //! Records the leader of each queue over time, for the report.
 //!
-//! It copies the view that resolves targets such as `leader:orders`, and sends no request of its own. The spans are
+//! It copies the view that resolves targets such as `leader:orders`, and sends no extra requests. The spans are
 //! added to the record after the verdict, so no checker sees them.
 
 use std::collections::BTreeMap;

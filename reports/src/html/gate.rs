@@ -119,7 +119,7 @@ fn exploration_list(explorations: &[&ExplorationRecord]) -> Markup {
     }
 }
 
-/// Omits the runs of failure points, which the matrices summarise. Each would appear as a scenario of its own.
+/// Omits the runs of failure points, which the matrices summarise. Each would appear as a separate scenario.
 fn without_points<'a>(runs: &[LinkedRun<'a>], explorations: &[&ExplorationRecord]) -> Vec<LinkedRun<'a>> {
     let points: BTreeSet<&str> = explorations.iter().flat_map(|it| &it.points).map(|it| it.folder.as_str()).collect();
     let is_point = |page: &str| page.rsplit_once('/').is_some_and(|(folder, _)| points.contains(folder));
