@@ -50,6 +50,16 @@ impl Proxy {
         &self.owner.name
     }
 
+    /// Records that a client's TCP handshake with a node was refused or got no answer.
+    #[doc(hidden)]
+    pub fn record_failed_dial(&self) {
+        let recorder = &self.interceptor.recorder;
+        let now = recorder.now();
+        let mut recording = recorder.write();
+        recording.dials += 1;
+        recording.failed_dials.push(now);
+    }
+
     /// Relays a client's connection to `node` until it ends. `find_process` is used if Ferret did not start the client.
     pub async fn serve(
         self,
