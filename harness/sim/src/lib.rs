@@ -45,6 +45,8 @@ pub use machine::MachineCounters;
 pub use net::{
     Bandwidth, LinkCounters, Packet, PacketKind, PacketOutcome, Reorder, SimListener, SimStream, StreamConfig,
 };
+#[doc(hidden)]
+pub use net::{KeepAlive, Socket, SocketTimeouts};
 pub use platform::SimPlatform;
 pub use processor::ProcessorCounters;
 pub use stable_hash::stable_hash;

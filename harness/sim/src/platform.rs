@@ -16,7 +16,7 @@ use warren_platform::{Chaos, NodeId, Observation, Platform, Sabotage};
 use super::{
     MachineId, SimDisk, SimListener, SimStream, TraceKind,
     machine::Process,
-    net::{connect, listen},
+    net::{dial, listen},
     stable_hash,
 };
 
@@ -63,6 +63,17 @@ impl SimPlatform {
         self.process.machine.kernel.with(super::net::Stack::unplug);
     }
 
+    /// Starts to connect, and returns before the handshake has ended.
+    #[doc(hidden)]
+    pub fn dial(&self, address: &str) -> io::Result<SimStream> {
+        let (host, port) = split_host_port(address)?;
+        let machine = &self.process.machine;
+        let to = machine.world.resolve(host).ok_or_else(|| {
+            io::Error::new(io::ErrorKind::NotFound, format!("there is no machine called {host} in this world"))
+        })?;
+        Ok(dial(Rc::clone(machine), to, port))
+    }
+
     /// Adds an event of the workload to the trace.
     pub fn trace(&self, a: u64, b: u64) {
         self.process.machine.world.trace(Some(self.machine()), TraceKind::Client, a, b);
@@ -88,12 +99,9 @@ impl Platform for SimPlatform {
     }
 
     async fn connect(&self, address: &str) -> io::Result<SimStream> {
-        let (host, port) = split_host_port(address)?;
-        let machine = &self.process.machine;
-        let to = machine.world.resolve(host).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::NotFound, format!("there is no machine called {host} in this world"))
-        })?;
-        connect(Rc::clone(machine), to, port).await
+        let stream = self.dial(address)?;
+        stream.connected().await?;
+        Ok(stream)
     }
 
     fn now(&self) -> Duration {

@@ -14,6 +14,7 @@
 //! TCP achieves this with random initial sequence numbers.
 
 mod sending;
+mod timers;
 
 use std::{collections::VecDeque, io, task::Waker};
 
@@ -21,7 +22,7 @@ use bytes::{Bytes, BytesMut};
 use ferret_history::nanos;
 
 use super::{
-    ConnectionId, StreamConfig,
+    ConnectionId, SocketTimeouts, StreamConfig,
     reassembly::Reassembly,
     segment::{Segment, SegmentKind},
 };
@@ -115,6 +116,10 @@ pub(super) struct Connection {
     received: Reassembly,
     received_at: u64,
     probed_at: u64,
+    /// The keep-alive probes since the last segment from the peer.
+    unanswered_probes: u32,
+    /// `None` for the timeouts of [`StreamConfig`].
+    timeouts: Option<SocketTimeouts>,
 
     pub(super) read_waker: Option<Waker>,
     pub(super) write_waker: Option<Waker>,
@@ -166,6 +171,8 @@ impl Connection {
             received: Reassembly::new(),
             received_at: now,
             probed_at: now,
+            unanswered_probes: 0,
+            timeouts: None,
             read_waker: None,
             write_waker: None,
             dirty: false,
@@ -176,6 +183,7 @@ impl Connection {
     /// Handles an incoming segment. The next [`Self::flush`] sends any reply.
     pub(super) fn receive(&mut self, now: u64, segment: Segment, config: &StreamConfig, wakes: &mut Vec<Waker>) {
         self.received_at = now;
+        self.unanswered_probes = 0;
         match segment.kind {
             SegmentKind::Reset => self.receive_reset(wakes),
             // A retransmitted SYN means that our SYN-ACK was lost.
@@ -300,60 +308,6 @@ impl Connection {
         }
     }
 
-    /// Handles all timers that have expired by `now`.
-    pub(super) fn handle_timers(&mut self, now: u64, config: &StreamConfig, wakes: &mut Vec<Waker>) {
-        if self.error.is_some() {
-            return;
-        }
-        let timed_out = self.timeout_at.is_some_and(|at| at <= now);
-        let idle_for = now - self.received_at;
-        if self.phase != Phase::Established || self.owner == Owner::Orphan {
-            if now >= self.give_up_at {
-                return self.fail(io::ErrorKind::TimedOut, wakes);
-            }
-        } else if idle_for >= nanos(config.user_timeout) {
-            return self.fail(io::ErrorKind::TimedOut, wakes);
-        } else if self.keep_alive_at(config) <= now {
-            self.probed_at = now;
-            self.probe_due = true;
-        }
-        self.received.expire(now);
-        if !timed_out {
-            return;
-        }
-        self.timeout_at = None;
-        self.backoff = (self.backoff + 1).min(BACKOFF_MAX);
-        if self.phase != Phase::Established {
-            self.syn_due = true;
-        } else if self.in_flight.is_empty() {
-            self.probe_due = true;
-        } else if now - self.progress_at >= nanos(config.user_timeout) {
-            self.fail(io::ErrorKind::TimedOut, wakes);
-        } else {
-            self.recover_until = Some(self.send_next);
-            self.duplicate_acks = 0;
-            self.retransmit_due = true;
-        }
-    }
-
-    fn keep_alive_at(&self, config: &StreamConfig) -> u64 {
-        (self.received_at + nanos(config.keep_alive_idle)).max(self.probed_at + nanos(config.keep_alive_interval))
-    }
-
-    /// Returns when [`Self::handle_timers`] must next be called, or `None` if no timer is pending.
-    pub(super) fn deadline(&self, config: &StreamConfig) -> Option<u64> {
-        if self.error.is_some() {
-            return None;
-        }
-        let base_deadline = if self.phase != Phase::Established || self.owner == Owner::Orphan {
-            self.give_up_at
-        } else {
-            self.keep_alive_at(config).min(self.received_at + nanos(config.user_timeout))
-        };
-        let others = [self.received.deadline(), self.timeout_at];
-        Some(others.into_iter().flatten().fold(base_deadline, u64::min))
-    }
-
     /// Fails this endpoint with `error`. Data that was already received can still be read.
     pub(super) fn fail(&mut self, error: io::ErrorKind, wakes: &mut Vec<Waker>) {
         if self.error.is_some() {
@@ -424,7 +378,7 @@ impl Connection {
     pub(super) fn orphan(&mut self, now: u64, config: &StreamConfig) {
         let unread = self.received.has_unread();
         self.owner = Owner::Orphan;
-        self.give_up_at = now + nanos(config.user_timeout);
+        self.give_up_at = now + self.timeouts.map_or(nanos(config.user_timeout), |it| it.retransmission());
         (self.read_waker, self.write_waker) = (None, None);
         self.received.discard();
         match self.phase {

@@ -6,6 +6,7 @@
 //! - [`connection`] is one endpoint of a stream, and [`reassembly`] is its receiving half.
 //! - [`stack`] holds all endpoints of a machine.
 //! - [`stream`] is the socket API for processes.
+//! - [`timeouts`] are the options of an application's socket.
 //! - [`capture`] records packets for inspection.
 
 mod capture;
@@ -15,6 +16,7 @@ mod reassembly;
 mod segment;
 mod stack;
 mod stream;
+mod timeouts;
 mod transit;
 mod wire;
 
@@ -25,9 +27,14 @@ pub use link::{Bandwidth, LinkCounters, Reorder};
 pub(super) use segment::Segment;
 pub(super) use stack::{Kernel, Stack};
 pub use stream::{SimListener, SimStream};
-pub(super) use stream::{connect, listen};
+pub(super) use stream::{dial, listen};
 pub(super) use transit::TransitQueue;
 pub(super) use wire::{Arrival, Departure, Wire};
+#[doc(hidden)]
+pub use {
+    stream::Socket,
+    timeouts::{KeepAlive, SocketTimeouts},
+};
 
 #[doc(hidden)]
 pub use crate::compat::net::*;
@@ -37,7 +44,7 @@ pub use crate::compat::net::*;
 pub(crate) struct ConnectionId(pub(crate) u64);
 
 /// The TCP settings of all machines. The defaults are those of Linux, plus the keep-alive and user timeout that Warren
-/// sets on its sockets. Without these, Linux takes 15 minutes to time out a connection.
+/// sets on its sockets. The sockets of an application's processes have their own timeouts.
 #[derive(Clone, Debug)]
 pub struct StreamConfig {
     /// Retransmission timeout before the first round trip was measured.

@@ -3,8 +3,8 @@
 //! It models reads and writes that block on kernel buffers, half-close, close on drop (with a reset if data is unread)
 //! and cancelled connects. A write succeeds once the data is in the kernel's buffer, so a flush does nothing.
 //!
-//! Not modelled: per-socket options (all streams share one [`StreamConfig`](super::StreamConfig)), TLS, passing sockets
-//! between processes, and local errors such as running out of file descriptors.
+//! Not modelled: per-socket options other than timeouts, TLS, passing sockets between processes, and local errors such
+//! as running out of file descriptors.
 
 use std::{
     future::poll_fn,
@@ -17,7 +17,7 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use warren_platform::Listener;
 
-use super::{ConnectionId, connection::Phase};
+use super::{ConnectionId, SocketTimeouts, connection::Phase};
 use crate::machine::Machine;
 
 /// One end of a simulated TCP connection. Dropping it closes the connection, with a reset if there is unread data.
@@ -26,7 +26,50 @@ pub struct SimStream {
     id: ConnectionId,
 }
 
+/// A handle for setting the options of a [`SimStream`] that another task owns.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct Socket {
+    machine: Rc<Machine>,
+    id: ConnectionId,
+}
+
+impl Socket {
+    /// Replaces the timeouts of [`StreamConfig`](super::StreamConfig). It has no effect after the stream has ended.
+    pub fn set_timeouts(&self, timeouts: SocketTimeouts) {
+        self.machine.kernel.with(|stack| {
+            if let Some((connection, _)) = stack.connection(self.id) {
+                connection.set_timeouts(timeouts);
+                stack.request_flush(self.id);
+            }
+        });
+    }
+}
+
 impl SimStream {
+    #[doc(hidden)]
+    pub fn socket(&self) -> Socket {
+        Socket { machine: Rc::clone(&self.machine), id: self.id }
+    }
+
+    /// Waits for the end of the handshake.
+    #[doc(hidden)]
+    pub async fn connected(&self) -> io::Result<()> {
+        poll_fn(|context| {
+            self.poll_with(|connection, _| {
+                if let Some(error) = connection.error {
+                    return Poll::Ready(Err(error.into()));
+                }
+                if connection.phase == Phase::Established {
+                    return Poll::Ready(Ok(()));
+                }
+                connection.write_waker = Some(context.waker().clone());
+                Poll::Pending
+            })
+        })
+        .await
+    }
+
     fn poll_with<T>(
         &self,
         act: impl FnOnce(&mut super::connection::Connection, &super::StreamConfig) -> Poll<io::Result<T>>,
@@ -90,26 +133,12 @@ impl Drop for SimStream {
     }
 }
 
-/// Connects to `port` on machine `to`.
-pub(crate) async fn connect(machine: Rc<Machine>, to: crate::MachineId, port: u16) -> io::Result<SimStream> {
-    let (id, now) = (machine.world.next_connection_id(), machine.now());
+/// Starts to connect to `port` on machine `to`. Dropping the stream cancels that.
+pub(crate) fn dial(machine: Rc<Machine>, to: crate::MachineId, port: u16) -> SimStream {
+    let id = machine.world.next_connection_id();
+    let now = machine.now();
     machine.kernel.with(|stack| stack.dial(now, id, to, port));
-    // Create the stream now, so that its destructor cleans up if the connect is cancelled.
-    let stream = SimStream { machine, id };
-    poll_fn(|context| {
-        stream.poll_with(|connection, _| {
-            if let Some(error) = connection.error {
-                return Poll::Ready(Err(error.into()));
-            }
-            if connection.phase == Phase::Established {
-                return Poll::Ready(Ok(()));
-            }
-            connection.write_waker = Some(context.waker().clone());
-            Poll::Pending
-        })
-    })
-    .await?;
-    Ok(stream)
+    SimStream { machine, id }
 }
 
 /// Listens on `port`, or on any free port if it is 0.
