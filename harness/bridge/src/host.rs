@@ -31,7 +31,7 @@ use warren_platform::{Listener, NodeId, Platform};
 use crate::{
     Error,
     machine::Machine,
-    programs::{Ports, Programs},
+    programs::{Ports, Programs, Route},
 };
 
 /// The time for the nodes to start, and for a request to their API.
@@ -134,8 +134,8 @@ impl Host for SimHost<'_> {
         // The suffix keeps the name apart from those of built-in clients and of the operator.
         let (machine, mut ports) = (Machine::add(&mut self.backend, &format!("{}.app", proxy.name())), Vec::new());
         for node in self.all_nodes() {
-            let port = self.programs.supervisor.borrow_mut().listen().map_err(port_error)?;
-            self.ports.borrow_mut().insert(port, (proxy.clone(), Rc::clone(&machine), node));
+            let port = self.programs.supervisor.borrow_mut().listen_delayed().map_err(port_error)?;
+            self.ports.borrow_mut().insert(port, Route { proxy: proxy.clone(), machine: Rc::clone(&machine), node });
             ports.push(port);
         }
         Ok(amqp_variables(&ports.iter().copied().map(url).collect::<Vec<_>>(), ports[0]))

@@ -8,6 +8,7 @@ mod host;
 mod machine;
 mod probe;
 mod programs;
+mod upstream;
 
 use std::{
     path::PathBuf,
@@ -144,7 +145,23 @@ fn execute(
     if let Err(error @ Error::Application(_)) = result {
         abandon(&mut output.record, error);
     }
+    report_late_wakeups(&mut output.record, &mut observations, programs.late_wakeups);
     Ok(Judged { output, observations })
+}
+
+/// A late wake-up may be what made the application fail, so such a failure is Ferret's. A pass stays valid.
+fn report_late_wakeups(record: &mut RunRecord, observations: &mut Observations, late_wakeups: Vec<String>) {
+    let mut reasons: Vec<String> = late_wakeups
+        .into_iter()
+        .map(|wakeup| format!("{wakeup}. This is a bug in Ferret. Use `ferret live` to run in real time"))
+        .collect();
+    if record.verdict == Verdict::Pass {
+        observations.application.notes.append(&mut reasons);
+    } else if !reasons.is_empty() {
+        record.invariants.clear();
+        record.verdict = Verdict::Internal;
+        record.reasons = reasons;
+    }
 }
 
 /// Replaces the verdict of a run that ended for a reason other than its faults.

@@ -17,16 +17,20 @@ use std::{
 };
 
 use ferret_app::{Child, Launch, Network, Signal, proxy::Proxy};
-use ferret_sim::{SimPlatform, without_watchdog};
+use ferret_run::client_address;
+use ferret_sim::{SimPlatform, Socket, without_watchdog};
 use ferret_supervisor::{ConnectionId, Event, ProcessId, Supervisor};
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
     sync::Notify,
 };
 use warren_platform::{NodeId, Platform};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::machine::Machine;
+use crate::{
+    machine::Machine,
+    upstream::{Dialled, Failure, errno, simulated_timeouts},
+};
 
 pub struct Programs {
     pub supervisor: RefCell<Supervisor>,
@@ -42,15 +46,26 @@ struct State {
     fsyncs: Vec<(u64, String)>,
     readers: BTreeMap<ConnectionId, Waker>,
     writers: BTreeMap<ConnectionId, Waker>,
+    /// The simulated socket of each connection.
+    sockets: BTreeMap<ConnectionId, Socket>,
 }
 
-/// The proxy, the machine and the node behind each bridged port.
-pub type Ports = Rc<RefCell<BTreeMap<u16, (Proxy, Rc<Machine>, NodeId)>>>;
+/// The route behind each bridged port.
+pub type Ports = Rc<RefCell<BTreeMap<u16, Route>>>;
+
+#[derive(Clone)]
+pub struct Route {
+    pub proxy: Proxy,
+    /// The machine of the process that owns the port.
+    pub machine: Rc<Machine>,
+    pub node: NodeId,
+}
 
 pub struct Summary {
     pub cpu: Duration,
     pub outside: Vec<String>,
     pub caveats: Vec<String>,
+    pub late_wakeups: Vec<String>,
     /// The time of the simulation and the command's name.
     pub fsyncs: Vec<(u64, String)>,
 }
@@ -67,6 +82,7 @@ impl Programs {
             cpu: supervisor.cpu_time(),
             outside: supervisor.outside(),
             caveats: supervisor.caveats(),
+            late_wakeups: supervisor.late_wakeups(),
             fsyncs: self.state.borrow().fsyncs.clone(),
         }
     }
@@ -86,6 +102,8 @@ impl Programs {
                 Err(error) => return drop(self.failure.replace(Some(error.to_string()))),
             };
             step.events.into_iter().for_each(|event| self.dispatch(event, &platform, &ports));
+            let reconfigured = self.supervisor.borrow_mut().take_reconfigured();
+            reconfigured.into_iter().for_each(|id| self.copy_timeouts(id));
             mem::take(&mut self.state.borrow_mut().writers).into_values().for_each(Waker::wake);
             // The proxy must see a frame before its process goes on, so that a crash can come right after the frame.
             yield_to_woken_tasks().await;
@@ -105,11 +123,9 @@ impl Programs {
         let State { processes, readers, fsyncs, .. } = &mut *self.state.borrow_mut();
         match event {
             Event::Connected { port, connection: id } => {
-                let ((proxy, machine, node), programs) = (ports.borrow()[&port].clone(), Rc::clone(self));
-                Rc::clone(&machine).spawn(Box::pin(async move {
-                    let connection = Connection { programs, id, platform: machine.platform() };
-                    proxy.serve(connection, (machine, node), || None).await;
-                }));
+                let route = ports.borrow()[&port].clone();
+                let programs = Rc::clone(self);
+                Rc::clone(&route.machine).spawn(Box::pin(programs.serve(id, route)));
             }
             Event::Readable(id) => readers.remove(&id).into_iter().for_each(Waker::wake),
             Event::Output(id, bytes) => processes.get(&id).into_iter().for_each(|(launch, _)| (launch.output)(&bytes)),
@@ -118,6 +134,43 @@ impl Programs {
                 platform.trace(0, status.into_raw().cast_unsigned().into());
                 processes.entry(id).and_modify(|(_, exit)| *exit = Some(status));
             }
+        }
+    }
+
+    /// Makes the simulated connection for a process's `connect`, and then runs its proxy.
+    async fn serve(self: Rc<Self>, id: ConnectionId, route: Route) {
+        let Route { proxy, machine, node } = route;
+        let platform = machine.platform();
+        let failure = Failure::default();
+        let mut connection =
+            Connection { programs: Rc::clone(&self), id, platform: platform.clone(), failure: Rc::clone(&failure) };
+        let handshake = async {
+            let stream = platform.dial(&client_address(node))?;
+            self.state.borrow_mut().sockets.insert(id, stream.socket());
+            self.copy_timeouts(id);
+            stream.connected().await.map(|()| stream)
+        };
+        let result = tokio::select! {
+            biased;
+            // The process has closed its socket.
+            _ = connection.read_u8() => Err(io::ErrorKind::ConnectionAborted.into()),
+            result = handshake => result,
+        };
+        match result {
+            Ok(stream) => {
+                self.change(|supervisor| supervisor.accept(id));
+                proxy.serve(connection, (Dialled::new(machine, stream, failure), node), || None).await;
+            }
+            Err(error) => {
+                failure.set(Some(errno(&error)));
+                proxy.record_failed_dial();
+            }
+        }
+    }
+
+    fn copy_timeouts(&self, id: ConnectionId) {
+        if let Some(socket) = self.state.borrow().sockets.get(&id) {
+            socket.set_timeouts(simulated_timeouts(self.supervisor.borrow().timeouts(id)));
         }
     }
 
@@ -174,6 +227,7 @@ struct Connection {
     programs: Rc<Programs>,
     id: ConnectionId,
     platform: SimPlatform,
+    failure: Failure,
 }
 
 impl Connection {
@@ -226,6 +280,10 @@ impl AsyncWrite for Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.programs.state.borrow_mut().readers.remove(&self.id);
-        self.programs.change(|supervisor| supervisor.close(self.id));
+        self.programs.state.borrow_mut().sockets.remove(&self.id);
+        self.programs.change(|supervisor| match self.failure.get() {
+            Some(errno) => supervisor.fail(self.id, errno.raw_os_error()),
+            None => supervisor.close(self.id),
+        });
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! A `usize` in these types is the index of an argument. A `u64` is an argument's value, usually an address.
 
+use crate::ConnectionId;
+
 /// The arguments of a system call.
 pub(crate) type Args = [u64; 6];
 
@@ -22,6 +24,8 @@ pub(crate) enum Call {
     Random,
     Yield,
     Sync,
+    /// `fsync` and `fdatasync`.
+    SyncFile,
     GetAffinity,
     GetCpu,
     /// Sends a signal to the process or thread with this inner id. An id below 1 can mean any process.
@@ -30,6 +34,10 @@ pub(crate) enum Call {
     ExitProcess,
     /// Creates a descriptor that another command can make ready.
     Share,
+    /// Adds an inotify watch.
+    Watch,
+    /// Asks for `SIGIO`.
+    SetOwner,
 }
 
 #[derive(Clone, Copy)]
@@ -64,22 +72,39 @@ pub(crate) enum SocketCall {
     Listen,
     Connect,
     Accept,
+    Shutdown,
     LocalName,
     PeerName,
     SetOption,
     GetOption,
 }
 
-/// A path argument, with the descriptor of the folder that it is relative to.
+/// A path argument, with the descriptor of the folder that it is relative to. A null path names the descriptor.
 #[derive(Clone, Copy)]
 pub(crate) struct PathAt(pub i32, pub u64);
 
 #[derive(Clone, Copy)]
 pub(crate) enum FileCall {
     Open(PathAt, i32),
-    /// Creates, replaces or removes a folder entry.
-    Change(PathAt),
-    SetTimes(PathAt, u64),
+    /// Creates a folder, a symbolic link or a special file.
+    Create(PathAt),
+    /// Adds, replaces or removes the folder entry of an existing file.
+    ChangeEntry(PathAt),
+    Resize(PathAt),
+    /// Sets a file's times to those at an address. Only nanoseconds can be `UTIME_NOW` or `UTIME_OMIT`.
+    SetTimes {
+        at: PathAt,
+        times: u64,
+        unit: Unit,
+        follows_links: bool,
+    },
+    Stat(PathAt, StatLayout),
+    List,
+}
+
+/// The address and type of the result of a `stat` call.
+#[derive(Clone, Copy)]
+pub(crate) enum StatLayout {
     Stat(u64),
     Statx(u64),
 }
@@ -92,6 +117,10 @@ pub(crate) struct Transfer {
     pub buffers: Buffers,
     /// The `MSG_` flags.
     pub flags: i32,
+    /// The descriptor from which the call takes its data.
+    pub source: Option<u64>,
+    /// The argument with the `SPLICE_F_` flags.
+    pub splice_flags: Option<usize>,
 }
 
 /// How a [`Transfer`] describes its memory, from its second argument on.
@@ -103,7 +132,9 @@ pub(crate) enum Buffers {
     Vector,
     Message,
     Messages,
-    /// The data comes from another descriptor.
+    /// `sendfile`, which blocks until it has sent all bytes, unless it writes to a pipe.
+    File,
+    /// `splice`, `tee`, `vmsplice` and `copy_file_range`.
     Spliced,
 }
 
@@ -127,7 +158,10 @@ pub(crate) enum WaitKind {
     Lock,
     Transfer,
     Accept,
+    /// `connect` on a real socket.
     Connect,
+    /// `connect` on an emulated TCP socket.
+    Handshake(ConnectionId),
 }
 
 /// Where a blocking call has its timeout.
@@ -143,7 +177,7 @@ pub(crate) enum Timeout {
 }
 
 /// The unit of the second field of a `timespec` or `timeval`, in nanoseconds.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Unit {
     Nanos = 1,
     Micros = 1000,

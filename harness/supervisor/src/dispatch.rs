@@ -1,6 +1,6 @@
 //! Routes each system call to its handler, and handles those for randomness, CPUs and sending signals.
 
-use std::{io, time::Duration};
+use std::{fs, io, os::unix::fs::FileTypeExt, time::Duration};
 
 use rand::Rng;
 
@@ -28,7 +28,12 @@ impl Supervisor {
 
     fn handle(&mut self, caller: &Caller) -> io::Result<Flow> {
         let args = caller.args;
-        match decode(caller.registers.number(), &args) {
+        let call = decode(caller.registers.number(), &args);
+        if matches!(call, Call::Plain | Call::Transfer(_) | Call::Wait(..) | Call::Socket(_)) {
+            // The call may depend on this thread's own writes and closes.
+            self.update_network();
+        }
+        match call {
             Call::Plain => return Ok(Flow::Quiet),
             Call::File(call) => return self.file_call(caller, call).map(|()| Flow::Quiet),
             Call::Transfer(transfer) => return self.transfer(caller, transfer),
@@ -42,7 +47,8 @@ impl Supervisor {
             Call::Timer(call) => caller.answer(self.timer_call(caller, call)?)?,
             Call::Socket(call) => self.socket_call(caller, call)?,
             Call::Random => caller.answer(self.write_random(caller, args[0], args[1])?)?,
-            Call::Sync => {
+            Call::SyncFile if !can_sync(caller) => {}
+            Call::Sync | Call::SyncFile => {
                 caller.answer(0)?;
                 self.thread().state = State::Delayed(self.clock.now + MILLISECOND);
                 let command = self.thread().command;
@@ -61,6 +67,11 @@ impl Supervisor {
             Call::ExitThread => self.exit_thread(caller)?,
             Call::ExitProcess => self.process().real_cpu_time = sys::cpu_time(caller.pid),
             Call::Share => self.command().shares_descriptors = true,
+            Call::Watch => {
+                self.command().shares_descriptors = true;
+                self.command().watches_files = true;
+            }
+            Call::SetOwner => self.command().gets_kernel_signals = true,
         }
         Ok(Flow::Counted)
     }
@@ -79,6 +90,12 @@ impl Supervisor {
         }
         caller.execute().map(|_| Flow::Killed)
     }
+}
+
+/// Returns false if the kernel refuses to sync the call's descriptor.
+fn can_sync(caller: &Caller) -> bool {
+    let metadata = fs::metadata(caller.fd_path(caller.args[0]));
+    metadata.is_ok_and(|it| it.is_file() || it.is_dir() || it.file_type().is_block_device())
 }
 
 /// Returns an error that makes the program's call fail with `EINVAL`.

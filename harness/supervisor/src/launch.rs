@@ -12,7 +12,10 @@ use std::{
     os::{fd::AsFd, unix::ffi::OsStrExt},
     path::{self, Path, PathBuf},
     rc::Rc,
+    sync::OnceLock,
 };
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{
     sys::{self, Request},
@@ -116,6 +119,9 @@ impl Init {
             }
         }
         init.require(Sysno::setsid, &[])?;
+        let limit = raise_descriptor_limit();
+        let limit = put_pointers(init, &[limit.current, limit.maximum].map(|value| value.unwrap_or(u64::MAX)))?;
+        init.inject(Sysno::prlimit64, &[0, libc::RLIMIT_NOFILE as u64, limit])?;
         let ignored = crate::tracee::field(&init.proc_file("status"), "SigIgn:", 16);
         for signal in (1..=64).filter(|signal| ignored >> (signal - 1) & 1 == 1) {
             set_disposition(init, signal, libc::SIG_DFL)?;
@@ -164,6 +170,16 @@ impl Drop for Init {
     fn drop(&mut self) {
         destroy(&self.caller);
     }
+}
+
+/// The supervisor has a descriptor for each TCP socket of each program. Returns the original limit, for the programs.
+fn raise_descriptor_limit() -> Rlimit {
+    static ORIGINAL: OnceLock<Rlimit> = OnceLock::new();
+    *ORIGINAL.get_or_init(|| {
+        let original = getrlimit(Resource::Nofile);
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: original.maximum, ..original });
+        original
+    })
 }
 
 fn destroy(tracee: &Tracee) {

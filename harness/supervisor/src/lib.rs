@@ -7,18 +7,22 @@
 //! This crate knows nothing of AMQP or of the simulation. `docs/design/supervisor.md` has the design and the limits.
 
 mod affinity;
-mod bridge;
+mod audit;
 mod call;
 mod clock;
 mod dispatch;
+mod file_times;
 mod files;
 mod launch;
 mod lifecycle;
+mod listing;
+mod nonblocking;
 mod outside;
 mod schedule;
-mod sockets;
 mod supervisor;
 mod sys;
+mod tcp;
+mod terminal;
 mod timers;
 mod tracee;
 mod transfer;
@@ -34,6 +38,8 @@ use std::{
 };
 
 pub use supervisor::{Supervisor, check_support};
+#[doc(hidden)]
+pub use tcp::{KeepAlive, TcpTimeouts};
 
 /// The settings of a [`Supervisor`].
 #[derive(Clone, Debug)]
@@ -59,7 +65,7 @@ pub struct ConnectionId(u64);
 /// An action on a command and its descendants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
-    /// Sends `SIGTERM`. A paused command receives it when it resumes.
+    /// Sends `SIGTERM` to the main process only. A paused command receives it when it resumes.
     Terminate,
     /// Sends `SIGKILL`.
     Kill,
@@ -74,7 +80,7 @@ pub enum Signal {
 pub struct Step {
     /// The events since the previous step.
     pub events: Vec<Event>,
-    /// When to step again: the step's own time if a thread is runnable, and `None` if no timer is set.
+    /// When to step again: the step's own time if a thread is runnable, and `None` if all threads wait without a timeout.
     pub next: Option<Duration>,
 }
 

@@ -7,6 +7,7 @@ use std::{
     fs::File,
     io::{self, Read},
     os::unix::process::ExitStatusExt,
+    path::PathBuf,
     process::ExitStatus,
     time::Duration,
 };
@@ -16,6 +17,7 @@ use rand_pcg::Pcg64Mcg;
 use crate::{
     Event, ProcessId, Supervisor,
     clock::Nanos,
+    listing::Importer,
     schedule::Budget,
     sys::{self, Pid, Request},
     tracee::{Caller, PAGE, Tracee, field},
@@ -29,6 +31,8 @@ const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// A spawned program with its descendants.
 pub(crate) struct Command {
     pub name: String,
+    /// The folder in which it was started, without symbolic links.
+    pub folder: PathBuf,
     main: Pid,
     output: Option<File>,
     pub random: Pcg64Mcg,
@@ -36,12 +40,26 @@ pub(crate) struct Command {
     pub paused: bool,
     /// Whether another command can make one of its descriptors ready.
     pub shares_descriptors: bool,
+    /// Whether it uses inotify.
+    pub watches_files: bool,
+    /// Whether a write or a close can make the kernel send it a signal, such as `SIGIO` or a terminal's `SIGHUP`.
+    pub gets_kernel_signals: bool,
 }
 
 impl Command {
-    pub fn new(name: &str, main: Pid, output: File, random: Pcg64Mcg) -> Self {
-        let (name, output, budget) = (name.into(), Some(output), Budget::default());
-        Self { name, main, output, random, budget, paused: false, shares_descriptors: false }
+    pub fn new(name: &str, folder: PathBuf, main: Pid, output: File, random: Pcg64Mcg) -> Self {
+        Self {
+            name: name.into(),
+            folder,
+            main,
+            output: Some(output),
+            random,
+            budget: Budget::default(),
+            paused: false,
+            shares_descriptors: false,
+            watches_files: false,
+            gets_kernel_signals: false,
+        }
     }
 }
 
@@ -49,6 +67,7 @@ impl Command {
 pub(crate) struct Process {
     /// A page for the arguments of injected calls.
     scratch: Option<u64>,
+    pub importer: Importer,
     pub virtual_cpu_time: Nanos,
     /// Sampled when the process is about to end.
     pub real_cpu_time: Duration,
@@ -114,6 +133,7 @@ impl Supervisor {
         self.thread().state = State::Ready;
         self.thread().last_call = Sysno::execve as u64;
         self.process().scratch = None;
+        self.process().importer = Importer::of(&self.thread().tracee);
         self.timers.retain(|timer| !timer.ends_with(pid, true));
         self.end_vfork(pid);
         self.patch_auxiliary_vector()
@@ -168,8 +188,18 @@ impl Supervisor {
         Ok(())
     }
 
-    pub(crate) fn signal_command(&mut self, command: usize, signal: i32) {
-        for thread in self.threads.iter_mut().filter(|thread| thread.command == command) {
+    /// Sends `SIGTERM` to the main process, as `docker stop` and Kubernetes do.
+    pub(crate) fn terminate_command(&mut self, command: usize) {
+        let main = self.commands[command].main;
+        self.signal_processes(libc::SIGTERM, |thread| thread.command == command && thread.tracee.pid == main);
+    }
+
+    pub(crate) fn kill_command(&mut self, command: usize) {
+        self.signal_processes(libc::SIGKILL, |thread| thread.command == command);
+    }
+
+    fn signal_processes(&mut self, signal: i32, select: impl Fn(&Thread) -> bool) {
+        for thread in self.threads.iter_mut().filter(|thread| select(thread)) {
             thread.signalled = true;
             if let Some(process) = self.processes.get_mut(&thread.tracee.tid) {
                 process.real_cpu_time = sys::cpu_time(thread.tracee.pid).max(process.real_cpu_time);
@@ -182,7 +212,7 @@ impl Supervisor {
     }
 
     pub(crate) fn kill_all(&mut self) {
-        (0..self.commands.len()).for_each(|command| self.signal_command(command, libc::SIGKILL));
+        self.signal_processes(libc::SIGKILL, |_| true);
         self.reap_dead();
     }
 
@@ -201,10 +231,11 @@ impl Supervisor {
             self.end_vfork(tracee.pid);
             self.threads.iter_mut().for_each(|thread| thread.signalled |= thread.command == command);
             if self.commands[command].main == tracee.pid {
-                self.signal_command(command, libc::SIGKILL);
+                self.kill_command(command);
                 exits.push((command, status));
             }
         }
+        self.update_network();
         for (command, status) in exits {
             self.collect_output(command);
             self.commands[command].output = None;

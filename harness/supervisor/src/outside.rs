@@ -15,14 +15,14 @@ use std::{
 };
 
 use crate::{
-    Supervisor,
+    ConnectionId, Supervisor,
     call::{Buffers, Transfer, WaitKind, failure},
     clock::{Nanos, SECOND},
     files::reach,
     lifecycle::State,
-    sockets::{is_local, read_address},
     supervisor::NOTES_MAX,
     sys,
+    tcp::address::{is_local, read_address},
     tracee::{Caller, FileId, file_id},
     wait::{Wait, select_bytes},
     x86_64::{Sysno, epoll_event},
@@ -54,6 +54,10 @@ impl Outside {
         self.datagrams.insert(file, None);
     }
 
+    pub fn has_contacts(&self) -> bool {
+        !self.sockets.is_empty()
+    }
+
     pub fn is_datagram(&self, file: FileId) -> bool {
         self.datagrams.contains_key(&file)
     }
@@ -74,17 +78,21 @@ impl Supervisor {
         }
     }
 
-    /// Connects a real TCP socket, and puts it in the place of the emulated one.
-    pub(crate) fn connect_outside(&mut self, caller: &Caller, file: FileId, peer: SocketAddr) -> io::Result<()> {
+    /// Connects a real TCP socket, and puts it in the place of the emulated one. If the connection fails at once, this
+    /// returns the error and leaves the call unanswered.
+    pub(crate) fn connect_outside(
+        &mut self,
+        caller: &Caller,
+        file: FileId,
+        id: ConnectionId,
+        peer: SocketAddr,
+    ) -> io::Result<Option<i32>> {
         let [fd, address, length, ..] = caller.args;
-        let socket = self.network.tcp[&file].clone();
+        let socket = self.network[id].clone();
         let created =
             caller.inject(Sysno::socket, &[socket.family as u64, (libc::SOCK_STREAM | libc::SOCK_NONBLOCK) as u64])?;
-        let Ok(real) = u64::try_from(created) else { return caller.answer(created) };
-        for ((level, option), value) in socket.options {
-            let args = [real, level as u64, option as u64, self.scratch(caller, &value)?, value.len() as u64];
-            caller.inject(Sysno::setsockopt, &args)?;
-        }
+        let Ok(real) = u64::try_from(created) else { return Ok(Some(-created as i32)) };
+        self.apply_options(caller, real, &socket.options)?;
         let mut result = caller.inject(Sysno::connect, &[real, address, length])?;
         if result == failure(libc::EINPROGRESS) && is_local(peer.ip()) {
             // This machine answers at once. A refusal then takes no virtual time, and leaves the run replayable.
@@ -97,20 +105,24 @@ impl Supervisor {
         if result != 0 && result != failure(libc::EINPROGRESS) {
             self.add_caveat(&format!("tried to connect to {peer}, where none of the programs was listening"));
             caller.inject(Sysno::close, &[real])?;
-            return caller.answer(result);
+            return Ok(Some(-result as i32));
         }
         self.replace_descriptor(caller, fd, real)?;
         let real = file_id(&fs::metadata(caller.fd_path(fd))?);
         self.copy_timeouts(file, real);
         self.add_outside(real, &format!("connected to {peer}"));
-        if result == 0 || caller.fd_flags(fd) & libc::O_NONBLOCK != 0 {
-            return caller.answer(result);
+        if caller.fd_flags(fd) & libc::O_NONBLOCK != 0 {
+            caller.answer(failure(libc::EINPROGRESS))?;
+        } else if result == 0 {
+            caller.answer(0)?;
+        } else {
+            self.connect_real(caller, real)?;
         }
-        self.connect_real(caller, real)
+        Ok(None)
     }
 
     /// Moves descriptor `new` to the number `fd`, and keeps the flags and epoll registrations of `fd`.
-    fn replace_descriptor(&mut self, caller: &Caller, fd: u64, new: u64) -> io::Result<()> {
+    pub(crate) fn replace_descriptor(&mut self, caller: &Caller, fd: u64, new: u64) -> io::Result<()> {
         let mut registrations = Vec::new();
         for entry in fs::read_dir(format!("/proc/{}/fd", caller.tid))? {
             let Ok(epoll) = entry?.file_name().to_string_lossy().parse() else { continue };
@@ -251,7 +263,11 @@ fn watched_descriptors(wait: &Wait) -> Vec<u64> {
     let [first, second, ..] = caller.args;
     match wait.kind {
         WaitKind::Connect => vec![first],
-        WaitKind::Transfer => wait.progress.iter().flat_map(|progress| [first, progress.transfer.fd]).collect(),
+        WaitKind::Transfer => wait
+            .progress
+            .iter()
+            .flat_map(|progress| progress.transfer.source.into_iter().chain([progress.transfer.fd]))
+            .collect(),
         WaitKind::Epoll => epoll_entries(caller, first).into_iter().map(|[fd, ..]| fd).collect(),
         WaitKind::Poll => {
             (0..second as u32).flat_map(|index| caller.read_int(first + 8 * u64::from(index))).map(u64::from).collect()
@@ -267,7 +283,7 @@ fn watched_descriptors(wait: &Wait) -> Vec<u64> {
 }
 
 /// Returns the descriptor, events and data of each registration of an epoll descriptor.
-fn epoll_entries(caller: &Caller, epoll: u64) -> Vec<[u64; 3]> {
+pub(crate) fn epoll_entries(caller: &Caller, epoll: u64) -> Vec<[u64; 3]> {
     let parse = |line: &str| {
         let mut values = line.strip_prefix("tfd:")?.split_whitespace().step_by(2);
         let mut next = |radix| u64::from_str_radix(values.next()?, radix).ok();

@@ -9,7 +9,7 @@ use rand::RngExt;
 
 use crate::{
     Error, Step, Supervisor,
-    clock::{MILLISECOND, Nanos, SECOND},
+    clock::{MILLISECOND, Nanos},
     lifecycle::{State, Thread},
     sys::{self, Request},
     tracee::{Caller, Stop, Tracee, field},
@@ -76,7 +76,9 @@ impl Supervisor {
         let threads = self.threads.iter().filter_map(|thread| self.runnable_at(thread));
         let timers = self.timers.iter().filter_map(|timer| timer.due());
         let outside = self.waits_for_outside().then_some(self.clock.now + MILLISECOND);
-        let next = threads.chain(timers).chain(outside).min().map(|next| Duration::from_nanos(next).max(now));
+        let audit = self.audit.due().filter(|_| !self.threads.is_empty());
+        let next =
+            threads.chain(timers).chain(outside).chain(audit).min().map(|next| Duration::from_nanos(next).max(now));
         Ok(Step { events: mem::take(&mut self.events), next })
     }
 
@@ -84,16 +86,19 @@ impl Supervisor {
         let previous = self.clock.now;
         self.clock.set(now);
         self.follow_real_clock(self.clock.now - previous);
-        if self.clock.now / SECOND != previous / SECOND {
-            // A descriptor can become ready in ways that are not tracked, such as through a named pipe.
-            self.retry_waits(|_, wait| wait.is_polled());
-        }
+        self.audit.clear_suspects();
         self.fire_timers();
         while !self.config.stop.load(Relaxed) {
-            let Some(index) = self.choose() else { return Ok(()) };
+            let Some(index) = self.choose() else {
+                if self.start_audit() {
+                    continue;
+                }
+                return Ok(());
+            };
             self.current = index;
             if let Err(error) = self.turn() {
                 self.explain(&error)?;
+                self.audit.clear_suspects();
                 self.reap_dead();
             }
         }
@@ -135,6 +140,7 @@ impl Supervisor {
         {
             return Ok(());
         }
+        self.audit_progress();
         let mut calls_left = self.order.random_range(1..=TURN_CALLS_MAX);
         let mut flow = Flow::Counted;
         while calls_left > 0 && self.can_continue() {
@@ -150,6 +156,7 @@ impl Supervisor {
             }
             self.charge(1);
         }
+        self.update_network();
         self.retry_after_turn();
         if flow == Flow::Killed {
             self.reap_dead();
@@ -182,7 +189,10 @@ impl Supervisor {
             Stop::Signal(libc::SIGSTOP) if tracee.tracer.watchdog.take_preemption() => self.preempt(),
             Stop::Signal(signal) => self.accept_signal(&tracee, signal).map(|_| Flow::Quiet),
             Stop::Spawned { vfork } => {
-                let (child, command) = (tracee.child()?, self.thread().command);
+                let child = tracee.child()?;
+                let command = self.thread().command;
+                let skips_caches = self.process().importer.skips_caches;
+                self.processes.entry(child.pid).or_default().importer.skips_caches = skips_caches;
                 if vfork {
                     self.thread().state = State::Vforked(child.pid);
                 }

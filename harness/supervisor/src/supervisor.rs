@@ -1,4 +1,4 @@
-//! The supervisor's state, and its interface for commands. Stepping is in `schedule`, and connections are in `bridge`.
+//! The supervisor's state, and its interface for commands. Stepping is in `schedule`, and connections are in `tcp`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,14 +17,14 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::{
     Config, Error, Event, ProcessId, Signal,
     affinity::Pinned,
-    bridge::Bridge,
+    audit::Audit,
     clock::Clock,
-    files::FileTimes,
+    file_times::FileTimes,
     launch::{self, Init},
     lifecycle::{Command, Process, Thread},
     outside::Outside,
-    sockets::Network,
     sys::{self, Pid},
+    tcp::Network,
     timers::Timer,
     tracee::{Tracer, file_id},
     watchdog::Watchdog,
@@ -72,7 +72,9 @@ pub struct Supervisor {
     pub(crate) current: usize,
     pub(crate) timers: Vec<Timer>,
     pub(crate) network: Network,
-    pub(crate) bridge: Bridge,
+    pub(crate) audit: Audit,
+    /// Whether a program has opened a named pipe, which any command may have open too.
+    pub(crate) has_named_pipes: bool,
     pub(crate) outside: Outside,
     pub(crate) file_times: FileTimes,
     pub(crate) events: Vec<Event>,
@@ -109,7 +111,9 @@ impl Supervisor {
         if !init.has_fixed_addresses {
             caveats.insert("address randomisation cannot be switched off here, so memory addresses vary".into());
         }
-        let (clock, network) = (Clock::new(config.epoch), Network::new());
+        let clock = Clock::new(config.epoch);
+        let mut file_times = FileTimes::new(clock.wall());
+        file_times.note_creation(file_id(&config.data.metadata()?), clock.wall());
         Ok(Self {
             data_folder: if init.has_namespaces { launch::DATA.into() } else { config.data.clone() },
             order: Pcg64Mcg::seed_from_u64(config.seed),
@@ -118,9 +122,10 @@ impl Supervisor {
             threads: Vec::new(),
             current: 0,
             timers: Vec::new(),
-            bridge: Bridge::new(&network)?,
+            network: Network::new()?,
+            audit: Audit::default(),
+            has_named_pipes: false,
             outside: Outside::default(),
-            file_times: FileTimes::from([(file_id(&config.data.metadata()?), clock.wall())]),
             events: Vec::new(),
             output_bytes: 0,
             step_ends: false,
@@ -130,7 +135,7 @@ impl Supervisor {
             config,
             init,
             clock,
-            network,
+            file_times,
             caveats,
         })
     }
@@ -156,19 +161,20 @@ impl Supervisor {
         let starts = self.commands.iter().filter(|command| command.name == name).count();
         let seed = xxh3_64_with_seed(format!("{starts} {name}").as_bytes(), self.config.seed);
         let id = self.commands.len();
-        self.commands.push(Command::new(name, tracee.pid, output, Pcg64Mcg::seed_from_u64(seed)));
+        let folder = Path::new(".").join(folder).canonicalize().unwrap_or_else(|_| folder.to_owned());
+        self.commands.push(Command::new(name, folder, tracee.pid, output, Pcg64Mcg::seed_from_u64(seed)));
         self.current = self.threads.len();
         self.add_thread(tracee, id);
         self.after_exec().map(|()| ProcessId(id))
     }
 
-    /// Applies `signal` to a command and its descendants. It has no effect after the command's exit.
+    /// Applies `signal` to a command. It has no effect after the command's exit.
     pub fn signal(&mut self, ProcessId(command): ProcessId, signal: Signal) {
         match signal {
             Signal::Pause | Signal::Resume => self.commands[command].paused = signal == Signal::Pause,
-            Signal::Terminate => self.signal_command(command, libc::SIGTERM),
+            Signal::Terminate => self.terminate_command(command),
             Signal::Kill => {
-                self.signal_command(command, libc::SIGKILL);
+                self.kill_command(command);
                 self.reap_dead();
             }
         }

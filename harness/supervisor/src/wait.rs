@@ -25,7 +25,7 @@ use crate::{
 /// The kernel's internal result for a call that restarts unless a signal handler runs (`ERESTARTNOHAND`).
 const RESTART_WITHOUT_HANDLER: i64 = -514;
 /// The kernel's internal result for a call that also restarts after a handler with `SA_RESTART` (`ERESTARTSYS`).
-const RESTART: i64 = -512;
+pub(crate) const RESTART: i64 = -512;
 
 /// Returns whether an attempt ended because the call would have slept.
 pub(crate) fn would_sleep(result: i64) -> bool {
@@ -64,14 +64,14 @@ impl Wait {
         })
     }
 
-    /// Returns whether the wait can end without a signal, a death, a futex wake-up or a timeout.
+    /// Returns whether the wait can end without a signal, a death, a futex wake-up, a handshake or a timeout.
     pub fn is_polled(&self) -> bool {
         !self.is_emulated() && !matches!(self.kind, WaitKind::Signal | WaitKind::Child { .. })
     }
 
     /// Returns whether the wait needs an attempt only to receive a signal.
     fn is_emulated(&self) -> bool {
-        matches!(self.kind, WaitKind::Sleep { .. } | WaitKind::Futex { .. })
+        matches!(self.kind, WaitKind::Sleep { .. } | WaitKind::Futex { .. } | WaitKind::Handshake(_))
     }
 
     fn transferred(&self) -> Option<i64> {
@@ -87,7 +87,8 @@ impl Wait {
                 0
             }
             WaitKind::Futex { .. } => failure(libc::ETIMEDOUT),
-            WaitKind::Connect => failure(libc::EINPROGRESS),
+            WaitKind::Connect | WaitKind::Handshake(_) => failure(libc::EINPROGRESS),
+            WaitKind::Transfer if self.progress.is_some_and(|progress| progress.is_terminal()) => 0,
             _ => self.transferred().unwrap_or(failure(libc::EAGAIN)),
         })
     }
@@ -156,15 +157,30 @@ impl Supervisor {
         if wait.woken {
             return wait.caller.answer(0).map(|()| true);
         }
+        if let WaitKind::Handshake(id) = wait.kind
+            && let Some(result) = self.take_handshake_result(id)
+        {
+            return wait.caller.answer(result).map(|()| true);
+        }
         let expired = wait.deadline.is_some_and(|deadline| self.clock.reach(deadline));
         if signalled || wait.retry || !wait.is_emulated() {
-            let result = wait.caller.attempt(wait.attempt)?;
-            if !would_sleep(result) {
-                return match self.after_attempt(wait, result)? {
-                    Some(result) => wait.caller.answer(result).map(|()| true),
-                    None => wait.caller.reenter().map(|()| false),
+            let result = loop {
+                let result = match wait.progress {
+                    Some(progress) => self.attempt_transfer(wait, progress)?,
+                    None => wait.caller.attempt(wait.attempt)?,
                 };
-            }
+                if would_sleep(result) {
+                    break result;
+                }
+                if let Some(result) = self.after_attempt(wait, result)? {
+                    return wait.caller.answer(result).map(|()| true);
+                }
+                wait.caller.reenter()?;
+                if !wait.progress.is_some_and(|progress| self.continues_at_once(progress)) {
+                    return Ok(false);
+                }
+                self.update_network();
+            };
             if !expired {
                 return self.restart(wait, result);
             }
@@ -182,6 +198,8 @@ impl Supervisor {
             WaitKind::Transfer => return self.after_transfer(wait, result),
             WaitKind::Accept if result >= 0 => self.after_accept(&wait.caller, result as u64)?,
             WaitKind::Connect if result == 0 => self.after_real_connect(&wait.caller)?,
+            WaitKind::Poll if result > 0 => self.network.add_poll_errors(&wait.caller)?,
+            WaitKind::Epoll if result > 0 => self.network.add_epoll_errors(&wait.caller, result as usize)?,
             WaitKind::Child { usage } if result >= 0 => wait.caller.write(usage, &[0; USAGE_BYTES])?,
             _ => {}
         }
@@ -191,7 +209,8 @@ impl Supervisor {
     /// Lets the kernel restart the call. Returns true if a signal interrupts it instead.
     fn restart(&mut self, wait: &Wait, result: i64) -> io::Result<bool> {
         let caller = &wait.caller;
-        let code = if result == RESTART && wait.deadline.is_none() { RESTART } else { RESTART_WITHOUT_HANDLER };
+        let can_restart = result == RESTART || matches!(wait.kind, WaitKind::Handshake(_));
+        let code = if can_restart && wait.deadline.is_none() { RESTART } else { RESTART_WITHOUT_HANDLER };
         caller.registers.with_result(code).store(caller.tid)?;
         while let Stop::Signal(signal) = caller.resume(Request::Continue, 0)? {
             if self.accept_signal(caller, signal)? {
@@ -221,8 +240,10 @@ impl Supervisor {
         let command = self.thread().command;
         for (index, thread) in self.threads.iter_mut().enumerate() {
             if let State::Waiting(wait) = &mut thread.state {
-                let related = thread.command == command || self.commands[thread.command].shares_descriptors;
+                let owner = &self.commands[thread.command];
+                let related = thread.command == command || owner.shares_descriptors || self.has_named_pipes;
                 wait.retry |= index != self.current && wait.is_polled() && (related || wait.kind == WaitKind::Lock);
+                thread.signalled |= related && owner.gets_kernel_signals;
             }
         }
     }

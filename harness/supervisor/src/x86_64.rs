@@ -9,8 +9,8 @@ pub(crate) use syscalls::x86_64::Sysno;
 
 use crate::{
     call::{
-        Args, Buffers, Call, ClockCall, FileCall, PathAt, SocketCall, Timeout, TimerCall, Transfer, Unit, WaitKind,
-        failure,
+        Args, Buffers, Call, ClockCall, FileCall, PathAt, SocketCall, StatLayout, Timeout, TimerCall, Transfer, Unit,
+        WaitKind, failure,
     },
     sys::{self, Pid, RegisterRequest},
 };
@@ -19,28 +19,22 @@ pub(crate) const IS_NATIVE: bool = cfg!(target_arch = "x86_64");
 
 /// The offset of the three `timespec` fields in `struct stat`.
 pub(crate) const STAT_TIMES: u64 = 72;
+/// The offset of `st_mode`.
+pub(crate) const STAT_MODE: u64 = 24;
+pub(crate) const EPOLL_EVENT_BYTES: usize = 12;
+
+// Requests that name the receiver of `SIGIO`. The libc crate lacks them.
+const F_SETOWN_EX: i32 = 15;
+const FIOSETOWN: u32 = 0x8901;
+const SIOCSPGRP: u32 = 0x8902;
 
 /// The arguments of the `prctl` call that makes reads of the cycle counter fault.
 pub(crate) const TRAP_COUNTER: [u64; 2] = [libc::PR_SET_TSC as u64, libc::PR_TSC_SIGSEGV as u64];
 
 /// Frequent calls that neither block nor depend on time. They do not stop.
-pub(crate) const UNTRACED: [Sysno; 13] = {
+pub(crate) const UNTRACED: [Sysno; 11] = {
     use Sysno::*;
-    [
-        brk,
-        mmap,
-        munmap,
-        mprotect,
-        madvise,
-        mremap,
-        rt_sigaction,
-        rt_sigprocmask,
-        rt_sigreturn,
-        sigaltstack,
-        lseek,
-        close,
-        getdents64,
-    ]
+    [brk, mmap, munmap, mprotect, madvise, mremap, rt_sigprocmask, rt_sigreturn, sigaltstack, lseek, close]
 };
 
 // Indices into `user_regs_struct`.
@@ -133,6 +127,13 @@ pub(crate) fn epoll_event(events: u32, data: u64) -> Vec<u8> {
     [&events.to_ne_bytes()[..], &data.to_ne_bytes()].concat()
 }
 
+/// Returns the events and the data of a `struct epoll_event`.
+pub(crate) fn decode_epoll_event(bytes: &[u8]) -> (u32, u64) {
+    let events = bytes.first_chunk().expect("an event has 12 bytes");
+    let data = bytes.last_chunk().expect("an event has 12 bytes");
+    (u32::from_ne_bytes(*events), u64::from_ne_bytes(*data))
+}
+
 pub(crate) fn call_name(number: u64) -> String {
     Sysno::new(number as usize).map_or_else(|| format!("system call {number}"), |call| format!("`{}`", call.name()))
 }
@@ -145,7 +146,8 @@ pub(crate) fn decode(number: u64, args: &Args) -> Call {
         futex => Call::Futex,
         getrandom => Call::Random,
         sched_yield => Call::Yield,
-        fsync | fdatasync | sync | syncfs => Call::Sync,
+        fsync | fdatasync => Call::SyncFile,
+        sync | syncfs => Call::Sync,
         msync if args[2] as i32 & libc::MS_SYNC != 0 => Call::Sync,
         sched_getaffinity => Call::GetAffinity,
         getcpu => Call::GetCpu,
@@ -154,7 +156,10 @@ pub(crate) fn decode(number: u64, args: &Args) -> Call {
         pidfd_send_signal => Call::Kill(0),
         exit => Call::ExitThread,
         exit_group => Call::ExitProcess,
-        inotify_add_watch | pidfd_open => Call::Share,
+        pidfd_open => Call::Share,
+        inotify_add_watch => Call::Watch,
+        fcntl if matches!(args[1] as i32, libc::F_SETOWN | F_SETOWN_EX) => Call::SetOwner,
+        ioctl if matches!(args[1] as u32, FIOSETOWN | SIOCSPGRP) => Call::SetOwner,
         sched_setaffinity | sync_file_range => Call::Skip(0),
         // The supervisor could not read the memory of a process that is not dumpable.
         prctl if args[0] as i32 == libc::PR_SET_DUMPABLE => Call::Skip(0),
@@ -202,13 +207,24 @@ fn decode_transfer(call: Sysno, args: &Args) -> Option<Call> {
         recvfrom | sendto => (args[0], Buffers::Addressed, args[3]),
         recvmsg | sendmsg => (args[0], Buffers::Message, args[2]),
         recvmmsg | sendmmsg => (args[0], Buffers::Messages, args[3]),
-        sendfile | vmsplice => (args[0], Buffers::Spliced, 0),
+        sendfile => (args[0], Buffers::File, 0),
+        vmsplice => (args[0], Buffers::Spliced, 0),
         tee => (args[1], Buffers::Spliced, 0),
-        splice => (args[2], Buffers::Spliced, 0),
+        splice | copy_file_range => (args[2], Buffers::Spliced, 0),
         _ => return None,
     };
     let writes = !matches!(call, read | pread64 | readv | preadv | preadv2 | recvfrom | recvmsg | recvmmsg);
-    Some(Call::Transfer(Transfer { fd, writes, buffers, flags: flags as i32 }))
+    let source = match call {
+        sendfile => Some(args[1]),
+        splice | tee | copy_file_range => Some(args[0]),
+        _ => None,
+    };
+    let splice_flags = match call {
+        splice => Some(5),
+        tee | vmsplice => Some(3),
+        _ => None,
+    };
+    Some(Call::Transfer(Transfer { fd, writes, buffers, flags: flags as i32, source, splice_flags }))
 }
 
 fn decode_wait(call: Sysno, args: &Args) -> Option<Call> {
@@ -239,20 +255,33 @@ fn decode_file(call: Sysno, args: &Args) -> Option<Call> {
     use Sysno::*;
     let path = |index: usize| PathAt(libc::AT_FDCWD, args[index]);
     let path_at = |index: usize| PathAt(args[index] as i32, args[index + 1]);
+    let descriptor = PathAt(args[0] as i32, 0);
+    let set_times = |at, address| FileCall::SetTimes { at, times: address, unit: Unit::Micros, follows_links: true };
     Some(Call::File(match call {
         open => FileCall::Open(path(0), args[1] as i32),
         creat => FileCall::Open(path(0), libc::O_CREAT | libc::O_TRUNC),
         openat => FileCall::Open(path_at(0), args[2] as i32),
-        mkdir | rmdir | unlink | truncate | mknod => FileCall::Change(path(0)),
-        rename | link | symlink => FileCall::Change(path(1)),
-        mkdirat | unlinkat | mknodat => FileCall::Change(path_at(0)),
-        symlinkat => FileCall::Change(path_at(1)),
-        renameat | renameat2 | linkat => FileCall::Change(path_at(2)),
-        utime | utimes => FileCall::SetTimes(path(0), args[1]),
-        utimensat | futimesat => FileCall::SetTimes(path_at(0), args[2]),
-        stat | fstat | lstat => FileCall::Stat(args[1]),
-        newfstatat => FileCall::Stat(args[2]),
-        statx => FileCall::Statx(args[4]),
+        mkdir | mknod => FileCall::Create(path(0)),
+        mkdirat | mknodat => FileCall::Create(path_at(0)),
+        symlink => FileCall::Create(path(1)),
+        symlinkat => FileCall::Create(path_at(1)),
+        rmdir | unlink => FileCall::ChangeEntry(path(0)),
+        unlinkat => FileCall::ChangeEntry(path_at(0)),
+        rename | link => FileCall::ChangeEntry(path(1)),
+        renameat | renameat2 | linkat => FileCall::ChangeEntry(path_at(2)),
+        getdents64 => FileCall::List,
+        truncate => FileCall::Resize(path(0)),
+        ftruncate | fallocate => FileCall::Resize(descriptor),
+        utime | utimes => set_times(path(0), args[1]),
+        futimesat => set_times(path_at(0), args[2]),
+        utimensat => {
+            let follows_links = args[3] as i32 & libc::AT_SYMLINK_NOFOLLOW == 0;
+            FileCall::SetTimes { at: path_at(0), times: args[2], unit: Unit::Nanos, follows_links }
+        }
+        stat | lstat => FileCall::Stat(path(0), StatLayout::Stat(args[1])),
+        fstat => FileCall::Stat(descriptor, StatLayout::Stat(args[1])),
+        newfstatat => FileCall::Stat(path_at(0), StatLayout::Stat(args[2])),
+        statx => FileCall::Stat(path_at(0), StatLayout::Statx(args[4])),
         _ => return None,
     }))
 }
@@ -265,6 +294,7 @@ fn decode_socket(call: Sysno) -> Option<Call> {
         listen => SocketCall::Listen,
         connect => SocketCall::Connect,
         accept | accept4 => SocketCall::Accept,
+        shutdown => SocketCall::Shutdown,
         getsockname => SocketCall::LocalName,
         getpeername => SocketCall::PeerName,
         setsockopt => SocketCall::SetOption,

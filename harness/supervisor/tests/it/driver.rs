@@ -11,7 +11,7 @@ use std::{
 use ferret_supervisor::{Config, ConnectionId, Error, Event, ProcessId, Supervisor};
 
 /// The interpreter itself, without a version manager's wrapper script.
-static PYTHON: LazyLock<String> = LazyLock::new(|| {
+pub static PYTHON: LazyLock<String> = LazyLock::new(|| {
     let output = Command::new("python3").args(["-c", "import sys; print(sys.executable)"]).output().unwrap();
     String::from_utf8(output.stdout).unwrap().trim().into()
 });
@@ -123,6 +123,7 @@ pub fn replay(seed: u64, scripts: &[&str]) -> String {
         let processes: Vec<_> = scripts.iter().map(|script| driver.python(script)).collect();
         processes.into_iter().for_each(|process| driver.finish(process));
         assert_eq!(driver.supervisor.outside(), [""; 0]);
+        assert_eq!(driver.supervisor.late_wakeups(), [""; 0]);
         (driver.output, driver.trace)
     });
     assert_eq!(first, second);

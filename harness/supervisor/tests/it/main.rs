@@ -13,7 +13,10 @@ macro_rules! replays {
 }
 
 mod driver;
+mod files;
 mod limits;
 mod network;
 mod processes;
+mod tcp;
 mod time;
+mod transfers;

@@ -68,10 +68,10 @@ fn a_program_can_be_killed_right_after_its_write() {
 #[ignore = "second tier: real processes"]
 fn a_connection_has_backpressure_in_both_directions_until_it_is_closed() {
     let mut driver = Driver::new(1);
-    let process = driver.python("fails(BrokenPipeError, connect('ECHO').sendall, bytes(10**8))");
+    let process = driver.python("fails(ConnectionResetError, connect('ECHO').sendall, bytes(10**8))");
     let supervisor = &mut driver.supervisor;
     let Event::Connected { connection, .. } = supervisor.step(Duration::ZERO).unwrap().events[0] else { panic!() };
-    assert_eq!(supervisor.step(Duration::ZERO).unwrap().next, None);
+    assert!((0..10).any(|_| supervisor.step(Duration::ZERO).unwrap().next != Some(Duration::ZERO)));
     let error = (0..10_000).find_map(|_| supervisor.write(connection, &[0; 10_000]).err());
     assert_eq!(error.unwrap().kind(), ErrorKind::WouldBlock);
     supervisor.close(connection);

@@ -89,6 +89,17 @@ fn a_paused_command_handles_its_signal_after_resuming() {
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn only_the_main_process_is_asked_to_terminate() {
+    let mut driver = Driver::new(1);
+    let process = driver.spawn(&["sh", "-c", "trap : TERM; sleep 5; echo $?"]);
+    driver.run_until(1).unwrap();
+    driver.supervisor.signal(process, Signal::Terminate);
+    driver.finish(process);
+    assert_eq!(driver.output, "0\n");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn descendants_end_with_the_main_process() {
     let mut driver = Driver::new(1);
     let process = driver.spawn(&["sh", "-c", "(sleep 2; echo late) & cat; sleep 1; echo end >&2; exit 3"]);

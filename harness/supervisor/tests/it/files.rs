@@ -1,0 +1,52 @@
+//! Files from before the run: their times, and their effect on a program that does not use them.
+
+use std::{fs, path::Path, process::Command};
+
+use crate::driver::{Driver, PYTHON};
+
+/// Runs `main.py` in `folder`, and returns its output.
+fn run_main(folder: &Path) -> String {
+    let mut driver = Driver::new(1);
+    driver.env.insert("PYTHONDONTWRITEBYTECODE".into(), String::new());
+    let words = [PYTHON.as_str(), "-S", "main.py"].map(Into::into);
+    let process = driver.supervisor.spawn("app", &words, &driver.env, folder).unwrap();
+    driver.finish(process);
+    driver.output
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn files_that_python_does_not_import_leave_its_addresses_unchanged() {
+    let folder = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
+    write("module.py", "names = [str(n) * n for n in range(99)]");
+    write("main.py", "import module, os\nprint(*map(id, module.names), os.stat('.').st_mtime, sep='\\n')");
+    let before = run_main(folder.path());
+
+    for name in ["shop-7.repro.toml", "notes.txt", "Makefile", ".main.py.swp"] {
+        write(name, "");
+    }
+    fs::create_dir_all(folder.path().join("target/ferret")).unwrap();
+    assert!(
+        Command::new(&*PYTHON).args(["-m", "py_compile", "module.py"]).current_dir(&folder).status().unwrap().success()
+    );
+    assert_eq!(run_main(folder.path()), before);
+
+    write("main.py", "import module, os\nfor _ in 'abc': os.stat('.')\nprint(*sorted(os.listdir()))");
+    assert_eq!(run_main(folder.path()), ".main.py.swp Makefile main.py module.py notes.txt\n");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn files_from_before_the_run_are_older_than_the_clock_and_keep_their_order() {
+    let folder = tempfile::tempdir().unwrap();
+    let script = "import os, time
+times = [os.stat(name).st_mtime_ns for name in ('0', '1', '2', '.', '/proc/self', __file__)]
+assert times[0] == 10**18 and times[0] < times[1] < times[2] and max(times) < time.time_ns(), times";
+    fs::write(folder.path().join("main.py"), script).unwrap();
+    for (name, seconds) in [("0", 1_000_000_000), ("1", 1_800_000_000), ("2", 1_800_000_001)] {
+        let time = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+        fs::File::create(folder.path().join(name)).unwrap().set_modified(time).unwrap();
+    }
+    run_main(folder.path());
+}
