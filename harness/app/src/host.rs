@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use warren_platform::NodeId;
 
-use crate::proxy::Proxy;
+use crate::{PolicyWatch, proxy::Proxy};
 
 /// Environment variables by name.
 pub type Variables = BTreeMap<String, String>;
@@ -56,6 +56,10 @@ pub trait Host: Backend {
 
     /// Returns the cluster's definitions as `GET /api/definitions` exports them, if they are available.
     async fn definitions(&mut self) -> Option<Value>;
+
+    /// Reports the policies to `watch` until the run ends, if a client outside the proxy can change them.
+    #[doc(hidden)]
+    fn watch_policies(&mut self, _watch: PolicyWatch) {}
 
     /// Returns a copy of the cluster's history and of the fault records.
     fn snapshot(&self) -> (History, Vec<FaultRecord>);

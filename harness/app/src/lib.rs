@@ -29,6 +29,8 @@ mod tests;
 mod topology;
 mod tracker;
 
+#[doc(hidden)]
+pub use self::topology::PolicyWatch;
 pub use self::{
     findings::{Ending, REPEATS, UNCONFIRMED, were},
     host::{Child, Host, Launch, Network, OutputSink, Signal, Stream, Variables, amqp_variables},

@@ -8,7 +8,11 @@ use std::{
 
 use ferret_history::{ChannelId, ClientId, EventKind, Nanos, PublishOutcome, QueueId};
 
-use super::{client::Login, message::Death, topology::Change};
+use super::{
+    client::Login,
+    message::Death,
+    topology::{Change, PolicyChange},
+};
 
 /// Nanoseconds since the cluster became ready.
 pub type Time = u64;
@@ -43,6 +47,8 @@ pub struct Recording {
     pub publishes: Vec<Publish>,
     pub deliveries: Vec<Delivery>,
     pub requests: Vec<Request>,
+    /// The broker's policies, each time that they were read with a new result. Empty if they are not watched.
+    pub policy_changes: Vec<PolicyChange>,
     /// By [`QueueId`].
     pub queues: Vec<Name>,
     queue_ids: BTreeMap<Name, QueueId>,

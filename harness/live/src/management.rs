@@ -40,6 +40,14 @@ impl Management {
         Ok(export)
     }
 
+    /// The entries of a list such as `policies`.
+    pub(super) async fn list(&self, name: &str, timeout: Duration) -> Option<Vec<Value>> {
+        match self.call(Method::GET, &format!("/api/{name}"), String::new(), timeout).await {
+            Ok(Value::Array(entries)) => Some(entries),
+            Ok(_) | Err(_) => None,
+        }
+    }
+
     /// Imports a definitions file into a cluster that Ferret has started. Returns a line for each skipped entry.
     pub(super) async fn import(&self, file: &Value) -> Result<Vec<String>, LiveError> {
         let (definitions, mut skipped) = for_test_cluster(file);

@@ -36,6 +36,7 @@ fn loss(ledger: &Ledger<'_>) -> InvariantResult {
         if entry.is_dead_letter {
             hints.push("RabbitMQ can lose dead letters unless `x-dead-letter-strategy` is `at-least-once`".to_owned());
         }
+        hints.extend(topology.policy_caveat().map(str::to_owned));
         if !topology.has_definitions {
             hints
                 .push("If a policy gives the queue a TTL or a limit, pass the broker's HTTP API with --api".to_owned());

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     message::Death,
     recording::{Answer, Delivery, NEVER, Settlement},
-    topology::{Certainty, QueueRules, Subscribers, Window},
+    topology::{Certainty, QueueRules, Residence, Subscribers, Window},
 };
 
 const POLICY_CHANGED: &str = "changed during the run. Set policies before the run";
@@ -220,6 +220,17 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
     fn unexcused(&self, arrival: &Arrival<'r>, missing: &Missing) -> Outcome {
         let (recording, rules) = (self.evidence.recording, self.rules(arrival));
         let name = recording.queue(arrival.queue);
+        let residence = Residence {
+            queue: arrival.queue,
+            source: arrival.from,
+            entered: arrival.window,
+            gone: missing.gone,
+            deliveries: missing.delivered.map_or(0, |(count, _)| count),
+            is_confirmed: self.routed.publish.confirmed().is_some(),
+        };
+        if let Some(why) = self.evidence.topology.interim_policy(&residence) {
+            return Outcome::Unchecked(why);
+        }
         Outcome::Unchecked(match recording.drained.get(&arrival.queue) {
             _ if rules.is_stream() => {
                 format!("{name} is a stream, which Ferret does not read. Let the application consume it")

@@ -98,6 +98,7 @@ impl<'a> AppRun<'a> {
         let recorder = Recorder::new(host.clock(), run.unwrap_or(1), run.is_none());
         let export = host.definitions().await.or_else(|| Some(scenario.definitions_file().ok()??.0));
         let before = export.map(|export| Rc::new(Definitions::read(export, &mut recorder.write())));
+        host.watch_policies(crate::PolicyWatch::new(&recorder));
         let interceptor = Interceptor::new(&recorder, Exports { before, after: None });
         let proxy =
             |name, is_one| Proxy { interceptor: Rc::clone(&interceptor), owner: Owner::new(name, name, is_one) };

@@ -4,4 +4,5 @@ mod fates;
 mod findings;
 mod generated;
 mod incidents;
+mod policies;
 pub(crate) mod script;

@@ -140,6 +140,10 @@ impl Script {
         self
     }
 
+    pub fn now(&self) -> Time {
+        self.now
+    }
+
     pub fn connect(&mut self) -> &mut Self {
         self.connect_as(Origin::Application(Box::new(|| None)), "/")
     }

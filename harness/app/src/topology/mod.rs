@@ -1,5 +1,6 @@
 //! The queues, exchanges and bindings of a run over time, from the wire and from the broker's definitions.
 
+mod interim;
 mod lifetimes;
 mod replay;
 mod route;
@@ -13,14 +14,15 @@ use std::{
 use ferret_history::QueueId;
 use serde_json::Value;
 
-use self::{
-    lifetimes::Lifetimes,
-    rules::{ExchangeRules, Policies},
-};
 pub use self::{
+    interim::{PolicyChange, PolicyWatch, Residence},
     lifetimes::{Certainty, Window},
     route::{Route, Subscribers},
     rules::QueueRules,
+};
+use self::{
+    lifetimes::Lifetimes,
+    rules::{ExchangeRules, Policies},
 };
 use super::{
     message::Table,

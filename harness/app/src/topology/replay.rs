@@ -43,7 +43,10 @@ impl<'a> Topology<'a> {
     pub fn of(recording: &'a Recording, exports: &'a Exports, disturbances: &'a Disturbances) -> Self {
         let topology = Self {
             recording,
-            policies: Policies::of(exports.before.iter().chain(&exports.after).map(|definitions| &definitions.export)),
+            policies: Policies::of(
+                exports.before.iter().chain(&exports.after).map(|definitions| &definitions.export),
+                &recording.policy_changes,
+            ),
             queues: recording.queues.iter().map(|_| Queue::default()).collect(),
             exchanges: BTreeMap::new(),
             bindings: Vec::new(),

@@ -7,7 +7,7 @@ use ferret_scenario::ExchangeKind;
 use serde_json::Value;
 use warren_types::compile_pattern;
 
-use super::{ExchangeSpec, QueueSpec, entries};
+use super::{ExchangeSpec, PolicyChange, QueueSpec, Window, entries, interim};
 use crate::{
     message::milliseconds,
     recording::{Name, Time},
@@ -22,6 +22,8 @@ pub struct QueueRules {
     pub known: bool,
     /// The queue's policy changed at an unknown time during the run. The other fields ignore that policy.
     pub policy_changed: bool,
+    /// The rules that other policies gave the queue for a part of the run. Empty in these entries themselves.
+    pub interim: Vec<(Window, QueueRules)>,
     /// `classic`, `quorum` or `stream`.
     pub kind: String,
     pub durable: bool,
@@ -40,6 +42,36 @@ pub struct QueueRules {
 }
 
 impl QueueRules {
+    /// Combines a declaration with the definitions of an operator policy and of a policy. `kind` is the queue's type.
+    fn of(name: &Name, spec: &QueueSpec, kind: Option<&str>, [operator, user]: [&Value; 2]) -> Self {
+        let QueueSpec { durable, exclusive, auto_delete, ref arguments } = *spec;
+        let argument = |key: &str| arguments.get(&format!("x-{key}")).unwrap_or(&Value::Null);
+        let values = |key: &str| [argument(key), &operator[key], &user[key]];
+        let lowest = |key: &str| values(key).into_iter().filter_map(Value::as_u64).min();
+        let text = |key: &str| values(key).into_iter().find_map(Value::as_str);
+        // Without a known type, the node's configuration may make it a quorum queue.
+        let has_default_limit = kind != Some("classic") && values("delivery-limit").iter().all(|limit| limit.is_null());
+        Self {
+            known: true,
+            policy_changed: false,
+            interim: Vec::new(),
+            kind: kind.unwrap_or("classic").to_owned(),
+            durable,
+            exclusive,
+            auto_delete,
+            single_active: argument("single-active-consumer") == true,
+            ttl: lowest("message-ttl").map(milliseconds),
+            expires: lowest("expires").map(milliseconds),
+            length_max: lowest("max-length"),
+            bytes_max: lowest("max-length-bytes"),
+            // Versions differ in whether the argument or the policy wins.
+            refuses: text("overflow").is_some() && values("overflow").iter().all(|mode| *mode != "drop-head"),
+            delivery_limit: lowest("delivery-limit").or(has_default_limit.then_some(DEFAULT_DELIVERY_LIMIT)),
+            dead_letter_exchange: text("dead-letter-exchange").map(|exchange| name.sibling(exchange)),
+            dead_letter_key: text("dead-letter-routing-key").map(str::to_owned),
+        }
+    }
+
     pub fn is_temporary(&self) -> bool {
         self.exclusive || self.auto_delete
     }
@@ -66,7 +98,7 @@ struct Policy {
     vhost: String,
     pattern: Regex,
     applies_to: String,
-    /// The index of the definitions export that contains the policy.
+    /// The index of the definitions export that contains the policy. The readings during the run come last.
     export: usize,
     priority: i64,
     definition: Value,
@@ -77,14 +109,21 @@ struct Policy {
 pub struct Policies {
     policies: Vec<Policy>,
     last_export: usize,
+    /// When each reading during the run may have been in force.
+    interim: Vec<Window>,
     default_types: BTreeMap<String, String>,
 }
 
 impl Policies {
-    pub fn of<'a>(exports: impl Iterator<Item = &'a Value>) -> Self {
-        let mut all = Self::default();
-        for (number, export) in exports.enumerate() {
-            all.last_export = number;
+    /// `exports` are from before and after the run, and `changes` from during it.
+    pub fn of<'a>(exports: impl Iterator<Item = &'a Value>, changes: &'a [PolicyChange]) -> Self {
+        let mut exports: Vec<&Value> = exports.collect();
+        if exports.is_empty() {
+            exports.push(&Value::Null);
+        }
+        let mut all = Self { last_export: exports.len() - 1, interim: interim::windows(changes), ..Self::default() };
+        exports.extend(changes.iter().map(|change| &change.export));
+        for (number, export) in exports.into_iter().enumerate() {
             let of_users = entries(export, "policies").map(|entry| (false, entry, entry));
             let of_operators = entries(export, "parameters").filter(|entry| entry["component"] == "operator_policy");
             let policies = of_users.chain(of_operators.map(|entry| (true, entry, &entry["value"])));
@@ -118,32 +157,16 @@ impl Policies {
             Some("stream") => ["queues", "streams"],
             _ => ["queues", "classic_queues"],
         };
-        let [before, after] = [0, self.last_export]
-            .map(|export| [true, false].map(|operator| self.definition(export, operator, name, &targets)));
-        let [operator, user] = if before == after { before } else { [&Value::Null; 2] };
-        let values = |key: &str| [argument(key), &operator[key], &user[key]];
-        let lowest = |key: &str| values(key).into_iter().filter_map(Value::as_u64).min();
-        let text = |key: &str| values(key).into_iter().find_map(Value::as_str);
-        // Without a known type, the node's configuration may make it a quorum queue.
-        let has_default_limit = kind != Some("classic") && values("delivery-limit").iter().all(|limit| limit.is_null());
-        QueueRules {
-            known: true,
-            policy_changed: before != after,
-            kind: kind.unwrap_or("classic").to_owned(),
-            durable,
-            exclusive,
-            auto_delete,
-            single_active: argument("single-active-consumer") == true,
-            ttl: lowest("message-ttl").map(milliseconds),
-            expires: lowest("expires").map(milliseconds),
-            length_max: lowest("max-length"),
-            bytes_max: lowest("max-length-bytes"),
-            // Versions differ in whether the argument or the policy wins.
-            refuses: text("overflow").is_some() && values("overflow").iter().all(|mode| *mode != "drop-head"),
-            delivery_limit: lowest("delivery-limit").or(has_default_limit.then_some(DEFAULT_DELIVERY_LIMIT)),
-            dead_letter_exchange: text("dead-letter-exchange").map(|exchange| name.sibling(exchange)),
-            dead_letter_key: text("dead-letter-routing-key").map(str::to_owned),
-        }
+        let definitions = |export| [true, false].map(|operator| self.definition(export, operator, name, &targets));
+        let before = definitions(0);
+        let policy_changed = before != definitions(self.last_export);
+        let steady = if policy_changed { [&Value::Null; 2] } else { before };
+        let readings = self.interim.iter().zip((self.last_export + 1..).map(definitions));
+        let interim = readings
+            .filter(|(_, read)| *read != steady)
+            .map(|(window, read)| (*window, QueueRules::of(name, spec, kind, read)))
+            .collect();
+        QueueRules { policy_changed, interim, ..QueueRules::of(name, spec, kind, steady) }
     }
 
     pub fn exchange(&self, name: &Name, spec: &ExchangeSpec) -> ExchangeRules {

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_app::{Child, Host, Launch, Network, Stream, Variables, amqp_variables, proxy::Proxy};
+use ferret_app::{Child, Host, Launch, Network, PolicyWatch, Stream, Variables, amqp_variables, proxy::Proxy};
 use ferret_history::{History, nanos, recorder::Recorder};
 use ferret_reports::FaultRecord;
 use ferret_run::engine::{Backend, Faults, PhaseResult, Scheduler};
@@ -19,7 +19,7 @@ use serde_json::Value;
 use tokio::net::{TcpListener, TcpStream};
 use warren_platform::NodeId;
 
-use super::{command::LocalChild, process, tls::Tls};
+use super::{command::LocalChild, policies, process, tls::Tls};
 use crate::{LiveError, READY_TIMEOUT, backend::LiveBackend, builtin, cluster::free_ports, real::spawn};
 
 pub struct LiveHost {
@@ -148,6 +148,10 @@ impl Host for LiveHost {
 
     async fn definitions(&mut self) -> Option<Value> {
         self.backend.cluster.management.export().await.ok()
+    }
+
+    fn watch_policies(&mut self, watch: PolicyWatch) {
+        spawn(policies::watch(self.backend.cluster.management.clone(), self.is_shared, watch));
     }
 
     fn snapshot(&self) -> (History, Vec<FaultRecord>) {
