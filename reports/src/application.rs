@@ -17,6 +17,10 @@ pub struct ApplicationRecord {
     /// Whether a second simulation gave the same run. Absent for a live run, and if the run was not repeated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replayable: Option<bool>,
+    /// Not stored. An exploration reads it when the run ends.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub traffic: crate::traffic::Traffic,
 }
 
 /// A process or a setup command.

@@ -25,6 +25,8 @@ mod record;
 mod store;
 mod sweep;
 mod title;
+#[doc(hidden)]
+pub mod traffic;
 mod warning;
 
 pub use annotations::{FileError, render_annotations, render_file_errors};

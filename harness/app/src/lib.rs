@@ -10,6 +10,7 @@
 mod client;
 pub mod definitions;
 mod drain;
+mod exploration;
 mod findings;
 mod history;
 mod host;

@@ -285,6 +285,15 @@ impl<'a> Finding<'a> {
     }
 }
 
+impl InvariantResult {
+    /// Returns the remedy that ends the explanation of a finding.
+    #[doc(hidden)]
+    pub fn remedy(&self) -> Option<&str> {
+        let (prose, _) = quoted::split(self.explanation.as_deref()?);
+        split_first_case(prose, &self.witness)?.1
+    }
+}
+
 /// Splits an explanation of the form "at TIME, WHO FIRST-EVENT. REMEDY". The record has no field for the remedy.
 fn split_first_case<'a>(prose: &'a str, witness: &[WitnessEvent]) -> Option<(&'a str, Option<&'a str>)> {
     let first = &witness.first().filter(|_| prose.starts_with("at "))?.what;

@@ -51,6 +51,7 @@ impl AppRun<'_> {
 
         let mut application = ApplicationRecord::default();
         application.processes = self.services.records();
+        application.traffic = crate::exploration::traffic(recording);
         raw.found.extend(findings(&ledger, ending));
         let command = self.command_result().filter(|_| interim.is_none());
         let has_failed = command.as_ref().is_some_and(|result| result.verdict == InvariantVerdict::Violated);

@@ -1,0 +1,53 @@
+//! What the processes of a run sent and received over AMQP.
+//!
+//! An exploration reads this to list the connections that no fault reached, and to choose a usual fix. It is not
+//! stored, and its types are not a stable interface.
+
+use std::collections::BTreeSet;
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Traffic {
+    pub connections: Vec<ConnectionTraffic>,
+    /// Every publish, in order. Empty for a run with very many publishes.
+    pub messages: Vec<MessageTraffic>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ConnectionTraffic {
+    /// The instance, such as `billing-2`.
+    pub process: String,
+    /// The `connection_name` property.
+    pub name: Option<String>,
+    pub opened_ns: u64,
+    pub ended_ns: Option<u64>,
+    pub subscriptions: Vec<Subscription>,
+    /// The queues that delivered a message on this connection.
+    pub received_from: BTreeSet<String>,
+    /// The exchange and the routing key of its publishes.
+    pub published_to: BTreeSet<(String, String)>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Subscription {
+    pub queue: String,
+    pub at_ns: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct MessageTraffic {
+    /// The `message_id`, or else the body if it is short.
+    pub id: Option<String>,
+    pub publisher: String,
+    pub published_ns: u64,
+    pub is_confirmed: bool,
+    pub deliveries: Vec<DeliveryTraffic>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeliveryTraffic {
+    pub process: String,
+    pub queue: String,
+    pub at_ns: u64,
+    /// When the process sent its ack. A fault may have kept the ack from the broker.
+    pub acked_ns: Option<u64>,
+}
