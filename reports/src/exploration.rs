@@ -17,7 +17,13 @@ pub struct ExplorationRecord {
     pub points: Vec<FailurePoint>,
     /// The number of planned runs that the budget or an interruption prevented.
     pub skipped: u64,
+    /// The cells of those runs.
+    #[serde(default)]
+    pub skipped_points: Vec<SkippedPoint>,
     pub causes: Vec<FailureCause>,
+    /// The warnings of the run without faults, and then those that faults added.
+    #[serde(default)]
+    pub warnings: Vec<ExplorationWarning>,
     /// What the exploration could not try, and why.
     pub untested: Vec<String>,
 }
@@ -31,7 +37,7 @@ pub struct FailurePoint {
     pub fault: String,
     /// The run's timeline. The last step is this point. Another step precedes it at depth 2.
     pub steps: Vec<String>,
-    /// `vacuous` if the run did not reach the point.
+    /// `vacuous` if the run did not reach the point. A run that passes can have [`ExplorationRecord::warnings`].
     pub verdict: Verdict,
     /// The run's folder, relative to the folder of the results.
     pub folder: String,
@@ -44,7 +50,7 @@ pub struct FailureCause {
     pub sentence: String,
     /// The violated invariant or check. Empty for another verdict.
     pub invariant: String,
-    /// The usual correction for a failure at this point.
+    /// The usual correction, and the evidence for it in the first point's run. Empty if there is no such evidence.
     pub remedy: String,
     /// Indexes into [`ExplorationRecord::points`]. The sentence is about the first.
     pub points: Vec<usize>,
@@ -52,15 +58,43 @@ pub struct FailureCause {
     pub reproduce: String,
 }
 
+/// A planned run that was not made, or was interrupted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SkippedPoint {
+    pub event: String,
+    pub fault: String,
+}
+
+/// A warning that one or more runs have in the same words.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ExplorationWarning {
+    /// The finding, such as `app-crashes`.
+    pub name: String,
+    /// "If the broker cancels the consumer as billing receives a message, a process failed (app-crashes)."
+    pub sentence: String,
+    /// The finding's explanation in the first run that has it. It can end with the output of a process.
+    pub explanation: String,
+    /// Whether the run without faults has the warning. `points` is then empty, although other runs may repeat it.
+    pub without_faults: bool,
+    /// Indexes into [`ExplorationRecord::points`]. The sentence is about the first.
+    pub points: Vec<usize>,
+    /// The command that runs the saved scenario of that run.
+    pub reproduce: String,
+}
+
 impl ExplorationRecord {
     /// Returns the events, in the order of their first points.
     pub fn rows(&self) -> Vec<&str> {
-        distinct(self.points.iter().map(|point| point.event.as_str()))
+        let skipped = self.skipped_points.iter().map(|point| point.event.as_str());
+        distinct(self.points.iter().map(|point| point.event.as_str()).chain(skipped))
     }
 
     /// Returns the faults. Crashes come first.
     pub fn columns(&self) -> Vec<&str> {
-        let mut faults = distinct(self.points.iter().map(|point| point.fault.as_str()));
+        let skipped = self.skipped_points.iter().map(|point| point.fault.as_str());
+        let mut faults = distinct(self.points.iter().map(|point| point.fault.as_str()).chain(skipped));
         faults.sort_by_key(|fault| !fault.starts_with("crash"));
         faults
     }

@@ -38,7 +38,7 @@ pub use events::{
     Channel, DiskSample, EventLog, LinkSample, Outcome, PrunedSummary, Publish, Receipt, ReplicaEvent, ReplicaKind,
     Settled,
 };
-pub use exploration::{ExplorationRecord, FailureCause, FailurePoint};
+pub use exploration::{ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, SkippedPoint};
 pub use finding::{lock_overlaps, remarks};
 pub use gate::*;
 pub use history::{HistoryOperation, HistoryRecord};
@@ -60,7 +60,11 @@ pub use sweep::*;
 pub use warning::ScenarioWarning;
 
 #[doc(hidden)]
-pub use crate::compat::root::*;
+pub use crate::{
+    compat::root::*,
+    markdown::render_gate_summary,
+    matrix::{MatrixCell, PointCounts, PointOutcome, describe_fault},
+};
 
 /// The JSON schema of [`SweepRecord`]: `sweep.json` without the `entries` of a gate.
 pub fn sweep_schema() -> serde_json::Value {

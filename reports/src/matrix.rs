@@ -1,65 +1,225 @@
-//! The outcomes of an exploration's points and cells, and its headline, which all report formats share.
+//! The outcomes of an exploration's points and cells, its legend and its headline, which all formats share.
 
-use crate::{ExplorationRecord, FailureCause, FailurePoint, Verdict, quantity::plural};
+use crate::{ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, Verdict, quantity::plural};
 
 /// A cell shows the last of these outcomes that one of its points has.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum PointOutcome {
-    Untested,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PointOutcome {
+    NotRun,
+    NoEffect,
     Passed,
+    /// The run passed with a warning that the run without faults does not have.
+    Warned,
+    Undecided,
     Failed,
 }
 
-/// The runs with one event and one fault.
-pub(crate) struct Cell<'a> {
-    pub(crate) outcome: PointOutcome,
-    /// The first run with the worst outcome.
-    pub(crate) point: &'a FailurePoint,
-    /// "ok", "failed 1/3".
-    pub(crate) label: String,
+impl PointOutcome {
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::NotRun => "not run",
+            Self::NoEffect => "untested",
+            Self::Passed => "ok",
+            Self::Warned => "warning",
+            Self::Undecided => "undecided",
+            Self::Failed => "failed",
+        }
+    }
+
+    pub fn meaning(self) -> &'static str {
+        match self {
+            Self::NotRun => "the exploration stopped before this point",
+            Self::NoEffect => "the fault had no effect, so the run proves nothing",
+            Self::Passed => "passed, with no warning that the fault added",
+            Self::Warned => "passed, with a warning that the fault added",
+            Self::Undecided => "Ferret could not decide whether the run passed",
+            Self::Failed => "a run failed",
+        }
+    }
 }
 
-pub(crate) const LEGEND: &str = "A fraction counts the cell's runs that had this result. An untested run did not reach \
-                                 its point, or was stopped. An empty cell had no run.";
+/// The planned runs with one event and one fault.
+#[non_exhaustive]
+pub struct MatrixCell<'a> {
+    pub outcome: PointOutcome,
+    /// The first run with that outcome. `None` if no run was made.
+    pub point: Option<&'a FailurePoint>,
+    /// The number of runs with that outcome.
+    pub matching: usize,
+    pub planned: usize,
+}
+
+impl MatrixCell<'_> {
+    /// Returns "ok" or "failed 1/3".
+    pub(crate) fn label(&self) -> String {
+        let word = self.outcome.word();
+        if self.matching == self.planned {
+            word.to_owned()
+        } else {
+            format!("{word} {}/{}", self.matching, self.planned)
+        }
+    }
+}
+
+pub(crate) const CELL_NOTE: &str = "A cell shows the worst result of its runs. A fraction counts the runs that had this \
+                                    result. In an empty cell, the fault does not apply.";
+
+/// Describes a column of the matrix. `None` for a fault of a later version.
+pub fn describe_fault(fault: &str) -> Option<&'static str> {
+    Some(match fault {
+        "crash before" => "the process is killed before its frame is forwarded",
+        "crash after" => "the process is killed just after the event",
+        "crash later" => "the process is killed during the work that follows the event",
+        "cut" => "the connection breaks; a publish, a confirm or an ack is lost with it",
+        "nack" => "the broker refuses the message",
+        "block" => "the broker blocks the connection for a second",
+        "cancel" => "the broker cancels the consumer",
+        "stop" => "the process gets SIGTERM during the work",
+        "node" => "the node of the connection is killed for a second",
+        _ => return None,
+    })
+}
+
+/// The number of points with each outcome.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct PointCounts {
+    pub not_run: usize,
+    pub no_effect: usize,
+    /// Excludes the points that passed with a warning.
+    pub passed: usize,
+    pub warned: usize,
+    pub undecided: usize,
+    pub failed: usize,
+}
+
+impl PointCounts {
+    /// Returns the number of points that ran, and whose fault had an effect.
+    pub fn tested(&self) -> usize {
+        self.passed + self.warned + self.undecided + self.failed
+    }
+}
 
 impl ExplorationRecord {
     pub(crate) fn cause_of(&self, point: usize) -> Option<&FailureCause> {
         self.causes.iter().find(|cause| cause.points.contains(&point))
     }
 
+    pub(crate) fn warnings_at(&self, point: usize) -> impl Iterator<Item = &ExplorationWarning> {
+        self.warnings.iter().filter(move |warning| warning.points.contains(&point))
+    }
+
+    /// Returns the warnings that the run without faults does not have.
+    #[doc(hidden)]
+    pub fn warnings_under_faults(&self) -> impl Iterator<Item = &ExplorationWarning> {
+        self.warnings.iter().filter(|warning| !warning.without_faults)
+    }
+
+    /// Returns whether the runs of `cause` are undecided, and so have not failed.
+    #[doc(hidden)]
+    pub fn is_undecided(&self, cause: &FailureCause) -> bool {
+        let mut points = cause.points.iter().filter_map(|index| self.points.get(*index));
+        points.all(|point| point.verdict == Verdict::Undecided)
+    }
+
     /// A vacuous point with a cause has reached its fault, and has failed the scenario's expectations.
     pub(crate) fn outcome(&self, point: usize) -> PointOutcome {
+        let has_cause = self.cause_of(point).is_some();
         match self.points[point].verdict {
+            Verdict::Pass if self.warnings_at(point).next().is_some() => PointOutcome::Warned,
             Verdict::Pass => PointOutcome::Passed,
-            Verdict::Vacuous | Verdict::Incomplete if self.cause_of(point).is_none() => PointOutcome::Untested,
-            _ => PointOutcome::Failed,
+            Verdict::Incomplete if !has_cause => PointOutcome::NotRun,
+            Verdict::Vacuous if !has_cause => PointOutcome::NoEffect,
+            Verdict::Undecided => PointOutcome::Undecided,
+            Verdict::Incomplete
+            | Verdict::Vacuous
+            | Verdict::Regression
+            | Verdict::Threshold
+            | Verdict::Violated
+            | Verdict::NotDeterministic
+            | Verdict::Internal => PointOutcome::Failed,
         }
     }
 
-    pub(crate) fn summarize_cell(&self, event: &str, fault: &str) -> Option<Cell<'_>> {
-        let points = self.points.iter().enumerate().filter(|(_, point)| point.event == event && point.fault == fault);
-        let runs: Vec<_> = points.map(|(index, point)| (self.outcome(index), point)).collect();
-        let &(outcome, point) = runs.iter().rev().max_by_key(|(outcome, point)| (*outcome, point.verdict))?;
-        let word = match outcome {
-            PointOutcome::Untested => "untested",
-            PointOutcome::Passed => "ok",
-            PointOutcome::Failed => "failed",
+    /// Returns `None` if no run was planned for the cell.
+    #[doc(hidden)]
+    pub fn summarize_cell(&self, event: &str, fault: &str) -> Option<MatrixCell<'_>> {
+        // A run whose fault had no effect still shows its warning.
+        let shown = |index| match self.warnings_at(index).next() {
+            Some(_) => self.outcome(index).max(PointOutcome::Warned),
+            None => self.outcome(index),
         };
-        let alike = runs.iter().filter(|run| run.0 == outcome).count();
-        let label = if alike == runs.len() { word.to_owned() } else { format!("{word} {alike}/{}", runs.len()) };
-        Some(Cell { outcome, point, label })
+        let made = self.points.iter().enumerate().filter(|(_, point)| point.event == event && point.fault == fault);
+        let skipped = self.skipped_points.iter().filter(|point| point.event == event && point.fault == fault);
+        let mut runs: Vec<_> = made.map(|(index, point)| (shown(index), Some(point))).collect();
+        runs.extend(skipped.map(|_| (PointOutcome::NotRun, None)));
+        let &(outcome, point) =
+            runs.iter().rev().max_by_key(|(outcome, point)| (*outcome, point.map(|point| point.verdict)))?;
+        let matching = runs.iter().filter(|(other, _)| *other == outcome).count();
+        Some(MatrixCell { outcome, point, matching, planned: runs.len() })
     }
 
-    /// "shop fails at 3 of 40 failure points".
-    pub(crate) fn headline(&self) -> String {
-        let with = |outcome| (0..self.points.len()).filter(|point| self.outcome(*point) == outcome).count();
-        let (name, planned) = (&self.scenario, self.points.len().saturating_add(self.skipped as usize));
-        let all = plural(planned, "failure point");
-        match (with(PointOutcome::Failed), with(PointOutcome::Passed)) {
-            (0, 0) => format!("no failure point of {name} was tested"),
-            (0, passed) if passed == planned => format!("{name} passes at {all}"),
-            (0, passed) => format!("{name} passes at {passed} of {all}; {} not tested", planned - passed),
-            (failed, _) => format!("{name} fails at {failed} of {all}"),
+    /// Returns the outcomes that the cells show, for a legend. The worst comes first.
+    pub(crate) fn shown_outcomes(&self) -> Vec<PointOutcome> {
+        let faults = self.columns();
+        let mut outcomes = std::collections::BTreeSet::new();
+        for event in self.rows() {
+            let cells = faults.iter().filter_map(|fault| self.summarize_cell(event, fault));
+            outcomes.extend(cells.map(|cell| cell.outcome));
         }
+        outcomes.into_iter().rev().collect()
+    }
+
+    #[doc(hidden)]
+    pub fn counts(&self) -> PointCounts {
+        let mut counts = PointCounts { not_run: self.skipped as usize, ..PointCounts::default() };
+        for point in 0..self.points.len() {
+            let count = match self.outcome(point) {
+                PointOutcome::NotRun => &mut counts.not_run,
+                PointOutcome::NoEffect => &mut counts.no_effect,
+                PointOutcome::Passed => &mut counts.passed,
+                PointOutcome::Warned => &mut counts.warned,
+                PointOutcome::Undecided => &mut counts.undecided,
+                PointOutcome::Failed => &mut counts.failed,
+            };
+            *count = count.saturating_add(1);
+        }
+        counts
+    }
+
+    /// Returns the clauses that follow a count of tested points: "; 2 passed with a warning; 37 more not run".
+    #[doc(hidden)]
+    pub fn qualifications(&self) -> String {
+        let counts = self.counts();
+        let clauses = [
+            (counts.undecided, "undecided"),
+            (counts.warned, "passed with a warning"),
+            (counts.no_effect, "more had no effect"),
+            (counts.not_run, "more not run"),
+        ];
+        let present = clauses.into_iter().filter(|(count, _)| *count > 0);
+        let mut text: String = present.map(|(count, clause)| format!("; {count} {clause}")).collect();
+        let without_faults = self.warnings.iter().filter(|warning| warning.without_faults).count();
+        if without_faults > 0 {
+            text += &format!("; {} without faults", plural(without_faults, "warning"));
+        }
+        text
+    }
+
+    /// Returns "shop fails at 1 of 3 failure points; 37 more not run".
+    pub(crate) fn headline(&self) -> String {
+        let name = &self.scenario;
+        let counts = self.counts();
+        let tested = plural(counts.tested(), "failure point");
+        let result = if counts.tested() == 0 {
+            format!("no failure point of {name} was tested")
+        } else if counts.failed > 0 {
+            format!("{name} fails at {} of {tested}", counts.failed)
+        } else if counts.undecided > 0 {
+            format!("{name} passes at {} of {tested}", counts.passed + counts.warned)
+        } else {
+            format!("{name} passes at {tested}")
+        };
+        result + &self.qualifications()
     }
 }

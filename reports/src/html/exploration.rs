@@ -1,17 +1,18 @@
-//! The page of an exploration: the causes of its failures, the matrix of events by faults, and what was not tested.
+//! The page of an exploration: the causes of its failures, its warnings, the matrix, and what was not tested.
 
 use maud::{Markup, html};
 
 use super::{LinkedRun, badge, column, icon, layout, overview, paragraph, run::sentence, tone, witness};
 use crate::{
-    ExplorationRecord, FailureCause, FailurePoint, Verdict,
+    ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, RunRecord, Verdict,
     escape::url_component,
     finding,
-    matrix::{Cell, LEGEND, PointOutcome},
+    matrix::{CELL_NOTE, MatrixCell, PointOutcome, describe_fault},
     quantity::plural,
 };
 
 const CAUSES_SHOWN: usize = 5;
+const WARNINGS_SHOWN: usize = 3;
 
 /// Renders the page of an exploration.
 ///
@@ -43,6 +44,10 @@ pub fn render_exploration_html(
                     (causes(record, CAUSES_SHOWN, root))
                 }
             }
+            @if record.warnings_under_faults().next().is_some() {
+                section #fault-warnings { h2 { "Warnings under faults" } (warnings(record, WARNINGS_SHOWN, root)) }
+            }
+            @if let Some(run) = baseline { (baseline_warnings(run.record)) }
             @if !record.points.is_empty() { section #matrix { h2 { "Events by faults" } (matrix(record, root)) } }
             @if !record.untested.is_empty() {
                 section #untested {
@@ -50,7 +55,6 @@ pub fn render_exploration_html(
                     ul.more { @for note in &record.untested { li { (sentence(note)) } } }
                 }
             }
-            (overview::warnings(baseline.map(|run| run.record).as_slice()))
         }
     };
     layout::page(&format!("{}: exploration of {}", verdict.word(), record.scenario), layout::Kind::Overview, body)
@@ -68,12 +72,42 @@ pub(super) fn gate_section(record: &ExplorationRecord, is_open: bool) -> Markup 
                 ul.more { @for note in &record.untested { li { (sentence(note)) } } }
             }
             (causes(record, 0, "."))
+            (warnings(record, WARNINGS_SHOWN, "."))
         }
     }
 }
 
 fn causes(record: &ExplorationRecord, shown: usize, root: &str) -> Markup {
     overview::fold_after(shown, "cause", record.causes.iter().map(|it| cause(record, it, root)))
+}
+
+fn warnings(record: &ExplorationRecord, shown: usize, root: &str) -> Markup {
+    overview::fold_after(shown, "warning", record.warnings_under_faults().map(|it| warning(record, it, root)))
+}
+
+fn warning(record: &ExplorationRecord, warning: &ExplorationWarning, root: &str) -> Markup {
+    html! {
+        article.cause.warn {
+            h3 { (warning.sentence) }
+            @if !warning.explanation.is_empty() { (paragraph(&warning.explanation)) }
+            (overview::command("Reproduce", &warning.reproduce))
+            (links(&points_at(record, &warning.points), "warning", root))
+        }
+    }
+}
+
+fn baseline_warnings(run: &RunRecord) -> Markup {
+    html! {
+        @if run.warnings().next().is_some() {
+            section #warnings {
+                h2 { "Warnings without faults" }
+                @for result in run.warnings() {
+                    article.cause.warn { h3 { (result.name) } (paragraph(&result.warning_text())) }
+                }
+                p.caption { "A cell shows such a warning only if its fault made the warning worse." }
+            }
+        }
+    }
 }
 
 fn scope(record: &ExplorationRecord, baseline: Option<LinkedRun<'_>>) -> Markup {
@@ -98,19 +132,30 @@ fn baseline_failure(LinkedRun { record, page }: LinkedRun<'_>) -> Markup {
 }
 
 fn cause(record: &ExplorationRecord, cause: &FailureCause, root: &str) -> Markup {
-    let points: Vec<&FailurePoint> = cause.points.iter().filter_map(|index| record.points.get(*index)).collect();
+    let points = points_at(record, &cause.points);
     html! {
         article.cause.(points.first().map_or("bad", |point| tone(point.verdict))) {
             h3 { (cause.sentence) }
             @if !cause.remedy.is_empty() { p.why { b { "Usual fix: " } (sentence(&cause.remedy)) } }
             (overview::command("Reproduce", &cause.reproduce))
-            @if let Some((first, others)) = points.split_first() {
-                p.seeds { a href=(page_of(first, root)) { "Open the run" } }
-                @if !others.is_empty() {
-                    details {
-                        summary { (plural(others.len(), "more point")) " with this cause" }
-                        (point_list(others, root))
-                    }
+            (links(&points, "cause", root))
+        }
+    }
+}
+
+fn points_at<'a>(record: &'a ExplorationRecord, indexes: &[usize]) -> Vec<&'a FailurePoint> {
+    indexes.iter().filter_map(|index| record.points.get(*index)).collect()
+}
+
+/// Links to the runs of a cause or of a warning.
+fn links(points: &[&FailurePoint], noun: &str, root: &str) -> Markup {
+    html! {
+        @if let Some((first, others)) = points.split_first() {
+            p.seeds { a href=(page_of(first, root)) { "Open the run" } }
+            @if !others.is_empty() {
+                details {
+                    summary { (plural(others.len(), "more point")) " with this " (noun) }
+                    (point_list(others, root))
                 }
             }
         }
@@ -150,18 +195,51 @@ fn matrix(record: &ExplorationRecord, root: &str) -> Markup {
                     }
                 }
             } }
-            p.caption { (LEGEND) }
+            (legend(record))
         }
     }
 }
 
-fn cell(Cell { outcome, point, label }: &Cell<'_>, root: &str) -> Markup {
-    let tone = match outcome {
-        PointOutcome::Untested => "void",
+fn legend(record: &ExplorationRecord) -> Markup {
+    html! {
+        p.caption { (CELL_NOTE) }
+        div.matrix-legend {
+            dl {
+                @for outcome in record.shown_outcomes() {
+                    dt { span.chip.(outcome_tone(outcome)) { (outcome_icon(outcome)) (outcome.word()) } }
+                    dd { (outcome.meaning()) }
+                }
+            }
+            dl {
+                @for fault in record.columns() {
+                    @if let Some(description) = describe_fault(fault) { dt { (fault) } dd { (description) } }
+                }
+            }
+        }
+    }
+}
+
+fn cell(cell: &MatrixCell<'_>, root: &str) -> Markup {
+    let tone = outcome_tone(cell.outcome);
+    let content = html! { (outcome_icon(cell.outcome)) (cell.label()) };
+    match cell.point {
+        Some(point) => html! { a.chip.(tone) href=(page_of(point, root)) title=(point.steps.join("\n")) { (content) } },
+        None => html! { span.chip.(tone) { (content) } },
+    }
+}
+
+fn outcome_tone(outcome: PointOutcome) -> &'static str {
+    match outcome {
+        PointOutcome::NotRun | PointOutcome::NoEffect => "void",
         PointOutcome::Passed => "good",
+        PointOutcome::Warned | PointOutcome::Undecided => "warn",
         PointOutcome::Failed => "bad",
-    };
-    html! { a.chip.(tone) href=(page_of(point, root)) title=(point.steps.join("\n")) { (icon(tone)) (label) } }
+    }
+}
+
+/// A warning gets an exclamation mark, because the question mark of its tone means undecided.
+fn outcome_icon(outcome: PointOutcome) -> Markup {
+    icon(if outcome == PointOutcome::Warned { "over" } else { outcome_tone(outcome) })
 }
 
 fn page_of(point: &FailurePoint, root: &str) -> String {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quick_junit::TestCaseStatus;
 
 use super::{content, details, duration, failure, run_status, serialize, skipped, test_case, test_suite};
-use crate::{ExplorationRecord, RunRecord, Verdict, matrix::PointOutcome};
+use crate::{ExplorationRecord, ExplorationWarning, RunRecord, Verdict, matrix::PointOutcome};
 
 /// Renders an exploration as JUnit XML. `runs` has the run without faults, and then the run of each point.
 ///
@@ -25,24 +25,34 @@ pub fn render_exploration_junit(record: &ExplorationRecord, runs: &[RunRecord], 
     for (index, point) in record.points.iter().enumerate() {
         let number = numbers.entry((&point.event, &point.fault)).and_modify(|number| *number += 1).or_insert(1);
         let (name, run) = (format!("{}: {} ({number})", point.event, point.fault), runs.get(index + 1));
-        cases.push(case(&name, run, point_status(record, index, run)));
+        let mut point_case = case(&name, run, point_status(record, index, run));
+        let warnings = describe_warnings(record.warnings_at(index));
+        if !warnings.is_empty() {
+            point_case.set_system_out(content(&warnings));
+        }
+        cases.push(point_case);
     }
     let untested: String = record.untested.iter().flat_map(|note| ["Not tested: ", note, "\n"]).collect();
+    let notes = describe_warnings(record.warnings.iter()) + &untested;
     let mut overall = case("verdict", None, TestCaseStatus::success());
     match verdict {
-        Verdict::Pass => _ = overall.set_system_out(content(&untested)),
-        _ => overall.status = failure(verdict, &record.headline(), &untested),
+        Verdict::Pass => _ = overall.set_system_out(content(&notes)),
+        _ => overall.status = failure(verdict, &record.headline(), &notes),
     }
     serialize([test_suite(&title, cases.into_iter().chain([overall]))])
+}
+
+fn describe_warnings<'a>(warnings: impl Iterator<Item = &'a ExplorationWarning>) -> String {
+    warnings.flat_map(|warning| ["Warning: ", &warning.sentence, "\n"]).collect()
 }
 
 fn point_status(record: &ExplorationRecord, index: usize, run: Option<&RunRecord>) -> TestCaseStatus {
     let point = &record.points[index];
     match record.outcome(index) {
-        PointOutcome::Passed => TestCaseStatus::success(),
-        PointOutcome::Untested if point.verdict == Verdict::Incomplete => skipped("the run was stopped early"),
-        PointOutcome::Untested => skipped("the run did not reach this point"),
-        PointOutcome::Failed => {
+        PointOutcome::Passed | PointOutcome::Warned => TestCaseStatus::success(),
+        PointOutcome::NotRun => skipped("the run was stopped early"),
+        PointOutcome::NoEffect => skipped("the run did not reach this point"),
+        PointOutcome::Undecided | PointOutcome::Failed => {
             let cause = record.cause_of(index);
             let summary = match cause {
                 Some(cause) if cause.points.first() == Some(&index) => cause.sentence.clone(),

@@ -1,20 +1,23 @@
-//! The Markdown summary of an exploration: the causes, the matrix, and what was not tested.
+//! The Markdown summary of an exploration: the causes, the warnings, the matrix, and what was not tested.
 
-use std::fmt::Write;
+use std::{collections::BTreeSet, fmt::Write};
 
 use super::{
-    MARKDOWN_BYTES_MAX, NOTES_BYTES, TEXT_CHARACTERS_MAX, cell, code, details, push_while, symbol, text, warnings,
+    MARKDOWN_BYTES_MAX, NOTES_BYTES, TEXT_CHARACTERS_MAX, cell, code, details, explained, gate_summary, push_while,
+    render, symbol, text,
 };
 use crate::{
-    ExplorationRecord, FailureCause, RunRecord, SkippedRuns, Verdict,
+    ExplorationRecord, ExplorationWarning, FailureCause, GateRecord, RunRecord, SkippedRuns, Verdict,
     escape::{clip, markdown_code_block},
-    matrix::{LEGEND, PointOutcome},
+    matrix::{CELL_NOTE, PointOutcome, describe_fault},
     quantity::plural,
     title::Titles,
 };
 
-/// The size limit of each of the three parts.
-const PART_BYTES_MAX: usize = 40_000;
+/// The size limit of all explorations in the summary of a gate.
+const GATE_BYTES_MAX: usize = 250_000;
+/// The size limit of each of the four parts.
+const PART_BYTES_MAX: usize = 30_000;
 
 /// Renders the whole summary of an exploration. `runs` begins with the run without faults, which is shown if it failed.
 pub fn render_exploration_summary(record: &ExplorationRecord, runs: &[RunRecord], verdict: Verdict) -> String {
@@ -22,7 +25,12 @@ pub fn render_exploration_summary(record: &ExplorationRecord, runs: &[RunRecord]
     let titles = Titles::new(baseline, &unmade);
     let mut out = format!("## {} {}\n", symbol(verdict), verdict.word());
     out.push_str(&render_exploration_markdown(record));
-    out.push_str(&warnings(baseline, &titles));
+    let warnings: Vec<_> = baseline.iter().flat_map(RunRecord::warnings).collect();
+    if !warnings.is_empty() {
+        out.push_str("\n#### ⚠️ Warnings without faults\n\n");
+        let items = warnings.iter().map(|it| format!("- **{}**: {}\n", cell(&it.name), explained(&it.warning_text())));
+        push_part(&mut out, items, "more warning");
+    }
     let failure = baseline.iter().filter(|run| run.verdict != Verdict::Pass).map(|run| details(run, &titles));
     if push_while(&mut out, failure, MARKDOWN_BYTES_MAX - NOTES_BYTES) > 0 {
         out.push_str("\n_The run without faults is in the HTML report._\n");
@@ -30,17 +38,42 @@ pub fn render_exploration_summary(record: &ExplorationRecord, runs: &[RunRecord]
     out
 }
 
+/// Renders the summary of a gate, with a section for each exploration. `runs` includes the runs of the `explorations`.
+pub fn render_gate_summary(
+    runs: &[RunRecord],
+    unmade: &SkippedRuns,
+    verdict: Verdict,
+    gate: &GateRecord,
+    explorations: &[&ExplorationRecord],
+) -> String {
+    let mut prefix = gate_summary(gate);
+    let limit = prefix.len() + GATE_BYTES_MAX;
+    let sections = explorations.iter().map(|record| render_exploration_markdown(record) + "\n");
+    let omitted = push_while(&mut prefix, sections, limit);
+    if omitted > 0 {
+        let _ = write!(prefix, "_The HTML report has {}._\n\n", plural(omitted, "more exploration"));
+    }
+    // The sections have the warnings of the points. The first part of a point's folder is the name of its scenario.
+    let points = explorations.iter().flat_map(|record| &record.points);
+    let explored: BTreeSet<&str> = points.filter_map(|point| point.folder.split('/').next()).collect();
+    render(runs, unmade, verdict, prefix, &|run| !explored.contains(run.scenario.name.as_str()))
+}
+
 /// Renders an exploration as a section of a summary, with a heading of level 3. It has less than 130 kB.
 pub fn render_exploration_markdown(record: &ExplorationRecord) -> String {
     let mut out = format!("\n### Exploration: {}\n", cell(&record.headline()));
     push_part(&mut out, (1..).zip(&record.causes).map(|(number, it)| cause(record, number, it)), "more cause");
+    if record.warnings_under_faults().next().is_some() {
+        out.push_str("\n#### ⚠️ Warnings under faults\n");
+        push_part(&mut out, record.warnings_under_faults().map(warning), "more warning");
+    }
     if !record.points.is_empty() {
         let faults = record.columns();
         let names: Vec<String> = faults.iter().map(|fault| cell(fault)).collect();
         let head = format!("\n| Event | {} |\n|---|{}\n", names.join(" | "), "---|".repeat(faults.len()));
         let rows = record.rows().into_iter().map(|event| row(record, event, &faults));
         push_part(&mut out, [head].into_iter().chain(rows), "more row");
-        let _ = write!(out, "\n{LEGEND}\n");
+        out.push_str(&legend(record));
     }
     if !record.untested.is_empty() {
         out.push_str("\n#### ⚠️ Not tested\n\n");
@@ -57,25 +90,52 @@ fn push_part(out: &mut String, items: impl Iterator<Item = String>, noun: &str) 
 }
 
 fn cause(record: &ExplorationRecord, number: usize, cause: &FailureCause) -> String {
-    let mut out = format!("\n#### ❌ {number}. {}\n\n", text(&cause.sentence));
+    let (mark, result) = if record.is_undecided(cause) { ("⚠️", "Undecided") } else { ("❌", "Failed") };
+    let mut out = format!("\n#### {mark} {number}. {}\n\n", text(&cause.sentence));
     if !cause.remedy.is_empty() {
         let _ = writeln!(out, "- Usual fix: {}", text(&cause.remedy));
     }
-    let _ = writeln!(out, "- Failed at: {}", plural(cause.points.len(), "point"));
+    let _ = writeln!(out, "- {result} at: {}", plural(cause.points.len(), "point"));
     if let Some(point) = cause.points.first().and_then(|index| record.points.get(*index)) {
         let _ = writeln!(out, "- Report: {}", code(&format!("{}/report.html", point.folder)));
     }
     out + "\nReproduce:\n\n" + &markdown_code_block(&clip(&cause.reproduce, TEXT_CHARACTERS_MAX))
 }
 
+fn warning(warning: &ExplorationWarning) -> String {
+    let mut out = format!("\n**{}**\n\n", text(&warning.sentence));
+    if !warning.explanation.is_empty() {
+        let _ = writeln!(out, "Details: {}\n", explained(&warning.explanation));
+    }
+    let _ = writeln!(out, "Seen at {}. Reproduce:\n", plural(warning.points.len(), "point"));
+    out + &markdown_code_block(&clip(&warning.reproduce, TEXT_CHARACTERS_MAX))
+}
+
 fn row(record: &ExplorationRecord, event: &str, faults: &[&str]) -> String {
     let label = |fault: &&str| {
-        let Some(it) = record.summarize_cell(event, fault) else { return String::new() };
-        match it.outcome {
-            PointOutcome::Untested => format!("⚠️ {}", it.label),
-            PointOutcome::Passed => it.label,
-            PointOutcome::Failed => format!("❌ {}", it.label),
-        }
+        let cell = record.summarize_cell(event, fault);
+        cell.map(|cell| format!("{}{}", mark(cell.outcome), cell.label())).unwrap_or_default()
     };
     format!("| {} | {} |\n", cell(event), faults.iter().map(label).collect::<Vec<_>>().join(" | "))
+}
+
+fn mark(outcome: PointOutcome) -> &'static str {
+    match outcome {
+        PointOutcome::NotRun | PointOutcome::Passed => "",
+        PointOutcome::NoEffect | PointOutcome::Warned | PointOutcome::Undecided => "⚠️ ",
+        PointOutcome::Failed => "❌ ",
+    }
+}
+
+fn legend(record: &ExplorationRecord) -> String {
+    let mut out = format!("\n{CELL_NOTE}\n\n");
+    for outcome in record.shown_outcomes() {
+        let _ = writeln!(out, "- **{}**: {}", outcome.word(), outcome.meaning());
+    }
+    for fault in record.columns() {
+        if let Some(description) = describe_fault(fault) {
+            let _ = writeln!(out, "- Column **{fault}**: {description}");
+        }
+    }
+    out
 }

@@ -4,7 +4,7 @@ mod exploration;
 
 use std::{collections::BTreeSet, fmt::Write};
 
-pub use self::exploration::{render_exploration_markdown, render_exploration_summary};
+pub use self::exploration::{render_exploration_markdown, render_exploration_summary, render_gate_summary};
 use crate::{
     GateRecord, InvariantVerdict, RunRecord, ScenarioWarning, SkippedRuns, Verdict,
     escape::{clip, markdown, markdown_code, markdown_code_block, markdown_output},
@@ -42,12 +42,12 @@ const WITNESS_EVENTS_MAX: usize = 40;
 ///
 /// The result never exceeds [`MARKDOWN_BYTES_MAX`] bytes. Notes give the number of omitted items.
 pub fn render_markdown(runs: &[RunRecord], unmade: &SkippedRuns, verdict: Verdict) -> String {
-    render(runs, unmade, verdict, String::new())
+    render(runs, unmade, verdict, String::new(), &|_| true)
 }
 
 /// Renders runs like [`render_markdown`], preceded by a gate's verdict, its checks and the changes from the baseline.
 pub fn render_gate_markdown(runs: &[RunRecord], unmade: &SkippedRuns, verdict: Verdict, gate: &GateRecord) -> String {
-    render(runs, unmade, verdict, gate_summary(gate))
+    render(runs, unmade, verdict, gate_summary(gate), &|_| true)
 }
 
 fn gate_summary(gate: &GateRecord) -> String {
@@ -128,7 +128,7 @@ fn not_run(unmade: &SkippedRuns, titles: &Titles<'_>) -> String {
 }
 
 /// Lists each warning once per scenario.
-fn warnings(runs: &[RunRecord], titles: &Titles<'_>) -> String {
+fn warnings<'a>(runs: impl Iterator<Item = &'a RunRecord>, titles: &Titles<'_>) -> String {
     let warnings = ScenarioWarning::all(runs);
     if warnings.is_empty() {
         return String::new();
@@ -163,7 +163,13 @@ fn ranges(seeds: &BTreeSet<u64>) -> String {
     labels.collect::<Vec<_>>().join(", ")
 }
 
-fn render(runs: &[RunRecord], unmade: &SkippedRuns, verdict: Verdict, prefix: String) -> String {
+fn render(
+    runs: &[RunRecord],
+    unmade: &SkippedRuns,
+    verdict: Verdict,
+    prefix: String,
+    lists_warnings_of: &dyn Fn(&RunRecord) -> bool,
+) -> String {
     let titles = Titles::new(runs, unmade);
     let mut out = prefix;
     let all: Vec<&RunRecord> = runs.iter().collect();
@@ -183,7 +189,7 @@ fn render(runs: &[RunRecord], unmade: &SkippedRuns, verdict: Verdict, prefix: St
         let _ = write!(out, "\n_{} more runs are not shown here: the table is full._\n", count(omitted as u64));
     }
     out.push_str(&not_run(unmade, &titles));
-    out.push_str(&warnings(runs, &titles));
+    out.push_str(&warnings(runs.iter().filter(|run| lists_warnings_of(run)), &titles));
     let omitted =
         push_while(&mut out, failed.iter().map(|run| details(run, &titles)), MARKDOWN_BYTES_MAX - NOTES_BYTES);
     if omitted > 0 {

@@ -1,13 +1,15 @@
 //! Tests of the page, the summary and the JUnit file of an exploration.
 
 use ferret_reports::{
-    ExplorationRecord, FailureCause, FailurePoint, LinkedRun, RunRecord,
-    Verdict::{self, Incomplete, Pass, Vacuous, Violated},
+    ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, LinkedRun, RunRecord, SkippedRuns,
+    Verdict::{self, Incomplete, Pass, Undecided, Vacuous, Violated},
     render_exploration_html, render_exploration_junit, render_exploration_markdown, render_exploration_summary,
+    render_gate_summary,
 };
 
 use crate::{
     application::{HOSTILE, assert_once_in_order, failed},
+    gate::gate,
     sample,
 };
 
@@ -44,7 +46,7 @@ fn causes_precede_the_matrix_and_the_untested_points() {
     let record = explored(&[("crash", Pass), ("crash", Violated), ("cut", Vacuous), ("nack", Pass)], &[1]);
     let [page, summary, junit] = render(&record, sample::passing(1), Violated);
     for text in [&page, &summary] {
-        let parts = ["fails at 1 of 4", "an order is lost", "Ack last", "Reproduce", "failed 1/2", "were not killed"];
+        let parts = ["fails at 1 of 3", "an order is lost", "Ack last", "Reproduce", "failed 1/2", "were not killed"];
         assert_once_in_order(text, &parts);
     }
     assert_eq!(page.matches("href=\"../shop.1/seed-1/report.html\"").count(), 2, "the cause and the cell");
@@ -68,7 +70,63 @@ fn junit_fails_exactly_if_the_verdict_does_not_pass() {
 fn points_that_were_not_tested_do_not_count_as_passes() {
     let mut record = explored(&[("crash", Pass), ("crash", Vacuous)], &[]);
     record.skipped = 3;
-    assert_once_in_order(&render_exploration_markdown(&record), &["1 of 5 failure points; 4 not tested", "ok 1/2"]);
+    assert_once_in_order(
+        &render_exploration_markdown(&record),
+        &["passes at 1 failure point; 1 more had no effect; 3 more not run", "ok 1/2"],
+    );
+}
+
+fn warning(sentence: &str, points: &[usize]) -> ExplorationWarning {
+    let mut warning = ExplorationWarning::default();
+    warning.sentence = sentence.to_owned();
+    warning.explanation = sentence.to_owned();
+    warning.without_faults = points.is_empty();
+    warning.points = points.to_vec();
+    warning
+}
+
+#[test]
+fn a_warning_marks_only_the_cells_whose_faults_added_it() {
+    let mut record = explored(&[("cut", Pass), ("cut", Pass), ("nack", Pass)], &[]);
+    record.warnings = vec![warning("Without faults, q is classic", &[]), warning("If cut, billing exits", &[1])];
+    let [page, summary, junit] = render(&record, sample::passing(1), Pass);
+    for text in [&page, &summary] {
+        assert!(text.contains("3 failure points; 1 passed with a warning; 1 warning without faults"), "{text}");
+        for part in
+            ["If cut, billing exits", "warning 1/2", "with a warning that the fault added", "refuses the message"]
+        {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+    }
+    assert!(summary.contains("| billing acks | ⚠️ warning 1/2 | ok |"), "{summary}");
+    assert!(!junit.contains("<failure") && junit.contains("Warning: If cut, billing exits"), "{junit}");
+}
+
+#[test]
+fn the_summary_of_a_gate_has_the_matrix_and_states_a_warning_of_every_run_once() {
+    let mut baseline = sample::violated(1);
+    baseline.verdict = Pass;
+    baseline.invariants.truncate(1);
+    baseline.invariants[0].make_warning();
+    baseline.invariants[0].explanation = Some("queue q is classic".to_owned());
+    let mut point = baseline.clone();
+    point.scenario.name = "shop.0".to_owned();
+    let record = explored(&[("cut", Pass)], &[]);
+    let summary = render_gate_summary(&[baseline, point], &SkippedRuns::default(), Pass, &gate("main"), &[&record]);
+    assert_once_in_order(&summary, &["| billing acks | ok |", "nodes were not killed", "queue q is classic"]);
+}
+
+#[test]
+fn an_undecided_run_is_neither_a_pass_nor_a_failure() {
+    let summary = render_exploration_markdown(&explored(&[("cut", Pass), ("cut", Undecided)], &[1]));
+    assert_once_in_order(&summary, &["passes at 1 of 2 failure points; 1 undecided", "Undecided at", "undecided 1/2"]);
+}
+
+#[test]
+fn a_headline_counts_the_points_that_ran() {
+    let mut record = explored(&[("cut", Violated)], &[0]);
+    record.skipped = 39;
+    assert!(render_exploration_markdown(&record).contains("fails at 1 of 1 failure point; 39 more not run"));
 }
 
 #[test]
@@ -89,6 +147,7 @@ fn a_failed_run_without_faults_is_shown() {
 #[test]
 fn hostile_text_stays_text() {
     let mut record = explored(&[(HOSTILE, Violated), (HOSTILE, Violated)], &[0, 1, 99]);
+    record.warnings.push(warning(HOSTILE, &[0, 1, 99]));
     let (point, cause) = (&mut record.points[1], &mut record.causes[0]);
     let texts = [&mut point.event, &mut point.steps[0], &mut point.folder, &mut cause.sentence, &mut cause.remedy];
     for text in texts.into_iter().chain([&mut record.scenario, &mut record.untested[0]]) {

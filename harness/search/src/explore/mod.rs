@@ -4,10 +4,13 @@
 //! code. Every fault is tried at one early event of each class. The commonest faults are also tried at its first and
 //! its last event, where start-up and shutdown code runs.
 
+mod advice;
 mod causes;
+mod coverage;
 mod probes;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,6 +24,12 @@ use ferret_scenario::{
 
 pub use self::causes::causes;
 use self::probes::{PROBES, Probe};
+#[doc(hidden)]
+pub use self::{
+    advice::FailedRun,
+    coverage::Coverage,
+    warnings::{warning_examples, warnings},
+};
 
 /// The position in its class of the event at which every fault is tried, if the class is long enough.
 const STEADY_POSITION: usize = 6;
@@ -42,7 +51,9 @@ pub struct Point {
     pub group: String,
     /// The index of the first event of the class. It orders the rows of the matrix.
     pub row: usize,
-    kind: MessageCounter,
+    /// Selects the event of the last step.
+    trigger: ProtocolTrigger,
+    route: Route,
     /// An index into [`PROBES`].
     probe: usize,
     /// Whether this is the first or the last event of a longer class.
@@ -57,8 +68,28 @@ impl Point {
 
     /// Returns a name for files, such as `billing-ack-crash-after`.
     pub fn slug(&self) -> String {
-        format!("{}-{}-{}", self.group, self.kind.noun(), self.fault().replace(' ', "-"))
+        format!("{}-{}-{}", self.group, self.trigger.kind.noun(), self.fault().replace(' ', "-"))
     }
+
+    /// Orders points so that the one which is easiest to understand and to repeat comes first.
+    fn complexity(&self) -> impl Ord + use<> {
+        (self.steps.len(), self.probe, self.is_edge)
+    }
+
+    /// Returns the instance whose event triggered the last step in a run with these `events`.
+    fn target<'a>(&self, events: &'a [ProtocolEvent]) -> Option<&'a str> {
+        let mut counted = events.iter().filter(|event| self.trigger.counts(event));
+        counted.nth(self.trigger.nth as usize - 1).map(|event| event.process.as_str())
+    }
+}
+
+/// The queue and the address that the events of a class share, as [`pattern`]s.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Route {
+    /// Set for deliveries and acks.
+    queue: Option<String>,
+    /// The exchange and the routing key. The key is `*` if the process uses too many.
+    address: Option<(String, String)>,
 }
 
 pub struct Planner<'a> {
@@ -72,6 +103,7 @@ pub struct Planner<'a> {
 struct Class {
     /// Selects a superset of the events.
     trigger: ProtocolTrigger,
+    route: Route,
     /// "acks a message from orders".
     predicate: String,
     /// Indexes into the run's events.
@@ -126,11 +158,12 @@ impl Planner<'_> {
         for process in self.application.processes.iter().filter(|process| process.role != Role::Helper) {
             let name = &process.name;
             if !events.iter().any(|event| event.group == *name) {
-                notes.push(format!("{name} published and received nothing, so no fault targeted it"));
+                notes.push(format!("{name} published and received nothing over AMQP, so no fault was aimed at it"));
             } else if process.restart == Restart::Never {
-                notes.push(format!("{name} was not crashed, because it has no `restart` policy"));
+                notes.push(format!("{name} was not crashed or stopped, because it has no `restart` policy"));
             }
         }
+        notes.push(self.untested_servers());
         let deliveries = classes(events).into_iter().map(|class| class.events[class.steady_position()]);
         let unseen: BTreeSet<&str> = deliveries
             .filter(|index| events[*index].kind == MessageCounter::Delivered)
@@ -151,6 +184,20 @@ impl Planner<'_> {
             );
         }
         notes
+    }
+
+    /// Describes the helpers and the other servers that the processes may use.
+    fn untested_servers(&self) -> String {
+        let helpers = self.application.processes.iter().filter(|process| process.role == Role::Helper);
+        let names: Vec<&str> = helpers.map(|helper| helper.name.as_str()).collect();
+        let others = "connections that do not use AMQP, such as to a database";
+        let Some(first) = names.first() else { return format!("{others}. Ferret cannot inject faults into them") };
+        format!(
+            "the {} {}, and {others}. Ferret cannot inject faults into such connections. To crash a helper, use \
+             `ferret run` with the step `kill = {{ process = \"{first}\" }}`",
+            if names.len() == 1 { "helper" } else { "helpers" },
+            names.join(", ")
+        )
     }
 
     /// Returns the milliseconds from an event to the start and the end of each fsync in the work that follows it. The
@@ -184,7 +231,7 @@ impl Planner<'_> {
             if probe.kind != event.kind || is_edge && !probe.is_common || !is_possible(probe) {
                 continue;
             }
-            let trigger = ProtocolTrigger { moment: probe.moment, nth, ..class.trigger.clone() }.to_toml();
+            let trigger = ProtocolTrigger { moment: probe.moment, nth, ..class.trigger.clone() };
             let action = match probe.fault {
                 Some(fault) => ProcessAction::new(fault, group).to_toml(),
                 None => format!("kill = {{ node = \"{}\" }}", event.node),
@@ -199,12 +246,13 @@ impl Planner<'_> {
             for millis in delays {
                 let delay = if millis == 0 { String::new() } else { format!(", delay = \"{millis}ms\"") };
                 points.push(Point {
-                    steps: vec![format!("{{ {trigger}{delay}, {action}{lasts} }}")],
+                    steps: vec![format!("{{ {}{delay}, {action}{lasts} }}", trigger.to_toml())],
                     event: format!("{group} {}", class.predicate),
                     condition: (probe.condition)(group, &class.predicate),
                     group: group.clone(),
                     row: class.events[0],
-                    kind: event.kind,
+                    trigger: trigger.clone(),
+                    route: class.route.clone(),
                     probe: number,
                     is_edge,
                 });
@@ -247,7 +295,8 @@ fn classes(events: &[ProtocolEvent]) -> Vec<Class> {
             (filter.process, filter.redelivered) = (Some(event.group.clone()), event.redelivered.then_some(true));
             [filter.queue, filter.exchange, filter.key] =
                 [queue.clone(), exchange, key].map(|it| it.filter(is_literal));
-            Class { trigger, predicate: predicate(event, queue, address, count > 1), events: Vec::new() }
+            let route = Route { queue: queue.clone(), address: address.clone() };
+            Class { trigger, route, predicate: predicate(event, queue, address, count > 1), events: Vec::new() }
         };
         class.or_insert_with(new).events.push(index);
     }

@@ -169,9 +169,16 @@ pub(crate) fn explore(
     artifacts.write_summary(&runs, (&sweep, &SkippedRuns::default()), Summary::Exploration(&record));
     if format == MessageFormat::Human {
         write!(streams.out, "{}", exploration(&record, streams.out_style))?;
-        let failed: usize = record.causes.iter().map(|cause| cause.points.len()).sum();
-        let (verdict, points) = (outcome::verdict_name(verdict), pluralize(record.points.len() as u64, "point"));
-        writeln!(streams.out, "{verdict}: {failed} of {points} failed, in {:.0} s", began.elapsed().as_secs_f64())?;
+        let counts = record.counts();
+        let points = pluralize(counts.tested() as u64, "point");
+        writeln!(
+            streams.out,
+            "{}: {} of {points} failed{}, in {:.0} s",
+            outcome::verdict_name(verdict),
+            counts.failed,
+            record.qualifications(),
+            began.elapsed().as_secs_f64()
+        )?;
     }
     artifacts.finish(verdict.exit_code(), format, streams)
 }
@@ -229,7 +236,8 @@ impl Progress<'_> {
             write!(streams.out, "{}{}", outcome::failure(run, style), outcome::warnings([run], false, style))?;
         }
         streams.out.flush()?;
-        self.failed.fetch_add(usize::from(self.finished > 0 && run.verdict != Verdict::Pass), Relaxed);
+        let has_failed = self.finished > 0 && !matches!(run.verdict, Verdict::Pass | Verdict::Incomplete);
+        self.failed.fetch_add(usize::from(has_failed), Relaxed);
         let line =
             format!("{} of {} failure points tried, {} failed", self.finished, planned - 1, self.failed.load(Relaxed));
         self.finished += 1;

@@ -2,7 +2,8 @@
 
 use std::{io, path::Path};
 
-use ferret_reports::{ExplorationRecord, FailurePoint, RunRecord, Verdict};
+use ferret_app::Observations;
+use ferret_reports::{ExplorationRecord, FailurePoint, RunRecord, SkippedPoint, Verdict, traffic::Traffic};
 use warren_types::text::quoted;
 
 use crate::{
@@ -14,8 +15,8 @@ use crate::{
         runner::trials::{Backend, Trial, Trials},
     },
     live::{LiveError, unsupported_thresholds},
-    scenario::{Scenario, faults::Capability},
-    search::explore::{Planner, Point, causes},
+    scenario::{Scenario, application::Application, faults::Capability},
+    search::explore::{Coverage, FailedRun, Planner, Point, causes, warnings},
 };
 
 /// The file in a run's folder that repeats the run.
@@ -48,60 +49,44 @@ impl Explorer<'_> {
     /// If a live run fails, or a file cannot be written.
     pub(crate) fn run(&self, mut progress: impl FnMut(&RunRecord, &Path, usize)) -> Result<Exploration, LiveError> {
         let application = &self.scenario.application();
-        let can_kill_nodes = match self.backend {
-            Backend::Live(broker) => broker.support(true).refusal(&[Capability::Kill]).is_none(),
-            Backend::Simulation(_) => true,
-        };
-        let (mut record, mut runs, mut points) = (ExplorationRecord::default(), Vec::new(), Vec::<Point>::new());
-        record.scenario = self.scenario.name.clone();
-
+        let mut search = Search::new(application, self.can_kill_nodes());
+        let mut runs = Vec::new();
         let mut scenarios = vec![self.derive(self.name.to_owned(), None)?];
         for depth in 0..=self.depth {
             let first = runs.len();
             let trials: Vec<Trial<'_>> = scenarios[first..].iter().map(|scenario| self.trial(scenario)).collect();
             let mut next = vec![Vec::new(); trials.len()];
             let outcomes = self.trials.run(&trials, |index, (run, observations)| {
-                let ferret_app::Observations { events, fsyncs, .. } = observations.take().unwrap_or_default();
-                let planner = Planner { application, can_kill_nodes, fsyncs: &fsyncs };
+                let observations = observations.take().unwrap_or_default();
                 self.trials.artifacts.record_write(self.save(trials[index].scenario, &trials[index].folder));
-                match run.faults.first().filter(|fault| fault.bit).and_then(|fault| fault.began_ns) {
-                    _ if run.verdict != Verdict::Pass || depth == self.depth => {}
-                    _ if depth == 0 => {
-                        (record.events, record.untested) = (events.len() as u64, planner.untested(&events));
-                        next[index] = planner.first_faults(&events);
-                    }
-                    Some(began) => next[index] = planner.second_faults(&points[first + index - 1], &events, began),
-                    None => {}
-                }
+                next[index] = match (first + index).checked_sub(1) {
+                    None => search.add_baseline(run, observations),
+                    Some(point) => search.add_run(point, run, &observations, depth < self.depth),
+                };
                 progress(run, &trials[index].folder, scenarios.len() + next.iter().map(Vec::len).sum::<usize>());
             })?;
             runs.extend(outcomes.into_iter().map(|(run, _)| run));
             for point in next.into_iter().flatten() {
-                scenarios
-                    .push(self.derive(format!("{}.{:03}-{}", self.name, scenarios.len(), point.slug()), Some(&point))?);
-                points.push(point);
+                let name = format!("{}.{:03}-{}", self.name, scenarios.len(), point.slug());
+                scenarios.push(self.derive(name, Some(&point))?);
+                search.planned.push(PlannedPoint { point, usual_fix: None });
             }
         }
-
-        let mut tried: Vec<_> = points.into_iter().zip(runs.split_off(runs.len().min(1))).collect();
-        tried.retain(|(_, run)| run.verdict != Verdict::Incomplete);
-        tried.sort_by_key(|(point, _)| (point.steps.len(), point.row));
-        let (points, with_faults): (Vec<_>, Vec<_>) = tried.into_iter().unzip();
-        runs.extend(with_faults);
-        let explored = || points.iter().zip(runs.iter().skip(1));
-        record.broker = runs.first().and_then(|run: &RunRecord| run.broker.clone());
+        let mut exploration = search.finish(runs);
+        exploration.record.scenario.clone_from(&self.scenario.name);
         if let Backend::Live(_) = self.backend {
             let unmeasured = unsupported_thresholds(self.scenario).map(|limit| limit.metric.name());
-            record
-                .untested
-                .extend(unmeasured.map(|name| format!("a live run cannot measure {name}, which has a limit")));
+            let notes = unmeasured.map(|name| format!("a live run cannot measure {name}, which has a limit"));
+            exploration.record.untested.extend(notes);
         }
-        record.skipped = (scenarios.len() - runs.len()) as u64;
-        record.points = explored().map(|(point, run)| failure_point(point, run)).collect();
-        record.causes = causes(explored(), application);
-        record.causes.iter_mut().for_each(|cause| cause.reproduce.clone_from(&runs[cause.points[0] + 1].replay));
-        let verdict = runs.iter().map(|run| run.verdict).fold(coverage(&mut record, &runs), Verdict::max);
-        Ok(Exploration { record, runs, verdict })
+        Ok(exploration)
+    }
+
+    fn can_kill_nodes(&self) -> bool {
+        match self.backend {
+            Backend::Live(broker) => broker.support(true).refusal(&[Capability::Kill]).is_none(),
+            Backend::Simulation(_) => true,
+        }
     }
 
     /// Returns the scenario of one run. The run passes if it does not reach its point, but a saved copy does not.
@@ -135,6 +120,112 @@ impl Explorer<'_> {
     }
 }
 
+/// The plan of an exploration, and the evidence from its finished runs.
+struct Search<'a> {
+    application: &'a Application,
+    can_kill_nodes: bool,
+    record: ExplorationRecord,
+    planned: Vec<PlannedPoint>,
+    /// The traffic of the run without faults.
+    baseline: Traffic,
+    coverage: Coverage,
+}
+
+struct PlannedPoint {
+    point: Point,
+    /// Set if the point's run has failed, and its evidence supports a fix.
+    usual_fix: Option<String>,
+}
+
+impl<'a> Search<'a> {
+    fn new(application: &'a Application, can_kill_nodes: bool) -> Self {
+        Self {
+            application,
+            can_kill_nodes,
+            record: ExplorationRecord::default(),
+            planned: Vec::new(),
+            baseline: Traffic::default(),
+            coverage: Coverage::default(),
+        }
+    }
+
+    /// Records the run without faults. Returns the points to try.
+    fn add_baseline(&mut self, run: &RunRecord, observations: Observations) -> Vec<Point> {
+        if run.verdict != Verdict::Pass {
+            return Vec::new();
+        }
+        let Observations { events, fsyncs, application, .. } = observations;
+        let planner = Planner { application: self.application, can_kill_nodes: self.can_kill_nodes, fsyncs: &fsyncs };
+        self.record.events = events.len() as u64;
+        self.record.untested = planner.untested(&events);
+        self.baseline = application.traffic;
+        planner.first_faults(&events)
+    }
+
+    /// Records the run of the planned point `index`. With `adds_fault`, returns the points that add a second fault.
+    fn add_run(&mut self, index: usize, run: &RunRecord, observations: &Observations, adds_fault: bool) -> Vec<Point> {
+        let Self { application, can_kill_nodes, .. } = *self;
+        let Observations { events, fsyncs, .. } = observations;
+        let PlannedPoint { point, usual_fix } = &mut self.planned[index];
+        self.coverage.add(point, run, events);
+        if run.verdict == Verdict::Violated {
+            let traffic = &observations.application.traffic;
+            *usual_fix = FailedRun { application, point, run, events, traffic, baseline: &self.baseline }.usual_fix();
+        }
+        match run.faults.first().filter(|fault| fault.bit).and_then(|fault| fault.began_ns) {
+            Some(began) if adds_fault && run.verdict == Verdict::Pass => {
+                Planner { application, can_kill_nodes, fsyncs }.second_faults(point, events, began)
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// `runs` has the run without faults, and then the runs of the first planned points.
+    fn finish(self, mut runs: Vec<RunRecord>) -> Exploration {
+        let Self { application, mut record, planned, baseline, coverage, .. } = self;
+        let mut with_faults = runs.split_off(runs.len().min(1)).into_iter();
+        let mut tried = Vec::new();
+        let mut skipped = Vec::new();
+        for planned in planned {
+            match with_faults.next().filter(|run| run.verdict != Verdict::Incomplete) {
+                Some(run) => tried.push((planned, run)),
+                None => skipped.push(planned.point),
+            }
+        }
+        let row = |point: &Point| (point.steps.len(), point.row);
+        tried.sort_by_key(|(planned, _)| row(&planned.point));
+        skipped.sort_by_key(row);
+        let (points, with_faults): (Vec<_>, Vec<_>) = tried.into_iter().unzip();
+        let explored = || points.iter().map(|planned| &planned.point).zip(&with_faults);
+
+        record.skipped = (skipped.len() + usize::from(runs.is_empty())) as u64;
+        record.skipped_points = skipped.iter().map(skipped_point).collect();
+        record.points = explored().map(|(point, run)| failure_point(point, run)).collect();
+        record.causes = causes(explored(), application);
+        for cause in &mut record.causes {
+            let first = cause.points[0];
+            cause.reproduce.clone_from(&with_faults[first].replay);
+            cause.remedy = points[first].usual_fix.clone().unwrap_or_default();
+        }
+        if let Some(without_faults) = runs.first() {
+            record.broker.clone_from(&without_faults.broker);
+            record.warnings = warnings(without_faults, explored(), application);
+        }
+        record.untested.splice(..0, coverage.untested(application, &baseline));
+        let shortfall = note_untested_points(&mut record, runs.first());
+        runs.extend(with_faults);
+        let verdict = runs.iter().map(|run| run.verdict).fold(shortfall, Verdict::max);
+        Exploration { record, runs, verdict }
+    }
+}
+
+fn skipped_point(point: &Point) -> SkippedPoint {
+    let mut skipped = SkippedPoint::default();
+    skipped.event.clone_from(&point.event);
+    point.fault().clone_into(&mut skipped.fault);
+    skipped
+}
+
 fn failure_point(point: &Point, run: &RunRecord) -> FailurePoint {
     let is_unreached = run.verdict == Verdict::Pass && run.faults.iter().any(|fault| !fault.bit);
     FailurePoint {
@@ -147,7 +238,7 @@ fn failure_point(point: &Point, run: &RunRecord) -> FailurePoint {
 }
 
 /// Notes the points that were not tested. Returns a verdict other than a pass if they matter.
-fn coverage(record: &mut ExplorationRecord, runs: &[RunRecord]) -> Verdict {
+fn note_untested_points(record: &mut ExplorationRecord, without_faults: Option<&RunRecord>) -> Verdict {
     let ExplorationRecord { points, untested, skipped, .. } = record;
     let is_reached = |point: &&FailurePoint| point.verdict != Verdict::Vacuous;
     let unreached = points.len() - points.iter().filter(is_reached).count();
@@ -157,7 +248,7 @@ fn coverage(record: &mut ExplorationRecord, runs: &[RunRecord]) -> Verdict {
     let is_missed = |point: &&FailurePoint| !points.iter().filter(is_reached).any(|other| other.event == point.event);
     let (verdict, why) = match points.iter().filter(|point| point.steps.len() == 1).find(is_missed) {
         _ if *skipped > 0 => (Verdict::Incomplete, format!("{skipped} planned runs were not made")),
-        _ if runs[0].verdict != Verdict::Pass => {
+        _ if without_faults.is_some_and(|run| run.verdict != Verdict::Pass) => {
             (Verdict::Pass, "no fault was tried, because the run without faults does not pass".to_owned())
         }
         _ if points.is_empty() => (Verdict::Vacuous, "there was no failure point to try".to_owned()),

@@ -1,5 +1,7 @@
 //! Tests of the plan of an exploration, on generated events.
 
+mod results;
+
 use ferret_reports::Verdict;
 use ferret_scenario::Scenario;
 use warren_platform::NodeId;

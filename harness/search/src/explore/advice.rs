@@ -1,0 +1,205 @@
+//! Chooses the usual fix for a failed run of an exploration.
+//!
+//! The failure point alone does not show the mistake: a lost ack also exposes a race, or code that depends on the order
+//! of messages. So a fix needs evidence on the wire, and is given with that evidence. If there is none, or if it
+//! supports several fixes, there is no advice.
+
+use std::collections::BTreeSet;
+
+use ferret_reports::{
+    InvariantResult, RunRecord,
+    traffic::{DeliveryTraffic, MessageTraffic, Traffic},
+};
+use ferret_scenario::application::{Application, ProcessFault, ProtocolEvent};
+
+use super::{
+    Point,
+    causes::{is_check, summary},
+    probes::PROBES,
+};
+
+const ACK_LAST: &str = "Ack only after the work is stored, and after the confirms of the messages that it publishes";
+const SKIP_REPEATS: &str = "Store the message's id in the same transaction as the work, and skip ids that are stored";
+const WORK_ATOMICALLY: &str = "If the work was repeated, skipped or half done, store it in one transaction with the \
+                               message's id, and skip only ids that are stored";
+const KEEP: &str = "Store the message with the work that causes it, and publish it until it is confirmed. Only then mark \
+                    it as sent";
+const SUBSCRIBE_AGAIN: &str = "Handle `basic.cancel` by subscribing again";
+
+/// The findings about the application begin with this. The other results are about the broker, or are checks.
+const FINDING_PREFIX: &str = "app-";
+
+/// In a live run, the frame that triggers a fault is recorded a moment after the fault's start.
+const TRIGGER_DELAY_NS: u64 = 5_000_000;
+
+pub struct FailedRun<'a> {
+    pub application: &'a Application,
+    pub point: &'a Point,
+    pub run: &'a RunRecord,
+    pub events: &'a [ProtocolEvent],
+    pub traffic: &'a Traffic,
+    /// The traffic of the run without faults.
+    pub baseline: &'a Traffic,
+}
+
+/// The last fault of the run.
+struct Fault<'a> {
+    /// `None` for the kill of a node.
+    kind: Option<ProcessFault>,
+    /// The instance whose event triggered the fault.
+    process: &'a str,
+    began_ns: u64,
+}
+
+impl Fault<'_> {
+    fn ends_process(&self) -> bool {
+        matches!(self.kind, Some(ProcessFault::Kill | ProcessFault::Stop))
+    }
+
+    fn follows(&self, at_ns: u64) -> bool {
+        at_ns <= self.began_ns + TRIGGER_DELAY_NS
+    }
+}
+
+struct Advice<'a> {
+    fix: &'a str,
+    evidence: String,
+}
+
+impl<'a> FailedRun<'a> {
+    /// Returns the fix, followed by its evidence.
+    pub fn usual_fix(&self) -> Option<String> {
+        let fault = Fault {
+            kind: PROBES[self.point.probe].fault,
+            process: self.point.target(self.events)?,
+            began_ns: self.run.faults.last().filter(|fault| fault.bit)?.began_ns?,
+        };
+        let (checks, findings): (Vec<_>, Vec<_>) =
+            self.run.violated().partition(|result| is_check(result, self.application));
+        if !findings.iter().all(|finding| finding.name.starts_with(FINDING_PREFIX)) {
+            return None;
+        }
+        let advice = self.ignored_cancel(&fault).or_else(|| match findings[..] {
+            [] => self.for_check(checks.first()?, &fault),
+            [finding] => self.for_finding(finding, &fault),
+            _ => None,
+        })?;
+        Some(format!("{}. Evidence: {}", advice.fix.trim_end_matches('.'), advice.evidence))
+    }
+
+    fn ignored_cancel(&self, fault: &Fault<'_>) -> Option<Advice<'a>> {
+        let own = self.traffic.connections.iter().filter(|connection| connection.process == fault.process);
+        let last_subscribed = own.flat_map(|connection| &connection.subscriptions).map(|it| it.at_ns).max()?;
+        (fault.kind == Some(ProcessFault::Cancel) && last_subscribed <= fault.began_ns).then(|| Advice {
+            fix: SUBSCRIBE_AGAIN,
+            evidence: format!("{} sent no `basic.consume` after the broker had cancelled its consumer", fault.process),
+        })
+    }
+
+    /// Returns a finding's own remedy if its process went on working. A process that hangs or has exited shows the same
+    /// symptoms for another reason.
+    fn for_finding(&self, finding: &'a InvariantResult, fault: &Fault<'_>) -> Option<Advice<'a>> {
+        let case = finding.witness.first()?;
+        let since = fault.began_ns.max(case.at_ns);
+        let went_on = self.events.iter().any(|event| event.process == case.who && event.at_ns > since);
+        Some(Advice { fix: finding.remedy().filter(|_| went_on)?, evidence: summary(finding) })
+    }
+
+    /// Returns the fix that fits every message which the last line of a failed check names.
+    fn for_check(&self, check: &InvariantResult, fault: &Fault<'_>) -> Option<Advice<'a>> {
+        let messages = self.traffic.messages.iter().chain(&self.baseline.messages);
+        let ids: BTreeSet<&str> = messages.filter_map(|message| message.id.as_deref()).collect();
+        let words = check.lost.as_ref()?.split(|c: char| c.is_whitespace() || "\"'`,;=()[]{}<>".contains(c));
+        let named = words.filter_map(|word| ids.get(word).or_else(|| ids.get(word.trim_end_matches(['.', ':', '!']))));
+        let mut advice = named.map(|id| self.for_message(id, fault));
+        let first = advice.next()??;
+        advice.all(|other| other.is_some_and(|other| other.fix == first.fix)).then_some(first)
+    }
+
+    fn for_message(&self, id: &str, fault: &Fault<'_>) -> Option<Advice<'a>> {
+        let lost = self.never_published(id, fault).or_else(|| self.acked_before_crash(id, fault));
+        let repeated = self.acked_twice(id).or_else(|| self.interrupted(id, fault));
+        lost.xor(repeated)
+    }
+
+    /// The process published this id without faults. In this run it left the id out, and published later messages.
+    fn never_published(&self, id: &str, fault: &Fault<'_>) -> Option<Advice<'a>> {
+        let process = fault.process;
+        let group = self.application.processes.iter().find(|group| group.name == self.point.group)?;
+        let instances = group.instances();
+        let has_arrived = |message: &MessageTraffic| {
+            instances.contains(&message.publisher) && (message.is_confirmed || !message.deliveries.is_empty())
+        };
+        let is_missing = with_id(self.baseline, id).any(has_arrived) && !with_id(self.traffic, id).any(has_arrived);
+        let is_later = |message: &MessageTraffic| message.publisher == process && message.published_ns > fault.began_ns;
+        if !is_missing || !self.traffic.messages.iter().any(|message| is_later(message) && has_arrived(message)) {
+            return None;
+        }
+        let is_input = |delivery: &&DeliveryTraffic| instances.contains(&delivery.process);
+        if deliveries(self.traffic, id).filter(is_input).any(|delivery| delivery.acked_ns.is_some()) {
+            let evidence = format!("{process} acked {id}, and its own message with that id reached no queue");
+            return Some(Advice { fix: ACK_LAST, evidence });
+        }
+        // A relay cannot forward a message that it never received.
+        let is_relay = deliveries(self.baseline, id).any(|delivery| is_input(&delivery));
+        let evidence = format!("{id} reached no queue, and {process} went on with later messages");
+        (!is_relay).then_some(Advice { fix: KEEP, evidence })
+    }
+
+    /// The ack of this id was the last one before the process was killed, and the broker did not deliver it again.
+    fn acked_before_crash(&self, id: &str, fault: &Fault<'_>) -> Option<Advice<'a>> {
+        let ack_before_fault = |delivery: &DeliveryTraffic| {
+            delivery.acked_ns.filter(|acked| delivery.process == fault.process && fault.follows(*acked))
+        };
+        let last_ack = self.traffic.messages.iter().flat_map(|it| &it.deliveries).filter_map(ack_before_fault).max()?;
+        let acked = deliveries(self.traffic, id).find(|delivery| ack_before_fault(delivery) == Some(last_ack))?;
+        let came_again = deliveries(self.traffic, id).any(|other| other.queue == acked.queue && other.at_ns > last_ack);
+        (fault.ends_process() && !came_again).then(|| Advice {
+            fix: ACK_LAST,
+            evidence: format!("{id} was the last message that {} acked before the fault", fault.process),
+        })
+    }
+
+    /// Consumers of one queue finished this id more often than without faults.
+    fn acked_twice(&self, id: &str) -> Option<Advice<'a>> {
+        let acks = |traffic: &Traffic, queue: &str| {
+            deliveries(traffic, id).filter(|delivery| delivery.queue == queue && delivery.acked_ns.is_some()).count()
+        };
+        let is_repeated = |queue: &str| acks(self.traffic, queue) > acks(self.baseline, queue).max(1);
+        // In a chain of queues, the last consumer is the one whose work is not a mere forwarding.
+        let last = deliveries(self.traffic, id).filter(|it| is_repeated(&it.queue)).max_by_key(|it| it.at_ns)?;
+        let count = acks(self.traffic, &last.queue);
+        Some(Advice { fix: SKIP_REPEATS, evidence: format!("{} received and acked {id} {count} times", last.process) })
+    }
+
+    /// The process was killed while it held this id, and the redelivery was acked in the original order.
+    ///
+    /// After a mere loss of the connection, a stale delivery tag would look the same. And if a later message overtook
+    /// the redelivery, the check may be about order.
+    fn interrupted(&self, id: &str, fault: &Fault<'_>) -> Option<Advice<'a>> {
+        let was_held = |delivery: &&DeliveryTraffic| {
+            delivery.process == fault.process && fault.follows(delivery.at_ns) && delivery.acked_ns.is_none()
+        };
+        let held = deliveries(self.traffic, id).find(was_held).filter(|_| fault.ends_process())?;
+        let acked = deliveries(self.traffic, id).filter(|it| it.queue == held.queue).find_map(|it| it.acked_ns)?;
+        let later = self.traffic.messages.iter().skip_while(|message| message.id.as_deref() != Some(id));
+        let was_overtaken = later
+            .flat_map(|message| &message.deliveries)
+            .any(|other| other.queue == held.queue && other.acked_ns.is_some_and(|at| at < acked));
+        (!was_overtaken).then(|| Advice {
+            fix: WORK_ATOMICALLY,
+            evidence: format!(
+                "the fault ended {} before its ack of {id}, which was then delivered again",
+                fault.process
+            ),
+        })
+    }
+}
+
+fn with_id<'a>(traffic: &'a Traffic, id: &'a str) -> impl Iterator<Item = &'a MessageTraffic> {
+    traffic.messages.iter().filter(move |message| message.id.as_deref() == Some(id))
+}
+
+fn deliveries<'a>(traffic: &'a Traffic, id: &'a str) -> impl Iterator<Item = &'a DeliveryTraffic> {
+    with_id(traffic, id).flat_map(|message| &message.deliveries)
+}

@@ -1,0 +1,109 @@
+//! Collects the warnings of an exploration.
+//!
+//! A warning of the run without faults is stated once. Another run's warning of the same name counts only if the fault
+//! has made it worse. Nothing here depends on the names of findings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_reports::{ExplorationRecord, ExplorationWarning, InvariantResult, RunRecord, Verdict};
+use ferret_scenario::application::Application;
+
+use super::{
+    Point,
+    causes::{summary, wording},
+};
+
+/// Returns the warnings of `baseline`, which is the run without faults, and then those that the faults of `runs` added.
+pub fn warnings<'a>(
+    baseline: &RunRecord,
+    runs: impl Iterator<Item = (&'a Point, &'a RunRecord)>,
+    application: &Application,
+) -> Vec<ExplorationWarning> {
+    let mut all = Vec::new();
+    for result in baseline.warnings() {
+        let mut warning = describe("Without faults", result, baseline);
+        warning.without_faults = true;
+        all.push(warning);
+    }
+    let mut runs: Vec<_> = runs.enumerate().collect();
+    // A run that passes is the better example, because no failure distracts from its warning.
+    runs.sort_by_key(|(_, (point, run))| (run.verdict != Verdict::Pass, point.complexity()));
+    let mut positions = BTreeMap::new();
+    for (index, (point, run)) in runs {
+        for result in run.warnings() {
+            let signature = Signature::of(result, application);
+            if baseline.warnings().any(|known| !signature.is_worse(result, known, application)) {
+                continue;
+            }
+            let position = *positions.entry(signature).or_insert(all.len());
+            if position == all.len() {
+                all.push(describe(&format!("If {}", point.condition), result, run));
+            }
+            all[position].points.push(index);
+        }
+    }
+    all
+}
+
+/// Returns a run that passed for each warning under faults, without its other warnings. `runs` has the run without
+/// faults, and then the run of each point.
+pub fn warning_examples(record: &ExplorationRecord, runs: &[RunRecord]) -> Vec<RunRecord> {
+    let example = |warning: &ExplorationWarning| {
+        let mut run = runs.get(warning.points.first()? + 1).filter(|run| run.verdict == Verdict::Pass)?.clone();
+        run.invariants.retain(|result| result.name == warning.name);
+        Some(run)
+    };
+    record.warnings_under_faults().filter_map(example).collect()
+}
+
+fn describe(condition: &str, result: &InvariantResult, run: &RunRecord) -> ExplorationWarning {
+    let mut warning = ExplorationWarning::default();
+    warning.name.clone_from(&result.name);
+    warning.sentence = format!("{condition}, {}.", summary(result));
+    warning.explanation = result.explanation.clone().unwrap_or_default();
+    warning.reproduce.clone_from(&run.replay);
+    warning
+}
+
+/// The parts of a warning that do not depend on times, ids and counts.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Signature<'a> {
+    name: &'a str,
+    words: BTreeSet<String>,
+    /// The groups of the processes that the warning names.
+    processes: BTreeSet<&'a str>,
+}
+
+impl<'a> Signature<'a> {
+    fn of(result: &'a InvariantResult, application: &'a Application) -> Self {
+        let lost = result.lost.as_deref().unwrap_or_default();
+        // The later lines of an explanation are the output of a process.
+        let explanation = result.explanation.iter().filter_map(|text| text.lines().next());
+        let texts = explanation.chain([lost]).chain(result.witness.iter().map(|event| event.who.as_str()));
+        let named: BTreeSet<&str> =
+            texts.flat_map(str::split_whitespace).map(|word| word.trim_end_matches([',', '.', ':', ';'])).collect();
+        let groups = application.processes.iter();
+        let processes = groups.filter(|group| group.instances().iter().any(|name| named.contains(name.as_str())));
+        Self {
+            name: &result.name,
+            words: wording(lost),
+            processes: processes.map(|group| group.name.as_str()).collect(),
+        }
+    }
+
+    /// Returns whether `result`, which has this signature, says more than the warning `known`.
+    fn is_worse(&self, result: &InvariantResult, known: &InvariantResult, application: &Application) -> bool {
+        let other = Signature::of(known, application);
+        let is_same_kind = self.name == other.name && self.words == other.words;
+        // A retry adds a message. A warning about every message then has one more case, and is no worse.
+        let more_checked = result.checked.saturating_sub(known.checked);
+        let has_more_cases = cases(result).saturating_sub(cases(known)) > more_checked;
+        !is_same_kind || !self.processes.is_subset(&other.processes) || has_more_cases
+    }
+}
+
+/// Returns the first number of a summary such as "1,200 messages were discarded", or else 1.
+fn cases(result: &InvariantResult) -> u64 {
+    let mut words = result.lost.iter().flat_map(|lost| lost.split_whitespace());
+    words.find_map(|word| word.replace(',', "").parse().ok()).unwrap_or(1)
+}
