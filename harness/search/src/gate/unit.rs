@@ -119,8 +119,9 @@ fn check_exploration(unit: &Unit, exploration: &ExplorationRecord) -> Vec<GateCh
     if *skipped == 0 && checks.iter().any(|check| check.verdict == unit.verdict()) {
         return checks;
     }
-    let passed = points.iter().filter(|point| point.verdict == Verdict::Pass).count();
-    let mut finding = format!("{passed} of {} failure points pass", points.len());
+    let counts = exploration.counts();
+    let passed = counts.passed + counts.warned;
+    let mut finding = format!("{passed} of {} failure points pass{}", counts.tested(), exploration.qualifications());
     let without_faults = unit.runs.first().filter(|run| run.verdict != Verdict::Pass);
     finding.extend(without_faults.map(describe_failure));
     if !untested.is_empty() {

@@ -25,7 +25,7 @@ use ferret_reports::{
     ApplicationRecord, ExplorationRecord, GateRecord, LinkedRun, MessageLedger, RunFile, RunRecord, SkippedRuns,
     SweepRecord, SweptRun, Verdict, add_remedy_html, rejudge_run_html, render_application_html,
     render_exploration_html, render_exploration_junit, render_exploration_summary, render_gate_html, render_gate_junit,
-    render_gate_markdown, render_junit, render_markdown, render_overview_html, render_run_html,
+    render_gate_summary, render_junit, render_markdown, render_overview_html, render_run_html,
 };
 
 use crate::{
@@ -205,10 +205,13 @@ impl Artifacts {
                     render_exploration_summary(exploration, records, *verdict),
                 )
             }
-            Summary::Gate(gate, _) => {
+            Summary::Gate(gate, explorations) => {
                 let json = serde_json::to_vec_pretty(gate).map_err(io::Error::other)?;
                 write_file(&self.folder.join("gate.json"), json)?;
-                (render_gate_junit(records, unmade, gate), render_gate_markdown(records, unmade, *verdict, gate))
+                (
+                    render_gate_junit(records, unmade, gate),
+                    render_gate_summary(records, unmade, *verdict, gate, explorations),
+                )
             }
         };
         // Write the small files first: they may fit on a disk that has no space for the report.

@@ -149,6 +149,9 @@ fn relocate_reproducers(task: &Task<'_>, unit: &mut Unit, to: &Artifacts) -> io:
         for cause in exploration.causes.iter_mut().filter(|cause| cause.reproduce == run.replay) {
             cause.reproduce.clone_from(&command);
         }
+        for warning in exploration.warnings.iter_mut().filter(|warning| warning.reproduce == run.replay) {
+            warning.reproduce.clone_from(&command);
+        }
         run.replay = command;
         update_record(&folder, run)?;
     }

@@ -10,6 +10,7 @@ use crate::{
     cli::{
         runner::sweep::{Sweep, SweepResult},
         terminal::{
+            exploration::exploration,
             outcome,
             streams::{MessageFormat, Streams},
         },
@@ -18,6 +19,8 @@ use crate::{
         Policy,
         unit::{self, Unit},
     },
+    search::explore::warning_examples,
+    visible::escape_line,
 };
 
 pub(super) fn print_verdict(
@@ -33,6 +36,10 @@ pub(super) fn print_verdict(
             // Runs that this command made have printed their warnings already.
             if args.from.is_some() {
                 write!(streams.out, "{}", outcome::warnings(listed_runs(simulated, units), true, streams.out_style))?;
+                for record in units.iter().filter_map(Unit::exploration) {
+                    write!(streams.out, "\nexploration of {}", escape_line(&record.scenario))?;
+                    write!(streams.out, "{}", exploration(record, streams.out_style))?;
+                }
             }
             write!(streams.out, "\n{}", table::table(record, streams.out_style))?;
             writeln!(streams.out, "results: {}", record.results_hash)
@@ -80,7 +87,8 @@ fn print_for_programs(
     streams: &mut Streams<'_>,
 ) -> io::Result<()> {
     if args.annotate == Some(Annotate::Github) {
-        let runs: Vec<RunRecord> = listed_runs(simulated, units).cloned().collect();
+        let mut runs: Vec<RunRecord> = listed_runs(simulated, units).cloned().collect();
+        runs.extend(units.iter().filter_map(|unit| Some(warning_examples(unit.exploration()?, &unit.runs))).flatten());
         write!(streams.out, "{}", render_annotations(&runs, Some(record)))?;
     }
     let mut explorations = units.iter().filter_map(Unit::exploration).filter(|_| args.format() == MessageFormat::Json);
