@@ -157,6 +157,8 @@ pub(crate) enum WaitKind {
     /// A file lock, or a System V semaphore or message queue.
     Lock,
     Transfer,
+    /// `open` of a named pipe.
+    NamedPipe,
     Accept,
     /// `connect` on a real socket.
     Connect,

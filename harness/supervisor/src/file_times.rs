@@ -43,7 +43,7 @@ struct Times {
     changed: Shown,
 }
 
-/// What a program sees in place of one real time of a file.
+/// The source of one time in a `stat` result.
 #[derive(Clone, Copy, Default)]
 pub(crate) enum Shown {
     /// The time is from before the run.

@@ -34,6 +34,7 @@ impl Supervisor {
             FileCall::Create(at) => {
                 if let Ok(metadata) = reach_argument(caller, at)?.symlink_metadata() {
                     self.file_times.note_creation(file_id(&metadata), now);
+                    self.note_pipe(&metadata);
                 }
                 self.note_change(caller, at.0, &read_path(caller, at)?, true);
             }
@@ -88,12 +89,12 @@ impl Supervisor {
             return caller.answer(failure(libc::ENOENT));
         }
         if flags & libc::O_DIRECTORY != 0 {
-            self.process().importer.note_open();
+            self.process().importer.note_open(&path);
         }
         if VOLATILE.contains(&&*text) {
             self.add_caveat(&format!("read {text}"));
         }
-        if flags & (libc::O_ACCMODE | libc::O_CREAT) == 0 {
+        if self.open_named_pipe(caller, at, &path, flags)? || flags & (libc::O_ACCMODE | libc::O_CREAT) == 0 {
             return Ok(());
         }
         let is_new = !reach(caller, at.0, &path).exists();
@@ -107,11 +108,17 @@ impl Supervisor {
             }
             self.note_change(caller, at.0, &path, is_new);
         }
-        self.has_named_pipes |= metadata.file_type().is_fifo();
+        self.note_pipe(&metadata);
         if Terminal::of(&metadata).is_some() {
             self.note_terminal();
         }
         Ok(())
+    }
+
+    fn note_pipe(&mut self, metadata: &fs::Metadata) {
+        if metadata.file_type().is_fifo() {
+            self.named_pipes.insert(file_id(metadata));
+        }
     }
 
     /// Records that a program can change `path`. With `entry`, it has created, replaced or removed it.

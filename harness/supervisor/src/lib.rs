@@ -16,6 +16,7 @@ mod files;
 mod launch;
 mod lifecycle;
 mod listing;
+mod named_pipe;
 mod nonblocking;
 mod outside;
 mod schedule;
@@ -80,7 +81,7 @@ pub enum Signal {
 pub struct Step {
     /// The events since the previous step.
     pub events: Vec<Event>,
-    /// When to step again: the step's own time if a thread is runnable, and `None` if all threads wait without a timeout.
+    /// When to step again: the step's own time if a thread is runnable, and `None` if no wait has a timeout.
     pub next: Option<Duration>,
 }
 

@@ -69,8 +69,8 @@ impl Importer {
     }
 
     /// Notes that the process opens a folder.
-    pub fn note_open(&mut self) {
-        let examined = self.last_stat.take().filter(|_| self.stats >= IMPORTER_STATS);
+    pub fn note_open(&mut self, path: &Path) {
+        let examined = self.last_stat.take().filter(|_| self.stats >= IMPORTER_STATS && path.is_absolute());
         self.listing = examined.filter(|folder| self.unlisted.remove(folder));
     }
 }

@@ -79,7 +79,7 @@ impl Supervisor {
         let blocks = result == failure(libc::EAGAIN) && !self.fails_at_once(caller, &sides, splice_flags)?;
         caller.block_signals(mask)?;
         if would_sleep(result) {
-            return Err(io::Error::other("Ferret cannot tell whether the call would block"));
+            return Err(io::Error::other("Ferret cannot determine whether the call would block"));
         }
         Ok((!blocks).then_some(result))
     }

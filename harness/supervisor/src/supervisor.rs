@@ -26,7 +26,7 @@ use crate::{
     sys::{self, Pid},
     tcp::Network,
     timers::Timer,
-    tracee::{Tracer, file_id},
+    tracee::{FileId, Tracer, file_id},
     watchdog::Watchdog,
     x86_64,
 };
@@ -73,8 +73,8 @@ pub struct Supervisor {
     pub(crate) timers: Vec<Timer>,
     pub(crate) network: Network,
     pub(crate) audit: Audit,
-    /// Whether a program has opened a named pipe, which any command may have open too.
-    pub(crate) has_named_pipes: bool,
+    /// The named pipes that programs have created or written. Any command may have them open.
+    pub(crate) named_pipes: BTreeSet<FileId>,
     pub(crate) outside: Outside,
     pub(crate) file_times: FileTimes,
     pub(crate) events: Vec<Event>,
@@ -124,7 +124,7 @@ impl Supervisor {
             timers: Vec::new(),
             network: Network::new()?,
             audit: Audit::default(),
-            has_named_pipes: false,
+            named_pipes: BTreeSet::new(),
             outside: Outside::default(),
             events: Vec::new(),
             output_bytes: 0,

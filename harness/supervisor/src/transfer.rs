@@ -15,7 +15,7 @@ use crate::{
     schedule::Flow,
     terminal::Terminal,
     tracee::{Caller, FileId, file_id},
-    wait::{RESTART, Wait, would_sleep},
+    wait::{Wait, attempt_sleep, would_sleep},
     x86_64::Sysno,
 };
 
@@ -112,7 +112,7 @@ impl Supervisor {
         }
         match self.attempt_nonblocking(caller, transfer, wait.attempt)? {
             Some(result) => Ok(result),
-            None => caller.attempt(caller.registers.with_call(Sysno::ppoll, &[])).map(|_| RESTART),
+            None => attempt_sleep(caller),
         }
     }
 
@@ -168,6 +168,9 @@ impl Supervisor {
             (true, Kind::Socket) => {
                 self.step_ends |= self.network.is_bridged(file);
                 self.after_send(caller, transfer, file)?;
+                if transfer.flags & libc::MSG_OOB != 0 {
+                    self.network.relay_urgent_byte(file);
+                }
             }
             (true, Kind::Pipe) => self.collect_output(self.threads[self.current].command),
             (true, Kind::Terminal) => self.flush_terminals(),
@@ -183,7 +186,7 @@ impl Supervisor {
     }
 
     /// Returns whether the rest of a partial transfer is attempted before another thread runs. A TCP connection between
-    /// programs holds more than the Unix socket, so even a non-blocking write goes on until the connection is full.
+    /// programs holds more than the Unix socket, so even a non-blocking write continues until the connection is full.
     pub(crate) fn continues_at_once(&self, progress: Progress) -> bool {
         progress.transfer.writes
             && self.network.find(progress.file).is_some()

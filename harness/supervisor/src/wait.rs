@@ -15,6 +15,7 @@ use crate::{
     clock::{Deadline, MILLISECOND, USAGE_BYTES},
     dispatch::answer_bad_argument,
     lifecycle::State,
+    named_pipe::PipeOpen,
     schedule::Flow,
     sys::Request,
     tracee::{Caller, PAGE, Stop},
@@ -25,11 +26,16 @@ use crate::{
 /// The kernel's internal result for a call that restarts unless a signal handler runs (`ERESTARTNOHAND`).
 const RESTART_WITHOUT_HANDLER: i64 = -514;
 /// The kernel's internal result for a call that also restarts after a handler with `SA_RESTART` (`ERESTARTSYS`).
-pub(crate) const RESTART: i64 = -512;
+const RESTART: i64 = -512;
 
 /// Returns whether an attempt ended because the call would have slept.
 pub(crate) fn would_sleep(result: i64) -> bool {
     result == failure(libc::EINTR) || (-516..=RESTART).contains(&result)
+}
+
+/// Leaves the thread as an attempt does that would have slept, so that the kernel delivers its signals.
+pub(crate) fn attempt_sleep(caller: &Caller) -> io::Result<i64> {
+    caller.attempt(caller.registers.with_call(Sysno::ppoll, &[])).map(|_| RESTART)
 }
 
 /// A blocking call in progress.
@@ -42,6 +48,7 @@ pub(crate) struct Wait {
     /// Where the program expects the remaining time.
     remainder: Option<(u64, Unit)>,
     pub progress: Option<Progress>,
+    pub pipe: Option<PipeOpen>,
     /// Whether the call may be able to finish.
     pub retry: bool,
     woken: bool,
@@ -58,6 +65,7 @@ impl Wait {
             deadline,
             remainder: None,
             progress: None,
+            pipe: None,
             retry: false,
             woken: false,
             outside: false,
@@ -165,10 +173,7 @@ impl Supervisor {
         let expired = wait.deadline.is_some_and(|deadline| self.clock.reach(deadline));
         if signalled || wait.retry || !wait.is_emulated() {
             let result = loop {
-                let result = match wait.progress {
-                    Some(progress) => self.attempt_transfer(wait, progress)?,
-                    None => wait.caller.attempt(wait.attempt)?,
-                };
+                let result = self.attempt(wait)?;
                 if would_sleep(result) {
                     break result;
                 }
@@ -192,6 +197,18 @@ impl Supervisor {
         Ok(expired)
     }
 
+    fn attempt(&mut self, wait: &Wait) -> io::Result<i64> {
+        if let Some(progress) = wait.progress {
+            return self.attempt_transfer(wait, progress);
+        }
+        let result = match (wait.kind, &wait.pipe) {
+            (WaitKind::Handshake(_), _) => None,
+            (_, Some(pipe)) => pipe.attempt(&wait.caller)?,
+            _ => Some(wait.caller.attempt(wait.attempt)?),
+        };
+        result.map_or_else(|| attempt_sleep(&wait.caller), Ok)
+    }
+
     /// Returns the result for the program, or `None` if the call must continue.
     fn after_attempt(&mut self, wait: &mut Wait, result: i64) -> io::Result<Option<i64>> {
         match wait.kind {
@@ -209,8 +226,7 @@ impl Supervisor {
     /// Lets the kernel restart the call. Returns true if a signal interrupts it instead.
     fn restart(&mut self, wait: &Wait, result: i64) -> io::Result<bool> {
         let caller = &wait.caller;
-        let can_restart = result == RESTART || matches!(wait.kind, WaitKind::Handshake(_));
-        let code = if can_restart && wait.deadline.is_none() { RESTART } else { RESTART_WITHOUT_HANDLER };
+        let code = if result == RESTART && wait.deadline.is_none() { RESTART } else { RESTART_WITHOUT_HANDLER };
         caller.registers.with_result(code).store(caller.tid)?;
         while let Stop::Signal(signal) = caller.resume(Request::Continue, 0)? {
             if self.accept_signal(caller, signal)? {
@@ -241,7 +257,7 @@ impl Supervisor {
         for (index, thread) in self.threads.iter_mut().enumerate() {
             if let State::Waiting(wait) = &mut thread.state {
                 let owner = &self.commands[thread.command];
-                let related = thread.command == command || owner.shares_descriptors || self.has_named_pipes;
+                let related = thread.command == command || owner.shares_descriptors || !self.named_pipes.is_empty();
                 wait.retry |= index != self.current && wait.is_polled() && (related || wait.kind == WaitKind::Lock);
                 thread.signalled |= related && owner.gets_kernel_signals;
             }

@@ -1,6 +1,7 @@
 //! Tests the behavior of a simulated TCP stream at both ends, under each kind of failure.
 
 mod impairments;
+mod timeouts;
 
 use std::{cell::RefCell, io::ErrorKind, rc::Rc, time::Duration};
 

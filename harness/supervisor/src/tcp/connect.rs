@@ -67,9 +67,7 @@ impl Supervisor {
             Phase::Connecting | Phase::JustConnected | Phase::JustFailed => {}
             Phase::Listening | Phase::Connected | Phase::Broken => return caller.answer(failure(libc::EISCONN)),
         }
-        let mut wait = Wait::new(caller, WaitKind::Handshake(id), deadline);
-        wait.attempt = wait.attempt.with_call(Sysno::ppoll, &[]);
-        self.continue_wait(wait, false).map(drop)
+        self.continue_wait(Wait::new(caller, WaitKind::Handshake(id), deadline), false).map(drop)
     }
 
     /// Returns the result of `connect`, once the handshake has ended.

@@ -10,7 +10,7 @@
 //! - [`errors`] reports a socket's pending error to its program.
 //! - [`options`] and [`address`] emulate options and addresses.
 //!
-//! Not modelled: `TIME_WAIT`, a full listen backlog, and urgent data.
+//! Not modelled: `TIME_WAIT` and a full listen backlog.
 
 pub(crate) mod address;
 mod bridge;

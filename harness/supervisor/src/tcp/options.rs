@@ -1,4 +1,4 @@
-//! Socket options. Those that Unix sockets lack are only stored.
+//! Socket options. The supervisor stores the options that Unix sockets lack.
 
 use std::{collections::BTreeMap, io, time::Duration};
 

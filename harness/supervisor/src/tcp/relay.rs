@@ -19,11 +19,11 @@ use rustix::{
         poll,
     },
     io::{Errno, retry_on_intr},
-    net::{SendFlags, send},
+    net::{RecvFlags, SendFlags, recv, send},
 };
 
 use super::{Network, Phase};
-use crate::ConnectionId;
+use crate::{ConnectionId, tracee::FileId};
 
 /// The buffers of a connection between programs, unless they set `SO_SNDBUF` or `SO_RCVBUF`. Linux's loopback
 /// connections grow to about this size.
@@ -182,6 +182,21 @@ impl Network {
         self.forward(id);
         if let Peer::Program(peer) = peer {
             self.forward(peer);
+        }
+    }
+
+    /// Passes on the byte that a program has just sent with `MSG_OOB`. It overtakes data that waits for room.
+    pub fn relay_urgent_byte(&mut self, file: FileId) {
+        let Some(id) = self.find(file) else { return };
+        let Some(End { stream, peer: Peer::Program(peer), .. }) = self.relay.ends.get(&id) else { return };
+        let peer = *peer;
+        let mut byte = [0];
+        if recv(stream, &mut byte, RecvFlags::OOB).is_ok() {
+            self.update(id);
+            if let Some(end) = self.relay.ends.get(&peer) {
+                let _ = send(&end.stream, &byte, SendFlags::OOB | SendFlags::NOSIGNAL);
+            }
+            self.wake(peer);
         }
     }
 

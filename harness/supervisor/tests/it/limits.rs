@@ -82,7 +82,10 @@ fn unsupported_calls_are_named() {
     assert_fails("signal.setitimer(signal.ITIMER_PROF, 1)", "`setitimer`: timers on CPU time");
     assert_fails("os.kill(os.getpid(), signal.SIGSTOP)", "job control");
     assert_fails("libc.syscall(202, longs(0), 6, 0, None)", "priority-inheritance");
-    assert_fails("os.mkfifo('pipe'); open('pipe')", "blocked in `openat`");
+    let folder = tempfile::tempdir().unwrap();
+    let pipe = folder.path().join("pipe");
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    assert_fails(&format!("open({pipe:?})"), "blocked in `openat`");
 }
 
 #[test]

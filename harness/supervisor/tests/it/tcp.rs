@@ -13,6 +13,14 @@ for _ in range(1500): a.send(b'12345678')
 a.setblocking(False); assert a.send(bytes(10**6)) == 10**6
 assert len(b.recv(1_012_000, socket.MSG_WAITALL)) == 1_012_000";
 
+    urgent_data_passes_beside_the_stream: "
+server = socket.create_server(address('PORT')); a = connect('PORT'); b = server.accept()[0]
+try: socket.socketpair()[0].send(b'!', socket.MSG_OOB)
+except OSError as error:
+    if error.errno == errno.EOPNOTSUPP: sys.exit() # This kernel's Unix sockets lack it.
+a.send(b'x!', socket.MSG_OOB); a.send(b'y')
+assert select.select([], [], [b])[2] and b.recv(1, socket.MSG_OOB) == b'!' and b.recv(1) + b.recv(1) == b'xy'";
+
     a_close_is_a_fin_unless_data_is_lost: "
 server = socket.create_server(address('PORT'))
 def pair(): return connect('PORT'), server.accept()[0]

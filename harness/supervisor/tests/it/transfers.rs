@@ -32,8 +32,11 @@ if not child: time.sleep(99)
 time.sleep(0.2); os.close(master); assert os.wait() == (child, signal.SIGHUP); at(0.7)";
 
     a_named_pipe_wakes_another_command_at_once: "
-os.mkfifo('pipe'); pipe = os.open('pipe', os.O_RDWR); assert os.read(pipe, 1) == b'x'; at(0.3)", "
-time.sleep(0.3); os.write(os.open('pipe', os.O_WRONLY), b'x'); time.sleep(1)";
+os.mkfifo('there'); os.mkfifo('back'); pipe = os.open('there', os.O_RDONLY); at(0.3)
+assert os.read(pipe, 1) == b'x' and select.select([pipe], [], [])[0] and os.read(pipe, 1) == b''
+os.write(os.open('back', os.O_WRONLY), b'y'); at(0.6)", "
+time.sleep(0.3); pipe = os.open('there', os.O_WRONLY); os.write(pipe, b'x'); os.close(pipe)
+time.sleep(0.3); assert open('back').read() == 'y'; at(0.6)";
 }
 
 #[test]
