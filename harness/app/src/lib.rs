@@ -40,6 +40,11 @@ pub use self::{
     run::{AppRun, Attached, Judged, Observations},
     services::programs::{check_programs, find_program, programs_hash},
 };
+#[doc(hidden)]
+pub use self::{
+    passwords::{UnmaskError, mask_copy, unmask_copy},
+    services::code::CodeVersion,
+};
 
 /// Waits on the clock of the current runtime, which is virtual in a task of the simulation.
 #[expect(clippy::disallowed_methods, reason = "the proxy's machine has no faults of its own")]

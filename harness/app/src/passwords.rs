@@ -3,44 +3,55 @@
 //! The URLs may be malformed, for example by a password that is not percent-encoded. So a password is everything from
 //! the first `:` of the login to the last `@` before the next URL, which may mask too much.
 
+mod copies;
+mod results;
+mod secrets;
+
 use std::ops::Range;
 
-use ferret_scenario::application::{Application, is_secret_name};
+use ferret_scenario::application::{Application, MASK, is_secret_name};
 
-const MASK: &str = "PASSWORD";
-/// Masking a shorter value would garble ordinary words.
-const SECRET_BYTES_MIN: usize = 6;
-const SECRET_ENDINGS: [&str; 5] = ["PASSWORD", "PASSWD", "SECRET", "TOKEN", "KEY"];
+pub use self::{
+    copies::{UnmaskError, mask_copy, unmask_copy},
+    secrets::Secrets,
+};
 
-/// The values that must not appear in the recorded output of processes.
-#[derive(Default)]
-pub struct Secrets(Vec<String>);
-
-impl Secrets {
-    /// Collects the password of the cluster's `url`, and the secret variables of the scenario and of the environment.
-    pub fn of(application: &Application, url: &str) -> Self {
-        let inherited = std::env::vars_os().filter(|(name, _)| is_secret_name(&name.to_string_lossy()));
-        let mut values: Vec<String> = inherited.filter_map(|(_, value)| value.into_string().ok()).collect();
-        values.extend(application.secrets.iter().map(|(value, _)| value.clone()));
-        values.extend(url.parse::<amq_protocol::uri::AMQPUri>().map(|uri| uri.authority.userinfo.password));
-        values.retain(|value| value.len() >= SECRET_BYTES_MIN);
-        Self(values)
-    }
-
-    pub fn mask(&self, text: &str) -> String {
-        self.0.iter().fold(mask_arguments(&mask_urls_in(text)), |text, secret| text.replace(secret, MASK))
-    }
-}
+const SECRET_ENDINGS: [&str; 6] = ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "TOKEN", "KEY"];
 
 /// Returns the text of a scenario without the passwords of its variables and URLs.
 pub fn mask_scenario(text: &str, application: &Application) -> String {
-    let (mut text, mut spans) = (text.to_owned(), Vec::from_iter(application.secrets.iter().map(|(_, span)| span)));
+    let mut text = text.to_owned();
+    let mut spans = Vec::from_iter(application.secrets.iter().map(|(_, span)| span));
     spans.sort_by_key(|span| span.start);
     spans.into_iter().rev().for_each(|span| text.replace_range(span.clone(), &format!("\"{MASK}\"")));
-    let text = mask_arguments(&text);
+    let secrets = Secrets::of(application, &[]).without_words(|_| true);
+    secrets.mask_values(&mask_scenario_patterns(&text))
+}
+
+/// Masks the passwords of URLs and options, except RabbitMQ's default login and references to variables.
+fn mask_scenario_patterns(text: &str) -> String {
+    let text = mask_arguments(text);
     let is_public = |word: &str| word.contains("//guest:guest@") || word.contains("}@");
     let words = text.split_inclusive(|c: char| c.is_whitespace() || c == '"');
     words.map(|word| if is_public(word) { word.to_owned() } else { mask_urls_in(word) }).collect()
+}
+
+/// Masks the start of a message's body: the passwords of URLs and options, and the secret fields of JSON.
+pub fn mask_preview(text: &str, is_cut: bool) -> String {
+    let mut pieces: Vec<&str> = text.split('"').collect();
+    for value in 2..pieces.len() {
+        if pieces[value - 1].trim() == ":" && takes_secret(pieces[value - 2]) {
+            pieces[value] = MASK;
+        }
+    }
+    let text = mask_arguments(&mask_urls_in(&pieces.join("\"")));
+    // The cut may have removed the `@` that ends a password.
+    let last_url =
+        text.rsplit_once("://").map(|(_, rest)| rest).filter(|rest| is_cut && !rest.contains(['@', ' ', '/']));
+    match last_url.and_then(|rest| rest.split_once(':')) {
+        Some((_, password)) => format!("{}{MASK}", &text[..text.len() - password.len()]),
+        None => text,
+    }
 }
 
 /// Masks the password of every URL in `text`. Text without `://` is read as one URL that lacks its scheme.
@@ -58,38 +69,50 @@ pub fn mask_urls_in(text: &str) -> String {
     words.map(|word| if word.contains("://") { mask_passwords(word) } else { word.to_owned() }).collect()
 }
 
-/// Masks URL passwords, and the values of secret options and variables, in a command line.
+/// Masks URL passwords, the values of secret options and variables, and the environment's secrets in a command line.
 pub fn mask_command(command: &str) -> String {
     // A quoted URL can contain spaces.
     let is_url = |part: &str| part.split(' ').next().is_some_and(|word| word.contains("://"));
     let mask = |part: &str| if is_url(part) { mask_passwords(part) } else { part.to_owned() };
-    mask_arguments(&mask_urls_in(command).split_inclusive('\'').map(mask).collect::<String>())
+    let masked = mask_arguments(&mask_urls_in(command).split_inclusive('\'').map(mask).collect::<String>());
+    Secrets::of(&Application::default(), &[]).without_words(|_| true).mask_values(&masked)
 }
 
 /// Masks the values in `--password VALUE` and `API_TOKEN=VALUE`, in shell words or in a TOML array.
-fn mask_arguments(mut text: &str) -> String {
+fn mask_arguments(text: &str) -> String {
+    let mut masked = text.to_owned();
+    argument_values(text).into_iter().rev().for_each(|value| masked.replace_range(value, MASK));
+    masked
+}
+
+/// Returns the positions of the values of secret options and variables, in order.
+fn argument_values(text: &str) -> Vec<Range<usize>> {
     let in_name = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
-    let mut masked = String::new();
-    while let Some(start) = text.find(in_name) {
+    let mut values = Vec::new();
+    let mut position = 0;
+    while let Some(offset) = text[position..].find(in_name) {
+        let start = position + offset;
         let rest = text[start..].trim_start_matches(in_name);
-        let head = &text[..text.len() - rest.len()];
-        masked += head;
-        text = rest;
-        if let Some(value) = secret_value(&head[..start], &head[start..], rest) {
-            masked = masked + &rest[..value.start] + MASK;
-            text = &rest[value.end..];
-        }
+        let end = text.len() - rest.len();
+        let value = secret_value(&text[position..start], &text[start..end], rest);
+        position = end + value.as_ref().map_or(0, |value| value.end);
+        values.extend(value.map(|value| end + value.start..end + value.end));
     }
-    masked + text
+    values
+}
+
+/// Returns whether an option or a field with this name has a secret value. `--max-tokens` and `--token-file` have none.
+fn takes_secret(name: &str) -> bool {
+    let name = name.replace('-', "_").to_uppercase();
+    is_secret_name(&name) && SECRET_ENDINGS.iter().any(|ending| name.ends_with(ending))
 }
 
 /// Returns the position in `rest` of the value of `name`, if that is a secret option or variable.
 fn secret_value(before: &str, name: &str, rest: &str) -> Option<Range<usize>> {
     const QUOTES: [char; 2] = ['"', '\''];
     const QUOTING: [char; 3] = ['"', '\'', '\\'];
-    let (is_option, name) = (name.starts_with('-'), name.replace('-', "_").to_uppercase());
-    // `--max-tokens` and `--token-file` take no secret.
-    if !is_secret_name(&name) || !SECRET_ENDINGS.iter().any(|ending| name.ends_with(ending)) {
+    let is_option = name.starts_with('-');
+    if !takes_secret(name) {
         return None;
     }
     let next_word = || rest.strip_prefix(' ').or_else(|| rest.strip_prefix(QUOTES)?.strip_prefix(','));
@@ -152,6 +175,15 @@ mod tests {
         ] {
             assert_eq!(mask_command(command), command);
         }
+    }
+
+    #[test]
+    fn a_preview_has_no_password_even_if_it_is_cut_off() {
+        for preview in [r#"{"user": "me", "password":"%"}"#, r#"{"api_key": "%"#, "token=% user=me", "to pg://me:%"] {
+            assert_eq!(mask_preview(&preview.replace('%', "abc"), true), preview.replace('%', MASK));
+        }
+        let harmless = r#"{"kind": "token", "url": "http://host:80"}"#;
+        assert_eq!(mask_preview(harmless, false), harmless);
     }
 
     #[test]

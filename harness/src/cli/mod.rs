@@ -20,6 +20,7 @@ use commands::{
     baseline, bench, check, completions, demo, diff, doctor, explain, explore, export, faults, gate, hunt, judge, live,
     load, man, merge, new, replay, run, schema, serve, shrink,
 };
+use ferret_text::workflow::WithoutCommands;
 pub use files::builtin::register_builtin_scenarios;
 use files::{build_id, writing};
 pub use runner::{
@@ -148,7 +149,7 @@ pub fn main<S: Simulate>(
     let (out_style, err_style, progress) = (*out_style, *err_style, *progress);
     let printable =
         |stream| if err_style.colour || progress { Printable::new(stream) } else { Printable::plain(stream) };
-    let mut err = printable(&mut **err);
+    let mut err = WithoutCommands::text(printable(&mut **err));
     let human_readable = match &cli.verb {
         CliCommand::Explain(_)
         | CliCommand::Doctor(_)
@@ -172,6 +173,19 @@ pub fn main<S: Simulate>(
         CliCommand::Hunt(args) => args.format(),
         CliCommand::Explore(args) => args.message_format,
         _ => MessageFormat::Human,
+    };
+    // These commands print file formats, which must not be altered, and none of an application's text.
+    let prints_file = matches!(
+        cli.verb,
+        CliCommand::Export(_) | CliCommand::Schema(_) | CliCommand::Completions(_) | CliCommand::Judge(_)
+    );
+    let mut filtered_out;
+    let out: &mut dyn Write = if prints_file {
+        out
+    } else {
+        filtered_out =
+            if format == MessageFormat::Json { WithoutCommands::json(out) } else { WithoutCommands::text(out) };
+        &mut filtered_out
     };
     let streams = &mut Streams { out, err: &mut err, out_style, err_style, progress };
     let result = match cli.verb {

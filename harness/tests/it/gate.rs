@@ -293,6 +293,27 @@ fn fail_fast_stops_at_the_first_violation_and_keeps_its_exit_code() {
 }
 
 #[test]
+fn fail_fast_stops_at_a_crossed_threshold_of_the_policy() {
+    let workspace = workspace();
+    workspace.write("gate.toml", &POLICY.replace("< 100ms", "< 10ms"));
+    let simulator = good();
+    let output = gate(&workspace, &["--fail-fast", "--jobs", "1"], &simulator);
+    assert_eq!(output.code, 99, "{}", output.out);
+    assert!(simulator.ran.lock().unwrap().iter().all(|seed| *seed == 1), "{}", output.out);
+    assert_eq!(workspace.ferret(&["baseline", "save", "@out", "@cut.json"], &good()).code, exit::INCOMPLETE);
+}
+
+#[test]
+fn a_threshold_that_the_skipped_runs_could_have_measured_is_not_crossed() {
+    let workspace = workspace();
+    workspace.write("gate.toml", &POLICY.replace("\"unavailable.max\" = \"< 1s\"", "\"disk.max\" = \"< 1GiB\""));
+    let vacuous = FakeSimulator { bad: Some((1, Verdict::Vacuous)), ..FakeSimulator::default() };
+    let output = gate(&workspace, &["--fail-fast", "--jobs", "1"], &vacuous);
+    assert_eq!(output.code, 104, "{}", output.out);
+    assert!(output.out.contains("no run measured it; some runs were not made"), "{}", output.out);
+}
+
+#[test]
 fn the_policy_in_the_tree_is_valid_and_so_is_its_baseline() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/gate.toml");
     let text = fs::read_to_string(&path).expect("it can be read");

@@ -2,6 +2,7 @@
 //! run both live and in virtual time.
 
 mod sockets;
+mod secrets;
 mod virtual_time;
 
 use std::{

@@ -2,3 +2,5 @@
 
 pub mod problem;
 pub mod visible;
+#[doc(hidden)]
+pub mod workflow;

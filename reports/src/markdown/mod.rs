@@ -53,7 +53,7 @@ pub fn render_gate_markdown(runs: &[RunRecord], unmade: &SkippedRuns, verdict: V
 fn gate_summary(gate: &GateRecord) -> String {
     let total = gate.checks.len();
     let tally = match gate.checks.iter().filter(|check| check.verdict != Verdict::Pass).count() {
-        0 => format!("{total} of {total} checks"),
+        0 => format!("{total} of {}", crate::quantity::plural(total, "check")),
         failed => format!("{failed} of {} failed", crate::quantity::plural(total, "check")),
     };
     let mut out =

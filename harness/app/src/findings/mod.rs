@@ -126,6 +126,7 @@ fn quoted(recording: &Recording, publish: usize) -> String {
         .map(|c| if c.is_control() || c == char::REPLACEMENT_CHARACTER { '.' } else { c })
         .collect();
     let more = if body.bytes > body.preview.len() as u64 { "…" } else { "" };
+    let text = crate::passwords::mask_preview(&text, !more.is_empty());
     format!("{} (`{text}{more}`)", recording.message_name(publish))
 }
 

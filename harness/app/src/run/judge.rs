@@ -79,7 +79,7 @@ impl AppRun<'_> {
         }
         output.record.replay = crate::mask_command(&output.record.replay);
         output.record.scenario.text = mask_scenario(&self.scenario.text, &self.application);
-        Judged {
+        let mut judged = Judged {
             output,
             observations: Observations {
                 ledger: ledger.table(),
@@ -87,7 +87,9 @@ impl AppRun<'_> {
                 events: self.interceptor.events(),
                 ..Observations::default()
             },
-        }
+        };
+        self.services.launcher.secrets.mask_results(&mut judged);
+        judged
     }
 
     /// Reports a process that failed before the first fault. Its restart policy would hide that.

@@ -107,7 +107,10 @@ impl<'a> AppRun<'a> {
         shared.insert("FERRET_DATA".to_owned(), host.data_folder().display().to_string());
         // Python buffers output to a pipe, and a killed process would lose it.
         shared.insert("PYTHONUNBUFFERED".to_owned(), env::var("PYTHONUNBUFFERED").unwrap_or("1".to_owned()));
-        let (folder, secrets) = (scenario.working_directory(), Rc::new(Secrets::of(&application, &shared["AMQP_URL"])));
+        let command = attached.iter().flat_map(|it| it.command).map(|word| word.to_string_lossy().into_owned());
+        let words: Vec<String> = command.chain([shared["AMQP_URL"].clone()]).collect();
+        let secrets = Rc::new(Secrets::of(&application, &words));
+        let folder = scenario.working_directory();
         let launcher = Launcher { recorder: Rc::clone(&recorder), folder, variables: shared, secrets };
         let mut services = Services::new(host, &application, launcher, &interceptor).await?;
 

@@ -3,6 +3,7 @@
 //! The helpers start first, then the application's `setup` runs, and then the other processes start. Each group also
 //! waits for its `depends-on`, and runs its own `setup`.
 
+pub mod code;
 pub mod instance;
 pub mod launcher;
 mod output;

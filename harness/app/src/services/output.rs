@@ -54,7 +54,10 @@ impl Output {
     /// Returns the lines without control characters and secrets.
     pub fn lines(&self) -> Vec<OutputLine> {
         let line = |(at, bytes): &(Time, Vec<u8>)| {
-            let text = self.secrets.mask(without_styles(bytes).trim_end()).replace('\t', "    ");
+            // The ellipsis also lets `mask` find a secret that the cut has split.
+            let ellipsis = if bytes.len() == LINE_BYTES_MAX { "…" } else { "" };
+            let text = format!("{}{ellipsis}", without_styles(bytes).trim_end());
+            let text = self.secrets.mask(&text).replace('\t', "    ");
             let cut = text.char_indices().nth(LINE_CHARS_MAX).map(|(end, _)| format!("{}…", &text[..end]));
             OutputLine { at_ns: *at, text: escape_line(&cut.unwrap_or(text)) }
         };

@@ -7,10 +7,14 @@ use std::{
     os::{fd::OwnedFd, unix::process::CommandExt},
     process::{Child, Command, ExitStatus, Stdio},
     rc::Rc,
-    sync::atomic::{AtomicU64, Ordering},
+    sync::{
+        LazyLock, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use ferret_app::{Launch, OutputSink};
+use ferret_text::workflow::CommandFilter;
 use rustix::process::{Pid, Signal, getpriority_process, kill_process, kill_process_group, setpriority_pgrp};
 use tokio::{net::unix::pipe::Receiver, task::AbortHandle};
 
@@ -68,8 +72,8 @@ impl LocalChild {
             })
         };
         if launch.is_attached {
-            command.stdout(open(|bytes| io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()))?);
-            command.stderr(open(|bytes| io::stderr().write_all(bytes))?);
+            command.stdout(open(echo_to_stdout)?);
+            command.stderr(open(echo_to_stderr)?);
         } else {
             let writer = open(|_| Ok(()))?;
             command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
@@ -87,22 +91,29 @@ impl LocalChild {
         }
         Ok(started)
     }
+
+    /// Sends SIGTERM to the main process only, as Docker and Kubernetes do. The process stops its children itself.
+    fn terminate(&self) {
+        let mut child = self.child.borrow_mut();
+        // The id of a process that has exited may belong to another one by now.
+        if matches!(child.try_wait(), Ok(None)) {
+            let _ = kill_process(Pid::from_child(&child), Signal::TERM);
+        }
+    }
 }
 
 impl ferret_app::Child for LocalChild {
     fn signal(&self, signal: ferret_app::Signal) {
         let signal = match signal {
-            ferret_app::Signal::Terminate => Signal::TERM,
+            ferret_app::Signal::Terminate => return self.terminate(),
             ferret_app::Signal::Kill => Signal::KILL,
             ferret_app::Signal::Pause => Signal::STOP,
             ferret_app::Signal::Resume => Signal::CONT,
         };
         // This fails if all processes of the group have exited.
         let _ = kill_process_group(self.group, signal);
-        if signal != Signal::TERM {
-            // Repeat a kill, because a process may fork before it is killed.
-            let _ = (0..KILL_PASSES_MAX).all(|_| signal_marked(&self.mark, signal) && signal == Signal::KILL);
-        }
+        // Repeat a kill, because a process may fork before it is killed.
+        let _ = (0..KILL_PASSES_MAX).all(|_| signal_marked(&self.mark, signal) && signal == Signal::KILL);
     }
 
     fn status(&self) -> Option<ExitStatus> {
@@ -128,6 +139,23 @@ impl Drop for LocalChild {
 
 /// Copies output to one of Ferret's own streams.
 type Echo = fn(&[u8]) -> io::Result<()>;
+
+fn echo_to_stdout(bytes: &[u8]) -> io::Result<()> {
+    static FILTER: LazyLock<Mutex<CommandFilter>> = LazyLock::new(Mutex::default);
+    echo(bytes, &FILTER, io::stdout())
+}
+
+fn echo_to_stderr(bytes: &[u8]) -> io::Result<()> {
+    static FILTER: LazyLock<Mutex<CommandFilter>> = LazyLock::new(Mutex::default);
+    echo(bytes, &FILTER, io::stderr())
+}
+
+/// Parallel runs share a stream, and so its `filter`.
+fn echo(bytes: &[u8], filter: &Mutex<CommandFilter>, mut stream: impl Write) -> io::Result<()> {
+    let mut filter = filter.lock().unwrap_or_else(PoisonError::into_inner);
+    stream.write_all(&filter.filter(bytes))?;
+    stream.flush()
+}
 
 struct OutputPipe {
     reader: Receiver,

@@ -99,7 +99,7 @@ pub fn with_command(text: &str, command: &[String], folder: &Path) -> String {
 }
 
 /// Returns the path that leads from the folder `from` to `to`. It is absolute if they share only the root.
-fn relative(from: &Path, to: &Path) -> PathBuf {
+pub fn relative(from: &Path, to: &Path) -> PathBuf {
     let [from, to] = [from, to].map(|path| path.canonicalize().unwrap_or_else(|_| path.to_owned()));
     let shared = from.components().zip(to.components()).take_while(|(one, other)| one == other).count();
     if shared <= 1 {

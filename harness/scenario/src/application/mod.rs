@@ -17,12 +17,18 @@ use std::{
     time::Duration,
 };
 
+#[doc(hidden)]
+pub use self::edit::relative as relative_path;
 pub use self::{
     edit::with_command,
     faults::{ProcessAction, ProcessFault},
     trigger::{EventFilter, Moment, ProtocolEvent, ProtocolTrigger},
 };
 use crate::{Action, ClientFault, Scenario, Step, Trigger, faults::Capability};
+
+/// Replaces a secret in reports.
+#[doc(hidden)]
+pub const MASK: &str = "PASSWORD";
 
 /// The default of [`Application::quiet`].
 const QUIET: Duration = Duration::from_secs(1);
@@ -166,7 +172,9 @@ impl Application {
 
 /// Returns whether the value of a variable with this name is masked in reports.
 pub fn is_secret_name(name: &str) -> bool {
-    ["PASSWORD", "PASSWD", "SECRET", "TOKEN", "API_KEY"].iter().any(|word| name.to_uppercase().contains(word))
+    const WORDS: [&str; 7] = ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "TOKEN", "API_KEY", "PRIVATE_KEY"];
+    let name = name.to_uppercase();
+    WORDS.iter().any(|word| name.contains(word))
 }
 
 fn may_have_details(step: &Step) -> bool {

@@ -71,6 +71,14 @@ impl MessageCounter {
     }
 }
 
+/// Compares a name with a filter's. In the steps of an exploration, a mask stands for a secret within the name.
+fn is_named(name: &str, filter: &str) -> bool {
+    match filter.split_once(super::MASK).zip(filter.rsplit_once(super::MASK)) {
+        Some(((start, _), (_, end))) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
+        None => name == filter,
+    }
+}
+
 impl ProtocolTrigger {
     /// Returns the trigger of `after = { KIND = nth }`.
     pub fn after(kind: MessageCounter, nth: u64) -> Self {
@@ -83,9 +91,9 @@ impl ProtocolTrigger {
         let address = event.address.as_ref();
         self.kind == event.kind
             && process.as_ref().is_none_or(|name| [&event.process, &event.group].contains(&name))
-            && queue.as_ref().is_none_or(|name| event.queues.contains(name))
-            && exchange.as_ref().is_none_or(|name| address.is_some_and(|(exchange, _)| exchange == name))
-            && key.as_ref().is_none_or(|name| address.is_some_and(|(_, key)| key == name))
+            && queue.as_ref().is_none_or(|name| event.queues.iter().any(|queue| is_named(queue, name)))
+            && exchange.as_ref().is_none_or(|name| address.is_some_and(|(exchange, _)| is_named(exchange, name)))
+            && key.as_ref().is_none_or(|name| address.is_some_and(|(_, key)| is_named(key, name)))
             && redelivered.is_none_or(|flag| flag == event.redelivered)
     }
 

@@ -67,8 +67,9 @@ pub fn judge_with_units(
     let mut checks = Vec::from_iter((units.is_empty() || evidence.planned > 0).then(|| runs(policy, &evidence)));
     checks.extend(unit::checks(units));
     checks.extend(evidence.sabotage.map(|(bug, count)| check_bug_detected(policy, bug, count, evidence.records)));
-    checks.extend(policy.thresholds.iter().map(|threshold| check_threshold(threshold, records)));
-    checks.extend(policy.sometimes.iter().map(|sometimes| check_sometimes(sometimes, records)));
+    let lacks_runs = evidence.records.len() < evidence.planned || !units.iter().all(Unit::has_started);
+    checks.extend(policy.thresholds.iter().map(|threshold| check_threshold(threshold, records, lacks_runs)));
+    checks.extend(policy.sometimes.iter().map(|sometimes| check_sometimes(sometimes, records, lacks_runs)));
     checks.extend(
         policy.planted.iter().zip(evidence.planted).map(|(planted, result)| check_planted_bug(planted, result)),
     );
@@ -163,13 +164,26 @@ fn check_bug_detected(policy: &Policy, bug: Sabotage, detections: usize, records
 /// A policy's thresholds do not apply to a scenario with this tag.
 const NO_THRESHOLDS: &str = "no-thresholds";
 
+/// Ends the finding of an expectation that the runs which were not made could still have met.
+const LACKS_RUNS: &str = "; some runs were not made";
+
+/// Returns whether one run is enough to fail a policy's threshold.
+#[doc(hidden)]
+pub fn crosses_threshold(threshold: &Threshold, record: &RunRecord) -> bool {
+    let measured = measure_for_policy(threshold, record).filter(|_| !is_exempt(record));
+    measured.is_some_and(|measured| !measured.keeps_to(threshold.comparison, threshold.limit))
+}
+
+fn is_exempt(record: &RunRecord) -> bool {
+    record.scenario.tags.iter().any(|tag| tag == NO_THRESHOLDS)
+}
+
 /// Checks that at least one run measures the threshold's metric, and that all such runs meet the limit.
-fn check_threshold(threshold: &WithLine<Threshold>, all: &[RunRecord]) -> GateCheck {
+fn check_threshold(threshold: &WithLine<Threshold>, all: &[RunRecord], lacks_runs: bool) -> GateCheck {
     let Threshold { metric, comparison, limit, text } = &threshold.what;
-    let (exempt, records): (Vec<_>, Vec<_>) =
-        all.iter().partition(|it| it.scenario.tags.iter().any(|tag| tag == NO_THRESHOLDS));
+    let (exempt, records): (Vec<_>, Vec<_>) = all.iter().partition(|record| is_exempt(record));
     let measured: Vec<(Measured, &RunRecord)> =
-        records.into_iter().filter_map(|record| Some((measure_for_policy(threshold, record)?, record))).collect();
+        records.into_iter().filter_map(|record| Some((measure_for_policy(&threshold.what, record)?, record))).collect();
     let upward = comparison.holds(0, 1);
     // Select the first run with the worst value.
     let worst = match upward {
@@ -178,6 +192,7 @@ fn check_threshold(threshold: &WithLine<Threshold>, all: &[RunRecord]) -> GateCh
     };
     let crossed = measured.iter().filter(|(measured, _)| !measured.keeps_to(*comparison, *limit)).count();
     let (verdict, finding) = match worst {
+        None if lacks_runs => (Verdict::Vacuous, format!("no run measured it{LACKS_RUNS}")),
         None => (Verdict::Threshold, "no run measured it".to_owned()),
         Some((worst, record)) => {
             let mut place = format!("{} at worst, {} seed {}", worst.text, record.scenario.name, record.seed);
@@ -204,8 +219,8 @@ fn check_threshold(threshold: &WithLine<Threshold>, all: &[RunRecord]) -> GateCh
 /// Returns a run's value for a policy threshold. Ignores a recovery or outage that was unfinished but still within the
 /// limit when the load ended, because a policy also covers scenarios with faults up to the end. A scenario with its own
 /// recovery threshold must leave time to recover.
-fn measure_for_policy(threshold: &WithLine<Threshold>, record: &RunRecord) -> Option<Measured> {
-    let Threshold { metric, limit, .. } = &threshold.what;
+fn measure_for_policy(threshold: &Threshold, record: &RunRecord) -> Option<Measured> {
+    let Threshold { metric, limit, .. } = threshold;
     let latency = &record.latency;
     let waited = Duration::from_nanos(latency.recovery_max_ns);
     match limit {
@@ -224,13 +239,16 @@ fn measure_for_policy(threshold: &WithLine<Threshold>, record: &RunRecord) -> Op
     }
 }
 
-fn check_sometimes(sometimes: &WithLine<Sometimes>, records: &[RunRecord]) -> GateCheck {
+fn check_sometimes(sometimes: &WithLine<Sometimes>, records: &[RunRecord], lacks_runs: bool) -> GateCheck {
     let name = sometimes.what.name();
     let of = |record: &RunRecord| record.sometimes.iter().find(|result| result.name == name).map_or(0, |one| one.count);
     let runs = records.iter().filter(|record| of(record) > 0).count();
     let times: u64 = records.iter().map(of).sum();
     let (verdict, finding) = match runs {
-        0 => (Verdict::Vacuous, format!("never happened in {}", pluralize(records.len(), "run"))),
+        0 => {
+            let caveat = if lacks_runs { LACKS_RUNS } else { "" };
+            (Verdict::Vacuous, format!("never happened in {}{caveat}", pluralize(records.len(), "run")))
+        }
         runs => (
             Verdict::Pass,
             format!("{} in {runs} of {}", pluralize(times as usize, "time"), pluralize(records.len(), "run")),

@@ -68,9 +68,10 @@ impl Unit {
     /// Explains why the unit has no result, if the reason is known.
     fn obstacle(&self) -> Option<String> {
         match &self.state {
-            UnitState::Edited => {
-                Some(format!(": {}, run them again", edited_since(&[format!("{} or its entry", self.path)])))
-            }
+            UnitState::Edited => Some(format!(
+                ": {}, run them again",
+                edited_since(&[format!("{}, its entry or its application", self.path)])
+            )),
             UnitState::Error(why) => Some(format!(": {why}")),
             _ => None,
         }

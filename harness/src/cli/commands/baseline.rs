@@ -19,6 +19,7 @@ use crate::{
         files::{artifacts::overwrite_error, writing::write_file},
         terminal::{
             escape::Shown,
+            invalid::pluralize,
             outcome::verdict_name,
             streams::{MessageFormat, Streams},
         },
@@ -85,7 +86,7 @@ enum Action {
 pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
     let (Action::Save { run, .. } | Action::Compare { run, .. }) = &args.action;
     let read = merge::read(run).and_then(|stored| check_no_overrides(run, &stored.sweep).map(|()| stored));
-    let merge::StoredRuns { sweep, records, units } = match read {
+    let merge::StoredRuns { sweep, records, units, .. } = match read {
         Ok(read) => read,
         Err(why) => {
             writeln!(streams.err, "ferret: {why}")?;
@@ -113,6 +114,10 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> io::Re
                     format!("{} ended with \"{word}\": only a passing run can be saved as a baseline", run.shown());
                 writeln!(streams.err, "ferret: {why}")?;
                 return Ok(sweep.verdict.exit_code());
+            }
+            if sweep.runs.len() < sweep.plan.len() {
+                writeln!(streams.err, "ferret: {} stopped early: save a sweep that has all its runs", run.shown())?;
+                return Ok(exit::INCOMPLETE);
             }
             if let Some(why) = overwrite_error(file, "baseline", Baseline::is_baseline) {
                 writeln!(streams.err, "ferret: {why}")?;
@@ -145,7 +150,7 @@ fn describe_size(saved: &Baseline) -> String {
     let counts = || saved.runs.iter().map(|run| run.metrics.len());
     let (least, most) = (counts().min().unwrap_or(0), counts().max().unwrap_or(0));
     let each = if least == most { most.to_string() } else { format!("{least} to {most}") };
-    format!("{} runs, {each} metrics each", saved.runs.len())
+    format!("{}, {each} metrics each", pluralize(saved.runs.len() as u64, "run"))
 }
 
 #[cfg(test)]

@@ -105,7 +105,7 @@ Examples:
   ferret gate --from whole
       Splits the runs across machines, then applies the policy to the merged result. Runs made with
       overriding options are rejected, as are runs from another build if the policy plants bugs.
-      Runs of a scenario that has since been edited count as missing.
+      Runs count as missing if their scenario or their application's code has since been edited.
   ferret gate --seeds 11..12
       Overrides the policy's seeds. They need not match the baseline's seeds.
   ferret gate --sabotage forget-vote
@@ -154,7 +154,7 @@ pub(crate) struct GateArgs {
     #[arg(long, value_name = "NAME", value_parser = sabotage_parser(), hide_possible_values = true)]
     sabotage: Option<Sabotage>,
 
-    /// Stop starting runs after the first failure, whatever the policy's `max-fail` is
+    /// Stop starting runs after the first run that fails or crosses a threshold of the policy
     #[arg(long, conflicts_with = "from")]
     fail_fast: bool,
     /// Also compare scenarios that were edited after the baseline was saved
@@ -290,6 +290,9 @@ pub(crate) fn gate<S: Simulate>(
         Ok(artifacts) => artifacts,
         Err(why) => return refuse(&why, exit::USAGE, format, streams),
     };
+    // A partition does not check the policy's thresholds, so it would stop without a reason.
+    let stops_at_thresholds = args.fail_fast && args.partition.is_none();
+    let thresholds = policy.thresholds.iter().filter(|_| stops_at_thresholds).map(|it| it.what.clone()).collect();
     let sweep = Sweep {
         scenarios: &selection.scenarios,
         plan,
@@ -302,7 +305,7 @@ pub(crate) fn gate<S: Simulate>(
         swarm: false,
         request: RunOptions::default(),
         verify_determinism: false,
-        limits: Limits::new(policy.budget, args.fail_fast.then_some(1).or(policy.max_fail)),
+        limits: Limits::new(policy.budget, args.fail_fast.then_some(1).or(policy.max_fail)).with_thresholds(thresholds),
         workers: pool::workers(args.jobs),
         keep: args.keep,
         verbose: false,
@@ -310,14 +313,18 @@ pub(crate) fn gate<S: Simulate>(
     let mut units: Vec<Unit> = tasks.iter().flat_map(entries::Task::units).collect();
     let sweep_result = match earlier.zip(args.from.as_deref()) {
         Some((earlier, from)) => {
-            import_units(&tasks, &mut units, &earlier.units, from, &artifacts);
-            import_runs(&sweep, (earlier.sweep, earlier.records), from, &artifacts)
+            if let Some(note) = existing::unknown_code_note(&earlier, from, &selection.scenarios, &tasks) {
+                writeln!(streams.err, "{note}")?;
+            }
+            import_units(&tasks, &mut units, &earlier, from, &artifacts);
+            import_runs(&sweep, earlier, from, &artifacts)
         }
         None => {
+            tasks.iter().for_each(|task| artifacts.code().insert(&task.name, task.code.clone()));
             let result = sweep.run(simulate, interrupt, &artifacts, format, streams)?;
             // If Ferret is killed during the units, the folder must show that they are missing.
             unit_files::write(&result.record, &units, &result.records, &artifacts);
-            let failed = result.records.iter().filter(|record| record.verdict != Verdict::Pass).count().into();
+            let failed = result.records.iter().filter(|record| sweep.limits.is_failure(record)).count().into();
             let (sweep, artifacts) = (&sweep, &artifacts);
             let runner = UnitRunner { simulate, sweep, interrupt, artifacts, format, jobs_max: args.jobs, failed };
             tasks.iter().zip(&brokers).try_for_each(|task| runner.run(task, &mut units, streams))?;
@@ -332,12 +339,17 @@ pub(crate) fn gate<S: Simulate>(
         return artifacts.finish(whole.verdict.exit_code(), format, streams);
     }
     let mut planted = Vec::new();
-    // Bugs that are not hunted make the gate incomplete, which must not hide its real verdict.
-    if args.fail_fast && args.sabotage.is_none() && whole.verdict > Verdict::Incomplete {
+    let stops_early = args.fail_fast && args.sabotage.is_none();
+    if stops_early && whole.verdict > Verdict::Incomplete {
         planted = vec![
             PlantedBugResult { stopped: Some(Stopped::Failures), ..PlantedBugResult::default() };
             policy.planted.len()
         ];
+    } else if stops_early && records.iter().any(|record| sweep.limits.is_failure(record)) {
+        // A bug that is listed as not hunted makes the gate incomplete, which would hide this milder verdict.
+        if !policy.planted.is_empty() {
+            writeln!(streams.err, "note: --fail-fast skips the planted bugs after a failure")?;
+        }
     } else if args.sabotage.is_none() && artifacts.write_error().is_none() {
         let mut bugs = Vec::new();
         for (planted, own) in policy.planted.iter().zip(&bug_selections) {

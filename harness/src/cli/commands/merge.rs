@@ -17,6 +17,7 @@ use crate::{
         exit,
         files::{
             artifacts::{Artifacts, Summary},
+            code_versions::CodeVersions,
             layout::{self, folder_names},
             reading,
             run_folder::history_error,
@@ -25,6 +26,7 @@ use crate::{
         runner::{detection::ExpectedDetection, sometimes, sweep},
         terminal::{
             escape::Shown,
+            invalid::pluralize,
             outcome,
             streams::{MessageFormat, Streams},
         },
@@ -45,9 +47,9 @@ Examples:
       Then judge it by a policy.
 
 The parts must form one complete sweep. The merge fails with exit code 5 if a run is missing (a
-part is absent or ended early) or duplicated; if the parts differ in build, scenario text, seeds or
-options; if a record was modified or a report is missing; or if the history of a violated run is
-missing or belongs to another run.
+part is absent or ended early) or duplicated; if the parts differ in build, scenario text, application
+code, seeds or options; if a record was modified or a report is missing; or if the history of a
+violated run is missing or belongs to another run.
 A build is identified by the hash of its executable, so compile once and give all machines
 the same file.
 
@@ -76,9 +78,11 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
     };
     let mut parts = Vec::new();
     let (mut all, mut all_units) = (Vec::new(), Vec::new());
+    let mut all_applications = Vec::new();
     for folder in &args.runs {
         match read_complete(folder) {
-            Ok(StoredRuns { sweep, records, units }) => {
+            Ok(StoredRuns { sweep, records, units, applications }) => {
+                all_applications.push(applications);
                 parts.push(Part { folder: folder.shown(), sweep });
                 all.push(records);
                 all_units.push(units);
@@ -91,6 +95,13 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
         Ok(joined) => joined,
         Err(refusal) => return refuse(streams, refusal.to_string()),
     };
+    let mut code = CodeVersions::default();
+    for (part, applications) in parts.iter().zip(&all_applications) {
+        if let Err(difference) = code.join(applications) {
+            let advice = "use one commit and one build of the application on all machines";
+            return refuse(streams, format!("in {}, {difference} from the earlier parts: {advice}", part.folder));
+        }
+    }
     let inputs: Vec<&Path> = args.runs.iter().map(PathBuf::as_path).collect();
     let artifacts = match Artifacts::create_clean(args.out.as_deref(), &inputs, streams)? {
         Ok(artifacts) => artifacts,
@@ -99,6 +110,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
             return Ok(exit::USAGE);
         }
     };
+    *artifacts.code() = code;
     let first = &parts[0].sweep;
     let names: Vec<&str> = first.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
     let folders = folder_names(&names);
@@ -139,7 +151,12 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
     }
     write!(streams.out, "{}", outcome::warnings(&records, true, style))?;
     if !records.is_empty() {
-        writeln!(streams.out, "{} parts: {}", parts.len(), outcome::summary(&records, records.len(), 0, style))?;
+        writeln!(
+            streams.out,
+            "{}: {}",
+            pluralize(parts.len() as u64, "part"),
+            outcome::summary(&records, records.len(), 0, style)
+        )?;
     }
     write!(streams.out, "{}", format_checks(&unit::checks(&units), style))?;
     writeln!(streams.out, "results: {}", record.results_hash)?;
@@ -153,6 +170,7 @@ pub(crate) struct StoredRuns {
     pub(crate) records: Vec<RunRecord>,
     /// A gate's live runs and explorations.
     pub(crate) units: Vec<Unit>,
+    pub(crate) applications: CodeVersions,
 }
 
 /// Reads and validates the sweep in `folder`, and returns it with its run records in order.
@@ -162,7 +180,7 @@ pub(crate) fn read(folder: &Path) -> Result<StoredRuns, String> {
 
 /// `run_error` checks the folder of each run.
 fn read_with(folder: &Path, run_error: fn(&Path, &RunRecord) -> Option<String>) -> Result<StoredRuns, String> {
-    let SweepFile { mut sweep, entries } = read_json(&folder.join(layout::SWEEP_FILE))?;
+    let SweepFile { mut sweep, entries, applications } = read_json(&folder.join(layout::SWEEP_FILE))?;
     if sweep.version != ferret_reports::SWEEP_VERSION {
         return Err(format!("{} has version {}, which is not known", folder.shown(), sweep.version));
     }
@@ -179,7 +197,7 @@ fn read_with(folder: &Path, run_error: fn(&Path, &RunRecord) -> Option<String>) 
     let units = entries.map_or(Some(Vec::new()), |it| it.detach(&mut sweep, &mut records)).ok_or_else(modified)?;
     // No simulated run may refer to the scenario of a unit.
     validate_references(&sweep).map_err(invalid)?;
-    Ok(StoredRuns { sweep, records, units })
+    Ok(StoredRuns { sweep, records, units, applications })
 }
 
 /// Reads a sweep like [`read`], and also checks each run's report and history. Callers that copy the runs link to every

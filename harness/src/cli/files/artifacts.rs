@@ -16,7 +16,7 @@ use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
-    sync::OnceLock,
+    sync::{Mutex, MutexGuard, OnceLock, PoisonError},
 };
 
 use clap::ValueEnum;
@@ -30,8 +30,10 @@ use ferret_reports::{
 
 use crate::{
     cli::{
+        commands::gate::unit_files::{StoredUnits, SweepFile},
         exit,
         files::{
+            code_versions::CodeVersions,
             layout::{EXPLORATION_FILE, HISTORY_FILE, PER_RUN_FILES, REPORT_FILE, RUN_FILE, SWEEP_FILE, seed_folder},
             out_lock::OutLock,
             previous_output::PreviousOutput,
@@ -62,6 +64,7 @@ pub(crate) struct Artifacts {
     lock: Option<OutLock>,
     /// The first error from writing a result file.
     write_error: OnceLock<io::Error>,
+    code: Mutex<CodeVersions>,
 }
 
 impl Artifacts {
@@ -86,7 +89,7 @@ impl Artifacts {
     fn create_and_lock(folder: PathBuf) -> io::Result<Self> {
         make_folder(&folder)?;
         let lock = OutLock::acquire(&folder)?;
-        Ok(Self { folder: folder.leak(), lock, write_error: OnceLock::new() })
+        Ok(Self { folder: folder.leak(), lock, write_error: OnceLock::new(), code: Mutex::default() })
     }
 
     /// Creates the output folder like [`Self::create`], and removes earlier results from it. `inputs` are paths that
@@ -172,8 +175,18 @@ impl Artifacts {
         self.folder.join(&run.folder)
     }
 
+    /// Returns the versions of the applications, which are written into `sweep.json`.
+    pub(crate) fn code(&self) -> MutexGuard<'_, CodeVersions> {
+        self.code.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn write_sweep(&self, record: &SweepRecord) {
-        let json = serde_json::to_vec_pretty(record).map_err(io::Error::other);
+        self.write_sweep_with_units(record, None);
+    }
+
+    pub(crate) fn write_sweep_with_units(&self, record: &SweepRecord, entries: Option<StoredUnits>) {
+        let file = SweepFile { sweep: record.clone(), entries, applications: self.code().clone() };
+        let json = serde_json::to_vec_pretty(&file).map_err(io::Error::other);
         self.record_write(json.and_then(|json| write_file(&self.folder.join(SWEEP_FILE), json)));
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod artifacts;
 pub(crate) mod build_id;
 pub(crate) mod builtin;
+pub(crate) mod code_versions;
 pub(crate) mod failing_seeds;
 pub(crate) mod layout;
 pub(crate) mod out_lock;

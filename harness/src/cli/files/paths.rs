@@ -84,7 +84,7 @@ impl Selection {
                 selection.unreadable.push((file, io::Error::new(io::ErrorKind::InvalidInput, why)));
                 continue;
             }
-            match builtin::text(&file).map_or_else(|| read_text(&file), |text| Ok(text.to_owned())) {
+            match builtin::text(&file).map_or_else(|| read_with_secrets(&file), |text| Ok(text.to_owned())) {
                 Ok(text) => match scenario::parse_with_definitions(&file.to_string_lossy(), text, read_text, &parse) {
                     Ok(scenario) => selection.add(scenario, &file),
                     Err(problems) => selection.invalid.push((file, problems)),
@@ -131,6 +131,12 @@ impl Selection {
             && self.empty.is_empty()
             && self.orphaned_seed_files.is_empty()
     }
+}
+
+/// Reads a scenario file. If Ferret wrote it as a copy of another one, its masked values are restored.
+fn read_with_secrets(file: &Path) -> io::Result<String> {
+    ferret_app::unmask_copy(read_text(file)?, file, read_text)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 /// Returns the error message for a filter that matches no scenario. The message lists the available tags.

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::cli::terminal::escape::Shown;
+use crate::{cli::terminal::escape::Shown, scenario::Scenario};
 
 /// An I/O error with the operation and the path that caused it.
 #[derive(Debug)]
@@ -65,6 +65,11 @@ fn replace(path: &Path, contents: &[u8], old: &fs::Metadata) -> io::Result<()> {
     let Ok(mut file) = File::create_new(&new) else { return fs::write(path, contents) };
     let written = file.write_all(contents).and_then(|()| file.set_permissions(old.permissions()));
     written.and_then(|()| fs::rename(&new, path)).inspect_err(|_| drop(fs::remove_file(&new)))
+}
+
+/// Returns the text for a copy of `scenario` in `folder`, without its secrets.
+pub(crate) fn copy_for_folder(scenario: &Scenario, folder: &Path) -> String {
+    ferret_app::mask_copy(&scenario.text_for_folder(folder), scenario, folder)
 }
 
 pub(crate) fn create_file(path: &Path) -> io::Result<File> {

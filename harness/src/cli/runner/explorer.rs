@@ -115,7 +115,10 @@ impl Explorer<'_> {
         let point = crate::visible::escape_line(&scenario.description);
         write_file(
             &folder.join(SCENARIO_FILE),
-            format!("# Written by `ferret explore`: {point}.\n\n{}", scenario.text_for_folder(folder)),
+            format!(
+                "# Written by `ferret explore`: {point}.\n\n{}",
+                crate::cli::files::writing::copy_for_folder(scenario, folder)
+            ),
         )
     }
 }

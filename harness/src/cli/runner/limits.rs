@@ -5,7 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret_reports::Stopped;
+use ferret_reports::{RunRecord, Stopped, Verdict};
+
+use crate::{gate::judge::crosses_threshold, scenario::Threshold};
 
 /// The limits that stop a sweep early. Runs already in progress still finish and count.
 #[derive(Debug, Default)]
@@ -14,6 +16,8 @@ pub(crate) struct Limits {
     deadline: Option<Instant>,
     /// No run starts after this many failures.
     failures_max: Option<usize>,
+    /// A run that crosses one of these counts as a failure.
+    thresholds: Vec<Threshold>,
     pub(crate) stop_reason: OnceLock<Stopped>,
 }
 
@@ -21,7 +25,17 @@ impl Limits {
     pub(crate) fn new(budget: Option<Duration>, failures: Option<usize>) -> Self {
         #[expect(clippy::disallowed_methods, reason = "the budget is wall time; no simulation sees it")]
         let deadline = budget.and_then(|budget| Instant::now().checked_add(budget));
-        Self { deadline, failures_max: failures, stop_reason: OnceLock::new() }
+        Self { deadline, failures_max: failures, ..Self::default() }
+    }
+
+    /// Also counts the runs that cross one of a policy's `thresholds`.
+    pub(crate) fn with_thresholds(self, thresholds: Vec<Threshold>) -> Self {
+        Self { thresholds, ..self }
+    }
+
+    /// Returns whether `run` counts towards the failure limit.
+    pub(crate) fn is_failure(&self, run: &RunRecord) -> bool {
+        run.verdict != Verdict::Pass || self.thresholds.iter().any(|threshold| crosses_threshold(threshold, run))
     }
 
     /// Returns whether the time budget is spent.

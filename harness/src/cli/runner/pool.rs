@@ -19,6 +19,7 @@ use warren::platform::Sabotage;
 use crate::cli::files::artifacts;
 use crate::cli::files::artifacts::Artifacts;
 use crate::cli::files::artifacts::Keep;
+use crate::cli::files::writing::copy_for_folder;
 use crate::cli::files::writing::write_file;
 use crate::cli::runner::detection::ExpectedDetection;
 use crate::cli::runner::determinism::Verify;
@@ -123,11 +124,14 @@ impl<S: Simulate> Pool<'_, S> {
                 }
                 if let Ok((index, record)) = receiver.recv_timeout(ticker.remaining()) {
                     running.retain(|one| one.job != index);
-                    failed += usize::from(record.verdict != Verdict::Pass);
+                    failed += usize::from(self.limits.is_failure(&record));
                     out_of_order.insert(index, record);
                     while let Some(record) = out_of_order.remove(&records.len()) {
+                        let is_counted = self.limits.is_failure(&record);
                         records.push(record);
                         self.judge_seeds(jobs, &mut records);
+                        // A scenario's last seed also fails if a `sometimes` condition never occurred.
+                        failed += usize::from(!is_counted && records[records.len() - 1].verdict != Verdict::Pass);
                         finished(&records).inspect_err(|_| self.interrupt.ask())?;
                         if self.slim
                             && let Some(last) = records.pop_if(|record| record.verdict == Verdict::Pass)
@@ -163,7 +167,8 @@ impl<S: Simulate> Pool<'_, S> {
 
     fn run_job(&self, job: &Job<'_>, progress: &Progress) -> RunRecord {
         let (sabotage, spool) = (job.sabotage.or(self.request.sabotage), Some(self.artifacts.folder()));
-        let run = (job.scenario, job.seed, RunOptions { sabotage, spool, ..self.request });
+        let options = RunOptions { sabotage, spool, ..self.request };
+        let run = (job.scenario, job.seed, options);
         let (mut first, observations) = simulate_and_verify(self.simulate, run, job.verify, self.interrupt, progress);
         self.expected_detection.judge_run(&mut first.record);
         let events = (&first.history, first.spool.as_ref());
@@ -173,9 +178,16 @@ impl<S: Simulate> Pool<'_, S> {
             events,
             self.keep,
         ));
-        if job.uses_swarm() && first.record.scenario.text != job.scenario.text {
-            let drawn = Scenario { text: first.record.scenario.text.clone(), ..job.scenario.clone() };
-            self.artifacts.record_write(write_file(&job.generated_scenario_path(), drawn.text_for_folder(&job.folder)));
+        if job.uses_swarm() {
+            // The record of an application has a text whose secrets are masked for good.
+            let drawn = match job.scenario.has_processes() {
+                true => options.apply_to(job.scenario, job.seed),
+                false => Scenario { text: first.record.scenario.text.clone(), ..job.scenario.clone() },
+            };
+            if drawn.text != job.scenario.text {
+                let copy = copy_for_folder(&drawn, &job.folder);
+                self.artifacts.record_write(write_file(&job.generated_scenario_path(), copy));
+            }
         }
         first.record
     }

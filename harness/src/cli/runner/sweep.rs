@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, io, path::Path};
 
+use ferret_app::CodeVersion;
 use ferret_reports::{
     PlannedRun, RunRecord, SWEEP_VERSION, SkippedRun, SkippedRuns, Slice, Stopped, SweepRecord, SweptRun,
     SweptScenario, Verdict, grouped,
@@ -115,6 +116,9 @@ impl Sweep<'_> {
         let planned = plan::part(&self.plan, self.slice);
         let names: Vec<&str> = self.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
         let folders = folder_names(&names);
+        for (scenario, folder) in self.scenarios.iter().zip(&folders) {
+            artifacts.code().insert(folder, CodeVersion::of(scenario, &[]));
+        }
         let mut later = BTreeSet::new();
         let job = |run: &PlannedRun| {
             let group = run.scenario as usize;
@@ -257,16 +261,17 @@ impl Sweep<'_> {
     pub(crate) fn notes(&self, result: &SweepResult) -> Vec<String> {
         let mut notes = Vec::new();
         let missing = result.planned - result.records.len();
+        let runs_were = if missing == 1 { "run was" } else { "runs were" };
         match result.record.stopped {
             Some(Stopped::Budget) if self.open && result.records.is_empty() => {
                 notes.push("the budget is spent: no run was made".to_owned())
             }
             Some(Stopped::Budget) if self.open => notes.push("the budget is spent".to_owned()),
-            Some(Stopped::Budget) => notes.push(format!("the budget is spent: {missing} planned runs were not made")),
+            Some(Stopped::Budget) => notes.push(format!("the budget is spent: {missing} planned {runs_were} not made")),
             Some(Stopped::Failures) if self.open => notes.push("the failure limit was reached".to_owned()),
             Some(Stopped::Interrupt) if self.open => notes.push("interrupted".to_owned()),
             Some(Stopped::Failures) => {
-                notes.push(format!("the failure limit was reached: {missing} runs were not made"))
+                notes.push(format!("the failure limit was reached: {missing} {runs_were} not made"))
             }
             Some(Stopped::Interrupt) | None => {}
         }

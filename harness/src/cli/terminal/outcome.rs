@@ -60,7 +60,7 @@ fn excuses(record: &RunRecord) -> impl Iterator<Item = String> {
     let passed =
         record.invariants.iter().filter(|it| matches!(it.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous));
     passed
-        .filter(move |it| counting.contains(&&*it.name))
+        .filter(move |it| counting.contains(&&*it.name) || it.name == "app-patience")
         .filter_map(|it| Some(format!("{}: {}", it.name, it.explanation.as_ref()?)))
 }
 

@@ -43,7 +43,7 @@ fn sharded_live_runs_pass_only_if_all_are_present_and_current() {
     ferret(here, "merge 2 1 --out whole", 0);
     assert!(ferret(here, "gate --from whole --out out", 0).contains("2 of 2 live runs pass"));
     assert!(here.read("out/junit.xml").contains("<testsuite name=\"plain.warren\" tests=\"2\""));
-    assert!(ferret(here, "baseline save out base.json", 0).contains("thresholds`\n1 runs, "));
+    assert!(ferret(here, "baseline save out base.json", 0).contains("thresholds`\n1 run, "));
 
     here.write("gate.toml", &format!("{policy}[expect]\nthresholds.'confirm.p99' = '> 100s'"));
     assert!(ferret(here, "gate --from whole", 99).contains("crossed in 3 of 3 runs"));
@@ -51,6 +51,33 @@ fn sharded_live_runs_pass_only_if_all_are_present_and_current() {
     assert!(ferret(here, "gate --from whole", 5).contains("edited"));
     here.write("2/sweep.json", &here.read("2/sweep.json").replace("\"missing\"", "\"ran\""));
     assert!(ferret(here, "merge 1 2", 5).contains("modified"));
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn results_are_not_reused_after_the_code_of_the_application_has_changed() {
+    let scenario = format!("{CLIENTS}processes = [{{ name = 'a', command = ['sh', 'app.sh'] }}]");
+    let policy = format!("{HEAD}scenarios = ['a.toml']\nseeds = '1..1'\n[[live]]\nscenarios = ['a.toml']\n");
+    let files = [("a.toml", &*scenario), ("gate.toml", &policy), ("app.sh", "true"), ("lib/part.sh", "old")];
+    let here = &Workspace::new(&files);
+    let ferret = |args: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
+        let output = command.args(args.split(' ')).current_dir(here.path("")).output().expect("ferret starts");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        text.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    ferret("gate --partition slice:1/2 --out 1");
+    ferret("gate --partition slice:2/2 --out 2");
+    ferret("merge 1 2 --out whole");
+    let judged = ferret("gate --from whole");
+    assert!(judged.contains("of 1 live runs") && !judged.contains("edited"), "{judged}");
+
+    here.write("lib/part.sh", "new");
+    let judged = ferret("gate --from whole");
+    assert!(judged.contains("gate main: incomplete"), "{judged}");
+    assert!(judged.contains("application of a.toml was edited") && judged.contains("its application was edited"));
+    ferret("gate --partition slice:2/2 --out 2");
+    assert!(ferret("merge 1 2").contains("not merged: in 2, the source code of plain differs"));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::{io, path::Path};
 
+use ferret_app::CodeVersion;
 use ferret_reports::FileError;
 use serde_json::json;
 
@@ -32,6 +33,8 @@ pub(crate) struct Task<'a> {
     pub(super) scenario: Scenario,
     /// The name of its units, which is unique in the gate.
     pub(super) name: String,
+    /// The application's code before any run. `None` if the task has no commands.
+    pub(super) code: Option<CodeVersion>,
 }
 
 /// Loads the entries' scenarios, and names them apart from the `simulated` ones. Returns an exit code if any is
@@ -53,7 +56,13 @@ pub(crate) fn load<'a>(
             (Mode::Explore { live: true, .. }, broker) => format!("explore-{broker}"),
             (Mode::Explore { .. }, _) => "explore".to_owned(),
         };
-        let task = |scenario: Scenario| Task { entry, name: format!("{}.{suffix}", scenario.name), scenario };
+        let command = if let Mode::Live { command, .. } = &entry.mode { &command[..] } else { &[] };
+        let task = |scenario: Scenario| Task {
+            entry,
+            name: format!("{}.{suffix}", scenario.name),
+            code: CodeVersion::of(&scenario, command),
+            scenario,
+        };
         match validate(selection, error_output, streams)? {
             Ok(selection) => tasks.extend(selection.scenarios.into_iter().map(task)),
             Err(code) => return Ok(Err(code)),

@@ -6,7 +6,8 @@ use std::{
     path::Path,
 };
 
-use ferret_reports::{RunRecord, SweepRecord, SweptScenario};
+use ferret_app::CodeVersion;
+use ferret_reports::{SweepRecord, SweptScenario};
 use warren_types::text::quoted;
 
 use super::{entries::Task, unit_files};
@@ -17,7 +18,7 @@ use crate::{
             artifacts::{Artifacts, update_record},
             build_id,
             layout::folder_names,
-            writing::write_file,
+            writing::{copy_for_folder, write_file},
         },
         runner::{
             sometimes,
@@ -29,6 +30,7 @@ use crate::{
         Policy,
         unit::{Unit, UnitState},
     },
+    scenario::Scenario,
     search::results,
 };
 
@@ -64,35 +66,58 @@ pub(super) fn load_existing_runs(from: &Path, policy: &Policy) -> Result<StoredR
     Ok(stored)
 }
 
+/// Returns a note if the runs in `from` are of applications, and are too old to have the versions of their code.
+pub(super) fn unknown_code_note(
+    stored: &StoredRuns,
+    from: &Path,
+    scenarios: &[Scenario],
+    tasks: &[Task<'_>],
+) -> Option<String> {
+    let has_code = scenarios.iter().any(Scenario::has_processes) || tasks.iter().any(|task| task.code.is_some());
+    let is_older = stored.applications.is_empty() && stored.sweep.build != build_id::build_label();
+    (has_code && is_older).then(|| {
+        format!(
+            "note: {} does not record the application's code, so Ferret cannot check that it is unchanged",
+            from.shown()
+        )
+    })
+}
+
 /// Builds a sweep result from existing runs, in plan order, and copies their files to the output folder. Runs that are
 /// not in the plan are ignored.
-pub(super) fn import_runs(
-    sweep: &Sweep<'_>,
-    (earlier, made): (SweepRecord, Vec<RunRecord>),
-    from: &Path,
-    artifacts: &Artifacts,
-) -> SweepResult {
-    let mut known = BTreeMap::new();
-    let mut existing_seeds = BTreeSet::new();
+pub(super) fn import_runs(sweep: &Sweep<'_>, stored: StoredRuns, from: &Path, artifacts: &Artifacts) -> SweepResult {
+    let StoredRuns { sweep: earlier, records: made, applications, .. } = stored;
+    let earlier_names: Vec<&str> = earlier.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
+    let earlier_folders = folder_names(&earlier_names);
+    let mut by_seed: BTreeMap<(&str, u64), Vec<usize>> = BTreeMap::new();
     for (index, run) in earlier.runs.iter().enumerate() {
-        let SweptScenario { name, text_hash, .. } = &earlier.scenarios[run.scenario as usize];
-        known.entry((name.as_str(), text_hash.as_str(), run.seed)).or_insert(index);
-        existing_seeds.insert((name.as_str(), run.seed));
+        by_seed.entry((earlier_names[run.scenario as usize], run.seed)).or_default().push(index);
     }
     let hashes: Vec<String> = sweep.scenarios.iter().map(|scenario| results::text_hash(&scenario.text)).collect();
+    let code: Vec<_> = sweep.scenarios.iter().map(|scenario| CodeVersion::of(scenario, &[])).collect();
     let names: Vec<&str> = sweep.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
     let folders = folder_names(&names);
     let (mut records, mut present, mut missing, mut edited) = (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
     for planned in &sweep.plan {
         let scenario = planned.scenario as usize;
-        let Some(&index) = known.get(&(names[scenario], hashes[scenario].as_str(), planned.seed)) else {
+        let path = &sweep.scenarios[scenario].path;
+        let folder_of = |index: usize| &earlier_folders[earlier.runs[index].scenario as usize];
+        let has_same_text = |index: &usize| {
+            let SweptScenario { text_hash, .. } = &earlier.scenarios[earlier.runs[*index].scenario as usize];
+            *text_hash == hashes[scenario]
+        };
+        let has_same_code = |index: &usize| !applications.has_changed(folder_of(*index), code[scenario].as_ref());
+        let candidates = by_seed.get(&(names[scenario], planned.seed)).map(Vec::as_slice).unwrap_or_default();
+        let Some(index) = candidates.iter().copied().filter(has_same_text).find(has_same_code) else {
             missing.push(*planned);
-            // If name and seed match but the text hash does not, the scenario was edited after the run.
-            if existing_seeds.contains(&(names[scenario], planned.seed)) {
-                edited.insert(sweep.scenarios[scenario].path.clone());
+            if candidates.iter().any(has_same_text) {
+                edited.insert(format!("the application of {path}"));
+            } else if !candidates.is_empty() {
+                edited.insert(path.clone());
             }
             continue;
         };
+        artifacts.code().insert(&folders[scenario], applications.get(folder_of(index)).cloned());
         let to = artifacts.run_folder(&folders[scenario], planned.seed);
         artifacts.record_write(merge::copy_run(&from.join(&earlier.runs[index].folder), &to));
         records.push(made[index].clone());
@@ -117,11 +142,13 @@ pub(super) fn import_runs(
 }
 
 /// Gives each of `units` its result from `earlier`, unless its input has changed, and copies its files.
-pub(super) fn import_units(tasks: &[Task<'_>], units: &mut [Unit], earlier: &[Unit], from: &Path, to: &Artifacts) {
+pub(super) fn import_units(tasks: &[Task<'_>], units: &mut [Unit], stored: &StoredRuns, from: &Path, to: &Artifacts) {
     for task in tasks {
+        let has_same_code = !stored.applications.has_changed(&task.name, task.code.as_ref());
         for unit in units.iter_mut().filter(|unit| unit.name == task.name) {
-            match earlier.iter().find(|made| made.name == unit.name && made.seed == unit.seed) {
-                Some(made) if made.input_hash == unit.input_hash => {
+            match stored.units.iter().find(|made| made.name == unit.name && made.seed == unit.seed) {
+                Some(made) if made.input_hash == unit.input_hash && has_same_code => {
+                    to.code().insert(&task.name, stored.applications.get(&task.name).cloned());
                     (unit.state, unit.runs) = (made.state.clone(), made.runs.clone());
                     unit_files::copy(unit, from, to);
                     to.record_write(relocate_reproducers(task, unit, to));
@@ -143,7 +170,7 @@ fn relocate_reproducers(task: &Task<'_>, unit: &mut Unit, to: &Artifacts) -> io:
         let Ok(scenario) = task.scenario.with_steps(steps, run.seed) else { continue };
         let folder = to.run_folder(&run.scenario.name, run.seed);
         let file = folder.join("drawn.toml");
-        write_file(&file, scenario.text_for_folder(&folder))?;
+        write_file(&file, copy_for_folder(&scenario, &folder))?;
         let verb = if exploration.broker.is_some() { "live" } else { "run" };
         let command = format!("ferret {verb} {}{}", quoted(&file.to_string_lossy()), task.broker_options());
         for cause in exploration.causes.iter_mut().filter(|cause| cause.reproduce == run.replay) {

@@ -7,6 +7,7 @@ use std::{
 };
 
 use ferret_reports::{FileError, render_file_errors};
+use ferret_text::workflow::write_own_commands;
 use serde_json::json;
 
 use crate::{
@@ -38,7 +39,7 @@ pub(crate) struct ErrorOutput {
 
 impl ErrorOutput {
     pub(super) fn annotate(self, errors: &[FileError], streams: &mut Streams<'_>) -> io::Result<()> {
-        if self.annotate { write!(streams.out, "{}", render_file_errors(errors)) } else { Ok(()) }
+        if self.annotate { write_own_commands(streams.out, &render_file_errors(errors)) } else { Ok(()) }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::io;
 
 use ferret_reports::{GATE_VERSION, GateRecord, RunRecord, render_annotations};
+use ferret_text::workflow::write_own_commands;
 use serde_json::json;
 
 use super::{Annotate, GateArgs, table, unit_files};
@@ -89,7 +90,7 @@ fn print_for_programs(
     if args.annotate == Some(Annotate::Github) {
         let mut runs: Vec<RunRecord> = listed_runs(simulated, units).cloned().collect();
         runs.extend(units.iter().filter_map(|unit| Some(warning_examples(unit.exploration()?, &unit.runs))).flatten());
-        write!(streams.out, "{}", render_annotations(&runs, Some(record)))?;
+        write_own_commands(streams.out, &render_annotations(&runs, Some(record)))?;
     }
     let mut explorations = units.iter().filter_map(Unit::exploration).filter(|_| args.format() == MessageFormat::Json);
     explorations.try_for_each(|exploration| writeln!(streams.out, "{}", json!({ "exploration": exploration })))

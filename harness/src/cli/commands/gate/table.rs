@@ -18,7 +18,7 @@ const CHANGES_MAX: usize = 20;
 pub(crate) fn table(record: &GateRecord, style: Style) -> String {
     let total = record.checks.len();
     let tally = match record.checks.iter().filter(|check| check.verdict != Verdict::Pass).count() {
-        0 => format!("{total} of {total} checks"),
+        0 => format!("{total} of {}", pluralize(total as u64, "check")),
         failed => format!("{failed} of {} failed", pluralize(total as u64, "check")),
     };
     let headline = format!("gate {}: {}", record.name, verdict_name(record.verdict));

@@ -3,7 +3,7 @@
 //! `sweep.json` lists their scenarios and runs after the simulated ones, so that every reader of a sweep sees all runs
 //! and the overall verdict. Its `plan` has only simulated runs. Its `entries` key assigns the other runs to units.
 
-use std::{io, path::Path};
+use std::path::Path;
 
 use ferret_reports::{RunRecord, SkippedRun, SweepRecord, SweptRun, SweptScenario, Verdict};
 use schemars::JsonSchema;
@@ -15,8 +15,8 @@ use crate::{
         commands::merge::copy_run,
         files::{
             artifacts::{Artifacts, update_record},
-            layout::{SWEEP_FILE, seed_folder},
-            writing::write_file,
+            code_versions::CodeVersions,
+            layout::seed_folder,
         },
         runner::sometimes,
     },
@@ -33,6 +33,9 @@ pub(crate) struct SweepFile {
     /// The live runs and explorations of a gate. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) entries: Option<StoredUnits>,
+    /// The versions of the applications' code. Absent if no scenario has commands.
+    #[serde(default, skip_serializing_if = "CodeVersions::is_empty")]
+    pub(crate) applications: CodeVersions,
 }
 
 #[derive(Serialize, Deserialize, JsonSchema)]
@@ -94,10 +97,8 @@ pub(crate) fn write(simulated: &SweepRecord, units: &[Unit], records: &[RunRecor
         hash: String::new(),
     };
     stored.hash = stored.compute_hash();
-    let file = SweepFile { sweep, entries: Some(stored) };
-    let json = serde_json::to_vec_pretty(&file).map_err(io::Error::other);
-    to.record_write(json.and_then(|json| write_file(&to.folder().join(SWEEP_FILE), json)));
-    file.sweep
+    to.write_sweep_with_units(&sweep, Some(stored));
+    sweep
 }
 
 pub(crate) fn runs(units: &[Unit]) -> impl Iterator<Item = &RunRecord> {

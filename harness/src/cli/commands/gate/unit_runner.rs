@@ -18,6 +18,7 @@ use crate::{
         files::{
             artifacts::{Artifacts, Keep},
             layout::REPORT_FILE,
+            writing::io_context,
         },
         runner::{
             explorer::{Exploration, Explorer},
@@ -41,7 +42,7 @@ use crate::{
         entry::Mode,
         unit::{Unit, UnitState},
     },
-    live::{self, App, Broker},
+    live::{self, App, Broker, LiveError},
     scenario::Scenario,
 };
 
@@ -104,13 +105,13 @@ impl<S: Simulate> UnitRunner<'_, S> {
         let (workers, is_spent) = (task.entry.jobs.map_or(1, NonZeroUsize::get), || self.is_spent());
         let trials = Trials { app: (!words.is_empty()).then_some(&app), ..self.trials(workers, &is_spent) };
         let result = trials.run(&runs, |index, (run, _)| {
-            self.count(run.verdict);
+            self.count(self.sweep.limits.is_failure(run));
             self.print_run(run, &runs[index].folder, streams);
             (units[index].state, units[index].runs) = (UnitState::Ran, vec![run.clone()]);
         });
         if let Err(error) = result {
             for unit in units.iter_mut().filter(|unit| !unit.has_started()) {
-                unit.state = UnitState::Error(live::mask_urls_in(&error.to_string()));
+                unit.state = self.state_after(&error);
             }
         }
     }
@@ -147,9 +148,10 @@ impl<S: Simulate> UnitRunner<'_, S> {
                 self.artifacts.record_write(self.artifacts.add_remedies(&record, &runs));
                 (unit.state, unit.runs) = (UnitState::Explored { verdict, exploration: record }, runs);
             }
-            Err(error) => unit.state = UnitState::Error(live::mask_urls_in(&error.to_string())),
+            Err(error) => unit.state = self.state_after(&error),
         }
-        self.count(unit.verdict());
+        let is_crossed = unit.runs.iter().any(|run| run.verdict == Verdict::Pass && self.sweep.limits.is_failure(run));
+        self.count(unit.verdict() != Verdict::Pass || is_crossed);
         if streams.progress {
             write!(streams.err, "{CLEAR_LINE}")?;
         }
@@ -157,6 +159,15 @@ impl<S: Simulate> UnitRunner<'_, S> {
             Some(record) => write!(streams.out, "{}", exploration(record, streams.out_style)),
             None => Ok(()),
         }
+    }
+
+    /// Returns the state of a unit that could not run. A full disk also stops the gate, as a failed write does.
+    fn state_after(&self, error: &LiveError) -> UnitState {
+        if matches!(error, LiveError::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull) {
+            let full = io_context("write the nodes' data to", self.artifacts.folder());
+            self.artifacts.record_write(Err(full(io::ErrorKind::StorageFull.into())));
+        }
+        UnitState::Error(live::mask_urls_in(&error.to_string()))
     }
 
     fn trials<'a>(&'a self, workers: usize, is_spent: &'a (dyn Fn() -> bool + Sync)) -> Trials<'a> {
@@ -171,8 +182,8 @@ impl<S: Simulate> UnitRunner<'_, S> {
         self.sweep.limits.reached(self.failed.load(Ordering::Relaxed))
     }
 
-    fn count(&self, verdict: Verdict) {
-        self.failed.fetch_add(usize::from(verdict != Verdict::Pass), Ordering::Relaxed);
+    fn count(&self, is_failure: bool) {
+        self.failed.fetch_add(usize::from(is_failure), Ordering::Relaxed);
     }
 
     fn print_run(&self, run: &RunRecord, folder: &Path, streams: &mut Streams<'_>) {

@@ -110,17 +110,18 @@ impl Search<'_> {
     fn write_reproducer(&self, steps: &[String], (goal, record): (&str, &RunRecord), out: &Path) -> io::Result<()> {
         let scenario: Scenario =
             self.scenario.with_steps(steps, self.seed).map_err(|problems| io::Error::other(format!("{problems:?}")))?;
-        let mut text = scenario.text_for_folder(out.parent().unwrap_or(Path::new(""))) + "\n[repro]\n";
+        let folder = out.parent().unwrap_or(Path::new(""));
+        let mut text = scenario.text_for_folder(folder) + "\n[repro]\n";
         let programs = ferret_app::programs_hash(&scenario);
         let values = [goal, &record.trace_hash, build_id(), &programs, self.found_by];
         for (key, value) in ["violates", "trace", "build", "programs", "found-by"].into_iter().zip(values) {
             text += &format!("{key} = {}\n", toml::Value::from(value));
         }
         let faults = pluralize(steps.len() as u64, "fault");
-        write_file(
-            out,
-            format!("# Violates {goal} with {faults}.\n\n{text}text-hash = \"{}\"\n", Repro::hash_of(&text)),
-        )
+        // The hash is that of the text as it is loaded, with its secrets.
+        let hash = Repro::hash_of(&text);
+        let text = ferret_app::mask_copy(&text, &scenario, folder);
+        write_file(out, format!("# Violates {goal} with {faults}.\n\n{text}text-hash = \"{hash}\"\n"))
     }
 }
 

@@ -1,0 +1,82 @@
+//! Masks secrets in the results of a run. An application can put one wherever it supplies text: in a message's body or
+//! id, in a routing key, or in the name of a queue or a connection.
+
+use std::mem;
+
+use ferret_history::{EventKind, History};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
+
+use super::Secrets;
+use crate::{Judged, Observations};
+
+impl Secrets {
+    /// Masks every text of `judged` that the application can influence. The scenario's text must be masked already.
+    pub fn mask_results(&self, judged: &mut Judged) {
+        let record = &mut judged.output.record;
+        // If the password `postgres` is also the name of a process, the name must stay readable.
+        let secrets = self.without_words(|word| record.scenario.text.contains(word));
+        if secrets.is_empty() {
+            return;
+        }
+        secrets.mask_fields(&mut record.reasons);
+        secrets.mask_fields(&mut record.invariants);
+        secrets.mask_fields(&mut record.faults);
+        secrets.mask_fields(&mut record.thresholds);
+        secrets.mask_fields(&mut record.timeline);
+        secrets.mask_fields(&mut record.latency);
+        secrets.mask_fields(&mut record.growth);
+        secrets.mask_history(&mut judged.output.history);
+        secrets.mask_observations(&mut judged.observations);
+    }
+
+    fn mask_history(&self, history: &mut History) {
+        let History { clients, queues, exchanges, faults, events, .. } = history;
+        let reasons = events.iter_mut().filter_map(|event| match &mut event.kind {
+            EventKind::ChannelLost { reason, .. } | EventKind::DrainEnded { reason, .. } => Some(reason),
+            _ => None,
+        });
+        for text in [clients, queues, exchanges, faults].into_iter().flatten().chain(reasons) {
+            *text = self.mask_values(text);
+        }
+    }
+
+    fn mask_observations(&self, observations: &mut Observations) {
+        self.mask_fields(&mut observations.ledger);
+        self.mask_fields(&mut observations.application);
+        // An exploration writes these names into its steps.
+        for event in &mut observations.events {
+            let address = event.address.iter_mut().flat_map(|(exchange, key)| [exchange, key]);
+            event.queues.iter_mut().chain(address).for_each(|name| *name = self.mask_values(name));
+        }
+    }
+
+    /// Masks the strings that `value` has in its JSON form, so that a new field is covered too.
+    fn mask_fields<T: Serialize + DeserializeOwned>(&self, value: &mut T) {
+        let Ok(original) = serde_json::to_value(&*value) else { return };
+        let mut json = original.clone();
+        self.mask_json(&mut json);
+        // This fails only if a secret equals a keyword of the format.
+        if json != original
+            && let Ok(masked) = serde_json::from_value(json)
+        {
+            *value = masked;
+        }
+    }
+
+    fn mask_json(&self, json: &mut Value) {
+        match json {
+            Value::String(text) => *text = self.mask_values(text),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.mask_json(item)),
+            Value::Object(fields) => {
+                for (key, mut field) in mem::take(fields) {
+                    self.mask_json(&mut field);
+                    // The ledger's counts are keyed by the names of queues. Other keys belong to the format.
+                    let is_name = field.is_object();
+                    fields.insert(if is_name { self.mask_values(&key) } else { key }, field);
+                }
+            }
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
+    }
+}

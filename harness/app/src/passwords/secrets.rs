@@ -1,0 +1,188 @@
+//! Finds the secret values that an application knows, and replaces them in text.
+
+use std::{collections::BTreeMap, env, ops::Range};
+
+use ferret_scenario::application::{Application, is_secret_name};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
+use super::{MASK, argument_values, mask_arguments, mask_urls_in};
+
+/// Masking a shorter value would garble ordinary words.
+const SECRET_BYTES_MIN: usize = 6;
+/// Before an ellipsis, this many bytes of a secret count as a secret that was cut off.
+const CUT_BYTES_MIN: usize = 4;
+/// A shorter value of lowercase letters may be an ordinary word, such as the password `postgres`.
+const WORD_BYTES_MAX: usize = 12;
+const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+/// The values that must not appear in stored files, in each form in which they may be printed.
+#[derive(Clone, Default)]
+pub struct Secrets(Vec<String>);
+
+impl Secrets {
+    /// Collects the secrets of Ferret's environment, the scenario's variables and commands, and `words`: the cluster's
+    /// URL, and a command from the command line.
+    pub fn of(application: &Application, words: &[String]) -> Self {
+        let inherited: BTreeMap<String, String> =
+            env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())).collect();
+        Self::with_environment(application, words, &inherited)
+    }
+
+    pub(super) fn with_environment(
+        application: &Application,
+        words: &[String],
+        inherited: &BTreeMap<String, String>,
+    ) -> Self {
+        let mut secrets = Self::default();
+        inherited.iter().for_each(|(name, value)| secrets.add_variable(name, value));
+        application.secrets.iter().for_each(|(value, _)| secrets.add(value));
+        secrets.add_command(words);
+        for command in application.commands() {
+            secrets.add_command(&command.words);
+            for (name, value) in &command.env {
+                let expand = |text: String, (other, its_value): (&String, &String)| {
+                    text.replace(&format!("${{{other}}}"), its_value)
+                };
+                let value =
+                    if value.contains("${") { inherited.iter().fold(value.clone(), expand) } else { value.clone() };
+                match value.contains("${") {
+                    // The rest refers to Ferret's own variables, such as a path in FERRET_DATA.
+                    true => secrets.add_url_passwords(&value),
+                    false => secrets.add_variable(name, &value),
+                }
+            }
+        }
+        secrets.0.sort();
+        secrets.0.dedup();
+        secrets
+    }
+
+    fn add_variable(&mut self, name: &str, value: &str) {
+        if is_secret_name(name) {
+            self.add(value);
+        }
+        self.add_url_passwords(value);
+    }
+
+    fn add_command(&mut self, words: &[String]) {
+        let line = words.iter().map(|word| warren_types::text::quoted(word)).collect::<Vec<_>>().join(" ");
+        argument_values(&line).into_iter().for_each(|value| self.add(&line[value]));
+        words.iter().for_each(|word| self.add_url_passwords(word));
+    }
+
+    fn add_url_passwords(&mut self, text: &str) {
+        for rest in text.split("://").skip(1) {
+            let url = rest.split(char::is_whitespace).next().unwrap_or_default();
+            let login = url.rsplit_once('@').and_then(|(login, _)| login.split_once(':'));
+            // The name of the user is not masked, so an equal password is no secret.
+            if let Some((_, password)) = login.filter(|(user, password)| user != password) {
+                self.add(password);
+                self.add(&percent_decode_str(password).decode_utf8_lossy());
+            }
+        }
+    }
+
+    /// Adds each line of `value`, because output is recorded line by line, and the usual encodings of the whole.
+    fn add(&mut self, value: &str) {
+        let value = value.trim();
+        let is_reference = value.starts_with("${") && value.ends_with('}');
+        if value.len() < SECRET_BYTES_MIN || is_reference {
+            return;
+        }
+        let lines = value.split(['\n', '\r']).map(str::trim).filter(|line| line.len() >= SECRET_BYTES_MIN);
+        self.0.extend(lines.map(str::to_owned));
+        let json = serde_json::Value::from(value).to_string();
+        self.0.push(json[1..json.len() - 1].to_owned());
+        self.0.push(utf8_percent_encode(value, URL_ENCODED).to_string());
+        // The preview of a message shows control characters as dots.
+        self.0.push(value.replace(char::is_control, "."));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Leaves out each secret that could be an ordinary word, if `is_public` accepts it.
+    pub(super) fn without_words(&self, is_public: impl Fn(&str) -> bool) -> Self {
+        let is_word = |value: &str| value.len() <= WORD_BYTES_MAX && value.bytes().all(|it| it.is_ascii_lowercase());
+        Self(self.0.iter().filter(|value| !(is_word(value) && is_public(value))).cloned().collect())
+    }
+
+    /// Masks the known secrets in a line of output, and the passwords of its URLs, options and variables.
+    pub fn mask(&self, text: &str) -> String {
+        mask_arguments(&mask_urls_in(&self.mask_values(text)))
+    }
+
+    /// Masks the known secrets, also where they overlap or where an ellipsis cuts one off.
+    pub(super) fn mask_values(&self, text: &str) -> String {
+        let mut found: Vec<Range<usize>> = Vec::new();
+        for secret in &self.0 {
+            found.extend(text.match_indices(secret).map(|(start, _)| start..start + secret.len()));
+            found.extend(text.match_indices('…').filter_map(|(end, _)| cut_secret(&text[..end], secret)));
+        }
+        found.sort_by_key(|range| range.start);
+        let mut masked = String::new();
+        let mut copied = 0;
+        for range in found {
+            if range.start >= copied {
+                masked += &text[copied..range.start];
+                masked += MASK;
+            }
+            copied = copied.max(range.end);
+        }
+        masked + &text[copied..]
+    }
+}
+
+/// Returns the position of the longest start of `secret` with which `text` ends.
+fn cut_secret(text: &str, secret: &str) -> Option<Range<usize>> {
+    // A character that was cut in half is shown as a dot or as a replacement character.
+    let text = text.trim_end_matches(['.', char::REPLACEMENT_CHARACTER]);
+    let lengths = CUT_BYTES_MIN..=secret.len().min(text.len());
+    let length = lengths.rev().find(|length| secret.get(..*length).is_some_and(|start| text.ends_with(start)))?;
+    Some(text.len() - length..text.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_scenario::Scenario;
+
+    use super::*;
+
+    fn secrets(process: &str, inherited: &[(&str, &str)]) -> Secrets {
+        let text = format!(
+            "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n[[processes]]\nname = 'p'\n{process}"
+        );
+        let application = Scenario::parse("s.toml", &text).unwrap().application();
+        let inherited = inherited.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        Secrets::with_environment(&application, &[], &inherited)
+    }
+
+    #[test]
+    fn a_secret_is_masked_by_line_encoded_and_cut_off() {
+        let secrets = secrets("command = ['a']", &[("JWT_SECRET", "one/1234\n two\"5678\n"), ("HOME", "/home/me")]);
+        for (text, masked) in [
+            ("key: two\"5678.", "key: PASSWORD."),
+            (r#"{"key": "one/1234\n two\"5678"}"#, r#"{"key": "PASSWORD"}"#),
+            ("?key=one%2F1234%0A%20two%225678", "?key=PASSWORD"),
+            ("(`key one/1…`)", "(`key PASSWORD…`)"),
+            ("one… one/1 /home/me", "one… one/1 /home/me"),
+        ] {
+            assert_eq!(secrets.mask(text), masked);
+        }
+    }
+
+    #[test]
+    fn passwords_of_urls_options_and_expanded_variables_are_secrets() {
+        let process = "command = ['a', '--password', 'option 1', 'pg://me:url%402@h', 'pg://public:public@h']\n\
+                       env = { DB_PASSWORD = '${PW}' }";
+        let secrets = secrets(process, &[("PW", "expanded"), ("DATABASE_URL", "pg://me:inherited@h")]);
+        assert_eq!(secrets.mask("option 1 url%402 expanded inherited public"), "PASSWORD ".repeat(4) + "public");
+    }
+
+    #[test]
+    fn a_secret_that_contains_another_is_masked_as_a_whole() {
+        let secrets = secrets("command = ['a']", &[("A_TOKEN", "abcdef"), ("B_TOKEN", "abcdef ghi")]);
+        assert_eq!(secrets.mask("TOKEN=abcdef ghi"), "TOKEN=PASSWORD");
+    }
+}

@@ -1,0 +1,311 @@
+//! Identifies the version of an application's code, so that results are not reused after it has changed.
+//!
+//! Two checkouts of one commit must have the same version, on any machine and at any path. So interpreters and
+//! installed libraries are not covered, and a compiled program counts only where it exists.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    fs::{self, File},
+    io::{self, Read},
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
+
+use ferret_scenario::{Scenario, application::relative_path};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::Xxh3;
+
+const SOURCE_EXTENSIONS: [&str; 39] = [
+    "bash",
+    "c",
+    "cc",
+    "cfg",
+    "cjs",
+    "clj",
+    "conf",
+    "cpp",
+    "cs",
+    "erl",
+    "ex",
+    "exs",
+    "fs",
+    "go",
+    "h",
+    "hpp",
+    "hs",
+    "ini",
+    "java",
+    "js",
+    "jsx",
+    "kt",
+    "lua",
+    "mjs",
+    "mts",
+    "php",
+    "pl",
+    "properties",
+    "py",
+    "rb",
+    "rs",
+    "scala",
+    "sh",
+    "sql",
+    "swift",
+    "ts",
+    "tsx",
+    "yaml",
+    "yml",
+];
+/// Other JSON, TOML and text files may be results, policies or baselines. They count only if a command names them.
+const SOURCE_NAMES: [&str; 14] = [
+    "Cargo.lock",
+    "Cargo.toml",
+    "Gemfile",
+    "Makefile",
+    "appsettings.json",
+    "composer.json",
+    "config.json",
+    "config.toml",
+    "go.mod",
+    "package.json",
+    "pom.xml",
+    "pyproject.toml",
+    "requirements.txt",
+    "settings.json",
+];
+const NAMED_EXTENSIONS: [&str; 7] = ["class", "dll", "env", "jar", "json", "toml", "xml"];
+const LIBRARY_FOLDERS: [&str; 4] = ["__pycache__", "node_modules", "site-packages", "vendor"];
+const BUILD_FOLDERS: [&str; 6] = ["_build", "build", "dist", "obj", "out", "target"];
+/// Limits the search if a scenario is in a large folder, such as a home directory. The nearest folders come first.
+const FOLDERS_MAX: usize = 2_000;
+
+/// The hashes of an application's files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CodeVersion {
+    /// A hash of the source files in and below the folders of the commands, and of the broker's definitions.
+    sources: String,
+    /// A hash of each compiled or generated file that a command names, by its path from the working directory.
+    programs: BTreeMap<String, String>,
+}
+
+impl CodeVersion {
+    /// Reads the code of the scenario's commands, and of `attached`, which runs in the current folder. Returns `None`
+    /// if there is no command.
+    pub fn of(scenario: &Scenario, attached: &[String]) -> Option<Self> {
+        let application = scenario.application();
+        let mut trees = Vec::new();
+        if application.commands().next().is_some() {
+            let words = application.commands().flat_map(|command| command.words.iter().chain(command.env.values()));
+            trees.push(Tree::search(&scenario.working_directory(), words));
+        }
+        if !attached.is_empty() {
+            trees.push(Tree::search(Path::new("."), attached));
+        }
+        if trees.is_empty() {
+            return None;
+        }
+        let mut sources = Xxh3::new();
+        let mut programs = BTreeMap::new();
+        for tree in &trees {
+            for (name, hash) in tree.hashes(&tree.sources) {
+                sources.update(format!("{name}\0{hash}").as_bytes());
+            }
+            programs.extend(tree.hashes(&tree.programs));
+        }
+        if let Ok(Some((definitions, _))) = scenario.definitions_file() {
+            sources.update(definitions.to_string().as_bytes());
+        }
+        Some(Self { sources: format!("{:016x}", sources.digest()), programs })
+    }
+
+    /// Names what differs between two versions: "the source code", or a program. `None` if nothing does.
+    pub fn difference(&self, other: &Self) -> Option<String> {
+        if self.sources != other.sources {
+            return Some("the source code".to_owned());
+        }
+        let differs = |(name, hash): &(&String, &String)| other.programs.get(*name).is_some_and(|other| other != *hash);
+        self.programs.iter().find(differs).map(|(name, _)| format!("the program {name}"))
+    }
+
+    /// Adds the programs that only `other` has.
+    pub fn complete_with(&mut self, other: &Self) {
+        self.programs.extend(other.programs.clone());
+    }
+}
+
+/// The files of the commands that share a working directory.
+struct Tree {
+    root: PathBuf,
+    sources: BTreeSet<PathBuf>,
+    programs: BTreeSet<PathBuf>,
+}
+
+impl Tree {
+    /// Searches `root`, and the files and folders that `words` name.
+    fn search<'a>(root: &Path, words: impl IntoIterator<Item = &'a String>) -> Self {
+        let root = root.canonicalize().unwrap_or_else(|_| root.to_owned());
+        let mut tree = Self { root: root.clone(), sources: BTreeSet::new(), programs: BTreeSet::new() };
+        let mut folders = VecDeque::from([root]);
+        for word in words {
+            // A word can be a shell script, an option with its value, or a search path.
+            let parts = word.split(|c: char| c.is_whitespace() || "\"';:=&|()".contains(c));
+            folders.extend(parts.chain([word.as_str()]).filter_map(|name| tree.add_named(name)));
+        }
+        let mut searched = BTreeSet::new();
+        while searched.len() < FOLDERS_MAX
+            && let Some(folder) = folders.pop_front()
+        {
+            if searched.insert(folder.clone()) {
+                folders.extend(tree.add_sources_in(&folder));
+            }
+        }
+        tree
+    }
+
+    /// Adds the file that a command names. Returns a folder in which there may be more of its code.
+    fn add_named(&mut self, name: &str) -> Option<PathBuf> {
+        let path = self.root.join(name).canonicalize().ok().filter(|_| !name.is_empty())?;
+        // A path that leaves the working directory from the root, such as /usr/bin/python3, belongs to the machine.
+        let from_root = relative_path(&self.root, &path);
+        let is_outside = from_root.is_absolute() || Path::new(name).is_absolute() && !path.starts_with(&self.root);
+        let is_in = |is_kind: fn(&Path) -> bool| {
+            from_root.ancestors().filter(|it| it.file_name().is_some()).any(|it| is_kind(&self.root.join(it)))
+        };
+        if is_in(is_library_folder) || is_outside && !has_source_name(&path) {
+            return None;
+        }
+        let is_built = is_in(is_build_folder);
+        if path.is_dir() {
+            return (!is_built).then_some(path);
+        }
+        let is_code = has_source_name(&path) || is_script(&path);
+        if is_code && !is_built {
+            self.sources.insert(path.clone());
+            return path.parent().map(Path::to_owned);
+        }
+        if is_code || is_executable(&path) || has_extension(&path, &NAMED_EXTENSIONS) {
+            self.programs.insert(path);
+        }
+        None
+    }
+
+    /// Adds the source files of `folder`, and returns its subfolders that may have more.
+    fn add_sources_in(&mut self, folder: &Path) -> Vec<PathBuf> {
+        let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+        let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(|path| !is_hidden(path)).collect();
+        paths.sort();
+        let (mut subfolders, files): (Vec<_>, Vec<_>) = paths.into_iter().partition(|path| path.is_dir());
+        self.sources.extend(files.into_iter().filter(|file| has_source_name(file) || is_script(file)));
+        subfolders.retain(|it| !is_library_folder(it) && !is_build_folder(it) && !is_result_folder(it));
+        subfolders.iter().filter_map(|it| it.canonicalize().ok()).collect()
+    }
+
+    /// Returns the hash of each of `files` that can be read, by its path from the root.
+    fn hashes(&self, files: &BTreeSet<PathBuf>) -> BTreeMap<String, String> {
+        let name = |file| relative_path(&self.root, file).to_string_lossy().into_owned();
+        // Opening a named pipe would block.
+        files.iter().filter(|file| file.is_file()).filter_map(|file| Some((name(file), hash_of(file).ok()?))).collect()
+    }
+}
+
+fn hash_of(path: &Path) -> io::Result<String> {
+    let mut file = File::open(path)?;
+    let mut hasher = Xxh3::new();
+    let mut buffer = vec![0; 64 << 10];
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(format!("{:016x}", hasher.digest())),
+            count => hasher.update(&buffer[..count]),
+        }
+    }
+}
+
+fn has_source_name(file: &Path) -> bool {
+    has_extension(file, &SOURCE_EXTENSIONS) || has_name(file, &SOURCE_NAMES)
+}
+
+fn is_script(file: &Path) -> bool {
+    let mut start = [0; 2];
+    file.extension().is_none()
+        && file.is_file()
+        && File::open(file).and_then(|mut file| file.read_exact(&mut start)).is_ok()
+        && start == *b"#!"
+}
+
+fn is_executable(file: &Path) -> bool {
+    file.metadata().is_ok_and(|it| it.permissions().mode() & 0o111 != 0)
+}
+
+fn is_library_folder(folder: &Path) -> bool {
+    has_name(folder, &LIBRARY_FOLDERS) || folder.join("pyvenv.cfg").exists() || folder.join("conda-meta").exists()
+}
+
+fn is_build_folder(folder: &Path) -> bool {
+    has_name(folder, &BUILD_FOLDERS)
+}
+
+fn is_result_folder(folder: &Path) -> bool {
+    folder.join("sweep.json").exists() && folder.join("junit.xml").exists()
+}
+
+fn is_hidden(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+}
+
+fn has_name(path: &Path, names: &[&str]) -> bool {
+    path.file_name().is_some_and(|name| names.iter().any(|it| name == *it))
+}
+
+fn has_extension(file: &Path, extensions: &[&str]) -> bool {
+    file.extension().is_some_and(|extension| extensions.iter().any(|it| extension == *it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILES: [&str; 9] = [
+        "shop/app.py",
+        "shop/billing/tax.py",
+        "shop/build/app.jar",
+        "shop/build/generated.py",
+        "shop/node_modules/lib/index.js",
+        "shop/gate.toml",
+        "shop/state.db",
+        "tools/check.sh",
+        "tools/lib.sh",
+    ];
+
+    /// Returns the version of a new checkout, in which `edit` has run.
+    fn version(edit: impl FnOnce(&Path)) -> CodeVersion {
+        let checkout = tempfile::tempdir().unwrap();
+        for file in FILES.map(|name| checkout.path().join(name)) {
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, "old").unwrap();
+        }
+        edit(checkout.path());
+        let text = "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n\
+                    processes = [{ name = 'p', command = ['java', '-jar', 'build/app.jar', '--db=state.db'] }]\n\
+                    checks = [{ name = 'c', command = ['sh', '-c', 'sh ../tools/check.sh; true'] }]";
+        let path = checkout.path().join("shop/s.toml");
+        CodeVersion::of(&Scenario::parse(&path.to_string_lossy(), text).unwrap(), &[]).unwrap()
+    }
+
+    #[test]
+    fn only_sources_and_named_programs_change_the_version() {
+        let old = version(|_| {});
+        let counts = |file: &&str| version(|at| fs::write(at.join(file), "new").unwrap()).difference(&old).is_some();
+        assert_eq!(
+            FILES.into_iter().filter(counts).collect::<Vec<_>>(),
+            ["shop/app.py", "shop/billing/tax.py", "shop/build/app.jar", "tools/check.sh", "tools/lib.sh"]
+        );
+    }
+
+    #[test]
+    fn a_missing_source_file_is_a_change_and_a_missing_program_is_not() {
+        let without = |file| version(|at| fs::remove_file(at.join(file)).unwrap()).difference(&version(|_| {}));
+        assert_eq!(without("shop/billing/tax.py").as_deref(), Some("the source code"));
+        assert_eq!(without("shop/build/app.jar"), None);
+    }
+}

@@ -1,0 +1,47 @@
+//! The versions of the applications with which a sweep's runs were made. `merge` and `gate --from` compare them.
+
+use std::collections::BTreeMap;
+
+use ferret_app::CodeVersion;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cli::terminal::escape::Shown;
+
+/// By the name of the scenario's result folder. A scenario without commands has no entry.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct CodeVersions(BTreeMap<String, CodeVersion>);
+
+impl CodeVersions {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn get(&self, folder: &str) -> Option<&CodeVersion> {
+        self.0.get(folder)
+    }
+
+    pub(crate) fn insert(&mut self, folder: &str, version: Option<CodeVersion>) {
+        self.0.extend(version.map(|version| (folder.to_owned(), version)));
+    }
+
+    /// Returns whether the runs in `folder` are known to be of other code than `current`.
+    pub(crate) fn has_changed(&self, folder: &str, current: Option<&CodeVersion>) -> bool {
+        self.get(folder).zip(current).is_some_and(|(stored, current)| stored.difference(current).is_some())
+    }
+
+    /// Adds the versions of another part of the sweep.
+    ///
+    /// # Errors
+    /// Names the first difference.
+    pub(crate) fn join(&mut self, part: &Self) -> Result<(), String> {
+        for (folder, version) in &part.0 {
+            let known = self.0.entry(folder.clone()).or_insert_with(|| version.clone());
+            if let Some(difference) = known.difference(version) {
+                return Err(format!("{} of {} differs", difference.shown(), folder.shown()));
+            }
+            known.complete_with(version);
+        }
+        Ok(())
+    }
+}
