@@ -57,6 +57,8 @@ pub struct Recording {
     pub dials: u64,
     /// When an attempt to connect ended before its handshake was complete.
     pub failed_dials: Vec<Time>,
+    /// In a live run, the last time at which a port was closed. The kernel refuses such attempts unseen.
+    pub last_closed_port: Option<Time>,
     /// By the name of the scenario's process: the time of each exit, and whether the process had finished its work.
     pub exits: BTreeMap<String, Vec<(Time, bool)>>,
     /// The first client that asked for AMQP 1.0.

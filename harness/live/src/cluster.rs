@@ -23,6 +23,7 @@ use super::{
     http_api::HttpApi,
     machine::{self, Machine},
     management::Management,
+    ports::{Listening, Port},
     proxy::{CLIENTS, NetworkProxy},
     readiness::{Probe, log_tail},
     real::{now, sleep, spawn},
@@ -59,6 +60,8 @@ pub struct Cluster {
     clients: BTreeMap<NodeId, String>,
     /// The proxy address at which clients reach each node.
     pub entrances: BTreeMap<NodeId, String>,
+    /// Decides whether the ports of an application accept connections.
+    listening: BTreeMap<NodeId, Listening>,
     pub wires: NetworkProxy,
     commands: Commands,
     /// The user's shell commands that are still running.
@@ -78,6 +81,7 @@ impl Cluster {
             hosts: BTreeMap::new(),
             clients: BTreeMap::new(),
             entrances: BTreeMap::new(),
+            listening: BTreeMap::new(),
             wires: proxy,
             commands: Commands::default(),
             pending_commands: Vec::new(),
@@ -133,8 +137,14 @@ impl Cluster {
     fn open_client_link(&mut self, node: NodeId, clients: String) -> Result<(), LiveError> {
         let address = self.wires.open_link(CLIENTS, node, clients.clone()).map_err(LiveError::io("open a port"))?;
         self.entrances.insert(node, address);
+        self.listening.insert(node, Listening::new(clients.clone()));
         self.clients.insert(node, clients);
         Ok(())
+    }
+
+    /// Opens a port for an application, which refuses connections while `node` is down.
+    pub(super) fn open_port(&self, node: NodeId) -> io::Result<Port> {
+        self.listening[&node].open_port()
     }
 
     pub fn nodes(&self) -> Vec<NodeId> {
@@ -163,6 +173,7 @@ impl Cluster {
                 }
                 sleep(POLL_INTERVAL).await;
             }
+            self.listening[&node].open();
         }
         Ok(())
     }
@@ -240,22 +251,21 @@ impl Cluster {
     pub fn start_node(&mut self, node: NodeId) -> Result<bool, LiveError> {
         let log = self.log(node);
         match self.hosts.get_mut(&node) {
-            Some(Host::Managed { launch, running: running @ None, .. }) => {
-                *running = Some(launch.start(&log)?);
-                Ok(true)
-            }
+            Some(Host::Managed { launch, running: running @ None, .. }) => *running = Some(launch.start(&log)?),
             Some(Host::External { is_up: is_up @ false, .. }) => {
                 *is_up = true;
                 self.spawn_command(NodeAction::Start(node))?;
-                Ok(true)
             }
-            _ => Ok(false),
+            _ => return Ok(false),
         }
+        self.listening.entry(node).and_modify(Listening::await_restart);
+        Ok(true)
     }
 
     /// Kills the node with SIGKILL, or an external node with the user's command. Returns false if the node is not
     /// running.
     pub fn kill(&mut self, node: NodeId) -> Result<bool, LiveError> {
+        self.listening.get(&node).into_iter().for_each(Listening::close);
         match self.hosts.get_mut(&node) {
             Some(Host::Managed { running, .. }) => Ok(running.take().map(kill_and_wait).is_some()),
             Some(Host::External { is_up: is_up @ true, .. }) => {
@@ -270,6 +280,8 @@ impl Cluster {
     /// Sends SIGTERM to the node for a graceful shutdown. Returns false if the node is not running.
     pub fn terminate(&self, node: NodeId) -> Result<bool, LiveError> {
         let Some(Host::Managed { running: Some(child), .. }) = self.hosts.get(&node) else { return Ok(false) };
+        // A node that shuts down closes its port first.
+        self.listening[&node].close();
         let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
         Ok(pid.is_some_and(|pid| kill_process(pid, Signal::TERM).is_ok()))
     }
@@ -341,6 +353,7 @@ impl Cluster {
                 exited.push(*node);
             }
         }
+        exited.iter().for_each(|node| self.listening[node].close());
         Ok(exited)
     }
 }

@@ -23,6 +23,7 @@ mod disk_faults;
 mod existing;
 mod fault_ops;
 mod faults;
+mod full_disk;
 mod growth;
 mod host_stalls;
 mod http_api;
@@ -30,6 +31,7 @@ mod leader_spans;
 pub mod load;
 mod machine;
 mod management;
+mod ports;
 pub mod probe;
 mod proxy;
 mod queue_names;
@@ -91,7 +93,7 @@ struct StartOptions<'a> {
 /// Prints a note on standard error while a run is under way.
 fn note(text: &str) {
     // A closed stream must not end the run.
-    let _ = writeln!(io::stderr(), "ferret: {text}");
+    let _ = writeln!(ferret_text::workflow::WithoutCommands::text(io::stderr()), "ferret: {text}");
 }
 
 /// The executable of a broker node.

@@ -8,10 +8,11 @@ use std::{
 
 use ferret_app::Observations;
 use ferret_history::History;
+use ferret_reports::Verdict;
 use ferret_scenario::{Action, Scenario};
 use tokio::{runtime::Runtime, task::LocalSet};
 
-use crate::{App, Broker, LiveError, LiveOutput, app, backend::LiveBackend, builtin, real};
+use crate::{App, Broker, LiveError, LiveOutput, app, backend::LiveBackend, builtin, full_disk, real};
 
 /// A RabbitMQ cluster takes about ten seconds to start. So the runner keeps it after the run of an application, and
 /// empties it for the next run of the same scenario file.
@@ -98,7 +99,10 @@ impl<'a> Runner<'a> {
             .and_then(|()| fs::create_dir_all(folder))
             .map_err(LiveError::io(format!("write to {}", folder.display())))?;
         let earlier = self.kept.as_ref().map(|(_, folder)| folder.clone());
-        let result = self.run(run, folder, app, stop);
+        let mut result = self.run(run, folder, app, stop);
+        if !result.as_ref().is_ok_and(|(live, _)| live.record.verdict == Verdict::Pass) {
+            result = full_disk::check(folder, self.broker, run.0).and(result);
+        }
         let is_unused = |folder: &&Path| self.kept.as_ref().is_none_or(|(_, used)| used != folder);
         earlier.as_deref().into_iter().chain([folder]).filter(is_unused).for_each(remove_data);
         result

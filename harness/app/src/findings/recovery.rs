@@ -287,7 +287,8 @@ fn application(recording: &Recording) -> impl Iterator<Item = &Connection> {
 
 /// Whether a client had time to resume. While clients keep failing to connect, only time without faults counts.
 fn had_time(Evidence { recording, disturbances, .. }: &Evidence<'_>, at: Time, ended: Time) -> bool {
-    let keeps_trying = recording.failed_dials.last().is_some_and(|last| *last > at && last + RESUME_TIMEOUT > ended);
+    let last_failure = recording.failed_dials.last().copied().max(recording.last_closed_port);
+    let keeps_trying = last_failure.is_some_and(|last| last > at && last + RESUME_TIMEOUT > ended);
     RESUME_TIMEOUT <= if keeps_trying { disturbances.active.longest_gap(at, ended) } else { ended.saturating_sub(at) }
 }
 
@@ -334,6 +335,8 @@ fn backoff(recording: &Recording) -> InvariantResult {
         recording.dials as usize,
         "attempts to connect",
     );
+    let unseen = "a live run cannot count the attempts that the port of a dead node refused";
+    result.explanation = recording.last_closed_port.map(|_| unseen.to_owned());
     if let Some(burst) = recording.failed_dials.windows(limit + 1).find(|burst| burst[limit] - burst[0] < SECOND) {
         let what = format!("failed to connect more than {limit} times within a second");
         result.verdict = InvariantVerdict::Violated;

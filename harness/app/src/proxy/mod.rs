@@ -60,6 +60,13 @@ impl Proxy {
         recording.failed_dials.push(now);
     }
 
+    /// Records that a port refuses connections now, and that the host cannot see whether clients try it.
+    #[doc(hidden)]
+    pub fn port_is_closed(&self) {
+        let recorder = &self.interceptor.recorder;
+        recorder.write().last_closed_port = Some(recorder.now());
+    }
+
     /// Relays a client's connection to `node` until it ends. `find_process` is used if Ferret did not start the client.
     pub async fn serve(
         self,

@@ -16,7 +16,7 @@ use ferret_run::engine::{Backend, Faults, PhaseResult, Scheduler};
 use ferret_sim::LocalBoxFuture;
 use ferret_workload::WorkloadState;
 use serde_json::Value;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use warren_platform::NodeId;
 
 use super::{command::LocalChild, policies, process, tls::Tls};
@@ -56,12 +56,11 @@ impl LiveHost {
 
     /// Opens a port for the clients of `node`. The port also accepts TLS.
     fn listen(&self, proxy: &Proxy, node: NodeId) -> io::Result<u16> {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
-        listener.set_nonblocking(true)?;
-        let (port, listener) = (listener.local_addr()?.port(), TcpListener::from_std(listener)?);
+        let mut listener = self.backend.cluster.open_port(node)?;
+        let port = listener.number();
         let shared = (proxy.clone(), self.network(), self.tls.clone());
         spawn(async move {
-            while let Ok((client, from)) = listener.accept().await {
+            while let Ok((client, from)) = listener.accept(|| shared.0.port_is_closed()).await {
                 let (proxy, network, tls) = shared.clone();
                 spawn(async move {
                     // This fails only for a closed stream, which the first read reports.
