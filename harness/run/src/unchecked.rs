@@ -7,8 +7,8 @@ use ferret_scenario::Scenario;
 
 use crate::findings::holding;
 
-/// `all` omits these invariants. A run that names one and cannot check it is vacuous.
-const SIMULATED_ONLY: [Invariant; 3] = [Invariant::TenantIsolation, Invariant::AmqpModel, Invariant::GracefulDrain];
+const UNCHECKED: &str = "a live run or a run of an application may be unable to check it. Use `ferret run` with the \
+                         built-in clients, or remove it from `invariants`";
 
 /// Adds a vacuous result for each invariant that the scenario names and that no checker has evaluated.
 pub(super) fn add_missing(scenario: &Scenario, results: &mut Vec<InvariantResult>) {
@@ -20,26 +20,24 @@ pub(super) fn add_missing(scenario: &Scenario, results: &mut Vec<InvariantResult
     }
 }
 
-/// Makes vacuous invariants optional, so that one scenario serves every backend. Adds a warning if the scenario names
-/// such an invariant, or a bug that was not planted.
+/// Makes the vacuous invariants that only `all` selects optional, so that one scenario serves every backend. One that
+/// the scenario names stays required. Adds a warning about a bug that was not planted.
 pub(super) fn excuse(scenario: &Scenario, unplanted: Option<String>, results: &mut Vec<InvariantResult>) {
     let named = scenario.named_invariants();
-    let mut omitted = Vec::new();
     for result in results.iter_mut().filter(|result| result.verdict == InvariantVerdict::Vacuous) {
-        if let Some(invariant) = Invariant::from_name(&result.name).filter(|it| !SIMULATED_ONLY.contains(it)) {
-            result.required = false;
-            omitted.extend(named.contains(&invariant).then(|| format!("the invariant {}", result.name)));
+        match Invariant::from_name(&result.name) {
+            Some(invariant) if named.contains(&invariant) => {
+                result.explanation.get_or_insert_with(|| UNCHECKED.to_owned());
+            }
+            Some(_) => result.required = false,
+            None => {}
         }
     }
-    omitted.extend(unplanted.map(|bug| format!("the planted bug {bug}")));
-    if !omitted.is_empty() {
-        results.push(InvariantResult {
-            required: false,
-            lost: Some(format!("this run did not test {}", omitted.join(", "))),
-            explanation: Some("Use `ferret run` with the built-in clients for that".to_owned()),
-            ..holding("not-checked", "the run tests everything that the scenario names", 1, "scenario")
-        });
-    }
+    results.extend(unplanted.map(|bug| InvariantResult {
+        lost: Some(format!("this run did not test the planted bug {bug}")),
+        explanation: Some("Use `ferret run` with the built-in clients for that".to_owned()),
+        ..holding("not-checked", "the run tests everything that the scenario names", 1, "scenario")
+    }));
 }
 
 #[cfg(test)]
@@ -57,13 +55,9 @@ mod tests {
     }
 
     #[test]
-    fn a_named_invariant_or_bug_that_was_not_tested_gives_a_warning() {
+    fn a_bug_that_was_not_planted_gives_a_warning() {
         let warning = |line| live_application(line).warnings().next().and_then(|warning| warning.lost.clone());
         assert_eq!(warning("expect.invariants = ['all']"), None);
-        assert_eq!(
-            warning("expect.invariants = ['all', 'prefetch']").unwrap(),
-            "this run did not test the invariant prefetch"
-        );
         assert_eq!(warning("sabotage = 'skip-sync'").unwrap(), "this run did not test the planted bug skip-sync");
     }
 
@@ -71,7 +65,8 @@ mod tests {
     fn an_application_cannot_pass_an_expectation_that_needs_the_builtin_clients() {
         let reason = |line| live_application(line).reasons.swap_remove(0);
         assert_eq!(reason("expect.violated = ['prefetch']"), "prefetch should have been violated, and was not");
-        assert_eq!(reason("expect.invariants = ['amqp-model']"), "amqp-model had nothing to check");
-        assert!(reason("expect.invariants = ['prefetch']").starts_with("nothing was published"));
+        assert!(reason("expect.invariants = ['amqp-model']").starts_with("amqp-model had nothing to check"));
+        assert!(reason("expect.invariants = ['all', 'prefetch']").starts_with("prefetch had nothing to check: a live"));
+        assert!(reason("expect.invariants = ['all']").starts_with("nothing was published"));
     }
 }

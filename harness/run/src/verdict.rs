@@ -43,7 +43,8 @@ pub fn verdict(
                 report(Verdict::Undecided, format!("{name} is undecided: {}", why(result)));
             }
             InvariantVerdict::Vacuous if result.required => {
-                report(Verdict::Vacuous, format!("{name} had nothing to check"));
+                let why = result.explanation.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+                report(Verdict::Vacuous, format!("{name} had nothing to check{why}"));
             }
             _ => {}
         }

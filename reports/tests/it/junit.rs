@@ -15,7 +15,10 @@ fn a_suite_per_scenario_and_a_case_per_seed() {
 fn a_bug_of_the_harness_is_an_error_and_undecided_is_a_failure() {
     let mut undecided = sample::passing(2);
     undecided.verdict = Verdict::Undecided;
+    undecided.invariants[0].name = "my-check".into();
+    undecided.invariants[0].verdict = ferret_reports::InvariantVerdict::Undecided;
     let xml = render_junit(&[degenerate(), undecided], &SkippedRuns::default());
+    assert!(xml.contains("my-check: undecided"));
     assert!(xml.contains("tests=\"2\" skipped=\"0\" failures=\"1\" errors=\"1\""));
     let has = |element, attribute| xml.lines().any(|line| line.contains(element) && line.contains(attribute));
     assert!(has("<error ", "type=\"Internal error\"") && has("<failure ", "type=\"Undecided\""));
