@@ -30,8 +30,13 @@ pub(super) fn exercised_invariants(scenario: &Scenario) -> BTreeSet<Invariant> {
     let rules = |holds: &dyn Fn(&QueueRules) -> bool| used.iter().any(|queue| holds(&scenario.queues[*queue].rules));
     let ordered = |group: &Publishers| group.delay.is_none() && scenario.queues[group.queue].rules.priorities == 0;
     let rejects = manual().any(|consumers| {
-        scenario.queues[consumers.queue].rules.dead_letters.is_some()
-            && (consumers.reject > 0.0 || consumers.poison > 0.0)
+        let rules = &scenario.queues[consumers.queue].rules;
+        // If poison messages are dropped later, only a direct step to another queue can be checked.
+        let is_direct = rules.letter_exchange.is_none()
+            && !rules.by_policy
+            && rules.dead_letters.is_some_and(|to| to.0 as usize != consumers.queue);
+        let shows_poison = consumers.poison > 0.0 && (is_direct || scenario.dead_end(consumers.queue, false).is_none());
+        rules.dead_letters.is_some() && (consumers.reject > 0.0 || shows_poison)
     });
     Invariant::ALL
         .into_iter()

@@ -8,7 +8,8 @@
 //!
 //! In a common retry pattern, a rejected message waits in a queue without consumers and then returns. RabbitMQ drops a
 //! message that completes such a cycle without a rejection. In a cycle, only rejected messages are therefore checked,
-//! and only if they cannot have completed it again undelivered.
+//! and only if they cannot have completed it again undelivered. The logs also show that a message's first step into a
+//! cycle, for any reason, reached the next queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,10 +46,11 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
     let ((headers, wrong_header), (refused, lost)) =
         (check_death_headers(ledger, &letters), check_reject_publish_dlx(ledger));
     let mut checked = headers + refused;
-    if let Some(witness) = wrong_header.or(lost).or_else(|| find_settled_without_forward(ledger, &letters)) {
+    let numbered = ledger.message_ids_by_number();
+    let (forwards, unforwarded) = check_forwards(ledger, &letters, &numbered);
+    if let Some(witness) = wrong_header.or(lost).or(unforwarded) {
         return Judgement::violated(checked, witness);
     }
-    let numbered = ledger.message_ids_by_number();
     let mut last_seen: BTreeMap<(MessageId, QueueId), Position> = BTreeMap::new();
     for receipt in &ledger.receipts {
         if let Some(message) = receipt.delivery.message.filter(|_| receipt.dead_lettered) {
@@ -109,7 +111,8 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
         // `checked` also counts headers, so the total is that of the dead letters.
         let total = letters.iter().filter(|letter| targets.contains_key(&letter.group)).count();
         let remark = (excused > 0).then(|| format!("{excused} of {total} dead letters were excused"));
-        return Judgement::holds_with(checked - excused, remark);
+        // If no client could receive a dead letter, the logs are the only evidence.
+        return Judgement::holds_with(if checked > excused { checked - excused } else { forwards }, remark);
     };
     if let Err(reason) = conclusive_drain(ledger) {
         return Judgement::undecided(checked, format!("{} were not seen, but {reason}", missing.len()));
@@ -191,27 +194,40 @@ fn check_reject_publish_dlx(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     (checked, None)
 }
 
-/// Finds a dead letter that the source queue settled, although the target queue existed and enqueued nothing in that
-/// period. This uses the logs, so it works even if the target was purged later.
-fn find_settled_without_forward(ledger: &Ledger<'_>, letters: &[DeadLetter]) -> Option<Witness> {
+/// Checks that the target queue enqueued something before the source queue settled a dead letter. This uses the logs,
+/// so it works even if the target was purged later, or dropped the message. Returns the number of checked letters.
+fn check_forwards(
+    ledger: &Ledger<'_>,
+    letters: &[DeadLetter],
+    numbered: &BTreeMap<(GroupId, u64), MessageId>,
+) -> (u64, Option<Witness>) {
     let logs = &ledger.applied_log().queues;
     if letters.is_empty() || logs.values().any(|log| !log.from_start || log.incomplete.is_some()) {
-        return None;
+        return (0, None);
     }
     let mut arrivals: BTreeMap<String, BTreeSet<Position>> = BTreeMap::new();
     for (group, log) in logs {
         let enqueued = log.effects.iter().filter(|effect| matches!(effect.observation, Observation::Enqueued { .. }));
         arrivals.entry(ledger.group(*group)).or_default().extend(enqueued.map(|effect| effect.at));
     }
-    letters.iter().filter(|letter| !ledger.is_deleted(letter.group)).find_map(|letter| {
-        let (rules, forwarded) = (ledger.rules_of(letter.group), letter.forwarded?);
-        let to = rules.dead_letters.filter(|_| rules.letter_exchange.is_none() && !rules.by_policy)?;
-        let cycles = dead_letter_targets(ledger.history, &[to]).contains(&to);
-        let enqueued = arrivals
-            .get(&ledger.queue(to))
-            .is_some_and(|enqueued| enqueued.range(letter.at..forwarded).next().is_some());
-        (!enqueued && !cycles && ledger.topology.has_queue(to, letter.at, forwarded)).then(|| Witness {
-            explanation: format!(
+    let came_dead = ledger.receipts.iter().filter(|receipt| receipt.dead_lettered);
+    let came_dead: BTreeSet<MessageId> = came_dead.filter_map(|receipt| receipt.delivery.message).collect();
+    let mut checked = 0;
+    for letter in letters.iter().filter(|letter| !ledger.is_deleted(letter.group)) {
+        let rules = ledger.rules_of(letter.group);
+        let direct_target = rules.dead_letters.filter(|_| rules.letter_exchange.is_none() && !rules.by_policy);
+        let Some((to, forwarded)) = direct_target.zip(letter.forwarded) else { continue };
+        // The broker drops a dead letter that returns to a queue which has dead-lettered it before.
+        let is_first_step = ledger.queue(to) != ledger.group(letter.group)
+            && numbered.get(&(letter.group, letter.number)).is_some_and(|message| !came_dead.contains(message));
+        let may_end_cycle = !is_first_step && dead_letter_targets(ledger.history, &[to]).contains(&to);
+        if may_end_cycle || !ledger.topology.has_queue(to, letter.at, forwarded) {
+            continue;
+        }
+        checked += 1;
+        let arrivals = arrivals.get(&ledger.queue(to));
+        if arrivals.is_none_or(|arrivals| arrivals.range(letter.at..forwarded).next().is_none()) {
+            let explanation = format!(
                 "{} dead-lettered message {} at {} and removed it at {}; the dead-letter queue {} existed all that \
                  time and enqueued nothing",
                 ledger.group(letter.group),
@@ -219,10 +235,11 @@ fn find_settled_without_forward(ledger: &Ledger<'_>, letters: &[DeadLetter]) -> 
                 ledger.clock(letter.at),
                 ledger.clock(forwarded),
                 ledger.queue(to)
-            ),
-            events: vec![letter.at, forwarded],
-        })
-    })
+            );
+            return (checked, Some(Witness { explanation, events: vec![letter.at, forwarded] }));
+        }
+    }
+    (checked, None)
 }
 
 /// Returns every drop or dead-lettering in the queue logs once, in time order.

@@ -130,6 +130,26 @@ fn a_rejected_message_returns_from_its_retry_queue() {
 }
 
 #[test]
+fn a_poison_message_enters_the_cycle_that_will_drop_it() {
+    let retry = GroupId(3);
+    let poisoned = |is_forwarded: bool| {
+        let mut story = rejected_by_client().observe(N1, given_up(1, Reason::DeliveryLimit));
+        let waits = QueueRules { dead_letters: Some(ORDERS), ttl_ms: Some(1_000), ..QueueRules::default() };
+        story.history.rules = vec![dead_letter_rules(), waits];
+        story = story.observe(N1, applied(2, 1, 2, 2));
+        story = story.observe(N1, Observation::GroupOpened { group: retry, queue: "other".to_owned() });
+        if is_forwarded {
+            let entry =
+                Observation::Applied { group: retry, index: LogIndex(1), term: Term(1), hash: 1, state_hash: 1 };
+            story = story.observe(N1, Observation::Enqueued { group: retry, last: 1 }).observe(N1, entry);
+        }
+        story.observe(N1, settled(1)).observe(N1, applied(3, 1, 3, 3)).wait(5).last_round().drained()
+    };
+    poisoned(true).has_verdict(DeadLetter, InvariantVerdict::Holds);
+    poisoned(false).rejected(DeadLetter, "existed all that time and enqueued nothing");
+}
+
+#[test]
 fn a_dead_letter_has_the_correct_source_and_reason() {
     dead_lettered()
         .deliver_dead_letter(CON_2, m(1), Reason::Length)
