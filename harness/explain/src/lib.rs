@@ -10,6 +10,7 @@ mod excerpt;
 pub mod export;
 pub mod life;
 mod replicas;
+mod settles;
 pub mod story;
 
 use std::{

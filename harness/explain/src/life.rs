@@ -207,7 +207,7 @@ impl Narrator<'_> {
     }
 
     /// Returns the node's record of a delivery that a client received, matched by channel and delivery tag.
-    fn sent_delivery(&self, seen: &Receipt) -> Option<&AssignmentId> {
+    pub(super) fn sent_delivery(&self, seen: &Receipt) -> Option<&AssignmentId> {
         let pairs = self.pairs.get_or_init(|| pairing::broker_channels(&self.ledger));
         pairs.get(&seen.channel)?.sent.get(&seen.delivery.tag)
     }
@@ -371,7 +371,7 @@ impl Narrator<'_> {
     }
 
     /// Returns the position of the ack, nack or reject that the consumer sent for a delivery.
-    fn settle_of(&self, seen: &Receipt) -> Option<Position> {
+    pub(super) fn settle_of(&self, seen: &Receipt) -> Option<Position> {
         let events = &self.ledger.history.events[seen.received..];
         let settles = |kind: &EventKind| match *kind {
             EventKind::Settle { channel, tag, settle } if channel == seen.channel => match settle {

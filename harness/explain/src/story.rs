@@ -13,7 +13,11 @@ use ferret_check::{
 use ferret_history::{ClientId, Nanos, PublishOutcome, QueueId, Victim};
 use ferret_reports::{FaultRecord, InvariantResult, RunRecord};
 
-use crate::{Lifecycle, MessageName, Narrator, life::EntryLookup};
+use crate::{
+    Lifecycle, MessageName, Narrator,
+    life::EntryLookup,
+    settles::{ClientSettle, Commit},
+};
 
 /// Maximum number of messages described in one explanation.
 const MESSAGES_MAX: usize = 3;
@@ -289,12 +293,27 @@ fn describe_lifecycle(narrator: &Narrator<'_>, life: &Lifecycle) -> String {
             sentences.push(format!("It reached the dead-letter queue at {}", at(settled)));
         }
         (None, Some(_)) => sentences.push("It never reached the dead-letter queue".to_owned()),
-        (None, None) if life.deliveries > 0 && ledger.observations().next().is_some() => {
-            sentences.push("No ack or reject for it was ever committed".to_owned())
-        }
+        (None, None) => sentences.extend(describe_unsettled(narrator, life)),
         _ => {}
     }
     sentences.join(". ") + "."
+}
+
+/// Describes the acks and rejects of a message whose first copy has no settle in the queue's log.
+fn describe_unsettled(narrator: &Narrator<'_>, life: &Lifecycle) -> Option<String> {
+    let ledger = &narrator.ledger;
+    let Some(ClientSettle { receipt, sent, is_ack }) = narrator.last_settle(&life.name) else {
+        return narrator.is_always_acked_manually(&life.name).then(|| "No client acked or rejected it".to_owned());
+    };
+    let what = if is_ack { "an ack" } else { "a reject" };
+    let sentence = format!("{} sent {what} for it at {}", ledger.client(receipt.channel), ledger.clock(sent));
+    Some(match narrator.commit_of(receipt) {
+        Commit::At(at) => {
+            format!("{sentence}, and {} removed that copy at {}", ledger.queue(receipt.queue), ledger.clock(at))
+        }
+        Commit::Missing => format!("{sentence}, but the queue's log does not show that it took effect"),
+        Commit::Unknown => sentence,
+    })
 }
 
 fn describe_fault(fault: &FaultRecord) -> String {
