@@ -130,6 +130,8 @@ def test_scenarios_are_collected_even_with_typos_and_other_files_are_not(project
         gate='version = 1\nname = "main"\nscenarios = ["good.toml"]',
         pyproject='[project]\nname = "a"\nversion = "1"\n[project.scripts]\nrun = "a:b"\ncluster = "a:c"',
     )
+    project.makefile(".json", sweep='{"method": "grid"}')
+    project.makefile(".toml", **{"out/good/seed-1/drawn": SCENARIO})
     result = project.runpytest_subprocess()
     result.assert_outcomes(passed=1, failed=3)
     result.stdout.fnmatch_lines(["*code 3", "*clutser*", "*code 104"])

@@ -103,8 +103,8 @@ class Scenario(pytest.Item):
 
 def _is_scenario(path: Path) -> bool:
     """Looks at the top-level keys without parsing, so that a scenario with a typo fails instead of being skipped."""
-    if any((folder / "sweep.json").exists() for folder in path.parents[:3]) or path.name == "drawn.toml":
-        return False  # Ferret's own output
+    if _is_output(path):
+        return False
     try:
         data = path.read_bytes()
     except PermissionError:
@@ -116,6 +116,11 @@ def _is_scenario(path: Path) -> bool:
     keys.update(re.split(r"[^\w-]", table, maxsplit=1)[0] for table in tables)
     missing = len(REQUIRED_KEYS - keys)
     return "repro" not in keys and (missing == 0 or (missing == 1 and bool(keys & TYPICAL_KEYS)))
+
+
+def _is_output(path: Path) -> bool:
+    """Ferret writes a scenario into its results only as SCENARIO/seed-N/drawn.toml."""
+    return path.name == "drawn.toml" and re.fullmatch(r"seed-\d+", path.parent.name) is not None
 
 
 def _live_args(scenario: str | Path = "builtin:live/from-tests.toml", args: Sequence[str] = ()) -> list[str]:
