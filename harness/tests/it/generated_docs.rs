@@ -147,7 +147,9 @@ fn faults_page() -> String {
     page += "\nNODE is a node such as `n1`, or `any`. QUEUE and CLIENTS are names from the scenario.\n";
     page += &head("Targets", "target | selects");
     for (target, what) in TARGETS {
-        page += &support_row(&format!("`{target}`"), what, &needs_of("at = '1s'", target));
+        // A spare runs only after `add-member` has started it.
+        let needs = if target == "spare" { vec![Capability::Admin] } else { needs_of("at = '1s'", target) };
+        page += &support_row(&format!("`{target}`"), what, &needs);
     }
     page
 }
