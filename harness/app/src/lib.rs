@@ -42,7 +42,7 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use self::{
-    passwords::{UnmaskError, mask_copy, unmask_copy},
+    passwords::{Secrets, UnmaskError, mask_copy, unmask_copy},
     services::code::CodeVersion,
 };
 

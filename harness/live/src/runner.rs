@@ -6,7 +6,7 @@ use std::{
     sync::atomic::AtomicBool,
 };
 
-use ferret_app::Observations;
+use ferret_app::{Observations, Secrets};
 use ferret_history::History;
 use ferret_reports::Verdict;
 use ferret_scenario::{Action, Scenario};
@@ -23,6 +23,8 @@ pub struct Runner<'a> {
     /// The tasks of the cluster, such as the links between its nodes.
     tasks: LocalSet,
     runtime: Option<Runtime>,
+    /// The secrets of the last run, which the nodes may have logged.
+    secrets: Secrets,
 }
 
 impl<'a> Runner<'a> {
@@ -31,7 +33,7 @@ impl<'a> Runner<'a> {
     pub fn new(broker: &'a Broker) -> Result<Self, LiveError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = Some(runtime.map_err(LiveError::io("start the clients"))?);
-        Ok(Self { broker, kept: None, tasks: LocalSet::new(), runtime })
+        Ok(Self { broker, kept: None, tasks: LocalSet::new(), runtime, secrets: Secrets::default() })
     }
 
     /// Runs `scenario`, which must come from [`crate::supported_scenario`]. The data and the logs of a new cluster go
@@ -104,7 +106,13 @@ impl<'a> Runner<'a> {
             result = full_disk::check(folder, self.broker, run.0).and(result);
         }
         let is_unused = |folder: &&Path| self.kept.as_ref().is_none_or(|(_, used)| used != folder);
-        earlier.as_deref().into_iter().chain([folder]).filter(is_unused).for_each(remove_data);
+        earlier.as_deref().filter(is_unused).into_iter().for_each(|earlier| remove_data(earlier, &self.secrets));
+        let is_kept = !is_unused(&folder);
+        let command = app.iter().flat_map(|app| app.command).map(|word| word.to_string_lossy().into_owned());
+        self.secrets = Secrets::of(&run.0.application(), &command.collect::<Vec<_>>());
+        if !is_kept {
+            remove_data(folder, &self.secrets);
+        }
         result
     }
 
@@ -112,7 +120,7 @@ impl<'a> Runner<'a> {
     pub fn clean_up(mut self) {
         if let Some((backend, folder)) = self.kept.take() {
             drop(backend);
-            remove_data(&folder);
+            remove_data(&folder, &self.secrets);
         }
     }
 }
@@ -125,8 +133,14 @@ impl Drop for Runner<'_> {
     }
 }
 
-fn remove_data(folder: &Path) {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    // Leftover data is harmless.
-    entries.filter(|path| path.is_dir()).for_each(|data| _ = fs::remove_dir_all(data));
+/// Leaves only the logs of nodes that have exited, with `secrets` masked.
+fn remove_data(folder: &Path, secrets: &Secrets) {
+    for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        // The run's verdict does not depend on this, so errors are ignored.
+        if path.is_dir() {
+            let _ = fs::remove_dir_all(path);
+        } else if path.extension().is_some_and(|extension| extension == "log") && secrets.mask_log(&path).is_err() {
+            let _ = fs::remove_file(path);
+        }
+    }
 }

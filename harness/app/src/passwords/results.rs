@@ -1,11 +1,12 @@
 //! Masks secrets in the results of a run. An application can put one wherever it supplies text: in a message's body or
 //! id, in a routing key, or in the name of a queue or a connection.
 
-use std::mem;
+use std::{fs, io, mem, path::Path};
 
 use ferret_history::{EventKind, History};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
+use warren_platform::Observation;
 
 use super::Secrets;
 use crate::{Judged, Observations};
@@ -30,13 +31,29 @@ impl Secrets {
         secrets.mask_observations(&mut judged.observations);
     }
 
+    /// Masks a broker's log, which has the names of queues and connections. The broker must have exited.
+    ///
+    /// # Errors
+    /// If the file cannot be read or written.
+    pub fn mask_log(&self, log: &Path) -> io::Result<()> {
+        let text = String::from_utf8_lossy(&fs::read(log)?).into_owned();
+        let masked = self.mask_values(&text);
+        if masked == text { Ok(()) } else { fs::write(log, masked) }
+    }
+
     fn mask_history(&self, history: &mut History) {
         let History { clients, queues, exchanges, faults, events, .. } = history;
-        let reasons = events.iter_mut().filter_map(|event| match &mut event.kind {
+        let of_events = events.iter_mut().filter_map(|event| match &mut event.kind {
             EventKind::ChannelLost { reason, .. } | EventKind::DrainEnded { reason, .. } => Some(reason),
+            EventKind::Observed { observation, .. } => match observation {
+                Observation::GroupOpened { queue, .. } => Some(queue),
+                Observation::ChannelOpened { client, .. } => Some(client),
+                Observation::Fatal { reason } => Some(reason),
+                _ => None,
+            },
             _ => None,
         });
-        for text in [clients, queues, exchanges, faults].into_iter().flatten().chain(reasons) {
+        for text in [clients, queues, exchanges, faults].into_iter().flatten().chain(of_events) {
             *text = self.mask_values(text);
         }
     }

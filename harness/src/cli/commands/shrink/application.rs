@@ -118,9 +118,10 @@ impl Search<'_> {
             text += &format!("{key} = {}\n", toml::Value::from(value));
         }
         let faults = pluralize(steps.len() as u64, "fault");
-        // The hash is that of the text as it is loaded, with its secrets.
-        let hash = Repro::hash_of(&text);
         let text = ferret_app::mask_copy(&text, &scenario, folder);
+        // The hash is that of the text as it is loaded, with its secrets.
+        let loaded = ferret_app::unmask_copy(text.clone(), out, crate::cli::files::reading::read_text);
+        let hash = Repro::hash_of(loaded.as_deref().unwrap_or(&text));
         write_file(out, format!("# Violates {goal} with {faults}.\n\n{text}text-hash = \"{hash}\"\n"))
     }
 }
