@@ -179,7 +179,7 @@ impl<S: Simulate> Pool<'_, S> {
             self.keep,
         ));
         if job.uses_swarm() {
-            // The record of an application has a text whose secrets are masked for good.
+            // The text in an application's record is masked, and cannot be run.
             let drawn = match job.scenario.has_processes() {
                 true => options.apply_to(job.scenario, job.seed),
                 false => Scenario { text: first.record.scenario.text.clone(), ..job.scenario.clone() },
