@@ -4,7 +4,6 @@
 use std::{fs, io, path::Path};
 
 use ferret_reports::size;
-use ferret_scenario::{Action, Scenario};
 
 use crate::{Broker, LiveError};
 
@@ -12,9 +11,12 @@ use crate::{Broker, LiveError};
 const WARREN_BYTES_MIN: u64 = 1 << 20;
 /// RabbitMQ's default `disk_free_limit`, below which it blocks publishers.
 const RABBITMQ_BYTES_MIN: u64 = 50_000_000;
+/// A node that fails may release space as it exits. With more free space than this, an `ENOSPC` in its log is that of
+/// the fault `disk-error`.
+const RELEASED_BYTES_MAX: u64 = 64 << 20;
 
 /// Returns an error if the nodes in `folder` had too little space. Call it before their data is removed.
-pub fn check(folder: &Path, broker: &Broker, scenario: &Scenario) -> Result<(), LiveError> {
+pub fn check(folder: &Path, broker: &Broker) -> Result<(), LiveError> {
     let needed = match broker {
         Broker::Warren(_) => WARREN_BYTES_MIN,
         Broker::RabbitMq(_) => RABBITMQ_BYTES_MIN,
@@ -23,14 +25,16 @@ pub fn check(folder: &Path, broker: &Broker, scenario: &Scenario) -> Result<(), 
     // A file system that does not count its blocks reports a size of zero.
     let usage = rustix::fs::statvfs(folder).ok().filter(|usage| usage.f_blocks > 0);
     let Some(free) = usage.map(|usage| usage.f_bavail.saturating_mul(usage.f_frsize)) else { return Ok(()) };
-    // A fault of the disk causes the same line in the log.
-    let has_disk_faults = scenario.steps.iter().any(|step| matches!(step.action, Action::Trouble { .. }));
-    if free >= needed && (has_disk_faults || !has_logged_no_space(folder)) {
+    if !is_full(free, needed, folder) {
         return Ok(());
     }
     let why = format!("the disk is full ({} free); make room there, or name another folder with --out", size(free));
     let what = format!("write the nodes' data to {}", folder.display());
     Err(LiveError::Io { what, source: io::Error::new(io::ErrorKind::StorageFull, why) })
+}
+
+fn is_full(free: u64, needed: u64, folder: &Path) -> bool {
+    free < needed || free < RELEASED_BYTES_MAX && has_logged_no_space(folder)
 }
 
 fn has_logged_no_space(folder: &Path) -> bool {
@@ -42,21 +46,16 @@ fn has_logged_no_space(folder: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Program;
 
     #[test]
-    fn a_node_without_space_is_an_error_unless_a_fault_took_the_space() {
+    fn a_logged_lack_of_space_counts_only_on_a_nearly_full_disk() {
         let folder = tempfile::tempdir().unwrap();
-        let is_error = |log: &str, steps: &str| {
+        let is_full_with = |free, log: &str| {
             fs::write(folder.path().join("n1.log"), log).unwrap();
-            let text =
-                format!("version = 1\nname = 's'\nrun.duration = '9s'\ncluster.nodes = 1\ntimeline.steps = [{steps}]");
-            let scenario = Scenario::parse_for_application("s.toml", &text).unwrap();
-            check(folder.path(), &Broker::Warren(Program::new("ferret".into())), &scenario).is_err()
+            is_full(free, WARREN_BYTES_MIN, folder.path())
         };
         let no_space = "cannot write wal-1: No space left on device";
-        assert!(is_error(no_space, ""));
-        assert!(!is_error("cannot bind its port", ""));
-        assert!(!is_error(no_space, "{ at = '1s', disk-full.node = 'n1', for = '1s' }"));
+        assert!(is_full_with(0, "") && is_full_with(2 << 20, no_space));
+        assert!(!is_full_with(2 << 20, "cannot bind its port") && !is_full_with(1 << 30, no_space));
     }
 }

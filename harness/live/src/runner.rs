@@ -103,7 +103,7 @@ impl<'a> Runner<'a> {
         let earlier = self.kept.as_ref().map(|(_, folder)| folder.clone());
         let mut result = self.run(run, folder, app, stop);
         if !result.as_ref().is_ok_and(|(live, _)| live.record.verdict == Verdict::Pass) {
-            result = full_disk::check(folder, self.broker, run.0).and(result);
+            result = full_disk::check(folder, self.broker).and(result);
         }
         let is_unused = |folder: &&Path| self.kept.as_ref().is_none_or(|(_, used)| used != folder);
         earlier.as_deref().filter(is_unused).into_iter().for_each(|earlier| remove_data(earlier, &self.secrets));
