@@ -1,8 +1,8 @@
 //! Tests of `[[processes]]`, `[[checks]]` and `ferret explore`, with the application in `scenarios/services/demo`. Most
 //! run both live and in virtual time.
 
-mod sockets;
 mod secrets;
+mod sockets;
 mod virtual_time;
 
 use std::{

@@ -47,9 +47,9 @@ Examples:
       Then judge it by a policy.
 
 The parts must form one complete sweep. The merge fails with exit code 5 if a run is missing (a
-part is absent or ended early) or duplicated; if the parts differ in build, scenario text, application
-code, seeds or options; if a record was modified or a report is missing; or if the history of a
-violated run is missing or belongs to another run.
+part is absent or ended early) or duplicated; if the parts differ in build, scenario text, seeds,
+options or application code; if a record was modified or a report is missing; or if the history of
+a violated run is missing or belongs to another run.
 A build is identified by the hash of its executable, so compile once and give all machines
 the same file.
 
