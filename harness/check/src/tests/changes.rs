@@ -110,7 +110,7 @@ fn a_dead_letter_is_removed_only_after_the_target_enqueues() {
         let entry = Observation::Applied { group: NEXT, index: LogIndex(1), term: Term(1), hash: 1, state_hash: 1 };
         story.observe(N1, Observation::Enqueued { group: NEXT, last: 1 }).observe(N1, entry)
     });
-    taken.has_verdict(DeadLetter, InvariantVerdict::Vacuous);
+    taken.has_verdict(DeadLetter, InvariantVerdict::Holds);
     dead_lettered(|story| story.request(2, Change::DeleteQueue { queue: OTHER, if_empty: false, if_unused: false }))
         .has_verdict(DeadLetter, InvariantVerdict::Vacuous);
 }
