@@ -1,4 +1,4 @@
-//! What the processes of a run sent and received over AMQP.
+//! The AMQP connections, publishes and deliveries of the processes in a run.
 //!
 //! An exploration reads this to list the connections that no fault reached, and to choose a usual fix. It is not
 //! stored, and its types are not a stable interface.

@@ -169,7 +169,10 @@ impl<'a> FailedRun<'a> {
         // In a chain of queues, the last consumer is the one whose work is not a mere forwarding.
         let last = deliveries(self.traffic, id).filter(|it| is_repeated(&it.queue)).max_by_key(|it| it.at_ns)?;
         let count = acks(self.traffic, &last.queue);
-        Some(Advice { fix: SKIP_REPEATS, evidence: format!("{} received and acked {id} {count} times", last.process) })
+        Some(Advice {
+            fix: SKIP_REPEATS,
+            evidence: format!("{count} deliveries of {id} from queue {} were acked", last.queue),
+        })
     }
 
     /// The process was killed while it held this id, and the redelivery was acked in the original order.

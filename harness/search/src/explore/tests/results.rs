@@ -166,7 +166,10 @@ fn check_advice(slug: &str, line: &str, messages: &[MessageTraffic]) -> String {
 #[test]
 fn a_repeat_is_blamed_only_if_the_check_names_the_repeated_message_and_no_other() {
     let messages = [input("m-1", &[(90, Some(100)), (300, Some(310))]), input("m-2", &[(200, Some(210))])];
-    assert!(check_advice("ack-cut", "m-1 was billed twice", &messages).ends_with("received and acked m-1 2 times"));
+    assert!(
+        check_advice("ack-cut", "m-1 was billed twice", &messages)
+            .ends_with("2 deliveries of m-1 from queue in were acked")
+    );
     for line in ["the balance is wrong", "m-2 was never billed", "m-1 came after m-2"] {
         assert_eq!(check_advice("ack-cut", line, &messages), "", "{line}");
     }
