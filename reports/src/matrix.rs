@@ -61,8 +61,8 @@ impl MatrixCell<'_> {
     }
 }
 
-pub(crate) const CELL_NOTE: &str = "A cell shows the worst result of its runs. A fraction counts the runs that had this \
-                                    result. In an empty cell, the fault does not apply.";
+pub(crate) const CELL_NOTE: &str = "A cell shows the worst result of its runs. A fraction counts the runs that had \
+                                    this result. In an empty cell, the fault does not apply.";
 
 /// Describes a column of the matrix. `None` for a fault of a later version.
 pub fn describe_fault(fault: &str) -> Option<&'static str> {

@@ -208,6 +208,8 @@ fn an_exploration_names_the_failure_point_and_saves_a_reproducer() {
             "acks a message from orders, so that the ack is lost, billed-exactly-once fails: order-3 was billed";
         shop.expect(&format!("MISTAKE=twice ferret explore shop.toml --max-fail 1 {option}"), 100, sentence);
         let exploration: Value = serde_json::from_str(&shop.result("exploration.json")).unwrap();
+        let remedy = exploration["causes"][0]["remedy"].as_str().unwrap();
+        assert!(remedy.ends_with("2 deliveries of order-3 from queue orders were acked"), "{option}: {remedy}");
         let reproduce = exploration["causes"][0]["reproduce"].as_str().unwrap();
         shop.run(&format!("MISTAKE=twice {reproduce}"), 100);
         shop.run(reproduce, 0);

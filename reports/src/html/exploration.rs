@@ -72,7 +72,10 @@ pub(super) fn gate_section(record: &ExplorationRecord, is_open: bool) -> Markup 
                 ul.more { @for note in &record.untested { li { (sentence(note)) } } }
             }
             (causes(record, 0, "."))
-            (warnings(record, WARNINGS_SHOWN, "."))
+            @if record.warnings_under_faults().next().is_some() {
+                h4 { "Warnings under faults" }
+                (warnings(record, WARNINGS_SHOWN, "."))
+            }
         }
     }
 }

@@ -98,9 +98,7 @@ impl Topology<'_> {
         } else if self.recording.policy_changes.is_empty() {
             Some("If a policy was set during the run, pass the broker's HTTP API with --api")
         } else {
-            Some(
-                "Ferret read the policies during the run, and none explains the loss. It can miss one that lasts under 0.1 s",
-            )
+            Some("Ferret read the policies during the run, and none explains the loss. It can miss a brief one")
         }
     }
 
@@ -124,7 +122,7 @@ impl Topology<'_> {
         })
     }
 
-    /// Returns whether `rules` limit the length differently from `steady`, and the run had enough messages to exceed it.
+    /// Returns whether `rules` have another length limit than `steady`, which the run's messages can exceed.
     fn is_newly_limited(&self, rules: &QueueRules, steady: &QueueRules) -> bool {
         let publishes = &self.recording.publishes;
         let of_others = || self.recording.deliveries.iter().filter(|delivery| delivery.publish.is_none()).count();

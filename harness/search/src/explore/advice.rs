@@ -22,8 +22,8 @@ const ACK_LAST: &str = "Ack only after the work is stored, and after the confirm
 const SKIP_REPEATS: &str = "Store the message's id in the same transaction as the work, and skip ids that are stored";
 const WORK_ATOMICALLY: &str = "If the work was repeated, skipped or half done, store it in one transaction with the \
                                message's id, and skip only ids that are stored";
-const KEEP: &str = "Store the message with the work that causes it, and publish it until it is confirmed. Only then mark \
-                    it as sent";
+const KEEP: &str = "Store the message with the work that causes it, and publish it until it is confirmed. Only then \
+                    mark it as sent";
 const SUBSCRIBE_AGAIN: &str = "Handle `basic.cancel` by subscribing again";
 
 /// The findings about the application begin with this. The other results are about the broker, or are checks.

@@ -91,7 +91,7 @@ fn untested_connections(group: &Process, connections: &[&ConnectionTraffic], rou
     }
     if has_concurrent(&reached) {
         notes.push(format!(
-            "the loss of only one connection of {name} at a publish or a delivery. There, `cut` breaks all its connections"
+            "the loss of only one connection of {name} at a publish or a delivery. There, `cut` breaks all of them"
         ));
     }
     notes

@@ -14,7 +14,8 @@ const FAULT_MS: u64 = 100;
 fn application() -> Application {
     let text = "version = 1\nname = 's'\nrun = { duration = '5s' }\ncluster = { nodes = 1 }\n\
                 processes = [{ name = 'relay', command = ['true'], restart = 'always' },\
-                             { name = 'web', command = ['true'] }, { name = 'db', command = ['true'], role = 'helper' }]\n\
+                             { name = 'web', command = ['true'] },\
+                             { name = 'db', command = ['true'], role = 'helper' }]\n\
                 checks = [{ name = 'billed', command = ['true'] }]";
     Scenario::parse("s.toml", text).unwrap().application()
 }
