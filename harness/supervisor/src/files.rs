@@ -89,7 +89,7 @@ impl Supervisor {
             return caller.answer(failure(libc::ENOENT));
         }
         if flags & libc::O_DIRECTORY != 0 {
-            self.process().importer.note_open(&path);
+            self.process().importer.note_open(caller, at, &path)?;
         }
         if VOLATILE.contains(&&*text) {
             self.add_caveat(&format!("read {text}"));

@@ -76,7 +76,7 @@ impl Init {
             let caller = Caller::new(tracee.clone())?;
             caller.read_int(caller.registers.stack()).map_err(refused).map(|_| caller)
         };
-        let caller = attach().inspect_err(|_| destroy(&tracee))?;
+        let caller = attach().inspect_err(|_| tracee.destroy())?;
         Ok(Self { caller, has_namespaces: namespaces != 0, has_fixed_addresses: false })
     }
 
@@ -161,14 +161,14 @@ impl Init {
             exec_command(&child, words, &variables)?;
             child.block_signals(0).map(|_| output)
         };
-        let output = start().inspect_err(|_| destroy(&child))?;
+        let output = start().inspect_err(|_| child.destroy())?;
         Ok((child.tracee, output))
     }
 }
 
 impl Drop for Init {
     fn drop(&mut self) {
-        destroy(&self.caller);
+        self.caller.destroy();
     }
 }
 
@@ -180,13 +180,6 @@ fn raise_descriptor_limit() -> Rlimit {
         let _ = setrlimit(Resource::Nofile, Rlimit { current: original.maximum, ..original });
         original
     })
-}
-
-fn destroy(tracee: &Tracee) {
-    if !tracee.tracer.statuses.borrow().contains_key(&tracee.tid) {
-        sys::kill(tracee.pid, libc::SIGKILL);
-    }
-    tracee.reap();
 }
 
 /// Builds a seccomp filter that stops at every call except the [`UNTRACED`] ones.

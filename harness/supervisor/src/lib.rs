@@ -13,6 +13,7 @@ mod clock;
 mod dispatch;
 mod file_times;
 mod files;
+mod importer;
 mod launch;
 mod lifecycle;
 mod listing;

@@ -17,7 +17,7 @@ use rand_pcg::Pcg64Mcg;
 use crate::{
     Event, ProcessId, Supervisor,
     clock::Nanos,
-    listing::Importer,
+    importer::Importer,
     schedule::Budget,
     sys::{self, Pid, Request},
     tracee::{Caller, PAGE, Tracee, field},

@@ -191,8 +191,8 @@ impl Supervisor {
             Stop::Spawned { vfork } => {
                 let child = tracee.child()?;
                 let command = self.thread().command;
-                let skips_caches = self.process().importer.skips_caches;
-                self.processes.entry(child.pid).or_default().importer.skips_caches = skips_caches;
+                let importer = self.process().importer.clone();
+                self.processes.entry(child.pid).or_default().importer = importer;
                 if vfork {
                     self.thread().state = State::Vforked(child.pid);
                 }

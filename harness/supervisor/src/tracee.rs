@@ -112,6 +112,14 @@ impl Tracee {
         }
     }
 
+    /// Kills a process that has one thread, and waits for its death.
+    pub fn destroy(&self) {
+        if !self.tracer.statuses.borrow().contains_key(&self.tid) {
+            sys::kill(self.pid, libc::SIGKILL);
+        }
+        self.reap();
+    }
+
     /// Returns whether a stopped thread has been killed. This is true as soon as `SIGKILL` has been sent.
     pub fn is_dying(&self) -> bool {
         sys::ptrace_word(WordRequest::EventMessage, self.tid, 0).is_err()

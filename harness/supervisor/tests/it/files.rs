@@ -19,21 +19,39 @@ fn run_main(folder: &Path) -> String {
 fn files_that_python_does_not_import_leave_its_addresses_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
-    write("module.py", "names = [str(n) * n for n in range(99)]");
-    write("main.py", "import module, os\nprint(*map(id, module.names), os.stat('.').st_mtime, sep='\\n')");
+    fs::create_dir(folder.path().join("package")).unwrap();
+    write("package/__init__.py", "");
+    write("package/module.py", "names = [str(n) * n for n in range(99)]");
+    fs::create_dir(folder.path().join("own-1.dist-info")).unwrap();
+    write("own-1.dist-info/METADATA", "Name: own\nVersion: 1");
+    write(
+        "main.py",
+        "import importlib.metadata, os\nassert importlib.metadata.version('own') == '1'
+from package import module\nprint(*map(id, module.names), os.stat('.').st_mtime, sep='\\n')",
+    );
     let before = run_main(folder.path());
 
-    for name in ["shop-7.repro.toml", "notes.txt", "Makefile", ".main.py.swp"] {
+    for name in ["shop-7.repro.toml", "notes.txt", "package/README.md", "Makefile", ".main.py.swp"] {
         write(name, "");
     }
     fs::create_dir_all(folder.path().join("target/ferret")).unwrap();
     assert!(
-        Command::new(&*PYTHON).args(["-m", "py_compile", "module.py"]).current_dir(&folder).status().unwrap().success()
+        Command::new(&*PYTHON)
+            .args(["-m", "py_compile", "package/module.py"])
+            .current_dir(&folder)
+            .status()
+            .unwrap()
+            .success()
     );
     assert_eq!(run_main(folder.path()), before);
 
-    write("main.py", "import module, os\nfor _ in 'abc': os.stat('.')\nprint(*sorted(os.listdir()))");
-    assert_eq!(run_main(folder.path()), ".main.py.swp Makefile main.py module.py notes.txt\n");
+    let list = "import os, package
+for _ in 'abc': os.stat(os.getcwd())
+print(*sorted(os.listdir(os.getcwd())))
+try: os.waitpid(-1, 1 << 30) # __WALL
+except ChildProcessError: print('no child')";
+    write("main.py", list);
+    assert_eq!(run_main(folder.path()), ".main.py.swp Makefile main.py notes.txt own-1.dist-info package\nno child\n");
 }
 
 #[test]

@@ -11,7 +11,7 @@ const KEEP_ALIVE: KeepAlive = KeepAlive { idle: Duration::from_secs(30), interva
 fn failure(timeouts: SocketTimeouts, cut_at: u64, writes_at: Option<u64>) -> Option<(ErrorKind, u64)> {
     // The server sends no probes of its own.
     let streams = StreamConfig { user_timeout: seconds(9999), keep_alive_idle: seconds(9999), ..Default::default() };
-    let world = world(WorldConfig { streams, ..WorldConfig::default() });
+    let world = world(WorldConfig { streams, tick: millis(50), ..WorldConfig::default() });
     let server = machine(&world, "server", |platform| {
         accept_all(platform, |_, mut stream| async move { _ = stream.read_u64().await })
     });
