@@ -4,6 +4,7 @@
 use std::{fs, io, mem, path::Path};
 
 use ferret_history::{EventKind, History};
+use ferret_reports::traffic::Traffic;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use warren_platform::Observation;
@@ -60,11 +61,31 @@ impl Secrets {
 
     fn mask_observations(&self, observations: &mut Observations) {
         self.mask_fields(&mut observations.ledger);
+        // The traffic has no JSON form, so `mask_fields` would drop it.
+        let mut traffic = mem::take(&mut observations.application.traffic);
         self.mask_fields(&mut observations.application);
+        self.mask_traffic(&mut traffic);
+        observations.application.traffic = traffic;
         // An exploration writes these names into its steps.
         for event in &mut observations.events {
             let address = event.address.iter_mut().flat_map(|(exchange, key)| [exchange, key]);
             event.queues.iter_mut().chain(address).for_each(|name| *name = self.mask_values(name));
+        }
+    }
+
+    fn mask_traffic(&self, traffic: &mut Traffic) {
+        let mask = |text: &mut String| *text = self.mask_values(text);
+        for connection in &mut traffic.connections {
+            connection.name.iter_mut().for_each(mask);
+            connection.subscriptions.iter_mut().for_each(|subscription| mask(&mut subscription.queue));
+            connection.received_from = connection.received_from.iter().map(|queue| self.mask_values(queue)).collect();
+            let addresses = connection.published_to.iter();
+            connection.published_to =
+                addresses.map(|(exchange, key)| (self.mask_values(exchange), self.mask_values(key))).collect();
+        }
+        for message in &mut traffic.messages {
+            message.id.iter_mut().for_each(mask);
+            message.deliveries.iter_mut().for_each(|delivery| mask(&mut delivery.queue));
         }
     }
 

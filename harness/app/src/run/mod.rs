@@ -202,6 +202,12 @@ impl<'a> AppRun<'a> {
         self.attached.as_ref().is_some_and(|attached| attached.command.is_empty())
     }
 
+    /// Masks the application's secrets in `judged`. A host calls this if it has added to the results.
+    #[doc(hidden)]
+    pub fn mask_secrets(&self, judged: &mut Judged) {
+        self.services.launcher.secrets.mask_results(judged);
+    }
+
     /// Ends the faults of processes and connections.
     pub fn heal(&mut self, host: &mut impl Host) {
         self.faults.heal(host.scheduler(), &mut self.services.instances);

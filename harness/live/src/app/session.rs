@@ -135,6 +135,7 @@ impl Session<'_> {
         judged.output.record.broker = Some(host.backend.broker.clone());
         judged.output.record.timeline.leaders = host.backend.leaders.since(host.backend.zero);
         host.backend.standstills.explain(&mut judged.output.record, host.backend.zero);
+        self.run.mask_secrets(&mut judged);
         judged
     }
 }

@@ -37,6 +37,16 @@ fn a_secret_in_the_bodies_and_ids_of_messages_is_masked() {
 
 #[test]
 #[ignore = "second tier: real processes"]
+fn a_secret_in_the_name_of_a_queue_is_masked() {
+    let shop = Shop::with("").replace("shop.py", "Channel(\"orders\")", "Channel(\"open-sesame\")");
+    for verb in BOTH {
+        shop.expect(&format!("API_TOKEN=open-sesame ferret {verb} shop.toml --out {verb}"), 0, "queue PASSWORD");
+        shop.run(&format!("gunzip {verb}/shop/seed-1/history.jsonl.gz && ! grep -r sesame {verb}"), 0);
+    }
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
 fn no_output_of_an_application_becomes_a_workflow_command() {
     // The long word makes the next one begin a line.
     let script = "echo '##[error]a'; printf '%083d ::error::wrapped-into-the-next-line' 0; exit 1";
