@@ -33,6 +33,10 @@ impl Scenario {
             for key in ["sometimes", "effective-faults", "violated"] {
                 expect.remove(key);
             }
+            // Only a run in which a node restarts can exercise `durability`. A violation of it still counts.
+            if let Some(invariants) = expect.get_mut("invariants").and_then(Item::as_array_mut) {
+                invariants.retain(|name| name.as_str() != Some(crate::Invariant::Durability.name()));
+            }
         }
         // A step that does not parse becomes an empty table, which validation reports.
         let table = |step: &String| step.parse().ok().and_then(|value: Value| value.as_inline_table().cloned());

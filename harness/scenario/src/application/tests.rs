@@ -84,3 +84,11 @@ fn a_swarm_draws_every_allowed_fault_and_crashes_only_processes_that_restart() {
     assert_eq!(kinds("restart = 'always'\n[swarm]").len(), 10);
     assert_eq!(kinds("[swarm]\nfaults = ['kill', 'nack', 'block']\nwithout = ['block']"), ["nack"].into());
 }
+
+#[test]
+fn a_new_timeline_does_not_have_to_exercise_durability() {
+    let text = "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n\
+                processes = [{ name = 'p', command = ['true'] }]\nexpect.invariants = ['durability', 'liveness']";
+    let scenario = Scenario::parse("s", text).unwrap().with_steps(&[], 1).unwrap();
+    assert_eq!(scenario.named_invariants(), [crate::Invariant::Liveness]);
+}
