@@ -12,6 +12,7 @@ use serde::Deserialize;
 use super::{
     Comparison, Limit, Metric, Problem, Problems, Scenario,
     check::{NO_APPLICATION, NO_CLIENTS},
+    fates::ExpectedFates,
     text,
     values::At,
 };
@@ -27,7 +28,7 @@ pub const STANDSTILL_MAX: &str = "standstill.max";
 pub(super) const LIKE_STANDSTILL: Metric = Metric::UnavailableMax;
 
 /// Every finding, with its default severity for an application.
-const FINDINGS: [(&str, Severity); 19] = [
+const FINDINGS: [(&str, Severity); 23] = [
     (ACKS, Severity::Fail),
     ("app-channels", Severity::Fail),
     ("app-command", Severity::Fail),
@@ -45,8 +46,12 @@ const FINDINGS: [(&str, Severity); 19] = [
     ("app-retries", Severity::Fail),
     ("app-returns", Severity::Fail),
     ("app-routing", Severity::Fail),
+    ("app-stalls", Severity::Warn),
     ("app-subscribers", Severity::Warn),
     ("app-throughput", Severity::Fail),
+    ("app-transient", Severity::Fail),
+    ("app-unacked", Severity::Fail),
+    ("app-unconsumed", Severity::Fail),
 ];
 
 /// Whether a finding fails the run.
@@ -88,6 +93,7 @@ struct PartialExpect {
     invariants: Vec<String>,
     violated: Vec<String>,
     findings: BTreeMap<String, Severity>,
+    fates: ExpectedFates,
     thresholds: BTreeMap<String, At<String>>,
 }
 
@@ -95,6 +101,11 @@ impl Scenario {
     /// The severities that the scenario sets, by the name of the finding.
     pub fn severities(&self) -> BTreeMap<String, Severity> {
         self.partial_expect().findings
+    }
+
+    #[doc(hidden)]
+    pub fn expected_fates(&self) -> ExpectedFates {
+        self.partial_expect().fates
     }
 
     /// The invariants that `[expect] invariants` lists by name, as opposed to through `all`.

@@ -17,6 +17,8 @@ mod dead_letters;
 mod definitions;
 mod draw;
 mod expect;
+#[doc(hidden)]
+pub mod fates;
 pub mod faults;
 mod file;
 pub mod findings;

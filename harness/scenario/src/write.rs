@@ -356,7 +356,9 @@ impl Scenario {
         let limits = limits.chain(self.standstill_limit().map(|(text, ..)| (STANDSTILL_MAX, text)));
         let limits: Vec<String> = limits.map(|(name, text)| format!("{} = {}", quoted(name), quoted(&text))).collect();
         let findings = self.severities().iter().map(|(name, it)| format!("{name} = {}", quoted(it.name()))).collect();
-        for (key, entries) in [("thresholds", limits), ("findings", findings)] {
+        for (key, entries) in
+            [("thresholds", limits), ("findings", findings), ("fates", self.expected_fates().entries())]
+        {
             if !entries.is_empty() {
                 line(out, key, format!("{{ {} }}", entries.join(", ")));
             }
