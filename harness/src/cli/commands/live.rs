@@ -1,6 +1,5 @@
 //! `ferret live`: runs scenarios against a cluster of real Warren or RabbitMQ processes.
 
-mod app_summary;
 mod arguments;
 pub(super) mod broker_arg;
 pub(super) mod brokers;
@@ -22,15 +21,14 @@ use ferret_reports::SweepRecord;
 use ferret_reports::Verdict;
 use warren_types::text::quoted;
 
-use self::{
-    app_summary::application_summary,
-    brokers::{Trial, trials},
-    repeated::summarize_repeats,
-};
 pub(crate) use self::{
     arguments::LiveArgs,
     node::{NodeArgs, node},
     reproduce::find_reproducing_seed,
+};
+use self::{
+    brokers::{Trial, trials},
+    repeated::summarize_repeats,
 };
 use crate::cli::exit;
 use crate::cli::files::artifacts::Artifacts;
@@ -45,6 +43,7 @@ use crate::cli::runner::trials;
 use crate::cli::runner::trials::Backend;
 use crate::cli::runner::trials::Outcome;
 use crate::cli::runner::trials::Trials;
+use crate::cli::terminal::application::application_summary;
 use crate::cli::terminal::invalid::NOTHING_FOUND;
 use crate::cli::terminal::invalid::report_invalid_as;
 use crate::cli::terminal::metrics::format_metrics;

@@ -12,12 +12,14 @@ use ferret_reports::{RunRecord, Verdict, lock_overlaps};
 
 use crate::{
     cli::{
+        files::artifacts::read_observations,
         runner::{
             pool::{Job, Pool, Running},
             simulate::Simulate,
             ticker::{Ticker, now},
         },
         terminal::{
+            application::{application_summary, fates_line},
             escape::{CLEAR_LINE, Shown},
             metrics::format_metrics,
             outcome,
@@ -74,6 +76,7 @@ pub(crate) fn run_with_text_output<S: Simulate>(
                 if jobs[index].uses_swarm() && record.verdict != Verdict::Pass {
                     writeln!(out, "  drawn:  {}", jobs[index].generated_scenario_path().shown())?;
                 }
+                write!(out, "{}", fates(&jobs[index], record, jobs.len() == 1, out_style))?;
             }
             if jobs[index].last {
                 write!(out, "{}", block(records, jobs[index].group))?;
@@ -97,6 +100,16 @@ pub(crate) fn run_with_text_output<S: Simulate>(
         write!(out, "{}", block(&records, *group))?;
     }
     Ok(records)
+}
+
+/// Formats the fates of an application's messages, which the run has stored in its folder.
+fn fates(job: &Job<'_>, record: &RunRecord, is_only_run: bool, style: Style) -> String {
+    let observations = job.scenario.has_processes().then(|| read_observations(&job.folder)).flatten();
+    match observations {
+        Some(observations) if is_only_run => application_summary(record, &observations, style),
+        Some(observations) => fates_line(&observations.ledger, style),
+        None => String::new(),
+    }
 }
 
 /// Formats a scenario's metrics and invariants over all its finished seeds.

@@ -1,4 +1,4 @@
-//! Formats the terminal summary of a live run with a user's application.
+//! Formats the terminal summary of a run with a user's application.
 
 use std::fmt::Write;
 
@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Formats the outcomes of the application's messages, its longest stall, and any caveats to a passing verdict.
-pub(super) fn application_summary(
+pub(crate) fn application_summary(
     record: &RunRecord,
     Observations { ledger, application, .. }: &Observations,
     style: Style,
@@ -40,6 +40,13 @@ pub(super) fn application_summary(
         ));
     }
     text
+}
+
+/// Formats the fates on one line, for a run among many.
+pub(crate) fn fates_line(ledger: &MessageLedger, style: Style) -> String {
+    let fates: Vec<_> =
+        ledger.fates.iter().map(|(fate, count)| format!("{} {}", grouped(*count), fate.label())).collect();
+    if fates.is_empty() { String::new() } else { wrapped("  ", &fates.join(", "), style.width) + "\n" }
 }
 
 fn format_outcomes(ledger: &MessageLedger) -> String {
