@@ -21,6 +21,7 @@ mod named_pipe;
 mod nonblocking;
 mod outside;
 mod schedule;
+mod sleepers;
 mod supervisor;
 mod sys;
 mod tcp;
