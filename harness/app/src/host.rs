@@ -7,6 +7,7 @@ use std::{
     path::{Path, PathBuf},
     process::ExitStatus,
     rc::Rc,
+    time::Duration,
 };
 
 use ferret_history::History;
@@ -30,6 +31,12 @@ pub trait Host: Backend {
 
     /// Returns the run's clock in nanoseconds.
     fn clock(&self) -> Box<dyn Fn() -> u64>;
+
+    /// Returns whether waiting takes no real time, so that Ferret can wait for long jobs and delays.
+    #[doc(hidden)]
+    fn has_virtual_time(&self) -> bool {
+        false
+    }
 
     /// If the cluster can have other clients, returns a number that distinguishes this run's messages from theirs.
     fn shared_cluster_run(&self) -> Option<u32>;
@@ -86,6 +93,12 @@ pub trait Child {
 
     /// Returns the exit status once the command has exited and its output has been passed on.
     fn status(&self) -> Option<ExitStatus>;
+
+    /// Returns the remaining time of the sleeps and timeouts that the command's threads wait for, if that is known.
+    #[doc(hidden)]
+    fn sleeps(&self) -> Vec<Duration> {
+        Vec::new()
+    }
 
     /// Returns whether the command is computing or waiting for a CPU.
     fn is_busy(&self) -> bool {

@@ -6,8 +6,8 @@
 use ferret_reports::{FaultRecord, MessageIncident, took};
 
 use crate::{
-    ledger::{Account, Ledger, Loss, Outcome},
-    recording::{Answer, Delivery, Recording, SECOND, Time},
+    ledger::{Account, Entry, Ledger, Loss, Outcome},
+    recording::{Answer, Delivery, End, Recording, SECOND, Time},
 };
 
 /// A consumer may still be working on a message for this long after an early ack.
@@ -44,7 +44,9 @@ fn unfinished(
             Some("Keep each message until the broker confirms it, and otherwise publish it again")
         }
         Outcome::Lost(Loss::AutoAck) => Some("Turn off automatic acks, and ack after the work"),
-        Outcome::Queued => Some("If the consumer stopped, subscribe again after a reconnect and after `basic.cancel`"),
+        Outcome::Queued if lost_its_consumer(entry, ledger.evidence.recording) => {
+            Some("Subscribe again after a reconnect and after `basic.cancel`")
+        }
         Outcome::Returned(_) | Outcome::Unroutable(_) => Some("Declare the queue and its binding before publishing"),
         _ => None,
     };
@@ -54,6 +56,13 @@ fn unfinished(
     };
     let what = format!("The message {}", ledger.describe(account, entry));
     Some(MessageIncident { what, remedy: remedy.map(str::to_owned), faults })
+}
+
+/// Returns whether the last subscription to the entry's queue was interrupted.
+fn lost_its_consumer(entry: &Entry, recording: &Recording) -> bool {
+    let mut consumers = recording.consumers.iter().filter(|it| recording.connection(it.channel).is_of_application());
+    let last = consumers.rfind(|consumer| Some(consumer.queue) == entry.queue);
+    last.and_then(|consumer| consumer.end.as_ref()).is_some_and(|(_, end)| *end != End::ByClient)
 }
 
 /// One queue delivered the id twice.

@@ -2,6 +2,7 @@
 
 use ferret_history::{EventKind, History};
 use ferret_reports::FaultRecord;
+use warren_platform::NodeId;
 
 use super::recording::{NEVER, SECOND, Time};
 
@@ -58,12 +59,28 @@ impl Intervals {
     }
 }
 
+/// An interval in which one node was down or cut off, and no other fault was active.
+#[derive(Clone, Copy)]
+pub struct Outage {
+    pub node: NodeId,
+    pub from: Time,
+    pub to: Time,
+    /// The node was running, and only partitioned from other nodes.
+    pub is_partition: bool,
+}
+
 #[derive(Default)]
 pub struct Disturbances {
     /// The intervals in which a fault was active or a node was down.
     pub active: Intervals,
     /// `active`, extended by the time that the cluster needs to recover.
     pub felt: Intervals,
+    /// The part of `felt` that concerns nodes, as opposed to the application's processes and connections.
+    pub of_cluster: Intervals,
+    /// Empty if the cluster is too small to work without one node.
+    pub outages: Vec<Outage>,
+    /// Each time at which a node stopped or lost power.
+    pub node_failures: Vec<(NodeId, Time)>,
     /// The start times of the faults that the application requested through the control API.
     pub requested: Vec<Time>,
     /// Some fault changed a node's clock, so messages can expire early.
@@ -77,15 +94,22 @@ impl Disturbances {
     }
 
     pub fn of(faults: &[FaultRecord], history: &History) -> Self {
-        let mut active: Vec<_> =
-            faults.iter().filter_map(|fault| Some((fault.began_ns?, fault.ended_ns.unwrap_or(NEVER)))).collect();
+        let mut active: Vec<_> = faults.iter().filter_map(interval).collect();
+        let mut of_cluster: Vec<_> = faults.iter().filter(|it| !it.nodes.is_empty()).filter_map(interval).collect();
+        let mut node_failures = Vec::new();
         for (position, event) in history.events.iter().enumerate() {
             if let EventKind::NodeDown { node, .. } = event.kind {
                 let up = history.events[position..].iter().find(|later| later.kind == EventKind::NodeUp { node });
-                active.push((event.at.0, up.map_or(NEVER, |up| up.at.0)));
+                let down = (event.at.0, up.map_or(NEVER, |up| up.at.0));
+                active.push(down);
+                of_cluster.push(down);
+                node_failures.push((node, event.at.0));
             }
         }
         Self {
+            of_cluster: of_cluster.into_iter().map(|(from, to)| (from, to + RECOVERY_TIME)).collect(),
+            outages: outages(faults, &history.nodes),
+            node_failures,
             requested: faults
                 .iter()
                 .filter(|fault| fault.written_at().is_none())
@@ -105,4 +129,24 @@ impl Disturbances {
     pub fn latest(&self, at: Time) -> Time {
         self.felt.overlapping(at, at + LAG).next().map_or(at, |(_, to)| to) + LAG
     }
+}
+
+fn interval(fault: &FaultRecord) -> Option<(Time, Time)> {
+    Some((fault.began_ns?, fault.ended_ns.unwrap_or(NEVER)))
+}
+
+fn outages(faults: &[FaultRecord], nodes: &[NodeId]) -> Vec<Outage> {
+    const KINDS: [&str; 6] = ["kill", "stop", "power-loss", "pause", "drain", "partition"];
+    let mut outages = Vec::new();
+    for fault in faults.iter().filter(|fault| fault.bit && nodes.len() >= 3 && KINDS.contains(&&*fault.kind)) {
+        let [name] = &fault.nodes[..] else { continue };
+        let Some(&node) = nodes.iter().find(|node| node.to_string() == *name) else { continue };
+        let Some((from, to)) = interval(fault) else { continue };
+        // A fault of an instant, such as a reset, does not keep a client from moving to another node.
+        let others = faults.iter().filter(|other| !std::ptr::eq(*other, fault)).filter_map(interval);
+        let others: Intervals = others.filter(|(from, to)| to.saturating_sub(*from) > LAG).collect();
+        let is_partition = fault.kind == "partition";
+        outages.extend(others.gaps(from, to).map(|(from, to)| Outage { node, from, to, is_partition }));
+    }
+    outages
 }

@@ -17,6 +17,7 @@ mod host;
 mod incidents;
 mod intervals;
 mod ledger;
+mod lineage;
 mod mark;
 mod message;
 mod passwords;

@@ -7,6 +7,7 @@ use std::{
 };
 
 use ferret_history::{ChannelId, ClientId, EventKind, Nanos, PublishOutcome, QueueId};
+use warren_platform::NodeId;
 
 use super::{
     client::Login,
@@ -23,6 +24,9 @@ pub const NEVER: Time = u64::MAX / 8;
 
 /// Consumers of direct replies name this queue. Publishers use a routing key that starts with it.
 pub const DIRECT_REPLY: &str = "amq.rabbitmq.reply-to";
+
+/// The owner of the connections of checks, setup commands and readiness probes.
+pub const TOOLS: &str = "checks and setup";
 
 /// The recording of a run, shared by all its connections.
 pub struct Recorder {
@@ -59,8 +63,10 @@ pub struct Recording {
     pub failed_dials: Vec<Time>,
     /// In a live run, the last time at which a port was closed. The kernel refuses such attempts unseen.
     pub last_closed_port: Option<Time>,
-    /// By the name of the scenario's process: the time of each exit, and whether the process had finished its work.
-    pub exits: BTreeMap<String, Vec<(Time, bool)>>,
+    /// By the name of the scenario's process, in order.
+    pub exits: BTreeMap<String, Vec<Exit>>,
+    /// The recording is complete up to this time, even if its last event is older.
+    pub observed_until: Time,
     /// The first client that asked for AMQP 1.0.
     pub amqp_1_client: Option<String>,
     /// The result of the latest drain of each queue.
@@ -115,8 +121,43 @@ pub enum End {
     Cancelled,
 }
 
+impl End {
+    /// Returns whether the broker closed the channel because a delivery stayed unacked for too long.
+    pub fn is_consumer_timeout(&self) -> bool {
+        matches!(self, Self::ChannelError { code: 406, text } if text.contains("timed out"))
+    }
+}
+
+/// The end of one life of a scenario's process.
+#[derive(Clone, Copy, Debug)]
+pub struct Exit {
+    pub at: Time,
+    pub cause: ExitCause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExitCause {
+    /// The process exited by itself with status 0.
+    Finished,
+    /// The process exited by itself with another status, or died of a signal that Ferret did not send.
+    Failed,
+    /// A step ended the process, and the process did not shut down in order.
+    Killed,
+    /// A step sent SIGTERM, and the process exited with status 0.
+    Stopped,
+    /// Ferret stopped the process at the end of the load or of the run.
+    Retired,
+}
+
+impl ExitCause {
+    /// Returns whether the process had no chance to finish its work.
+    pub fn is_abrupt(self) -> bool {
+        matches!(self, Self::Failed | Self::Killed)
+    }
+}
+
 /// The process at the other end of a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Process {
     /// `None` for a process of the scenario, which stays the same client across its restarts.
     pub pid: Option<u32>,
@@ -136,6 +177,11 @@ pub struct Connection {
     pub name: Option<String>,
     pub process: Option<Process>,
     pub login: Login,
+    pub node: Option<NodeId>,
+    /// The heartbeat interval that the client chose. Zero turns heartbeats off.
+    pub heartbeat: Time,
+    /// The time of the client's last frame. It is set when the connection ends.
+    pub last_frame: Time,
     /// The connection is Ferret's own.
     pub is_drain: bool,
     pub opened: Time,
@@ -147,6 +193,11 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Returns whether the connection is the application's, as opposed to the drain's or a check's.
+    pub fn is_of_application(&self) -> bool {
+        !self.is_drain && self.service() != Some(TOOLS)
+    }
+
     /// Returns the name of the scenario's process that opened the connection.
     pub fn service(&self) -> Option<&str> {
         self.process.as_ref().filter(|process| process.pid.is_none()).map(|process| process.name.as_str())
@@ -265,6 +316,11 @@ impl Delivery {
     pub fn acked(&self) -> Option<Time> {
         self.settled.filter(|(_, how)| *how == Settlement::Acked).map(|(at, _)| at)
     }
+
+    /// Returns when the consumer stopped holding the message, or [`NEVER`].
+    pub fn until(&self) -> Time {
+        self.settled.map_or(NEVER, |(at, _)| at)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -373,10 +429,10 @@ impl Recording {
         format!("connection \"{}\"{}", self.client_name(channel), process.unwrap_or_default())
     }
 
-    /// Returns the first exit of the channel's process since `at`, and whether the process had finished its work.
-    pub fn next_exit(&self, channel: ChannelId, at: Time) -> Option<(Time, bool)> {
+    /// Returns the first exit of the channel's process since `at`.
+    pub fn next_exit(&self, channel: ChannelId, at: Time) -> Option<Exit> {
         let exits = self.exits.get(self.connection(channel).service()?)?;
-        exits.get(exits.partition_point(|(exited, _)| *exited < at)).copied()
+        exits.get(exits.partition_point(|exit| exit.at < at)).copied()
     }
 
     /// The name of a publish in reports, such as `orders/17`.

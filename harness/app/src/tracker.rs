@@ -21,7 +21,7 @@ use self::{consuming::Consuming, declaring::Declaring, publishing::Publishing};
 use super::{
     client::Login,
     mark, message,
-    recording::{Channel, Connection, End, MILLISECOND, NEVER, Name, Process, Recorder, Recording, Time},
+    recording::{Channel, Connection, End, MILLISECOND, NEVER, Name, Process, Recorder, Recording, SECOND, Time},
 };
 
 pub const METHOD: u8 = 1;
@@ -49,6 +49,8 @@ pub struct Tracker {
     name: Option<String>,
     capabilities: serde_json::Value,
     login: Login,
+    heartbeat: Time,
+    last_client_frame: Time,
     /// Set once the broker has accepted the connection.
     client: Option<ClientId>,
     has_had_channel: bool,
@@ -118,18 +120,19 @@ fn toggle(intervals: &mut Vec<(Time, Time)>, now: Time, is_on: bool) {
 
 impl Tracker {
     pub fn new(recorder: &Rc<Recorder>, node: NodeId, origin: Origin) -> Self {
-        let (name, capabilities, login, client, has_had_channel, channels, closing) = Default::default();
         Self {
             recorder: Rc::clone(recorder),
             node,
             origin,
-            name,
-            capabilities,
-            login,
-            client,
-            has_had_channel,
-            channels,
-            closing,
+            name: None,
+            capabilities: serde_json::Value::Null,
+            login: Login::default(),
+            heartbeat: 0,
+            last_client_frame: 0,
+            client: None,
+            has_had_channel: false,
+            channels: BTreeMap::new(),
+            closing: None,
         }
     }
 
@@ -139,6 +142,7 @@ impl Tracker {
 
     /// Records a frame from the client, and appends the bytes for the broker to `out`.
     pub fn client_sent(&mut self, now: Time, frame: &[u8], out: &mut Vec<u8>) {
+        self.last_client_frame = now;
         let (kind, number, payload) = parts(frame);
         if kind == HEADER {
             let properties = payload.get(FIXED_BYTES..).unwrap_or_default();
@@ -211,6 +215,9 @@ impl Tracker {
                 self.login.mechanism = start.mechanism.to_string();
                 self.login.response = start.response.as_bytes().to_vec();
             }
+            AMQPClass::Connection(connection::AMQPMethod::TuneOk(tune)) => {
+                self.heartbeat = Time::from(tune.heartbeat) * SECOND
+            }
             AMQPClass::Connection(connection::AMQPMethod::Open(open)) => {
                 self.login.vhost = open.virtual_host.to_string()
             }
@@ -239,9 +246,16 @@ impl Tracker {
         use connection::AMQPMethod::{Blocked, Close, OpenOk, Unblocked};
         match method {
             AMQPClass::Connection(OpenOk(_)) => {
-                let (name, login, is_drain) = (self.name.take(), std::mem::take(&mut self.login), self.is_drain());
-                let connection =
-                    Connection { name, login, is_drain, process: self.process(), opened: now, ..Connection::default() };
+                let connection = Connection {
+                    name: self.name.take(),
+                    login: std::mem::take(&mut self.login),
+                    node: Some(self.node),
+                    heartbeat: self.heartbeat,
+                    is_drain: self.is_drain(),
+                    process: self.process(),
+                    opened: now,
+                    ..Connection::default()
+                };
                 self.client = Some(self.recorder.write().add_connection(connection));
             }
             AMQPClass::Connection(Close(_)) => _ = self.closing.get_or_insert((now, End::ConnectionLost)),
@@ -253,7 +267,7 @@ impl Tracker {
                 self.with_channel(now, number, |open, cx| {
                     cx.set_end(End::ChannelError { code: close.reply_code, text: close.reply_text.to_string() });
                     open.declaring.refused(cx, close.class_id);
-                    open.consuming.refused(cx);
+                    open.consuming.refused(cx, close.class_id);
                 });
             }
             AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)) => self.finish_channel(now, number),
@@ -282,7 +296,10 @@ impl Tracker {
             }
             self.finish_channel(now, number);
         }
-        self.update(|connection| connection.end = Some((at, end)));
+        self.update(|connection| {
+            connection.end = Some((at, end));
+            connection.last_frame = self.last_client_frame;
+        });
     }
 
     pub fn set_unread(&self, now: Time, is_unread: bool) {

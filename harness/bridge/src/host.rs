@@ -122,6 +122,11 @@ impl Host for SimHost<'_> {
         Box::new(move || clock().since(zero).0)
     }
 
+    fn has_virtual_time(&self) -> bool {
+        // While a process waits for a server outside the supervisor, virtual time follows the real clock.
+        self.programs.supervisor.borrow().outside().is_empty()
+    }
+
     fn shared_cluster_run(&self) -> Option<u32> {
         None
     }

@@ -135,7 +135,8 @@ fn execute(
         run.judge(raw, (seed, options), None)
     });
     let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu), ..output };
-    (observations.application.notes, observations.caveats) = (notes, programs.caveats);
+    observations.application.notes.extend(notes);
+    observations.caveats = programs.caveats;
     observations.fsyncs = programs.fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
     if !programs.outside.is_empty() {
         let why =

@@ -213,6 +213,10 @@ impl Child for Process {
     fn status(&self) -> Option<ExitStatus> {
         self.programs.state.borrow().processes[&self.id].1
     }
+
+    fn sleeps(&self) -> Vec<Duration> {
+        self.programs.supervisor.borrow().sleeps(self.id)
+    }
 }
 
 impl Drop for Process {

@@ -251,14 +251,32 @@ pub fn evaluate_application(
     scenario: &Scenario,
     seed: u64,
     options: &RunOptions,
+    raw: RawRun,
+    standstills: Vec<Standstill>,
+) -> RunOutput {
+    evaluate_stalled_application(scenario, seed, options, raw, standstills, None)
+}
+
+/// Like [`evaluate_application`]. `stall` is the length and the queue of a client's longest stall, which counts as time
+/// without service.
+#[doc(hidden)]
+pub fn evaluate_stalled_application(
+    scenario: &Scenario,
+    seed: u64,
+    options: &RunOptions,
     mut raw: RawRun,
     standstills: Vec<Standstill>,
+    stall: Option<(u64, String)>,
 ) -> RunOutput {
     let role = |name: &String| timeline::ClientRole { name: name.clone(), role: "application" };
     raw.roles = raw.history.clients.iter().map(role).collect();
     raw.owed.get_or_insert(&[]);
     let mut figures = RunMetrics::of(&raw.history, &raw.roles);
     figures.timeline.standstills = standstills;
+    if let Some((length, queue)) = stall.filter(|(length, _)| *length > figures.latency.unavailable_max_ns) {
+        figures.latency.unavailable_max_ns = length;
+        figures.latency.unavailable_max_queue = Some(queue);
+    }
     evaluate_with(scenario, seed, options, raw, figures)
 }
 

@@ -212,7 +212,9 @@ pub fn time(metric: Metric, latency: &Latency) -> Option<u64> {
     match metric {
         Metric::Confirm(of) => quantile(latency.confirm, of),
         Metric::EndToEnd(of) => quantile(latency.end_to_end, of),
-        Metric::UnavailableMax => latency.confirm.map(|_| latency.unavailable_max_ns),
+        Metric::UnavailableMax => {
+            Some(latency.unavailable_max_ns).filter(|length| latency.confirm.is_some() || *length > 0)
+        }
         Metric::RecoveryMax => latency.confirm.filter(|_| latency.recovery_measured).map(|_| latency.recovery_max_ns),
         Metric::ThroughputMin | Metric::DiskMax | Metric::MemoryMax | Metric::QueueDepthMax => None,
     }

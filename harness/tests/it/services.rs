@@ -127,10 +127,12 @@ fn the_checks_wait_for_a_publisher_that_backs_off_for_longer_than_quiet() {
 fn a_run_that_could_not_be_checked_does_not_pass() {
     let process = |rest| Shop::with(&format!("[[processes]]\nname = 'extra'\n{rest}"));
     let endless = Shop::with("").replace("shop.toml", "\"2s\"", "'1s', drain = '1s', liveness = '1s'");
+    let unready = process("command = ['false']\nready = { output = 'up' }\n[expect]\nfindings.app-command = 'warn'");
     for (shop, code, text) in [
         (Shop::with_steps("{ after = { acked = 99 }, nack = {} }"), 104, "the count reached 5"),
         (Shop::with("[[checks]]\nname = 'slow'\ncommand = ['sleep', '99']\ntimeout = '200ms'"), 102, "did not finish"),
-        (endless.replace("shop.py", "\"5\"", "'999'"), 102, "never became quiet"),
+        (endless.replace("shop.py", "\"5\"", "'9999'"), 102, "never became quiet: orders kept publishing"),
+        (unready, 102, "billed-exactly-once is undecided: the check did not run"),
         (process("command = ['sh', '-c', 'echo oops; exit 3']"), 100, "extra exited with status 3"),
         (process("command = ['false']\nrestart = 'always'\nrestart-delay = '5ms'"), 100, "again and again"),
         (process("command = ['true']\nsetup = ['false']"), 100, "the setup of extra exited"),

@@ -66,8 +66,9 @@ LOSS_WARNINGS = {
     "app-returns",
     "app-routing",
     "app-subscribers",
+    "app-transient",
 }
-WAITING_WARNINGS = {"app-finishes", "app-stalls"}
+WAITING_WARNINGS = {"app-finishes", "app-stalls", "app-unacked", "app-unconsumed"}
 PROOF_OF_PUBLISH = {"confirmed", "refused", "flushed", "received", "taken"}
 
 

@@ -1,65 +1,33 @@
 //! Checks the broker's guarantees to an application: no loss, no phantom messages, no unflagged duplicates, and
 //! liveness.
 
-use std::collections::BTreeMap;
-
 use ferret_check::{Invariant, LivenessCheck};
 use ferret_reports::InvariantResult;
 
 use super::{
-    Case, Ending, SHOWN, counted, holds, publishing, quoted, seconds, undecided, violated_by, violated_for, were,
+    Case, Ending,
+    fates::{Finding, Verdicts},
+    holds, quoted, seconds, violated_by, violated_for, were,
 };
 use crate::{
     intervals::Intervals,
-    ledger::{Evidence, Ledger, Loss, Outcome},
+    ledger::{Evidence, Ledger},
     recording::{Answer, Publish},
 };
 
-pub(super) fn check(ledger: &Ledger<'_>, ending: Ending) -> Vec<InvariantResult> {
-    vec![loss(ledger), phantoms(ledger), duplicates(ledger), liveness(ledger.evidence, ending)]
+pub(super) fn check(ledger: &Ledger<'_>, verdicts: &Verdicts<'_>, ending: Ending) -> Vec<InvariantResult> {
+    let confirmed = ledger.evidence.recording.publishes.iter().filter_map(Publish::confirmed).count();
+    let loss = invariant(Invariant::NoConfirmedLoss, confirmed, "confirmed messages");
+    vec![
+        verdicts.report(Finding::ConfirmedLoss, loss),
+        phantoms(ledger),
+        duplicates(ledger),
+        liveness(ledger.evidence, ending),
+    ]
 }
 
 fn invariant(invariant: Invariant, checked: usize, unit: &str) -> InvariantResult {
     holds(invariant.name(), invariant.describe(), checked, unit)
-}
-
-fn loss(ledger: &Ledger<'_>) -> InvariantResult {
-    let Evidence { recording, topology, .. } = ledger.evidence;
-    let confirmed = recording.publishes.iter().filter_map(Publish::confirmed).count();
-    let lost = ledger.with(|outcome| *outcome == Outcome::Lost(Loss::Confirmed));
-    let mut hints = Vec::new();
-    if let Some((account, entry)) = lost.first() {
-        hints.extend(
-            publishing::durability_risk(ledger, account, entry)
-                .map(|why| format!("A likely cause: {why}. {}", publishing::MAKE_DURABLE)),
-        );
-        if entry.is_dead_letter {
-            hints.push("RabbitMQ can lose dead letters unless `x-dead-letter-strategy` is `at-least-once`".to_owned());
-        }
-        hints.extend(topology.policy_caveat().map(str::to_owned));
-        if !topology.has_definitions {
-            hints
-                .push("If a policy gives the queue a TTL or a limit, pass the broker's HTTP API with --api".to_owned());
-        }
-    }
-    let mut result = violated_by(
-        invariant(Invariant::NoConfirmedLoss, confirmed, "confirmed messages"),
-        recording,
-        lost.into_iter().map(|message| Case::of_message(ledger, message)),
-        |count| counted(count, "confirmed message was lost", "confirmed messages were lost"),
-        &hints.join(". "),
-    );
-    let mut unchecked: BTreeMap<&str, usize> = BTreeMap::new();
-    for (_, entry) in ledger.entries() {
-        if let Outcome::Unchecked(why) = &entry.outcome {
-            *unchecked.entry(why).or_default() += 1;
-        }
-    }
-    if !unchecked.is_empty() {
-        let reasons = unchecked.iter().take(SHOWN).map(|(why, count)| format!("{} not checked: {why}", were(*count)));
-        undecided(&mut result, reasons.collect::<Vec<_>>().join(". "));
-    }
-    result
 }
 
 fn phantoms(ledger: &Ledger<'_>) -> InvariantResult {

@@ -1,17 +1,30 @@
-//! Judges the broker and the application by the ledger. Each finding names its subjects and the usual remedy.
+//! Judges the broker and the application by the ledger. Each finding names its subjects, and a remedy if one fits.
+//!
+//! `fates` gives every message a verdict. The other modules judge connections, order, rates and duplicates.
 
 mod broker;
+mod causes;
 mod consuming;
+mod fates;
 mod publishing;
 mod recovery;
+mod stalls;
 mod throughput;
+
+use std::collections::BTreeMap;
 
 use ferret_history::ChannelId;
 use ferret_reports::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind, grouped};
+use ferret_scenario::{fates::ExpectedFates, findings::Severity};
 
+use self::fates::{Copies, Verdicts};
+pub use self::{
+    causes::{causes, causes_in_connections},
+    stalls::Stall,
+};
 use super::{
     ledger::{Account, Entry, Ledger},
-    recording::{Recording, SECOND, Time},
+    recording::{ExitCause, MILLISECOND, Recording, SECOND, Time},
 };
 
 /// The finding that counts messages which arrived twice.
@@ -31,13 +44,81 @@ pub struct Ending {
     pub liveness: Time,
 }
 
-pub fn findings(ledger: &Ledger<'_>, ending: Ending) -> Vec<InvariantResult> {
-    let mut results = broker::check(ledger, ending);
-    results.extend(publishing::check(ledger, ending));
-    results.extend(consuming::check(ledger));
-    results.extend(recovery::check(ledger, ending.at));
+/// How the run ended, and what the scenario expects of it.
+#[derive(Clone)]
+pub struct Conclusion {
+    pub ending: Ending,
+    pub wait: Wait,
+    /// Why Ferret stopped waiting, if the application had not finished.
+    pub unfinished: Option<String>,
+    /// Ferret did not wait for the messages that were published from this time on.
+    pub recent_from: Time,
+    pub checks: Checks,
+    /// The scenario's processes that were not running at the end, with their last exit.
+    pub ended: BTreeMap<String, ExitCause>,
+    /// The processes that were running at the end, and had never connected.
+    pub unconnected: Vec<String>,
+    pub expected: ExpectedFates,
+    pub severities: BTreeMap<String, Severity>,
+}
+
+/// How long Ferret waited for the application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wait {
+    /// Until the application had finished, or had made no progress for as long as its work can take.
+    Complete,
+    /// Only for `liveness`, because the run is in real time.
+    Brief,
+    /// Ferret gave up on an application that kept working.
+    Abandoned,
+    /// A command, a request for the verdict or an interruption decided the end.
+    Skipped,
+}
+
+/// What the user's checks say about the application's work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Checks {
+    /// The scenario has checks, and all of them hold.
+    Hold,
+    NoEvidence,
+}
+
+impl Conclusion {
+    /// Returns the conclusion of a run without processes and checks.
+    pub fn at(ending: Ending) -> Self {
+        Self {
+            ending,
+            wait: Wait::Skipped,
+            unfinished: None,
+            recent_from: if ending.is_cut_short { ending.at.saturating_sub(2 * SECOND) } else { ending.at },
+            checks: Checks::NoEvidence,
+            ended: BTreeMap::new(),
+            unconnected: Vec::new(),
+            expected: ExpectedFates::default(),
+            severities: BTreeMap::new(),
+        }
+    }
+}
+
+pub struct Findings {
+    pub results: Vec<InvariantResult>,
+    pub longest_stall: Option<Stall>,
+}
+
+pub fn findings(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Findings {
+    let ending = conclusion.ending;
+    let copies = Copies::of(ledger);
+    let recovery = recovery::check(ledger, conclusion);
+    let verdicts = Verdicts::of(ledger, &copies, &recovery.abandoned, conclusion);
+    let stalls = stalls::find(ledger, ending.at);
+
+    let mut results = broker::check(ledger, &verdicts, ending);
+    results.extend(publishing::check(ledger, &verdicts, &copies, conclusion));
+    results.extend(consuming::check(ledger, &verdicts));
+    results.extend(recovery.results.iter().cloned());
     results.push(throughput::check(ledger.evidence, ending.at));
-    results
+    results.push(stalls::check(ledger.evidence, &stalls));
+    Findings { results, longest_stall: stalls.into_iter().next() }
 }
 
 /// A result that holds, or is vacuous if nothing was checked.
@@ -111,13 +192,6 @@ fn violated_for(
     violated_by(result, ledger.evidence.recording, cases, |count| format!("{} {predicate}", were(count)), remedy)
 }
 
-/// Makes `result` undecided, unless it is violated.
-fn undecided(result: &mut InvariantResult, why: String) {
-    if result.verdict != InvariantVerdict::Violated {
-        (result.verdict, result.explanation) = (InvariantVerdict::Undecided, Some(why));
-    }
-}
-
 /// The name of a message, and the start of its body.
 fn quoted(recording: &Recording, publish: usize) -> String {
     let body = &recording.publishes[publish].body;
@@ -130,8 +204,17 @@ fn quoted(recording: &Recording, publish: usize) -> String {
     format!("{} (`{text}{more}`)", recording.message_name(publish))
 }
 
-fn seconds(time: Time) -> String {
+pub fn seconds(time: Time) -> String {
     format!("{:.1} s", time as f64 / SECOND as f64)
+}
+
+/// A length of time: "40 ms", "12.5 s" or "65 min".
+pub fn duration(time: Time) -> String {
+    match time / SECOND {
+        0 => format!("{} ms", time / MILLISECOND),
+        1..300 => seconds(time),
+        seconds => format!("{} min", (seconds + 30) / 60),
+    }
 }
 
 /// "1 message was", or "2 messages were".
@@ -139,6 +222,6 @@ pub fn were(count: usize) -> String {
     counted(count, "message was", "messages were")
 }
 
-fn counted(count: usize, one: &str, many: &str) -> String {
+pub fn counted(count: usize, one: &str, many: &str) -> String {
     format!("{} {}", grouped(count as u64), if count == 1 { one } else { many })
 }

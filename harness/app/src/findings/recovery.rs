@@ -8,11 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_history::{ChannelId, ClientId, QueueId};
 use ferret_reports::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind};
 
-use super::{Case, counted, holds, violated_by, were};
+use super::{
+    Case, Conclusion,
+    causes::{NOT_FOUND, missed_heartbeats},
+    counted,
+    fates::{Consumer, was_ack_lost},
+    holds, violated_by, were,
+};
 use crate::{
     intervals::LAG,
     ledger::{Evidence, Ledger, Outcome},
-    recording::{Address, Connection, End, MILLISECOND, NEVER, Name, Recording, SECOND, Time},
+    recording::{Address, Connection, End, ExitCause, MILLISECOND, NEVER, Name, Recording, SECOND, Time},
 };
 
 /// The time that a client has to resume its work.
@@ -20,8 +26,6 @@ const RESUME_TIMEOUT: Time = 8 * SECOND;
 /// The failed attempts to connect that are allowed within a second, and the allowance for each open connection.
 const DIALS_MAX: usize = 15;
 const DIALS_PER_CONNECTION: usize = 5;
-/// Clients test for a queue or exchange with a request that fails with this code.
-const NOT_FOUND: u16 = 404;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Work<'a> {
@@ -50,18 +54,52 @@ struct Activity<'a> {
 type Target<'a> = &'a dyn std::fmt::Display;
 type Activities<'a> = BTreeMap<Work<'a>, BTreeMap<ClientId, Activity<'a>>>;
 
-pub(super) fn check(ledger: &Ledger<'_>, ended: Time) -> [InvariantResult; 5] {
-    let evidence @ Evidence { recording, .. } = ledger.evidence;
-    let mut backlog: BTreeMap<QueueId, usize> = BTreeMap::new();
-    let unconsumed = ledger.entries().filter(|(_, entry)| entry.deliveries == 0 || entry.outcome == Outcome::Queued);
-    let of_others = recording.deliveries.iter().filter(|delivery| delivery.publish.is_none() && delivery.at >= ended);
-    for queue in unconsumed
-        .filter(|(_, entry)| !matches!(entry.outcome, Outcome::Unknown | Outcome::Nacked | Outcome::RolledBack))
-        .filter_map(|(_, entry)| entry.queue)
-        .chain(of_others.map(|delivery| delivery.queue))
-    {
+/// The queues whose consumer `app-resumes` or `app-channels` reports.
+pub(super) type AbandonedQueues = BTreeMap<QueueId, Consumer>;
+
+pub(super) struct Recovery {
+    pub results: [InvariantResult; 5],
+    pub abandoned: AbandonedQueues,
+}
+
+/// Counts the messages of each queue that no consumer finished.
+fn backlog(ledger: &Ledger<'_>, conclusion: &Conclusion) -> BTreeMap<QueueId, usize> {
+    let recording = ledger.evidence.recording;
+    let unconsumed = ledger.entries().filter_map(|(account, entry)| {
+        let queue = entry.queue?;
+        let is_left = match entry.outcome {
+            Outcome::Unknown | Outcome::Nacked | Outcome::RolledBack => false,
+            Outcome::Queued => !was_ack_lost(account, queue, ledger.evidence),
+            _ => entry.deliveries == 0,
+        };
+        is_left.then_some(queue)
+    });
+    let of_others = recording.deliveries.iter().filter(|it| it.publish.is_none() && it.at >= conclusion.ending.at);
+    let mut backlog = BTreeMap::new();
+    for queue in unconsumed.chain(of_others.map(|delivery| delivery.queue)) {
         *backlog.entry(queue).or_default() += 1;
     }
+    backlog
+}
+
+/// Returns whether the channel's process exited with status 0 because it was interrupted `at`, and stayed down.
+fn has_quit(evidence: &Evidence<'_>, conclusion: &Conclusion, channel: ChannelId, at: Time) -> bool {
+    let ending = conclusion.ending;
+    match evidence.recording.connection(channel).service().map(|name| conclusion.ended.get(name)) {
+        Some(Some(ExitCause::Finished)) => true,
+        // A command may end whenever it likes, and a test may end with a fault that it has asked for.
+        Some(Some(ExitCause::Retired)) | None => {
+            !ending.is_cut_short && ending.at <= at + LAG && evidence.disturbances.requested.is_empty()
+        }
+        Some(Some(ExitCause::Failed | ExitCause::Killed | ExitCause::Stopped) | None) => false,
+    }
+}
+
+pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
+    let evidence @ Evidence { recording, .. } = ledger.evidence;
+    let ended = conclusion.ending.at;
+    let backlog = backlog(ledger, conclusion);
+    let mut abandoned = AbandonedQueues::new();
     let [mut returns, mut resumes, mut publishes, mut channels] = [const { Vec::new() }; 4];
     let (activities, mut interrupted) = (activities(evidence), [0; 2]);
     for (work, by_client) in &activities {
@@ -75,8 +113,15 @@ pub(super) fn check(ledger: &Ledger<'_>, ended: Time) -> [InvariantResult; 5] {
             };
             interrupted[usize::from(matches!(work, Work::Publishes(..)))] += 1;
             let is_refused = matches!(end, End::ChannelError { .. });
-            let exited = recording.next_exit(activity.channel, activity.first).map_or(ended, |(at, _)| at.min(ended));
-            if !had_time(evidence, *at, exited)
+            let exited = recording.next_exit(activity.channel, activity.first).map_or(ended, |it| it.at.min(ended));
+            let waiting = if let Work::Consumes(queue) = work { backlog.get(queue).copied() } else { None };
+            // The consumer is busy with a job that outlasts its heartbeats. The verdict on that job says so.
+            let is_busy = missed_heartbeats(recording.connection(activity.channel), evidence.disturbances).is_some();
+            if is_busy && waiting.is_some() {
+                continue;
+            }
+            let has_left_work = waiting.is_some() && has_quit(evidence, conclusion, activity.channel, *at);
+            if !(has_left_work || had_time(evidence, *at, exited))
                 || !(activity.was_ongoing(evidence, *at)
                     || is_refused && !is_replaced(recording, activity.channel, *at))
             {
@@ -91,13 +136,15 @@ pub(super) fn check(ledger: &Ledger<'_>, ended: Time) -> [InvariantResult; 5] {
                 *replaced.entry(next.channel).or_default() += 1;
                 continue;
             }
-            let waiting = if let Work::Consumes(queue) = work { backlog.get(queue).copied() } else { None };
             let case = || activity.case(*work, *at, end, waiting);
             let connection = recording.connection(activity.channel);
             let has_reconnected =
                 application(recording).any(|other| other.opened > *at && same_client(other, connection));
             if *end == End::ConnectionLost && !has_reconnected {
                 returns.push(case());
+            }
+            if let (Work::Consumes(queue), Some(_)) = (work, waiting) {
+                abandoned.insert(*queue, if is_refused { Consumer::ChannelClosed } else { Consumer::NeverResumed });
             }
             match work {
                 _ if is_refused => channels.push(case()),
@@ -111,7 +158,7 @@ pub(super) fn check(ledger: &Ledger<'_>, ended: Time) -> [InvariantResult; 5] {
     channels.extend(closed_before_work(evidence, &activities, ended));
     let lost =
         application(recording).filter(|connection| matches!(connection.end, Some((_, End::ConnectionLost)))).count();
-    [
+    let results = [
         violated_by(
             holds(
                 "app-returns",
@@ -164,7 +211,8 @@ pub(super) fn check(ledger: &Ledger<'_>, ended: Time) -> [InvariantResult; 5] {
              open a new channel, and subscribe again",
         ),
         backoff(recording),
-    ]
+    ];
+    Recovery { results, abandoned }
 }
 
 fn activities<'a>(Evidence { recording, topology, .. }: &'a Evidence<'_>) -> Activities<'a> {

@@ -97,12 +97,12 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
                 outcome,
             });
         }
-        let (persistent, message_id) = (properties.persistent, properties.message_id.clone());
         Account {
             index,
             publish,
-            persistent,
-            message_id,
+            persistent: properties.persistent,
+            message_id: properties.message_id.clone(),
+            expiration: properties.expiration,
             deliveries: deliveries.to_vec(),
             entries: tracer.entries,
             duplicate,
@@ -135,6 +135,7 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
     fn settle(&mut self, arrival: &Arrival<'r>, deliveries: &[&Delivery]) {
         let is_drained = |delivery: &&Delivery| self.evidence.recording.connection(delivery.channel).is_drain;
         let was_acked = deliveries.iter().any(|delivery| !is_drained(delivery) && delivery.acked().is_some());
+        let was_found = deliveries.iter().any(is_drained);
         let outcome = match deliveries.last().and_then(|last| last.settled) {
             Some((at, Settlement::Rejected)) => {
                 return self.discard(
@@ -144,10 +145,11 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
                     (at, self.evidence.disturbances.latest(at)),
                 );
             }
-            _ if was_acked => Outcome::Acked,
-            Some(_) if !deliveries.iter().any(is_drained) => return self.explain(arrival, deliveries),
-            // The drain found the message, or a consumer still holds it.
-            _ => Outcome::Queued,
+            // The drain found the message, or a consumer still holds it. So no earlier ack has taken effect.
+            None => Outcome::Queued,
+            Some(_) if was_found => Outcome::Queued,
+            Some(_) if was_acked => Outcome::Acked,
+            Some(_) => return self.explain(arrival, deliveries),
         };
         self.push(arrival, deliveries, outcome);
     }
@@ -199,7 +201,8 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
             None => arrival.window.1,
         };
         let drained = recording.drained.get(&arrival.queue).map(|(at, _)| *at);
-        let end = drained.or(recording.seen.last().map(|(at, _)| at.0)).unwrap_or(0);
+        let last_event = recording.seen.last().map_or(0, |(at, _)| at.0);
+        let end = drained.unwrap_or(last_event.max(recording.observed_until));
         Missing {
             publish: self.routed.index,
             queue: arrival.queue,

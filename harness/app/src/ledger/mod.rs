@@ -39,6 +39,8 @@ pub struct Account<'a> {
     pub publish: &'a Publish,
     pub persistent: bool,
     pub message_id: Option<String>,
+    /// The message's own TTL.
+    pub expiration: Option<Time>,
     pub deliveries: Vec<&'a Delivery>,
     /// The outcome in each queue. Never empty. The entry of a dead letter follows the entry of its source queue.
     pub entries: Vec<Entry>,
@@ -121,6 +123,16 @@ impl Account<'_> {
         self.entries.iter().find(|entry| wanted(&entry.outcome))
     }
 
+    /// Returns the deliveries from `queue` to the application, in order.
+    pub fn consumed_from<'s>(
+        &'s self,
+        queue: QueueId,
+        recording: &'s Recording,
+    ) -> impl DoubleEndedIterator<Item = &'s Delivery> + Clone {
+        let from_queue = self.deliveries.iter().copied().filter(move |delivery| delivery.queue == queue);
+        from_queue.filter(|delivery| !recording.connection(delivery.channel).is_drain)
+    }
+
     /// The fate under which the publish is counted: the most serious one in its queues. A dead letter changes it only
     /// if it is lost or unchecked.
     pub fn fate(&self) -> Fate {
@@ -140,6 +152,14 @@ struct Routed<'a> {
 }
 
 impl<'a> Evidence<'a> {
+    /// Returns the TTL after which the entry's queue dead-letters the message, if it does.
+    pub fn delay(&self, account: &Account<'_>, entry: &Entry) -> Option<Time> {
+        let rules = self.topology.rules(entry.queue?, entry.entered.1);
+        // Dead-lettering removes the `expiration` property.
+        let own = account.expiration.filter(|_| !entry.is_dead_letter);
+        rules.dead_letter_exchange.as_ref().and(rules.ttl.into_iter().chain(own).min())
+    }
+
     fn routed(&self, index: usize) -> Routed<'a> {
         let publish = &self.recording.publishes[index];
         let properties = Properties::decode(&publish.properties);

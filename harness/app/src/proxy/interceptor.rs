@@ -132,6 +132,10 @@ impl Interceptor {
         !self.state.borrow().armed.is_empty()
     }
 
+    pub fn armed_steps(&self) -> usize {
+        self.state.borrow().armed.len()
+    }
+
     /// Returns the steps that have not fired, each with its count of events.
     pub fn disarm(&self) -> impl Iterator<Item = (ArmedStep, u64)> + use<> {
         mem::take(&mut self.state.borrow_mut().armed).into_values()

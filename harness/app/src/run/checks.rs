@@ -8,9 +8,9 @@ use ferret_reports::{
 };
 use ferret_scenario::application::Check;
 
-use super::quiet::{Activity, RAISE_LIVENESS, STOP_THE_LOAD};
+use super::quiet::Activity;
 use crate::{
-    findings::holds,
+    findings::{causes, holds},
     incidents::incidents,
     ledger::{Account, Ledger},
     recording::{Answer, Recording, Seen, Settlement},
@@ -31,13 +31,17 @@ pub struct CheckRun {
     pub has_connected: bool,
     /// The state of the application when the check began.
     pub activity: Activity,
-    /// An event that may explain a failure: the end of a consumer, or a channel error.
-    pub earlier_problem: Option<String>,
+    /// How a consumer ended that was not restarted. That may explain a failure.
+    pub ended_consumer: Option<String>,
 }
 
 impl CheckRun {
     pub fn has_failed(&self) -> bool {
         self.status.as_ref().is_ok_and(|status| !status.success())
+    }
+
+    pub fn holds(&self) -> bool {
+        self.status.as_ref().is_ok_and(ExitStatus::success) && !matches!(self.activity, Activity::Endless(_))
     }
 
     pub fn text(&self) -> Vec<String> {
@@ -55,10 +59,10 @@ impl CheckRun {
             (Err(why), _) => {
                 (result.verdict, result.explanation) = (InvariantVerdict::Undecided, Some(format!("{why}{tail}")))
             }
-            (Ok(_), Activity::Working) => {
+            (Ok(_), activity @ Activity::Endless(_)) => {
+                let why = activity.explanation().unwrap_or_default();
                 result.verdict = InvariantVerdict::Undecided;
-                result.explanation =
-                    Some(format!("the application never became quiet. {STOP_THE_LOAD}. The check {outcome}{tail}"));
+                result.explanation = Some(format!("the check {outcome}, but it ran too early. {why}{tail}"));
             }
             (Ok(status), _) if status.success() => {}
             (Ok(_), activity) => {
@@ -66,13 +70,11 @@ impl CheckRun {
                 result.verdict = InvariantVerdict::Violated;
                 result.lost = printed.next_back().map(|line| line.trim().to_owned());
                 let tail = if printed.next().is_some() { tail.as_str() } else { "" };
-                let stall = match activity {
-                    Activity::Stalled(work) => format!(". When Ferret stopped waiting, {work}. {RAISE_LIVENESS}"),
-                    _ => String::new(),
-                };
-                let ended =
-                    self.earlier_problem.as_ref().map(|end| format!(". Before that, {end}")).unwrap_or_default();
-                result.explanation = Some(format!("the check {outcome}{ended}{stall}{tail}"));
+                let mut sentences = vec![format!("the check {outcome}")];
+                sentences.extend(self.ended_consumer.iter().map(|end| format!("Before that, {end}")));
+                sentences.extend(causes(ledger.evidence, None));
+                sentences.extend(activity.explanation());
+                result.explanation = Some(sentences.join(". ") + tail);
                 result.witness = witness(messages.first(), faults);
             }
         }

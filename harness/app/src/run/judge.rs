@@ -1,23 +1,21 @@
 //! Computes the verdict of an application's run from its recording, its processes and its checks.
 
 use ferret_history::{History, Nanos};
-use ferret_reports::{ApplicationRecord, FaultRecord, InvariantResult, InvariantVerdict, MessageLedger};
+use ferret_reports::{ApplicationRecord, InvariantResult, InvariantVerdict, MessageLedger};
 use ferret_run::{RawRun, RunOptions, RunOutput};
 use ferret_scenario::application::ProtocolEvent;
 
-use super::{
-    AppRun,
-    checks::CheckRun,
-    quiet::{Activity, RAISE_LIVENESS, STOP_THE_LOAD},
-};
+use super::{AppRun, checks::CheckRun};
 use crate::{
     Ending,
-    findings::{findings, holds},
+    findings::{Checks, Conclusion, Wait, findings},
     history::history,
     intervals::Disturbances,
     ledger::{Evidence, Ledger},
     passwords::mask_scenario,
     pauses::standstills,
+    recording::ExitCause,
+    services::instance::Instance,
     topology::Topology,
 };
 
@@ -43,7 +41,15 @@ impl AppRun<'_> {
     /// Judges the run. `raw` has the cluster's history and the faults. With `interim`, the run goes on, so the
     /// processes and the checks are not judged.
     pub fn judge(&self, mut raw: RawRun, (seed, options): (u64, &RunOptions), interim: Option<Ending>) -> Judged {
-        let ending = interim.or(self.ending).unwrap_or(self.ending(true));
+        let mut conclusion = match (interim, &self.conclusion) {
+            (None, Some(conclusion)) => conclusion.clone(),
+            (interim, _) => Conclusion::at(interim.unwrap_or(self.ending(true))),
+        };
+        conclusion.expected = self.scenario.expected_fates();
+        conclusion.severities = self.scenario.severities();
+        if !self.checks.is_empty() && self.checks.iter().all(CheckRun::holds) {
+            conclusion.checks = Checks::Hold;
+        }
         let (recording, exports) = (&*self.recorder.read(), self.interceptor.exports.borrow());
         let disturbances = &Disturbances::of(&raw.faults, &raw.history);
         let evidence = Evidence { recording, topology: Topology::of(recording, &exports, disturbances), disturbances };
@@ -52,14 +58,16 @@ impl AppRun<'_> {
         let mut application = ApplicationRecord::default();
         application.processes = self.services.records();
         application.traffic = crate::exploration::traffic(recording);
-        raw.found.extend(findings(&ledger, ending));
-        let command = self.command_result().filter(|_| interim.is_none());
+        application.notes = self.background_notes();
+        let findings = findings(&ledger, &conclusion);
+        let command = self.command_result(&evidence).filter(|_| interim.is_none());
         let has_failed = command.as_ref().is_some_and(|result| result.verdict == InvariantVerdict::Violated);
+        let of_processes = (interim.is_none() && !self.application.processes.is_empty())
+            .then(|| [self.crashes_result(&evidence), self.finishes_result(&findings.results, &conclusion)]);
+        raw.found.extend(findings.results);
         raw.found.extend(command);
-        if interim.is_none() && !has_failed && !self.application.processes.is_empty() {
-            raw.found.extend([self.crashes_result(&raw.faults), self.finishes_result()]);
-        }
-        for check in self.checks.iter().filter(|_| self.services.start_failure.is_none()) {
+        raw.found.extend(of_processes.into_iter().flatten());
+        for check in &self.checks {
             let (result, record) = check.judge(&ledger, &raw.faults);
             // Required results are listed first, and a process that has failed explains the checks that fail after it.
             raw.found.push(InvariantResult { required: !has_failed, ..result });
@@ -71,8 +79,10 @@ impl AppRun<'_> {
         events.sort_by_key(|event| event.at);
         raw.history = History { clients, queues, events, ..raw.history };
         raw.stopped |= !self.is_complete;
-        let standstills = standstills(recording, Nanos(ending.at));
-        let mut output = ferret_run::evaluate_application(self.scenario, seed, options, raw, standstills);
+        let standstills = standstills(recording, Nanos(conclusion.ending.at));
+        let stall = findings.longest_stall.map(|it| (it.length, recording.queue(it.queue).to_string()));
+        let mut output =
+            ferret_run::evaluate_stalled_application(self.scenario, seed, options, raw, standstills, stall);
         if self.services.start_failure.is_some() {
             // The other reasons only say that nothing happened.
             output.record.reasons.truncate(1);
@@ -92,67 +102,40 @@ impl AppRun<'_> {
         judged
     }
 
-    /// Reports a process that failed before the first fault. Its restart policy would hide that.
-    fn crashes_result(&self, faults: &[FaultRecord]) -> InvariantResult {
-        let instances = &self.services.instances;
-        let result = holds("app-crashes", "no process fails without a fault", instances.len(), "processes");
-        let first_fault = faults.iter().filter_map(|fault| fault.began_ns).min().unwrap_or(u64::MAX);
-        match instances.iter().filter_map(|it| it.first_crash.clone()).min() {
-            Some((at, why)) if at < first_fault => violated(result, "a process failed without a fault", why),
-            _ => result,
+    /// Records the state of the processes, before Ferret stops them.
+    pub(super) fn conclude(&self) -> Conclusion {
+        let recording = self.recorder.read();
+        let mut conclusion = Conclusion::at(self.ending(!self.services.under_test().all(Instance::is_over)));
+        let has_waited = self.is_complete && self.services.start_failure.is_none();
+        if has_waited {
+            conclusion.wait = self.final_activity.wait();
+            conclusion.unfinished = self.final_activity.explanation();
         }
+        if conclusion.ending.is_cut_short && conclusion.wait != Wait::Skipped {
+            // The messages of a source that never ends are as old as its consumer is slow.
+            let limits = &self.quiet.limits;
+            let age = if conclusion.wait == Wait::Abandoned { limits.liveness } else { limits.quiet };
+            conclusion.recent_from = self.waited_until.saturating_sub(age);
+        }
+        for instance in self.services.instances.iter().filter(|instance| instance.is_over()) {
+            let name = &instance.owner.name;
+            let exit = recording.exits.get(name).and_then(|exits| exits.last()).map(|exit| exit.cause);
+            // Like a live command, a command after `--` decides itself when its work is done.
+            let is_command = self.scenario.command_line().is_some() && exit == Some(ExitCause::Finished);
+            conclusion.ended.insert(name.clone(), exit.filter(|_| !is_command).unwrap_or(ExitCause::Retired));
+        }
+        let unconnected = self.services.under_test().filter(|instance| instance.has_never_connected(&recording));
+        conclusion.unconnected = unconnected.map(|instance| instance.owner.name.clone()).collect();
+        conclusion
     }
 
-    /// Reports work that was unfinished when the checks ran, unless a failed check says so.
-    fn finishes_result(&self) -> InvariantResult {
-        let result = holds("app-finishes", "the application finishes its work", 1, "run");
-        let why = match &self.final_activity {
-            _ if !self.is_complete || self.checks.iter().any(CheckRun::has_failed) => return result,
-            Activity::Stalled(work) => format!("When Ferret stopped waiting, {work}. {RAISE_LIVENESS}"),
-            Activity::Working if self.checks.is_empty() => format!("It never became quiet. {STOP_THE_LOAD}"),
-            Activity::Working | Activity::Finished => return result,
+    fn background_notes(&self) -> Vec<String> {
+        let streams = self.quiet.traffic.lingering.iter();
+        let note = |client, address| {
+            format!(
+                "{client} kept publishing to {address} after all other work, and Ferret did not wait for that to end"
+            )
         };
-        violated(result, "the application was judged before it had finished", why)
-    }
-
-    /// Returns the result of `app-command`, unless Ferret has started no command.
-    fn command_result(&self) -> Option<InvariantResult> {
-        let (recording, instances) = (self.recorder.read(), &self.services.instances);
-        let unit = if instances.len() > 1 { "commands" } else { "command" };
-        let result = holds("app-command", "the command exits successfully", instances.len().max(1), unit);
-        let failure =
-            self.services.start_failure.clone().or_else(|| instances.iter().find_map(|it| it.failure.clone()));
-        let is_connected = match self.application.processes.is_empty() {
-            true => recording.dials > 0,
-            false => self.attached.is_some() || instances.iter().any(|it| recording.clients.contains(&it.owner.name)),
-        };
-        let (verdict, why) = match (&recording.amqp_1_client, failure) {
-            (Some(client), _) => (
-                InvariantVerdict::Undecided,
-                format!(
-                    "{client} speaks AMQP 1.0, and Ferret follows only AMQP 0-9-1. Use a client library for AMQP 0-9-1"
-                ),
-            ),
-            (None, Some(failure)) => (InvariantVerdict::Violated, failure),
-            _ if instances.is_empty() => return None,
-            _ if is_connected || !self.is_complete => return Some(result),
-            _ => {
-                let subject = if self.attached.is_some() { "the command" } else { "the application" };
-                (
-                    InvariantVerdict::Violated,
-                    format!("{subject} never connected to the cluster: does it read AMQP_URL?"),
-                )
-            }
-        };
-        Some(InvariantResult { verdict, explanation: Some(why), required: !self.checks.is_empty(), ..result })
-    }
-}
-
-fn violated(result: InvariantResult, summary: &str, why: String) -> InvariantResult {
-    InvariantResult {
-        verdict: InvariantVerdict::Violated,
-        lost: Some(summary.to_owned()),
-        explanation: Some(why),
-        ..result
+        streams.map(|stream| note(&stream.client, &stream.address)).collect()
     }
 }

@@ -4,8 +4,12 @@
 mod checks;
 mod faults;
 mod judge;
+mod limits;
 mod phases;
+mod processes;
 mod quiet;
+mod traffic;
+mod unfinished;
 
 use std::{
     cell::Cell,
@@ -25,27 +29,27 @@ pub use self::judge::{Judged, Observations};
 use self::{
     checks::CheckRun,
     faults::ProcessFaults,
+    limits::Limits,
     quiet::{Activity, QuietDetector},
 };
 use crate::{
     Ending, Host, Variables,
     client::Login,
     drain::Drain,
+    findings::Conclusion,
     intervals::Disturbances,
     passwords::Secrets,
     proxy::{
         Proxy,
         interceptor::{Interceptor, Owner},
     },
-    recording::{Recorder, Time},
+    recording::{Recorder, TOOLS, Time},
     services::{Services, launcher::Launcher},
     topology::{Definitions, Exports},
 };
 
 /// The drain waits at least this long for a missing message, even with a shorter `liveness`.
 const GRACE_MIN: Duration = Duration::from_secs(2);
-/// The owner of the connections of checks, setup commands and readiness probes.
-const TOOLS: &str = "checks and setup";
 
 /// Clients from the command line. They decide when the load ends.
 pub struct Attached<'a> {
@@ -80,7 +84,9 @@ pub struct AppRun<'a> {
     began: Time,
     /// Until this time, a fault can be the reason why a process keeps failing.
     calm_from: Time,
-    ending: Option<Ending>,
+    /// When the application last became quiet, or Ferret last stopped waiting for it.
+    waited_until: Time,
+    conclusion: Option<Conclusion>,
 }
 
 impl<'a> AppRun<'a> {
@@ -139,12 +145,13 @@ impl<'a> AppRun<'a> {
             needs_attention: Box::new(|| false),
             is_complete: true,
             faults: ProcessFaults::new(&interceptor, served),
-            quiet: QuietDetector::new(nanos(application.quiet), nanos(scenario.run.liveness)),
+            quiet: QuietDetector::new(Limits::new(scenario, &application), scenario.expected_fates()),
             checks: Vec::new(),
             final_activity: Activity::Finished,
             began: recorder.now(),
             calm_from: 0,
-            ending: None,
+            waited_until: 0,
+            conclusion: None,
             scenario,
             application,
             attached,

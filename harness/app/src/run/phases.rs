@@ -5,15 +5,16 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use ferret_history::Nanos;
+use ferret_history::{Nanos, nanos};
 use ferret_run::engine::{Faults, Halt, PhaseResult, Workload};
 use ferret_scenario::application::{Check, Role};
 use ferret_workload::Phase;
 
-use super::{AppRun, TOOLS, checks::CheckRun, quiet::Activity};
+use super::{AppRun, checks::CheckRun, limits::LATE_PUBLISHES_MAX, quiet::Activity};
 use crate::{
     Host, Variables,
-    recording::End,
+    findings::Conclusion,
+    recording::TOOLS,
     services::{
         instance::{Instance, State},
         launcher::spawn,
@@ -24,6 +25,10 @@ use crate::{
 const RECHECK_FACTOR: u32 = 3;
 /// A check whose output keeps changing is repeated at most this often.
 const RECHECKS_MAX: u32 = 4;
+/// In virtual time, a failed check is finally repeated after at least this time, in case a job goes on after its ack.
+const LONG_RECHECK: Duration = Duration::from_secs(300);
+/// That is repeated at most this often, while messages flow and the check's output changes.
+const LONG_RECHECKS_MAX: u32 = 12;
 /// After the checks, a process is killed this long after SIGTERM.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -52,7 +57,7 @@ impl<H: Host> Workload<H> for AppRun<'_> {
         }
         self.run_checks(host).await?;
         if !self.application.processes.is_empty() {
-            self.ending = Some(self.ending(!self.services.under_test().all(Instance::is_over)));
+            self.conclusion = Some(self.conclude());
         }
         self.builtin.iter().for_each(|state| state.phase.set(Phase::Done));
         self.services.cancel_start();
@@ -81,6 +86,7 @@ impl AppRun<'_> {
     /// # Errors
     /// The host's error.
     pub async fn run_load<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+        self.quiet.limits.has_virtual_time = host.has_virtual_time();
         let is_command = self.scenario.command_line().is_some();
         let is_over = |run: &mut Self, host: &mut H| match run.attached {
             _ if (run.needs_attention)() => true,
@@ -97,8 +103,10 @@ impl AppRun<'_> {
     /// # Errors
     /// The host's error.
     pub async fn end_load<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
-        let (now, has_exited) = (self.recorder.now(), self.services.command().is_some_and(|it| it.is_over()));
-        self.ending = Some(self.ending(!has_exited));
+        let now = self.recorder.now();
+        let has_exited = self.services.command().is_some_and(|it| it.is_over());
+        self.conclusion = Some(Conclusion::at(self.ending(!has_exited)));
+        self.quiet.limits.load_ended = now;
         self.builtin.iter().for_each(|state| state.phase.set(Phase::Settle));
         self.retire(|role| role == Role::Load);
         if let Some(command) = self.services.command() {
@@ -106,17 +114,29 @@ impl AppRun<'_> {
             let has_exited = |run: &mut Self, _: &mut H| run.services.command().is_none_or(|it| it.is_over());
             self.wait(host, (Duration::MAX, Faults::On), has_exited).await?;
         } else if self.interceptor.is_armed() || self.faults.is_holding() {
-            // An event comes earlier or later from run to run, so its step is not limited by `duration`.
-            let is_over = |run: &mut Self, host: &mut H| {
-                !host.scheduler().has_timed_work()
-                    && (!run.interceptor.is_armed()
-                        || host.scheduler().has_active_fault()
-                        || run.activity() != Activity::Working)
-            };
-            self.wait_while_viable(host, (self.quiet_timeout(), Faults::On), is_over).await?;
+            self.wait_for_triggers(host).await?;
         }
         self.heal(host);
         Ok(())
+    }
+
+    /// An event comes earlier or later from run to run, so its step is not limited by `duration`.
+    async fn wait_for_triggers<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+        let may_fire = |run: &mut Self, host: &mut H| {
+            run.interceptor.is_armed() && !host.scheduler().has_active_fault() && run.activity() == Activity::Working
+        };
+        let is_over = |run: &mut Self, host: &mut H| !host.scheduler().has_timed_work() && !may_fire(run, host);
+        loop {
+            self.quiet.limits.has_virtual_time = host.has_virtual_time();
+            let grace = Duration::from_nanos(self.quiet.limits.grace());
+            let unfired = self.interceptor.armed_steps();
+            self.wait_while_viable(host, (grace, Faults::On), is_over).await?;
+            // A step that has just fired gets its time too.
+            let has_fired = self.interceptor.armed_steps() < unfired && host.scheduler().has_timed_work();
+            if !self.is_viable() || !(has_fired || may_fire(self, host)) {
+                return Ok(());
+            }
+        }
     }
 
     fn load_left(&self, host: &mut impl Host) -> Duration {
@@ -164,81 +184,112 @@ impl AppRun<'_> {
         }
     }
 
-    fn quiet_timeout(&self) -> Duration {
-        self.scenario.run.drain + self.scenario.run.liveness + self.application.quiet
-    }
-
     fn retire(&mut self, is_chosen: impl Fn(Role) -> bool) {
         let chosen = self.services.instances.iter_mut().filter(|instance| is_chosen(instance.spec.role));
         chosen.for_each(|instance| instance.retire(self.recorder.now()));
     }
 
-    async fn wait_until_quiet<H: Host>(&mut self, host: &mut H) -> Result<Activity, Halt<H::Error>> {
+    async fn wait_until_quiet<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
         let is_quiet = |run: &mut Self, _: &mut H| run.activity() != Activity::Working;
-        self.wait_while_viable(host, (self.quiet_timeout(), Faults::Off), is_quiet).await?;
-        Ok(self.activity())
+        loop {
+            self.quiet.limits.has_virtual_time = host.has_virtual_time();
+            self.wait_while_viable(host, (self.scenario.run.liveness, Faults::Off), is_quiet).await?;
+            self.final_activity = self.activity();
+            self.waited_until = self.recorder.now();
+            if !self.is_viable() || self.final_activity != Activity::Working {
+                return Ok(());
+            }
+        }
     }
 
+    /// Runs the checks, and repeats them if more time can change a failure.
     async fn run_checks<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
-        for round in 0..=RECHECKS_MAX {
-            let activity = self.wait_until_quiet(host).await?;
-            self.final_activity = activity.clone();
-            let earlier = std::mem::take(&mut self.checks);
-            for check in self.application.checks.clone() {
-                let run = self.run_check(host, check, activity.clone()).await?;
-                self.checks.push(run);
-            }
-            let is_unchanged =
-                |(one, other): (&CheckRun, &CheckRun)| one.status == other.status && one.text() == other.text();
-            let is_final = !self.checks.iter().any(CheckRun::has_failed)
-                || self.checks.iter().any(|check| check.has_connected)
-                || activity != Activity::Finished
-                || self.services.under_test().all(Instance::is_over)
-                || round > 0 && self.checks.iter().zip(&earlier).all(is_unchanged);
-            if is_final || round == RECHECKS_MAX {
-                break;
-            }
+        self.run_all_checks(host).await?;
+        for _ in 0..RECHECKS_MAX {
             // Ending the load early must not be the reason for a failure.
             let skipped = if self.attached.is_none() { self.load_left(host) } else { Duration::ZERO };
-            let pause = skipped.max(RECHECK_FACTOR * self.application.quiet);
-            self.wait_while_viable(host, (pause, Faults::Off), |_, _| false).await?;
+            if !self.recheck(host, skipped.max(RECHECK_FACTOR * self.application.quiet)).await? {
+                break;
+            }
+        }
+        for _ in 0..LONG_RECHECKS_MAX {
+            let publishes = self.recorder.read().publishes.len();
+            let pause = LONG_RECHECK.max(self.longest_sleep() + self.application.quiet);
+            let has_changed = host.has_virtual_time() && self.recheck(host, pause).await?;
+            let new = self.recorder.read().publishes.len() - publishes;
+            if !has_changed || new == 0 || new >= LATE_PUBLISHES_MAX {
+                break;
+            }
         }
         Ok(())
     }
 
-    async fn run_check<H: Host>(
-        &mut self,
-        host: &mut H,
-        check: Check,
-        activity: Activity,
-    ) -> Result<CheckRun, Halt<H::Error>> {
-        let (output, connections) = (self.services.launcher.new_output(), self.recorder.read().clients.len());
+    /// Returns when the last sleeping thread of the application wakes up, within the time that Ferret waits for a job.
+    fn longest_sleep(&self) -> Duration {
+        let children = self.services.under_test().filter_map(|instance| instance.owner.child.borrow().clone());
+        let sleeps = children.flat_map(|child| child.sleeps());
+        sleeps.filter(|sleep| !self.quiet.limits.is_out_of_reach(nanos(*sleep))).max().unwrap_or_default()
+    }
+
+    /// Repeats failed checks after `pause`. Returns whether they ran, and their output changed.
+    async fn recheck<H: Host>(&mut self, host: &mut H, pause: Duration) -> Result<bool, Halt<H::Error>> {
+        let is_final = !self.checks.iter().any(CheckRun::has_failed)
+            || self.checks.iter().any(|check| check.has_connected)
+            || self.final_activity != Activity::Finished
+            || self.services.under_test().all(Instance::is_over);
+        if is_final {
+            return Ok(false);
+        }
+        let publishes_max = self.recorder.read().publishes.len() + LATE_PUBLISHES_MAX;
+        let is_costly = |run: &mut Self, _: &mut H| run.recorder.read().publishes.len() >= publishes_max;
+        self.wait_while_viable(host, (pause, Faults::Off), is_costly).await?;
+        let earlier = std::mem::take(&mut self.checks);
+        self.run_all_checks(host).await?;
+        let differs = |(one, other): (&CheckRun, &CheckRun)| one.status != other.status || one.text() != other.text();
+        Ok(self.checks.iter().zip(&earlier).any(differs))
+    }
+
+    async fn run_all_checks<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
+        self.wait_until_quiet(host).await?;
+        for check in self.application.checks.clone() {
+            let run = self.run_check(host, check).await?;
+            self.checks.push(run);
+        }
+        Ok(())
+    }
+
+    async fn run_check<H: Host>(&mut self, host: &mut H, check: Check) -> Result<CheckRun, Halt<H::Error>> {
+        let output = self.services.launcher.new_output();
+        let connections = self.recorder.read().clients.len();
         let launch = self.services.launcher.prepare(&check.name, &check.command, &Variables::new(), &output);
-        let cut_short = || "the run ended before the check had finished".to_owned();
-        let status = match if self.is_viable() { spawn(host, launch) } else { Err(cut_short()) } {
+        let child = match self.is_viable() {
+            true => spawn(host, launch),
+            false if self.services.start_failure.is_some() => {
+                Err("the check did not run, because the application did not start".to_owned())
+            }
+            false => Err("the check did not run, because the run ended early".to_owned()),
+        };
+        let status = match child {
             Ok(child) => {
                 self.wait_while_viable(host, (check.timeout, Faults::Off), |_, _| child.status().is_some()).await?;
                 child.status().ok_or_else(|| match self.is_viable() {
                     true => format!("the check did not finish within {:?}: raise its `timeout`", check.timeout),
-                    false => cut_short(),
+                    false => "the run ended before the check had finished".to_owned(),
                 })
             }
             Err(why) => Err(why),
         };
         let has_connected = self.recorder.read().clients[connections..].iter().any(|name| name == TOOLS);
+        let ended_consumer = self.ended_consumer();
+        Ok(CheckRun { check, status, output, has_connected, activity: self.final_activity.clone(), ended_consumer })
+    }
+
+    /// Describes the end of a consumer's process that was not restarted.
+    fn ended_consumer(&self) -> Option<String> {
         let recording = self.recorder.read();
         let has_consumed =
             |it: &&Instance| recording.consumers.iter().any(|one| recording.client_name(one.channel) == it.owner.name);
-        let ended = self.services.under_test().filter(|it| it.is_over()).filter(has_consumed);
-        let ended_consumer =
-            ended.filter_map(|it| Some(format!("{} {}", it.owner.name, it.lives.last()?.end.as_ref()?))).next();
-        let refusal = recording.channels.iter().rev().find_map(|channel| match &channel.end {
-            Some((_, End::ChannelError { text, .. })) => Some(format!(
-                "the broker closed a channel of {} ({text})",
-                recording.clients[channel.client.0 as usize]
-            )),
-            _ => None,
-        });
-        Ok(CheckRun { earlier_problem: ended_consumer.or(refusal), check, status, output, has_connected, activity })
+        let mut ended = self.services.under_test().filter(|it| it.is_over()).filter(has_consumed);
+        ended.find_map(|it| Some(format!("{} {}", it.owner.name, it.lives.last()?.end.as_ref()?)))
     }
 }

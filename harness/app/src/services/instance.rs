@@ -4,13 +4,13 @@ use std::{ffi::OsString, process::ExitStatus, rc::Rc};
 
 use ferret_history::nanos;
 use ferret_reports::{ProcessLife, ProcessRecord};
-use ferret_scenario::application::{Process, Restart};
+use ferret_scenario::application::{Process, Ready, Restart, Role};
 
 use super::launcher::{Launcher, SharedOutput, describe_exit, spawn};
 use crate::{
     Host, Signal, Variables,
     proxy::{interceptor::Owner, relay::Ending},
-    recording::{SECOND, Time},
+    recording::{End, Exit, ExitCause, Recording, SECOND, Time},
 };
 
 /// A process is killed this long after SIGTERM.
@@ -33,6 +33,15 @@ pub enum State {
     Down,
 }
 
+/// An exit that no step caused, and that is not the normal end of the process's work.
+pub struct Crash {
+    pub at: Time,
+    /// How the process ended, such as "exited with status 1".
+    pub how: String,
+    /// A sentence with the last lines of its output, or nothing.
+    pub output: String,
+}
+
 pub struct Instance {
     pub spec: Rc<Process>,
     pub owner: Rc<Owner>,
@@ -41,8 +50,10 @@ pub struct Instance {
     pub lives: Vec<ProcessLife>,
     /// Why the process violates `app-command`.
     pub failure: Option<String>,
-    /// When the process first failed by itself, and how.
-    pub first_crash: Option<(Time, String)>,
+    /// The last lines of output before `failure`.
+    pub failure_output: String,
+    pub first_crash: Option<Crash>,
+    pub crashes: usize,
     /// The numbers of faults that keep the process down, and that keep it paused.
     pub held_down: u32,
     pub paused: u32,
@@ -51,29 +62,32 @@ pub struct Instance {
     pub(super) variables: Variables,
     /// Whether the next exit is followed by a start, if Ferret overrides the restart policy.
     restarts: Option<bool>,
+    /// Whether Ferret is stopping the process for good, as opposed to for a step.
+    is_retired: bool,
     failures: u32,
     progress_at_start: u64,
 }
 
 impl Instance {
     pub(super) fn new(spec: &Rc<Process>, owner: Rc<Owner>, variables: Variables, output: SharedOutput) -> Self {
-        let (lives, failure, held_down, paused, attached, restarts, failures, progress_at_start) = Default::default();
-        let (spec, state) = (Rc::clone(spec), State::Waiting);
         Self {
-            spec,
+            spec: Rc::clone(spec),
             owner,
-            state,
+            state: State::Waiting,
             output,
-            lives,
-            failure,
+            lives: Vec::new(),
+            failure: None,
+            failure_output: String::new(),
             first_crash: None,
-            held_down,
-            paused,
-            attached,
+            crashes: 0,
+            held_down: 0,
+            paused: 0,
+            attached: None,
             variables,
-            restarts,
-            failures,
-            progress_at_start,
+            restarts: None,
+            is_retired: false,
+            failures: 0,
+            progress_at_start: 0,
         }
     }
 
@@ -85,6 +99,11 @@ impl Instance {
     pub fn is_looping(&self, now: Time) -> bool {
         let is_young = self.lives.last().is_some_and(|life| life.to_ns.is_some() || now < life.from_ns + BACKOFF_MAX);
         self.failures >= FAILURES_MAX / 2 && !self.is_over() && is_young
+    }
+
+    /// Returns whether a process of the scenario is running and has never had a connection.
+    pub fn has_never_connected(&self, recording: &Recording) -> bool {
+        self.owner.is_one_process && !self.is_over() && !recording.clients.contains(&self.owner.name)
     }
 
     pub fn is_busy(&self) -> bool {
@@ -102,8 +121,10 @@ impl Instance {
         let status = self.owner.child.borrow().as_ref().and_then(|child| child.status());
         match (self.state, status) {
             (_, Some(status)) => {
-                let is_clean = self.state == State::Running && status.success();
-                launcher.recorder.write().exits.entry(self.owner.name.clone()).or_default().push((now, is_clean));
+                let exit = Exit { at: now, cause: self.exit_cause(status) };
+                self.output.borrow_mut().end_line();
+                self.note_crash(exit, status, &launcher.recorder.read());
+                launcher.recorder.write().exits.entry(self.owner.name.clone()).or_default().push(exit);
                 self.exited(now, status, is_calm);
             }
             (State::Due(at), _) if at <= now && self.held_down == 0 => self.start(host, launcher),
@@ -127,16 +148,47 @@ impl Instance {
         }
     }
 
+    fn exit_cause(&self, status: ExitStatus) -> ExitCause {
+        match (self.state, status.success()) {
+            (State::Running, true) => ExitCause::Finished,
+            (State::Running, false) => ExitCause::Failed,
+            _ if self.is_retired => ExitCause::Retired,
+            (_, true) => ExitCause::Stopped,
+            (_, false) => ExitCause::Killed,
+        }
+    }
+
+    fn note_crash(&mut self, exit: Exit, status: ExitStatus, recording: &Recording) {
+        let is_crash = match exit.cause {
+            ExitCause::Failed => true,
+            ExitCause::Finished => self.has_quit(recording),
+            ExitCause::Killed | ExitCause::Stopped | ExitCause::Retired => false,
+        };
+        if is_crash {
+            self.crashes += 1;
+            let crash = || Crash { at: exit.at, how: describe_exit(status), output: self.output.borrow().tail() };
+            self.first_crash = self.first_crash.take().or_else(|| Some(crash()));
+        }
+    }
+
+    /// Returns whether an exit with status 0 ends a process that is meant to go on: a server or consumer that is always
+    /// restarted, or a consumer whose subscription was interrupted.
+    fn has_quit(&self, recording: &Recording) -> bool {
+        let started = self.lives.last().map_or(0, |life| life.from_ns);
+        let mut of_this_life = recording.consumers.iter().rev().take_while(|consumer| consumer.asked >= started);
+        let last_consumer = of_this_life.find(|consumer| recording.client_name(consumer.channel) == self.owner.name);
+        let was_interrupted =
+            last_consumer.and_then(|it| it.end.as_ref()).is_some_and(|(_, end)| *end != End::ByClient);
+        let is_server = last_consumer.is_some() || self.spec.role == Role::Helper || self.spec.ready != Ready::Started;
+        was_interrupted || is_server && self.spec.restart == Restart::Always
+    }
+
     fn exited(&mut self, now: Time, status: ExitStatus, is_calm: bool) {
         self.owner.child.take();
-        self.output.borrow_mut().end_line();
         let (life, how) = (self.lives.last_mut().expect("the process has started"), describe_exit(status));
         life.to_ns = Some(now);
         life.end.get_or_insert(how.clone());
         let has_failed = self.state == State::Running && !status.success();
-        if has_failed && self.first_crash.is_none() {
-            self.first_crash = Some((now, format!("{} {how}{}", self.owner.name, self.output.borrow().tail())));
-        }
         let is_looping = has_failed && self.owner.progress.get() == self.progress_at_start;
         // During a fault the count still grows, for the backoff, but stays well below the limit.
         self.failures =
@@ -152,13 +204,14 @@ impl Instance {
             return;
         }
         self.state = if self.state == State::Running && !has_failed { State::Finished } else { State::Down };
-        if has_failed {
+        if has_failed && self.failure.is_none() {
             let what = match (&self.attached, by_policy) {
                 (Some(_), _) => format!("the command failed ({status})"),
-                (None, true) => format!("{} {how}, again and again", self.owner.name),
+                (None, true) => format!("{} {how} again and again, in a crash loop", self.owner.name),
                 (None, false) => format!("{} {how}, and has no `restart` policy", self.owner.name),
             };
-            self.failure.get_or_insert(what + &self.output.borrow().tail());
+            self.failure = Some(what);
+            self.failure_output = self.output.borrow().tail();
         }
     }
 
@@ -178,7 +231,7 @@ impl Instance {
     /// Stops the process permanently.
     pub fn retire(&mut self, now: Time) {
         match self.state {
-            State::Running => _ = self.end(now, Signal::Terminate, None, "was stopped at the end"),
+            State::Running => self.is_retired = self.end(now, Signal::Terminate, None, "was stopped at the end"),
             State::Waiting | State::Due(_) => self.state = State::Down,
             State::Stopping(_) | State::Finished | State::Down => {}
         }

@@ -158,7 +158,8 @@ impl Services {
         let own = members.iter().take(1).flat_map(|it| it.variables.clone()).filter(|(it, _)| !it.starts_with("AMQP"));
         let own: Variables = own.collect();
         let mut run = |command, output: &SharedOutput| spawn(host, self.launcher.prepare(name, command, &own, output));
-        if let Some(failure) = members.iter().find_map(|member| member.failure.clone()) {
+        if let Some(failure) = members.iter().find_map(|member| Some(member.failure.clone()? + &member.failure_output))
+        {
             return Err(failure);
         }
         if now > *deadline {

@@ -97,7 +97,8 @@ fn publishes_and_acks_of_a_transaction_count_from_its_commit() {
         script
     };
     assert_eq!([run(&commit).fates(), run(&rollback).fates()], [[Acked, Lost], [Lost, RolledBack]]);
-    assert_eq!([run(&commit).drain([1]).found(), run(&rollback).drain([0, 1]).found()], ["", "no-phantom"]);
+    let found = [run(&commit).drain([1]).found(), run(&rollback).drain([0, 1]).found()];
+    assert_eq!(found, ["app-unconsumed~", "no-phantom app-unconsumed~"]);
 }
 
 #[test]

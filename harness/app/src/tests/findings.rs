@@ -17,7 +17,7 @@ fn start() -> Script {
 #[test]
 fn a_loss_without_confirms_is_the_applications_unless_the_message_may_expire() {
     let run = |arguments| Script::new(true).queue("q", arguments).send("", "q", false, "a").wait(50).found();
-    assert_eq!([run(json!({})), run(json!({"x-message-ttl": 10}))], ["app-confirms", ""]);
+    assert_eq!([run(json!({})), run(json!({"x-message-ttl": 10}))], ["app-confirms", "app-drops~"]);
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn an_unroutable_message_fails_only_if_its_exchange_has_subscribers() {
             .confirm()
             .found()
     };
-    assert_eq!([run("amq.direct"), run("amq.topic")], ["app-routing", "app-subscribers"]);
+    assert_eq!([run("amq.direct"), run("amq.topic")], ["app-routing", "app-subscribers~"]);
 }
 
 #[test]
@@ -69,8 +69,8 @@ fn confirms_of_a_classic_queue_are_fragile() {
 
 #[test]
 fn a_rejection_without_a_dead_letter_exchange_is_reported() {
-    assert_eq!(start().publish(1).consume("q", false).deliver(0).reject(false).found(), "app-drops");
-    assert_eq!(start().publish(1).consume("q", false).deliver(0).reject(true).drain([0]).found(), "");
+    assert_eq!(start().publish(1).consume("q", false).deliver(0).reject(false).found(), "app-drops~");
+    assert_eq!(start().publish(1).consume("q", false).deliver(0).reject(true).drain([0]).found(), "app-unconsumed~");
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn a_message_that_always_fails_is_poison() {
     };
     assert_eq!(
         [run(15, true), run(3, true), run(21, false), run(20, false)],
-        ["app-poison", "", "app-poison", "no-confirmed-loss"]
+        ["app-poison", "app-unconsumed~", "app-poison", "no-confirmed-loss"]
     );
 }
 
@@ -154,7 +154,7 @@ fn a_consumer_must_subscribe_again_after_a_reconnect_or_a_cancel() {
     let cancelled = |again| finish(start().consume("q", false).broker(cancel.clone()), again);
     assert_eq!(
         [reconnect(false), reconnect(true), cancelled(false), cancelled(true)],
-        ["app-resumes", "", "app-resumes", ""]
+        ["app-resumes", "app-unconsumed~", "app-resumes", "app-unconsumed~"]
     );
 }
 
@@ -186,7 +186,8 @@ fn a_consumer_must_regain_its_rate_and_its_prefetch() {
         script.fault(10).disconnect(false).connect().client(qos(prefetch)).consume("q", false);
         script.repeat(later, |script, index| script.deliver(30 + index).wait(work).ack()).drain(30 + later..200).found()
     };
-    assert_eq!([run(20, 1000), run(1, 100), run(20, 200)], ["app-throughput", "app-throughput", ""]);
+    let is_slow = [run(20, 1000), run(1, 100), run(20, 200)].map(|found| found.contains("app-throughput"));
+    assert_eq!(is_slow, [true, true, false]);
 }
 
 #[test]

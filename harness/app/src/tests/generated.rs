@@ -25,7 +25,7 @@ use crate::{
     Network, Stream,
     client::{Client, Failure, Login},
     drain::Drain,
-    findings::{Ending, findings},
+    findings::{Conclusion, Ending, findings},
     intervals::Disturbances,
     ledger::{Evidence, Ledger},
     mark, proxy,
@@ -248,14 +248,11 @@ async fn assert_lost(seed: u64, recorder: &Rc<Recorder>, address: &str, expected
         if lost.len() > expected.len() && recorder.now() < ending.at + 30 * SECOND {
             continue;
         }
-        let (table, mut found) = (ledger.table(), findings(&ledger, ending));
+        let (table, mut found) = (ledger.table(), findings(&ledger, &Conclusion::at(ending)).results);
         assert_eq!(lost, expected, "seed {seed}: {table:#?}");
         assert_eq!(table.fates.values().sum::<u64>(), recording.publishes.len() as u64);
-        // These applications discard messages on purpose, which is a warning.
-        found.retain(|result| {
-            matches!(result.verdict, InvariantVerdict::Violated | InvariantVerdict::Undecided)
-                && result.name != "app-drops"
-        });
+        // These applications discard and leave messages on purpose, which is a warning.
+        found.retain(|result| matches!(result.verdict, InvariantVerdict::Violated | InvariantVerdict::Undecided));
         let names: Vec<_> = found.iter().map(|result| &result.name).collect();
         assert_eq!(names, vec!["no-confirmed-loss"; expected.len()], "seed {seed}: {found:#?}");
         return table.fates;

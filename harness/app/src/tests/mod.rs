@@ -6,3 +6,4 @@ mod generated;
 mod incidents;
 mod policies;
 pub(crate) mod script;
+mod verdicts;

@@ -17,11 +17,11 @@ use warren::amqp::codec;
 use warren_platform::NodeId;
 
 use crate::{
-    findings::{Ending, findings},
-    intervals::Disturbances,
+    findings::{Conclusion, Ending, Wait, findings},
+    intervals::{Disturbances, Outage},
     ledger::{Account, Evidence, Ledger},
     mark,
-    recording::{MILLISECOND, Recorder, SECOND, Time},
+    recording::{Exit, ExitCause, MILLISECOND, Process, Recorder, SECOND, Time},
     topology::{Definitions, Exports, Topology},
     tracker::{Origin, Tracker, next_frame},
 };
@@ -114,14 +114,30 @@ pub struct Script {
     now: Time,
     tag: u64,
     faults: Vec<(Time, Time)>,
+    outages: Vec<Outage>,
     exports: Exports,
+    /// When the application ended, if that was before the end of the script.
+    ended: Option<Time>,
+    conclude: Box<dyn Fn(&mut Conclusion)>,
 }
 
 impl Script {
     pub fn new(sees_all_clients: bool) -> Self {
         let (current, forwarded, trackers, tag, faults, exports) = Default::default();
         let recorder = Recorder::new(Box::new(|| 0), 7, sees_all_clients);
-        let mut script = Self { recorder, current, forwarded, trackers, now: 10 * SECOND, tag, faults, exports };
+        let mut script = Self {
+            recorder,
+            current,
+            forwarded,
+            trackers,
+            now: 10 * SECOND,
+            tag,
+            faults,
+            outages: Vec::new(),
+            exports,
+            ended: None,
+            conclude: Box::new(|_| {}),
+        };
         script.connect();
         script
     }
@@ -174,6 +190,60 @@ impl Script {
     pub fn fault(&mut self, milliseconds: u64) -> &mut Self {
         self.faults.push((self.now, self.now + milliseconds * MILLISECOND));
         self.wait(milliseconds)
+    }
+
+    /// Connects as a process of the scenario, with confirms and a heartbeat interval of 10 s.
+    pub fn process(&mut self, name: &'static str) -> &mut Self {
+        let process = move || Some(Process { pid: None, name: name.to_owned() });
+        self.connect_as(Origin::Application(Box::new(process)), "/").client(select_confirms());
+        self.recorder.write().connections.last_mut().unwrap().heartbeat = 10 * SECOND;
+        self
+    }
+
+    /// Records the exit of the current connection's process, and closes that connection.
+    pub fn exit(&mut self, cause: ExitCause) -> &mut Self {
+        let name = self.recorder.read().clients[self.current].clone();
+        self.recorder.write().exits.entry(name).or_default().push(Exit { at: self.now, cause });
+        self.disconnect(true)
+    }
+
+    /// Ends the application's work after a complete wait, and closes its connections. `change` adjusts that ending.
+    pub fn end(&mut self, change: impl Fn(&mut Conclusion) + 'static) -> &mut Self {
+        self.ended = Some(self.wait(10_000).now);
+        self.conclude = Box::new(move |conclusion| {
+            conclusion.wait = Wait::Complete;
+            change(conclusion);
+        });
+        self.wait(1);
+        for connection in 0..self.trackers.len() {
+            if self.recorder.read().connections[connection].end.is_none() {
+                self.on(connection).disconnect(true);
+            }
+        }
+        self
+    }
+
+    /// Takes node 1, which has all connections so far, down for this long. The script goes on at once.
+    pub fn outage(&mut self, milliseconds: u64) -> &mut Self {
+        let to = self.now + milliseconds * MILLISECOND;
+        self.faults.push((self.now, to));
+        self.outages.push(Outage { node: NodeId(1), from: self.now, to, is_partition: false });
+        self
+    }
+
+    /// Moves the last connection to node 2.
+    pub fn on_other_node(&mut self) -> &mut Self {
+        self.recorder.write().connections.last_mut().unwrap().node = Some(NodeId(2));
+        self
+    }
+
+    pub fn close_channel(&mut self, text: &str, class_id: u16) -> &mut Self {
+        let close = channel::Close { reply_code: 406, reply_text: text.into(), class_id, method_id: 0 };
+        self.broker(AMQPClass::Channel(channel::AMQPMethod::Close(close)))
+    }
+
+    pub fn confirm_close(&mut self) -> &mut Self {
+        self.client(AMQPClass::Channel(channel::AMQPMethod::CloseOk(Default::default())))
     }
 
     pub fn disconnect(&mut self, by_client: bool) -> &mut Self {
@@ -295,8 +365,12 @@ impl Script {
         for queue in (0..queues).map(QueueId) {
             self.recorder.write().drained.entry(queue).or_insert((self.now, Ok(())));
         }
-        let (recording, disturbances) =
-            (&*self.recorder.read(), &Disturbances::during(self.faults.iter().copied().collect()));
+        let recording = &*self.recorder.read();
+        let disturbances = &Disturbances {
+            of_cluster: self.outages.iter().map(|outage| (outage.from, outage.to)).collect(),
+            outages: self.outages.clone(),
+            ..Disturbances::during(self.faults.iter().copied().collect())
+        };
         read(&Ledger::of(&Evidence {
             recording,
             topology: Topology::of(recording, &self.exports, disturbances),
@@ -309,16 +383,26 @@ impl Script {
     }
 
     pub fn results(&self) -> Vec<InvariantResult> {
-        let mut results =
-            self.judge(|ledger| findings(ledger, Ending { at: self.now, is_cut_short: false, liveness: 5 * SECOND }));
-        results.retain(|result| matches!(result.verdict, InvariantVerdict::Violated | InvariantVerdict::Undecided));
+        let mut conclusion =
+            Conclusion::at(Ending { at: self.ended.unwrap_or(self.now), is_cut_short: false, liveness: 5 * SECOND });
+        (self.conclude)(&mut conclusion);
+        let mut results = self.judge(|ledger| findings(ledger, &conclusion).results);
+        results.retain(|result| {
+            result.is_warning() || matches!(result.verdict, InvariantVerdict::Violated | InvariantVerdict::Undecided)
+        });
         results
     }
 
-    /// The names of the violated checks, and with a question mark those of the undecided ones.
+    /// The names of the violated checks. A question mark follows an undecided one, and `~` a warning from the table of
+    /// fates.
     pub fn found(&self) -> String {
         let name = |result: InvariantResult| {
-            result.name + if result.verdict == InvariantVerdict::Undecided { "?" } else { "" }
+            let mark = match result.verdict {
+                InvariantVerdict::Undecided => "?",
+                _ if result.is_warning() => "~",
+                _ => "",
+            };
+            result.name + mark
         };
         self.results().into_iter().map(name).collect::<Vec<_>>().join(" ")
     }

@@ -18,6 +18,9 @@ use crate::{
     recording::{Consumer, Delivery, End, Get, Seen, Settlement, Time},
 };
 
+/// The class id of `basic`.
+const BASIC: u16 = 60;
+
 #[derive(Default)]
 pub struct Consuming {
     prefetch: u16,
@@ -31,6 +34,11 @@ pub struct Consuming {
     pub(super) unsettled: BTreeMap<u64, usize>,
     /// The tag, delivery and settlement of each settle in the open transaction, in transaction mode.
     transaction: Option<Vec<(u64, usize, Settlement)>>,
+    /// The deliveries that each unanswered `tx.commit` settles.
+    committing: VecDeque<Vec<usize>>,
+    /// The deliveries that were settled since the client first used an unknown delivery tag. The broker closes the
+    /// channel at that tag, and ignores all later frames.
+    after_unknown_tag: Option<Vec<usize>>,
 }
 
 impl Consuming {
@@ -62,9 +70,13 @@ impl Consuming {
             AMQPClass::Basic(Basic::Recover(_) | Basic::RecoverAsync(_)) => self.requeue_all(cx),
             AMQPClass::Tx(Tx::Select(_)) => _ = self.transaction.get_or_insert_default(),
             AMQPClass::Tx(Tx::Commit(_)) => {
+                // Like an ack, a commit may have taken effect although the connection broke before its answer.
+                let mut settled = Vec::new();
                 for (_, index, how) in self.transaction.iter_mut().flat_map(mem::take) {
                     cx.recording.deliveries[index].settled = Some((cx.now, how));
+                    settled.push(index);
                 }
+                self.committing.push_back(settled);
             }
             AMQPClass::Tx(Tx::Rollback(_)) => self.roll_back(),
             _ => {}
@@ -80,6 +92,7 @@ impl Consuming {
                 }
             }
             AMQPClass::Basic(Basic::Cancel(cancel)) => self.cancel(cx, cancel, End::Cancelled),
+            AMQPClass::Tx(Tx::CommitOk(_)) => _ = self.committing.pop_front(),
             AMQPClass::Basic(reply @ (Basic::GetOk(_) | Basic::GetEmpty(_))) => {
                 let Some(index) = self.getting.pop_front() else { return };
                 let get = &mut cx.recording.gets[index];
@@ -172,7 +185,18 @@ impl Consuming {
             Settle::Reject { requeue } => (refusal(requeue), false),
             Settle::Nack { requeue, multiple } => (refusal(requeue), multiple),
         };
+        // The broker ignores the frames of a channel that is closing.
+        if cx.recording.channel(cx.channel).end.is_some() {
+            return;
+        }
+        let is_known = self.unsettled.contains_key(&tag) || multiple && tag == 0;
+        if !is_known {
+            self.after_unknown_tag.get_or_insert_default();
+        }
         for (tag, index) in take_tags(&mut self.unsettled, tag, multiple) {
+            if let Some(doubtful) = &mut self.after_unknown_tag {
+                doubtful.push(index);
+            }
             match &mut self.transaction {
                 Some(transaction) => transaction.push((tag, index, how)),
                 None => cx.recording.deliveries[index].settled = Some((cx.now, how)),
@@ -180,8 +204,13 @@ impl Consuming {
         }
     }
 
-    /// The broker has closed the channel, which answers the pending gets.
-    pub(super) fn refused(&mut self, cx: &mut Context<'_>) {
+    /// The broker has closed the channel because of a method of this class. That answers the pending gets, and requeues
+    /// the deliveries whose settlement the broker has not accepted.
+    pub(super) fn refused(&mut self, cx: &mut Context<'_>, class: u16) {
+        let ignored = self.after_unknown_tag.take().filter(|_| class == BASIC);
+        for index in self.committing.drain(..).chain(ignored).flatten() {
+            cx.recording.deliveries[index].settled = Some((cx.now, Settlement::Requeued));
+        }
         self.getting.drain(..).for_each(|index| cx.recording.gets[index].answered = Some(cx.now));
     }
 

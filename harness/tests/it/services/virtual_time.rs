@@ -89,15 +89,37 @@ fn an_exploration_crashes_between_two_commits_that_follow_slow_work() {
 
 #[test]
 #[ignore = "second tier: real processes"]
-fn unfinished_work_and_a_crash_without_a_fault_are_reported_although_the_check_passes() {
+fn a_missing_ack_fails_and_a_crash_without_a_fault_is_reported_although_the_check_passes() {
     let unacked = Shop::with("").replace("shop.py", "MISTAKE != \"ack-early\"", "order != 'order-5'");
-    // After 10 s of silence, the client would reconnect and receive the order again.
-    let unacked = unacked.replace("shop.toml", "run = {", "run = { liveness = '5s',");
-    unacked.expect("ferret run shop.toml", 0, "When Ferret stopped waiting, billing had not acked");
+    // After 10 s of silence, the client reconnects and receives the order again.
+    unacked.expect("ferret run shop.toml", 100, "1 message was redelivered again and again and never acked");
     let crashing = Shop::with("").replace("shop.py", "print(\"billed\", order)", "assert order != 'order-2'");
-    crashing.expect("ferret run shop.toml", 0, "failed without a fault. billing exited with status 1");
+    crashing.expect("ferret run shop.toml", 0, "failed without a fault. At 0.3 s, billing exited with status 1");
     assert!(!crashing.run("ferret run shop.toml", 0).contains("\\n"), "a traceback keeps its lines");
     assert!(!Shop::with("").run("ferret run shop.toml", 0).contains("warning"));
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn an_exit_after_a_fault_is_reported_with_its_output_under_a_restart_policy() {
+    let shop = Shop::with_steps("{ after = { acked = 2 }, reset = { process = 'billing' } }");
+    assert!(!shop.run("ferret run shop.toml", 0).contains("app-crashes"));
+    let shop = shop.replace("shop.py", "print(\"reconnecting:\", error)", "sys.exit('giving up')");
+    shop.expect("ferret run shop.toml", 0, "billing exited with status 1. Its output: | billed order-1");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn slow_work_needs_no_setting_and_the_fates_are_printed() {
+    let slow_jobs = Shop::with("").replace("shop.py", "0.08", "30");
+    let output = slow_jobs.run("ferret run shop.toml", 0);
+    assert!(output.contains("5 publishes 5 acked by a consumer 0 lost") && !output.contains("warning"), "{output}");
+    slow_jobs.expect("MISTAKE=ack-early ferret run shop.toml --seeds 1..2", 0, "5 acked by a consumer");
+    let late = "[[processes]]\nname = 'late'\ncommand = ['sh', '-c', 'sleep 400; touch $FERRET_DATA/done']\n\
+                [[checks]]\nname = 'done'\ncommand = ['test', '-e', '${FERRET_DATA}/done']";
+    Shop::with(late).run("ferret run shop.toml", 0);
+    let idle = "[[processes]]\nname = 'idle'\ncommand = ['sleep', '9999']";
+    assert!(!Shop::with(idle).run("ferret run shop.toml", 0).contains("warning"));
 }
 
 #[test]

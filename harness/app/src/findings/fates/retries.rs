@@ -1,0 +1,117 @@
+//! Decides whether a publisher sent a message again after the broker had not accepted it.
+
+use std::collections::BTreeMap;
+
+use super::table::Retry;
+use crate::{
+    findings::Ending,
+    intervals::LAG,
+    ledger::{Account, Ledger, Outcome},
+    recording::{Address, Answer, ExitCause, Process, Time},
+};
+
+/// A body that was accepted more often at one address does not identify a message.
+const SAME_BODY_MAX: usize = 3;
+
+/// The publishes that share a `message_id`, a body, or a publisher and an address.
+pub struct Copies<'a> {
+    ledger: &'a Ledger<'a>,
+    /// The last publish of each id to each address, and (`None`) to any. A relay forwards an id to another address.
+    last_by_id: BTreeMap<(&'a str, Option<&'a Address>), usize>,
+    by_body: BTreeMap<(u64, &'a Address), SameBody>,
+    /// The last publish of each body to any address.
+    last_by_body: BTreeMap<u64, usize>,
+    /// The times of the confirmed publishes of each process to each address.
+    confirmed: BTreeMap<(&'a Option<Process>, &'a Address), Vec<Time>>,
+}
+
+#[derive(Default)]
+struct SameBody {
+    last: usize,
+    accepted: usize,
+}
+
+/// The result of a search for a later copy of a publish.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum LaterCopy {
+    /// The index of the last copy.
+    Found(usize),
+    None,
+    /// Too many messages have the same body.
+    Unrecognisable,
+}
+
+impl<'a> Copies<'a> {
+    pub fn of(ledger: &'a Ledger<'a>) -> Self {
+        let mut copies = Self {
+            ledger,
+            last_by_id: BTreeMap::new(),
+            by_body: BTreeMap::new(),
+            last_by_body: BTreeMap::new(),
+            confirmed: BTreeMap::new(),
+        };
+        for account in ledger.accounts.iter().filter(|account| account.entries[0].outcome != Outcome::RolledBack) {
+            let Account { index, publish, .. } = *account;
+            let address = &*publish.address;
+            if let Some(id) = &account.message_id {
+                copies.last_by_id.insert((id, None), index);
+                copies.last_by_id.insert((id, Some(address)), index);
+            }
+            copies.last_by_body.insert(publish.body.hash, index);
+            let same_body = copies.by_body.entry((publish.body.hash, address)).or_default();
+            same_body.last = index;
+            if publish.confirmed().is_some() && account.entries[0].queue.is_some() {
+                same_body.accepted += 1;
+                let process = &ledger.evidence.recording.connection(publish.channel).process;
+                copies.confirmed.entry((process, address)).or_default().push(publish.at);
+            }
+        }
+        copies
+    }
+
+    pub fn later_copy(&self, account: &Account<'_>) -> LaterCopy {
+        let publish = account.publish;
+        let same_address = Some(&*publish.address).filter(|_| !account.deliveries.is_empty());
+        let by_id = account.message_id.as_deref().and_then(|id| self.last_by_id.get(&(id, same_address)).copied());
+        if let Some(index) = by_id.filter(|index| *index > account.index) {
+            return LaterCopy::Found(index);
+        }
+        // After a return or a nack, a publisher may choose another address.
+        let was_refused = publish.returned && publish.mandatory || matches!(publish.answer, Some((_, Answer::Nacked)));
+        let address = match self.last_by_body.get(&publish.body.hash) {
+            Some(last) if was_refused => &self.ledger.accounts[*last].publish.address,
+            _ => &publish.address,
+        };
+        match self.by_body.get(&(publish.body.hash, address)).filter(|same| same.last > account.index) {
+            Some(same) if same.accepted <= SAME_BODY_MAX => LaterCopy::Found(same.last),
+            Some(_) if account.message_id.is_none() => LaterCopy::Unrecognisable,
+            Some(_) | None => LaterCopy::None,
+        }
+    }
+
+    /// Returns what the publisher did about a failed publish. `is_silent` means that the broker did not report it.
+    pub fn retry(&self, account: &Account<'_>, is_silent: bool, ending: Ending) -> Retry {
+        let recording = self.ledger.evidence.recording;
+        let publish = account.publish;
+        let learned = publish.answer.map(|(at, _)| at).or(publish.returned.then_some(publish.at));
+        let process = &recording.connection(publish.channel).process;
+        let confirmed = self.confirmed.get(&(process, &publish.address)).map_or(&[][..], Vec::as_slice);
+        let first_after = |time: Time| confirmed.get(confirmed.partition_point(|at| *at <= time)).copied();
+        // A process that publishes other messages for a while has had its chance to retry.
+        let went_on = first_after(learned.unwrap_or(publish.at) + LAG);
+        let exit = recording.next_exit(publish.channel, publish.at).filter(|exit| exit.at < ending.at);
+        let exit = exit.filter(|exit| went_on.is_none_or(|went_on| exit.at < went_on));
+        let had_no_time = ending.is_cut_short && learned.is_none_or(|at| at + LAG >= ending.at);
+        match (self.later_copy(account), exit.map(|exit| exit.cause)) {
+            (LaterCopy::Found(_), _) => Retry::Resent,
+            (LaterCopy::Unrecognisable, _) if is_silent => Retry::Unrecognisable,
+            (LaterCopy::None, _) if is_silent => Retry::Never,
+            (_, Some(ExitCause::Retired)) => Retry::NoTime,
+            (_, Some(ExitCause::Failed | ExitCause::Killed | ExitCause::Stopped)) => Retry::Crashed,
+            _ if had_no_time => Retry::NoTime,
+            (LaterCopy::Unrecognisable, _) => Retry::Unrecognisable,
+            (LaterCopy::None, _) if first_after(publish.at).is_some() => Retry::OtherMessages,
+            (LaterCopy::None, _) => Retry::Never,
+        }
+    }
+}

@@ -1,0 +1,353 @@
+//! Describes the messages that do not pass. A remedy is given only where the situation shows that it fits.
+
+use std::collections::BTreeMap;
+
+use ferret_history::ChannelId;
+
+use super::{
+    Subject,
+    situations::Situations,
+    table::{Consumer, Discarding, Exposure, Failure, Holding, Loss, NoConsumer, Retry, Situation, Takeback},
+};
+use crate::{
+    findings::{
+        Case, SHOWN, Wait,
+        causes::causes,
+        counted, duration,
+        publishing::{MAKE_DURABLE, durability_risk},
+        quoted, were,
+    },
+    ledger::{Account, Entry, Outcome},
+    recording::{Delivery, End, Recording},
+};
+
+const USE_MANUAL_ACKS: &str = "Turn off automatic acks, and ack after the work";
+const USE_CONFIRMS: &str = "Turn on publisher confirms (`confirm.select`), and publish unconfirmed messages again";
+const LIMIT_RETRIES: &str = "Limit the retries (`x-delivery-limit`, or the count in `x-death`), and dead-letter the message to a queue that keeps it";
+const RAISE_LIVENESS: &str =
+    "In real time, Ferret waits only for `liveness`. If the work is only slow, raise that under `[run]`";
+
+/// Continues "3 messages were".
+pub fn predicate(situation: Situation) -> &'static str {
+    match situation {
+        Situation::AckedAfter(Takeback::ForgottenAck) => "left unacked until the consumer timeout",
+        Situation::AckedAfter(Takeback::SlowJob | Takeback::MissedHeartbeats) => "taken back from a busy consumer",
+        Situation::AutoAcked(_) | Situation::Lost(Loss::AutoAck) => {
+            "acked automatically and may never have been processed"
+        }
+        Situation::Poison => "redelivered again and again and never acked",
+        Situation::Republished => "published again and again by a consumer",
+        Situation::Held(Holding::Overtaken | Holding::Alone, _) => "delivered and never acked",
+        Situation::Held(Holding::Behind, _) => "left behind a delivery that was never acked",
+        Situation::Left(..) => "never consumed",
+        Situation::Unread(NoConsumer::NotDue, _) => "still waiting for a delay",
+        Situation::Unread(..) => "left in a queue without a consumer",
+        Situation::Discarded(Discarding::ByApplication) => "purged or deleted by the application",
+        Situation::Discarded(Discarding::ByQueue | Discarding::Unwanted) => "discarded by the rules of a queue",
+        Situation::Discarded(Discarding::RefusedSilently) | Situation::Lost(Loss::WithoutConfirms) => {
+            "published without confirms and lost"
+        }
+        Situation::Failed(Failure::Unconfirmed, Retry::Unrecognisable) => "not confirmed",
+        Situation::Failed(Failure::Unconfirmed, _) => "not confirmed and never published again",
+        Situation::Failed(Failure::Uncommitted, _) => "never committed",
+        Situation::Failed(Failure::Unrouted, Retry::Unrecognisable) => "routed to no queue",
+        Situation::Failed(Failure::Unrouted, _) => "routed to no queue and never published again",
+        Situation::WithoutSubscriber => "published without a subscriber",
+        Situation::Lost(Loss::Confirmed) => "lost",
+        Situation::Lost(Loss::Transient) => "confirmed, kept only in memory, and lost with a node",
+        Situation::Unchecked => "not checked",
+        Situation::Expected
+        | Situation::Acked
+        | Situation::DeadLettered
+        | Situation::InFlight
+        | Situation::AckLost
+        | Situation::RolledBack => "accounted for",
+    }
+}
+
+pub fn summary(situation: Situation, count: usize) -> String {
+    match situation {
+        Situation::Lost(Loss::Confirmed) => {
+            counted(count, "confirmed message was lost", "confirmed messages were lost")
+        }
+        _ => format!("{} {}", were(count), predicate(situation)),
+    }
+}
+
+/// Counts the unchecked messages by their reason.
+pub fn unchecked<'a>(subjects: impl Iterator<Item = Subject<'a>>) -> String {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for subject in subjects {
+        if let Subject::Publish(_, Entry { outcome: Outcome::Unchecked(why), .. }) = subject {
+            *counts.entry(why).or_default() += 1;
+        }
+    }
+    let reasons = counts.iter().take(SHOWN).map(|(why, count)| format!("{} not checked: {why}", were(*count)));
+    reasons.collect::<Vec<_>>().join(". ")
+}
+
+pub struct Wording<'s, 'a> {
+    pub situations: &'s Situations<'a>,
+}
+
+impl Wording<'_, '_> {
+    fn recording(&self) -> &Recording {
+        self.situations.ledger.evidence.recording
+    }
+
+    pub fn case(&self, subject: Subject<'_>, situation: Situation) -> Case {
+        let (account, entry) = match subject {
+            Subject::Publish(account, entry) => (account, entry),
+            Subject::Foreign(delivery) => return self.automatic_ack(delivery),
+        };
+        let recording = self.recording();
+        let of_publish = || Case::of_message(self.situations.ledger, (account, entry));
+        let Some(queue) = entry.queue else { return of_publish() };
+        let mut deliveries = account.consumed_from(queue, recording);
+        let ended = self.situations.conclusion.ending.at;
+        let case = match situation {
+            Situation::AutoAcked(_) => deliveries.rfind(|it| it.no_ack).map(|delivery| self.automatic_ack(delivery)),
+            Situation::AckedAfter(_) => deliveries.rev().nth(1).map(|delivery| {
+                let held = duration(delivery.until().saturating_sub(delivery.at));
+                self.received(delivery, &format!(", and had not acked it when the broker took it back {held} later"))
+            }),
+            Situation::Poison => self.poison(account, entry),
+            Situation::Republished => {
+                let rounds = self.situations.lineage.descent(account.index).rounds;
+                let text = format!("published {} again, in round {rounds} of a loop", quoted(recording, account.index));
+                Some(Case { text, ..of_publish() })
+            }
+            Situation::Held(holding @ (Holding::Overtaken | Holding::Alone), _) => {
+                let last = deliveries.clone().rfind(|delivery| delivery.at <= ended);
+                deliveries.next().zip(last).map(|(first, last)| {
+                    let later = if holding == Holding::Overtaken { ", although it acked later deliveries" } else { "" };
+                    let again = if std::ptr::eq(first, last) { "" } else { " again" };
+                    let held = duration(ended - last.at);
+                    self.received(last, &format!("{again}, and had not acked it {held} later{later}"))
+                })
+            }
+            _ => None,
+        };
+        case.unwrap_or_else(of_publish)
+    }
+
+    fn received(&self, delivery: &Delivery, rest: &str) -> Case {
+        let recording = self.recording();
+        let message = delivery.publish.map_or_else(|| "a message".to_owned(), |index| quoted(recording, index));
+        let text = format!("received {message} from queue {}{rest}", recording.queue(delivery.queue));
+        Case { at: delivery.at, channel: delivery.channel, text }
+    }
+
+    fn automatic_ack(&self, delivery: &Delivery) -> Case {
+        let recording = self.recording();
+        let end = recording.channel(delivery.channel).end.as_ref();
+        let cut = end.filter(|(_, end)| *end == End::ConnectionLost).map(|(at, _)| (*at, "lost its connection"));
+        let exit = recording.next_exit(delivery.channel, delivery.at).map(|exit| (exit.at, "its process ended"));
+        let is_recent = self.situations.automatic.exposure(delivery) == Some(Exposure::Recent);
+        let interruption = if is_recent {
+            cut.or(exit)
+        } else {
+            exit.filter(|it| it.0 < self.situations.conclusion.ending.at).or(cut)
+        };
+        let rest =
+            interruption.map(|(at, how)| format!(", and {how} {} later", duration(at.saturating_sub(delivery.at))));
+        self.received(delivery, &format!(" with an automatic ack{}", rest.unwrap_or_default()))
+    }
+
+    fn poison(&self, account: &Account<'_>, entry: &Entry) -> Option<Case> {
+        let consumed =
+            if entry.deliveries > 0 { entry } else { account.entries.iter().rfind(|it| it.deliveries > 0)? };
+        let mut deliveries = account.consumed_from(consumed.queue?, self.recording());
+        let count = deliveries.clone().count();
+        let fate = self.situations.ledger.describe(account, entry);
+        Some(self.received(deliveries.next()?, &format!(" for the first of {count} times. It {fate}")))
+    }
+
+    /// Returns the sentences that follow the first case: the cause, if the evidence shows one, and the remedy.
+    pub fn advice(&self, subject: Subject<'_>, situation: Situation) -> String {
+        let Subject::Publish(account, entry) = subject else { return USE_MANUAL_ACKS.to_owned() };
+        let consumer = self.case(subject, situation).channel;
+        let sentences = match situation {
+            Situation::AutoAcked(_) | Situation::Lost(Loss::AutoAck) => vec![USE_MANUAL_ACKS.to_owned()],
+            Situation::AckedAfter(Takeback::ForgottenAck) => {
+                vec!["It acked later deliveries meanwhile. Ack or reject every delivery, on every path".to_owned()]
+            }
+            Situation::AckedAfter(Takeback::SlowJob | Takeback::MissedHeartbeats) => self.causes(consumer),
+            Situation::Poison => {
+                let causes = self.causes(consumer);
+                if causes.is_empty() { vec![LIMIT_RETRIES.to_owned()] } else { causes }
+            }
+            Situation::Republished => vec!["Limit the retries".to_owned(), self.expectation(entry)],
+            Situation::Held(holding, wait) => self.held(entry, holding, wait),
+            Situation::Left(state, wait) => self.left(entry, state, wait),
+            Situation::Unread(reason, wait) => self.unread(account, entry, reason, wait),
+            Situation::Discarded(Discarding::RefusedSilently) | Situation::Lost(Loss::WithoutConfirms) => {
+                vec![USE_CONFIRMS.to_owned()]
+            }
+            Situation::Discarded(Discarding::ByQueue) => {
+                vec!["If these messages matter, use a durable queue with a dead-letter exchange".to_owned()]
+            }
+            Situation::Failed(failure, retry) => failed(failure, retry),
+            Situation::WithoutSubscriber => {
+                vec!["If these messages matter, bind a durable queue before publishing".to_owned()]
+            }
+            Situation::Lost(Loss::Transient) => {
+                let why = durability_risk(self.situations.ledger, account, entry).unwrap_or_default();
+                vec![format!("RabbitMQ does not promise to keep it: {why}"), MAKE_DURABLE.to_owned()]
+            }
+            Situation::Lost(Loss::Confirmed) => self.confirmed_loss(account, entry),
+            Situation::Discarded(Discarding::ByApplication | Discarding::Unwanted)
+            | Situation::Unchecked
+            | Situation::Expected
+            | Situation::Acked
+            | Situation::DeadLettered
+            | Situation::InFlight
+            | Situation::AckLost
+            | Situation::RolledBack => Vec::new(),
+        };
+        sentences.join(". ")
+    }
+
+    fn causes(&self, channel: ChannelId) -> Vec<String> {
+        causes(self.situations.ledger.evidence, Some(&self.recording().connection(channel).process))
+    }
+
+    /// Says how the scenario can expect the message to stay in its queue.
+    fn expectation(&self, entry: &Entry) -> String {
+        let name = entry.queue.map_or("", |queue| &self.recording().queue(queue).name);
+        format!("If the messages are meant to stay there, add `fates = {{ queued = [{name:?}] }}` under `[expect]`")
+    }
+
+    /// Says why Ferret did not wait longer, unless it waited until nothing more could happen.
+    fn wait(&self, wait: Wait) -> Option<String> {
+        match wait {
+            Wait::Complete => None,
+            Wait::Brief => Some(RAISE_LIVENESS.to_owned()),
+            Wait::Abandoned => self.situations.conclusion.unfinished.clone(),
+            Wait::Skipped => Some("The run ended while the consumer may still have been working".to_owned()),
+        }
+    }
+
+    fn held(&self, entry: &Entry, holding: Holding, wait: Wait) -> Vec<String> {
+        let readers = entry.queue.and_then(|queue| self.situations.leftovers.readers.get(&queue));
+        let mut sentences = readers.map_or_else(Vec::new, |it| self.causes(it.held.unwrap_or(it.channel)));
+        if holding == Holding::Overtaken {
+            sentences.push("Ack or reject every delivery, on every path".to_owned());
+        }
+        sentences.extend(self.wait(wait));
+        sentences
+    }
+
+    fn left(&self, entry: &Entry, state: Consumer, wait: Wait) -> Vec<String> {
+        let Some(readers) = entry.queue.and_then(|queue| self.situations.leftovers.readers.get(&queue)) else {
+            return Vec::new();
+        };
+        let recording = self.recording();
+        let consumer = recording.owner(readers.channel);
+        let ended = self.situations.conclusion.ending.at;
+        let is_subscribed = recording.consumers.iter().any(|it| it.channel == readers.channel && it.until() >= ended);
+        let mut sentences = vec![match state {
+            Consumer::Exited => format!("Its consumer {consumer} had exited, and was not restarted"),
+            Consumer::KeptDown => {
+                format!(
+                    "A step ended its consumer {consumer} for good. Give the step a `for`, or the process a `restart` policy"
+                )
+            }
+            Consumer::Released => format!("Its consumer, {consumer}, ended before it had emptied the queue"),
+            Consumer::Running if is_subscribed => {
+                format!("Its consumer {consumer} was subscribed, and received nothing")
+            }
+            Consumer::Running | Consumer::NeverResumed | Consumer::ChannelClosed => {
+                format!("Its consumer {consumer} was running, and had stopped reading the queue")
+            }
+        }];
+        let causes = self.causes(readers.channel);
+        let has_cause = !causes.is_empty();
+        sentences.extend(causes);
+        match state {
+            _ if has_cause => {}
+            Consumer::Running => sentences.extend(self.wait(wait)),
+            Consumer::Exited | Consumer::Released => sentences.push(self.expectation(entry)),
+            Consumer::KeptDown | Consumer::NeverResumed | Consumer::ChannelClosed => {}
+        }
+        sentences
+    }
+
+    fn unread(&self, account: &Account<'_>, entry: &Entry, reason: NoConsumer, wait: Wait) -> Vec<String> {
+        let recording = self.recording();
+        let mut sentences = Vec::new();
+        match reason {
+            NoConsumer::WrongQueue | NoConsumer::IdleConsumer => {
+                sentences.extend(self.situations.leftovers.idle_queue(account).map(|(idle, _)| {
+                    let consumer = recording.owner(idle.channel);
+                    let queue = recording.queue(idle.queue);
+                    format!(
+                        "Meanwhile {consumer} received nothing from queue {queue}. Check the names and the bindings"
+                    )
+                }));
+            }
+            NoConsumer::UnconnectedProcess => {
+                let names = self.situations.conclusion.unconnected.join(", ");
+                sentences.push(format!("If the consumer is {names}, it never connected: does it read AMQP_URL?"));
+                return vec![format!("{} {}", sentences[0], self.expectation(entry))];
+            }
+            NoConsumer::NotDue => {
+                let delay = self.situations.ledger.evidence.delay(account, entry).unwrap_or_default();
+                sentences.push(format!("The queue dead-letters it after {}", duration(delay)));
+                return match wait {
+                    Wait::Abandoned => sentences.into_iter().chain(self.wait(wait)).collect(),
+                    Wait::Skipped => sentences,
+                    Wait::Complete | Wait::Brief => {
+                        sentences.push("To wait for that, raise `liveness` under `[run]`".to_owned());
+                        sentences
+                    }
+                };
+            }
+            NoConsumer::Parked | NoConsumer::Output => {}
+        }
+        sentences.push(self.expectation(entry));
+        sentences
+    }
+
+    fn confirmed_loss(&self, account: &Account<'_>, entry: &Entry) -> Vec<String> {
+        let ledger = self.situations.ledger;
+        let risk = durability_risk(ledger, account, entry);
+        let mut hints: Vec<_> = risk.map(|why| format!("A likely cause: {why}. {MAKE_DURABLE}")).into_iter().collect();
+        if entry.is_dead_letter {
+            hints.push("RabbitMQ can lose dead letters unless `x-dead-letter-strategy` is `at-least-once`".to_owned());
+        }
+        hints.extend(ledger.evidence.topology.policy_caveat().map(str::to_owned));
+        if !ledger.evidence.topology.has_definitions {
+            hints
+                .push("If a policy gives the queue a TTL or a limit, pass the broker's HTTP API with --api".to_owned());
+        }
+        hints
+    }
+}
+
+fn failed(failure: Failure, retry: Retry) -> Vec<String> {
+    let remedy = match failure {
+        Failure::Unconfirmed => {
+            "Keep each message until it is confirmed, and publish it again after a nack or a lost channel"
+        }
+        Failure::Uncommitted => "It closed the channel with an open transaction. Send `tx.commit` first",
+        Failure::Unrouted => {
+            "Check the routing key and the bindings. Publish with `mandatory` and handle `basic.return`, or give the \
+             exchange an alternate exchange"
+        }
+    };
+    let sentences: &[&str] = match retry {
+        Retry::Never => &[remedy],
+        Retry::OtherMessages => {
+            &["No later message has its id or its body, so only a check can show a retry under a new id", remedy]
+        }
+        Retry::Unrecognisable => {
+            &["Many messages have the same body, so a retry cannot be recognised. Give each message a `message_id`"]
+        }
+        Retry::Crashed => {
+            &["The process ended before it could retry. Only a check can show whether it had accepted that work"]
+        }
+        Retry::Notification | Retry::NoTime | Retry::Resent => &[],
+    };
+    sentences.iter().map(|sentence| (*sentence).to_owned()).collect()
+}

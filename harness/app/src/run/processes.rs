@@ -1,0 +1,119 @@
+//! The findings about the application's processes: whether they start, crash and finish.
+
+use ferret_reports::{InvariantResult, InvariantVerdict};
+use ferret_scenario::findings::Severity;
+
+use super::{AppRun, checks::CheckRun, quiet::Activity};
+use crate::{
+    findings::{Conclusion, causes, causes_in_connections, counted, holds, seconds},
+    ledger::Evidence,
+    services::instance::Instance,
+};
+
+const COMMAND: &str = "app-command";
+
+impl AppRun<'_> {
+    /// Reports the exits that no step caused. A restart policy would hide them.
+    pub(super) fn crashes_result(&self, evidence: &Evidence<'_>) -> InvariantResult {
+        let instances = &self.services.instances;
+        let result = holds("app-crashes", "no process exits unless a step ends it", instances.len(), "processes");
+        let reported = self.failed_instance().map(|instance| &instance.owner.name);
+        let others = instances.iter().filter(|instance| Some(&instance.owner.name) != reported);
+        let mut crashed: Vec<_> = others.filter_map(|it| Some((it, it.first_crash.as_ref()?))).collect();
+        crashed.sort_by_key(|(_, crash)| crash.at);
+        let Some(&(instance, crash)) = crashed.first() else { return result };
+
+        let name = &instance.owner.name;
+        let mut sentences = vec![format!("At {}, {name} {}", seconds(crash.at), crash.how)];
+        if crashed.len() > 1 || instance.crashes > 1 {
+            let counts: Vec<_> = crashed.iter().map(|(it, _)| format!("{} of {}", it.crashes, it.owner.name)).collect();
+            sentences.push(format!("Such exits in all: {}", counts.join(", ")));
+        }
+        sentences.extend(causes(evidence, Some(&instance.owner.process())));
+        let exits = counted(crashed.iter().map(|(it, _)| it.crashes).sum(), "process", "processes");
+        let summary = match evidence.disturbances.active.overlapping(0, crash.at).next() {
+            Some(_) => format!("{exits} exited unexpectedly after a fault"),
+            None => format!("{exits} failed without a fault"),
+        };
+        violated(result, &summary, sentences.join(". ") + &crash.output)
+    }
+
+    /// Reports that Ferret stopped waiting for unfinished work, unless a check or one of `findings` says so.
+    pub(super) fn finishes_result(&self, findings: &[InvariantResult], conclusion: &Conclusion) -> InvariantResult {
+        let result = holds("app-finishes", "the application finishes its work", 1, "run");
+        if self.services.start_failure.is_some() {
+            // `app-command` fails the run, unless the scenario makes it a warning.
+            let is_unreported = conclusion.severities.get(COMMAND) == Some(&Severity::Warn) && self.checks.is_empty();
+            return InvariantResult {
+                verdict: if is_unreported { InvariantVerdict::Undecided } else { InvariantVerdict::Vacuous },
+                explanation: is_unreported.then(|| "the application did not start, so it was not tested".to_owned()),
+                checked: 0,
+                ..result
+            };
+        }
+        let explains = |finding: &InvariantResult| {
+            let severity = conclusion.severities.get(&finding.name).copied().or(Severity::default_of(&finding.name));
+            finding.verdict == InvariantVerdict::Violated && severity != Some(Severity::Warn)
+                || finding.verdict == InvariantVerdict::Undecided
+        };
+        let is_reported = self.checks.iter().any(CheckRun::has_failed)
+            || matches!(self.final_activity, Activity::Endless(_)) && !self.checks.is_empty()
+            || findings.iter().any(explains);
+        match conclusion.unfinished.clone().filter(|_| !is_reported) {
+            Some(why) => violated(result, "the application was judged before it had finished", why),
+            None => result,
+        }
+    }
+
+    /// Returns the process that `app-command` reports.
+    fn failed_instance(&self) -> Option<&Instance> {
+        self.services.instances.iter().find(|instance| instance.failure.is_some())
+    }
+
+    /// Returns the result of `app-command`, unless Ferret has started no command.
+    pub(super) fn command_result(&self, evidence: &Evidence<'_>) -> Option<InvariantResult> {
+        let recording = evidence.recording;
+        let instances = &self.services.instances;
+        let unit = if instances.len() > 1 { "commands" } else { "command" };
+        let result = holds(COMMAND, "the command exits successfully", instances.len().max(1), unit);
+        let failure = self.services.start_failure.clone().or_else(|| {
+            let instance = self.failed_instance()?;
+            let process = instance.owner.process();
+            let mut sentences = vec![instance.failure.clone()?];
+            sentences.extend(causes_in_connections(evidence, process.is_some().then_some(&process)));
+            Some(sentences.join(". ") + &instance.failure_output)
+        });
+        let is_connected = match self.application.processes.is_empty() {
+            true => recording.dials > 0,
+            false => self.attached.is_some() || instances.iter().any(|it| recording.clients.contains(&it.owner.name)),
+        };
+        let (verdict, why) = match (&recording.amqp_1_client, failure) {
+            (Some(client), _) => (
+                InvariantVerdict::Undecided,
+                format!(
+                    "{client} speaks AMQP 1.0, and Ferret follows only AMQP 0-9-1. Use a client library for AMQP 0-9-1"
+                ),
+            ),
+            (None, Some(failure)) => (InvariantVerdict::Violated, failure),
+            _ if instances.is_empty() => return None,
+            _ if is_connected || !self.is_complete => return Some(result),
+            _ => {
+                let subject = if self.attached.is_some() { "the command" } else { "the application" };
+                (
+                    InvariantVerdict::Violated,
+                    format!("{subject} never connected to the cluster: does it read AMQP_URL?"),
+                )
+            }
+        };
+        Some(InvariantResult { verdict, explanation: Some(why), required: !self.checks.is_empty(), ..result })
+    }
+}
+
+fn violated(result: InvariantResult, summary: &str, why: String) -> InvariantResult {
+    InvariantResult {
+        verdict: InvariantVerdict::Violated,
+        lost: Some(summary.to_owned()),
+        explanation: Some(why),
+        ..result
+    }
+}

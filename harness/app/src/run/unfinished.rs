@@ -1,0 +1,199 @@
+//! Finds the work that the application has not finished, and how long that work can take.
+
+use std::collections::BTreeMap;
+
+use ferret_history::QueueId;
+use ferret_scenario::{application::Role, fates::ExpectedFates};
+
+use super::{
+    limits::{Limits, Patience},
+    traffic::Traffic,
+};
+use crate::{
+    ledger::{Account, Entry, Evidence, Ledger, Outcome},
+    recording::{Answer, Consumer, End, ExitCause, NEVER, Time},
+    services::{
+        Services,
+        instance::{Instance, State},
+    },
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unfinished {
+    /// A clause in the past tense, such as "billing had not acked orders/3".
+    pub what: String,
+    pub patience: Patience,
+    /// Ferret waits in case the work is coming, but the application is finished without it.
+    pub is_optional: bool,
+}
+
+impl Unfinished {
+    fn required(what: String, patience: Patience) -> Self {
+        Self { what, patience, is_optional: false }
+    }
+
+    fn optional(patience: Patience) -> Self {
+        Self { what: String::new(), patience, is_optional: true }
+    }
+}
+
+pub struct Search<'a> {
+    pub evidence: &'a Evidence<'a>,
+    pub services: &'a Services,
+    pub traffic: &'a Traffic,
+    pub limits: &'a Limits,
+    pub expected: &'a ExpectedFates,
+    pub now: Time,
+}
+
+impl Search<'_> {
+    /// Returns the first of the unfinished work that can take longest.
+    pub fn run(&self) -> Option<Unfinished> {
+        let has_consumer = self.evidence.recording.consumers.iter().any(|consumer| consumer.end.is_none());
+        if self.services.under_test().all(Instance::is_over) && !has_consumer {
+            return None;
+        }
+        let busy = self.services.under_test().find(|instance| instance.is_busy());
+        let busy = busy.map(|it| Unfinished::required(format!("{} was computing", it.owner.name), Patience::Long));
+        let of_processes = self.services.instances.iter().filter_map(|instance| self.recovery(instance));
+        let of_messages = [self.unconfirmed(), self.unacked(), self.waiting(), busy];
+        let found: Vec<Unfinished> = of_processes.chain(of_messages.into_iter().flatten()).collect();
+        let patience = found.iter().map(|work| work.patience).max()?;
+        let first = found.into_iter().min_by_key(|work| (work.is_optional, std::cmp::Reverse(work.patience)))?;
+        Some(Unfinished { patience, ..first })
+    }
+
+    /// Returns what the process has not done yet after its start or after an interruption.
+    fn recovery(&self, instance: &Instance) -> Option<Unfinished> {
+        let recording = self.evidence.recording;
+        let name = &instance.owner.name;
+        let process = instance.owner.process();
+        let last_exit = recording.exits.get(name).and_then(|exits| exits.last());
+        let started = match instance.state {
+            State::Finished | State::Down => return None,
+            // A job that succeeds and is always restarted would never be quiet.
+            _ if last_exit.is_some_and(|exit| exit.cause == ExitCause::Finished) => return None,
+            State::Waiting | State::Due(_) | State::Stopping(_) => {
+                return Some(Unfinished::required(format!("{name} was about to start"), Patience::Long));
+            }
+            State::Running if instance.spec.role == Role::Helper || process.is_none() => return None,
+            State::Running => instance.lives.last()?.from_ns,
+        };
+        let interrupted = |end: &Option<(Time, End)>| end.as_ref().filter(|it| it.1 != End::ByClient).map(|it| it.0);
+        let connections = || recording.connections.iter().filter(|connection| connection.process == process);
+        let lost = connections().filter_map(|connection| interrupted(&connection.end)).fold(started, Time::max);
+        let is_connected = connections().any(|connection| connection.opened >= lost);
+
+        // A reply queue is needed only for the next request.
+        let is_standing = |consumer: &&Consumer| !self.evidence.topology.is_reply_queue(consumer.queue, consumer.asked);
+        let own_consumers = || recording.consumers.iter().filter(|it| recording.client_name(it.channel) == name);
+        let consumers = || own_consumers().filter(is_standing);
+        let cancelled = consumers().filter_map(|consumer| interrupted(&consumer.end)).fold(started, Time::max);
+        if consumers().next().is_some() && consumers().all(|consumer| consumer.attached < Some(cancelled)) {
+            let what = if is_connected { "had not subscribed again" } else { "had not reconnected" };
+            // A consumer may notice the interruption only after its current job.
+            let mut deliveries = recording.consumed().filter(|it| recording.client_name(it.channel) == name);
+            let was_working = cancelled > started && deliveries.any(|it| it.until() >= cancelled);
+            let patience = if was_working { Patience::Long } else { Patience::Recovery };
+            return Some(Unfinished::required(format!("{name} {what}"), patience));
+        }
+
+        let of_this_life = recording.publishes.iter().enumerate().rev().take_while(|(_, it)| it.at >= started);
+        let publishes = of_this_life.filter(|(_, publish)| recording.client_name(publish.channel) == name);
+        let answers = publishes.clone().filter(|(index, _)| !self.traffic.is_background(*index));
+        let answers = answers.filter_map(|(_, publish)| publish.answer);
+        let failed = answers.filter(|(_, it)| matches!(it, Answer::Nacked | Answer::Interrupted)).map(|it| it.0).max();
+        if failed.is_some_and(|failed| publishes.clone().all(|(_, publish)| publish.at <= failed)) {
+            let what = format!("{name} had not published again after a failed publish");
+            return Some(Unfinished::required(what, Patience::Recovery));
+        }
+
+        // The process may be starting or backing off. It may as well connect only when it has work, or never.
+        let may_connect_soon = !is_connected && self.now < lost + self.limits.liveness;
+        may_connect_soon.then(|| Unfinished::optional(Patience::Short))
+    }
+
+    /// Background traffic always has a message under way, so only its older messages are unfinished.
+    fn is_awaited(&self, publish: usize) -> bool {
+        !self.traffic.is_background(publish)
+            || self.evidence.recording.publishes[publish].at + self.limits.quiet < self.now
+    }
+
+    fn unconfirmed(&self) -> Option<Unfinished> {
+        let mut publishes = self.evidence.recording.publishes.iter().enumerate();
+        let (index, _) =
+            publishes.find(|(index, it)| it.awaited.is_some() && it.answer.is_none() && self.is_awaited(*index))?;
+        let what = format!("{} was not confirmed", self.evidence.recording.message_name(index));
+        Some(Unfinished::required(what, Patience::Recovery))
+    }
+
+    fn unacked(&self) -> Option<Unfinished> {
+        let mut unsettled = self.evidence.recording.consumed().filter(|delivery| delivery.settled.is_none());
+        let delivery = unsettled.find(|delivery| delivery.publish.is_none_or(|index| self.is_awaited(index)))?;
+        let message =
+            delivery.publish.map_or("a message".to_owned(), |index| self.evidence.recording.message_name(index));
+        let what = format!("{} had not acked {message}", self.evidence.recording.client_name(delivery.channel));
+        Some(Unfinished::required(what, Patience::Long))
+    }
+
+    /// Returns the message in a queue or in a delayed exchange that can take longest to leave it.
+    fn waiting(&self) -> Option<Unfinished> {
+        let recording = self.evidence.recording;
+        let readers = self.readers();
+        let has_unconnected_process =
+            self.services.under_test().any(|instance| instance.has_never_connected(recording));
+        let ledger = Ledger::of(self.evidence);
+        let waiting = ledger.entries().filter(|(account, entry)| is_waiting(account, entry));
+        let waiting = waiting.filter(|(account, _)| self.is_awaited(account.index)).filter_map(|(account, entry)| {
+            let queue = entry.queue?;
+            let delay = self.evidence.delay(account, entry).or(entry.entered.0.checked_sub(self.now));
+            let patience = match (delay, readers.get(&queue)) {
+                (Some(delay), _) if !self.limits.is_out_of_reach(delay) => Some(Patience::Long),
+                // The queue that dead-letters the message can take longer than the message's TTL.
+                (_, Some(Patience::Recovery)) if entry.is_dead_letter => Some(Patience::Long),
+                (_, Some(patience)) => Some(*patience),
+                (_, None) if has_unconnected_process && !entry.is_dead_letter => None,
+                (_, None) => return None,
+            };
+            let is_expected = self.expected.allows("queued", &recording.queue(queue).name);
+            Some((account.index, queue, patience)).filter(|_| !is_expected)
+        });
+        let (publish, queue, patience) = waiting.min_by_key(|(.., patience)| std::cmp::Reverse(*patience))?;
+        // Without a patience, the queue's consumer may be a process that is slow to start.
+        let Some(patience) = patience else { return Some(Unfinished::optional(Patience::Recovery)) };
+        let what = format!("{} was waiting in queue {}", recording.message_name(publish), recording.queue(queue));
+        Some(Unfinished::required(what, patience))
+    }
+
+    /// Returns the queues that the application reads, each with the time that its readers can need for a message.
+    fn readers(&self) -> BTreeMap<QueueId, Patience> {
+        let recording = self.evidence.recording;
+        // A client that polls, or that ends its own subscriptions, can come back at any time.
+        let polls = recording.gets.iter().map(|get| (get.queue, get.channel, Patience::Long));
+        let subscriptions = recording.consumers.iter().map(|consumer| {
+            let exit = recording.next_exit(consumer.channel, consumer.asked);
+            let is_paused = matches!(consumer.end, Some((_, End::ByClient)))
+                && exit.is_none_or(|exit| exit.cause == ExitCause::Finished);
+            (consumer.queue, consumer.channel, if is_paused { Patience::Long } else { Patience::Recovery })
+        });
+        let mut readers = BTreeMap::new();
+        for (queue, channel, patience) in polls.chain(subscriptions) {
+            let connection = recording.connection(channel);
+            if !connection.is_of_application() {
+                continue;
+            }
+            let is_reader = |instance: &&Instance| connection.service() == Some(&instance.owner.name);
+            let instance = self.services.instances.iter().find(is_reader);
+            let is_gone = connection.service().is_none() || instance.is_some_and(Instance::is_over);
+            let longest = readers.entry(queue).or_insert(Patience::Short);
+            *longest = if is_gone { *longest } else { patience.max(*longest) };
+        }
+        readers
+    }
+}
+
+/// Before the drain, a message that is in its queue looks like one that is missing.
+fn is_waiting(account: &Account<'_>, entry: &Entry) -> bool {
+    let may_be_accepted = account.publish.confirmed().is_some() || !account.publish.confirms || entry.deliveries > 0;
+    may_be_accepted && entry.settled == NEVER && matches!(entry.outcome, Outcome::Lost(_) | Outcome::Unchecked(_))
+}
