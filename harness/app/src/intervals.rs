@@ -4,7 +4,7 @@ use ferret_history::{EventKind, History};
 use ferret_reports::FaultRecord;
 use warren_platform::NodeId;
 
-use super::recording::{NEVER, SECOND, Time};
+use super::recording::{Connection, NEVER, SECOND, Time};
 
 /// Without a fault, the broker and the proxy see the same event at most this far apart.
 pub const LAG: Time = SECOND;
@@ -118,6 +118,13 @@ impl Disturbances {
             skews_clocks: faults.iter().any(|fault| fault.kind.starts_with("clock-")),
             ..Self::during(active.into_iter().collect())
         }
+    }
+
+    /// Returns when the connection's node first went down. After a power loss, the proxy sees the connection end only
+    /// when the client writes to it again.
+    pub fn node_failure(&self, connection: &Connection) -> Option<Time> {
+        let is_own = |(node, at): &&(NodeId, Time)| Some(*node) == connection.node && *at > connection.opened;
+        self.node_failures.iter().find(is_own).map(|(_, at)| *at)
     }
 
     /// The earliest time at which the broker can have seen the end of a connection that the proxy saw `at`.

@@ -84,6 +84,9 @@ pub(super) fn table(run: &RunRecord, log: &EventLog, number: usize) -> Markup {
 
 fn outage_table(run: &RunRecord, log: &EventLog, outages: &[QueueOutage], number: usize) -> Markup {
     if outages.is_empty() {
+        if let Some(stall) = run.invariants.iter().find(|result| result.name == "app-stalls" && result.lost.is_some()) {
+            return html! { h3 { "Unavailable to a stalled client" } p.caption { (stall.warning_text()) "." } };
+        }
         return html! { h3 { "Always available" } p.caption { "Publishers never waited long without a confirm." } };
     }
     html! {

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     intervals::Intervals,
     ledger::{Evidence, Ledger},
-    recording::{Answer, Publish},
+    recording::{Answer, NEVER, Publish},
 };
 
 pub(super) fn check(ledger: &Ledger<'_>, verdicts: &Verdicts<'_>, ending: Ending) -> Vec<InvariantResult> {
@@ -64,7 +64,7 @@ fn duplicates(ledger: &Ledger<'_>) -> InvariantResult {
 }
 
 /// Checks that the broker acks or nacks each publish within the liveness bound. Time does not count while a fault is
-/// active or the connection is blocked.
+/// active or the connection is blocked, or after the connection's node has gone down.
 fn liveness(Evidence { recording, disturbances, .. }: &Evidence<'_>, ending: Ending) -> InvariantResult {
     let cases = recording.publishes.iter().enumerate().filter_map(|(index, publish)| {
         let (from, to) = (publish.awaited?, publish.answer.map_or(ending.at, |(at, _)| at));
@@ -72,8 +72,9 @@ fn liveness(Evidence { recording, disturbances, .. }: &Evidence<'_>, ending: End
             return None;
         }
         let connection = recording.connection(publish.channel);
-        let excused: Intervals =
-            connection.blocked.iter().chain(&connection.unread).copied().chain(disturbances.active.iter()).collect();
+        let dead = disturbances.node_failure(connection).map(|at| (at, NEVER));
+        let of_connection = connection.blocked.iter().chain(&connection.unread).copied().chain(dead);
+        let excused: Intervals = of_connection.chain(disturbances.active.iter()).collect();
         let waited = excused.longest_gap(from, to);
         let text = format!(
             "published {} to {}, and got no answer in {} without any fault",

@@ -97,14 +97,14 @@ fn channel_error(recording: &Recording, is_concerned: Filter<'_>) -> Option<Stri
 /// A client without heartbeats does not notice that its node has lost power.
 fn dead_connection(evidence: &Evidence<'_>, is_concerned: Filter<'_>) -> Option<String> {
     connections(evidence.recording, is_concerned).find_map(|(name, connection)| {
-        let mut failures = evidence.disturbances.node_failures.iter();
-        let (node, failed) = failures.find(|(node, at)| Some(*node) == connection.node && *at > connection.opened)?;
+        let failed = evidence.disturbances.node_failure(connection)?;
+        let node = connection.node?;
         let was_unnoticed = connection.end.as_ref().is_none_or(|(at, end)| *end == End::ByClient && *at > failed + LAG);
         (connection.heartbeat == 0 && was_unnoticed).then(|| {
             format!(
                 "At {}, {node} went down. The connection of {name} has no heartbeats, so it never noticed. Turn \
                  heartbeats on",
-                seconds(*failed)
+                seconds(failed)
             )
         })
     })

@@ -56,8 +56,8 @@ pub struct Conclusion {
     pub checks: Checks,
     /// The scenario's processes that were not running at the end, with their last exit.
     pub ended: BTreeMap<String, ExitCause>,
-    /// The processes that were running at the end, and had never connected.
-    pub unconnected: Vec<String>,
+    /// The services that neither published nor received a message.
+    pub idle_processes: Vec<String>,
     pub expected: ExpectedFates,
     pub severities: BTreeMap<String, Severity>,
 }
@@ -93,7 +93,7 @@ impl Conclusion {
             recent_from: if ending.is_cut_short { ending.at.saturating_sub(2 * SECOND) } else { ending.at },
             checks: Checks::NoEvidence,
             ended: BTreeMap::new(),
-            unconnected: Vec::new(),
+            idle_processes: Vec::new(),
             expected: ExpectedFates::default(),
             severities: BTreeMap::new(),
         }

@@ -121,6 +121,7 @@ impl Absence {
                     .into_iter()
                     .flatten()
                     .chain(stalled)
+                    .chain(disturbances.node_failure(connection).map(|at| (at, NEVER)))
                     .chain(disturbances.felt.iter())
                     .collect()
             });

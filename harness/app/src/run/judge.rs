@@ -3,7 +3,7 @@
 use ferret_history::{History, Nanos};
 use ferret_reports::{ApplicationRecord, InvariantResult, InvariantVerdict, MessageLedger};
 use ferret_run::{RawRun, RunOptions, RunOutput};
-use ferret_scenario::application::ProtocolEvent;
+use ferret_scenario::application::{ProtocolEvent, Role};
 
 use super::{AppRun, checks::CheckRun};
 use crate::{
@@ -63,7 +63,7 @@ impl AppRun<'_> {
         let command = self.command_result(&evidence).filter(|_| interim.is_none());
         let has_failed = command.as_ref().is_some_and(|result| result.verdict == InvariantVerdict::Violated);
         let of_processes = (interim.is_none() && !self.application.processes.is_empty())
-            .then(|| [self.crashes_result(&evidence), self.finishes_result(&findings.results, &conclusion)]);
+            .then(|| [self.crashes_result(&evidence), self.finishes_result(&evidence, &findings.results, &conclusion)]);
         raw.found.extend(findings.results);
         raw.found.extend(command);
         raw.found.extend(of_processes.into_iter().flatten());
@@ -124,8 +124,8 @@ impl AppRun<'_> {
             let is_command = self.scenario.command_line().is_some() && exit == Some(ExitCause::Finished);
             conclusion.ended.insert(name.clone(), exit.filter(|_| !is_command).unwrap_or(ExitCause::Retired));
         }
-        let unconnected = self.services.under_test().filter(|instance| instance.has_never_connected(&recording));
-        conclusion.unconnected = unconnected.map(|instance| instance.owner.name.clone()).collect();
+        let idle = self.services.under_test().filter(|it| it.spec.role == Role::Service && it.is_idle(&recording));
+        conclusion.idle_processes = idle.map(|instance| instance.owner.name.clone()).collect();
         conclusion
     }
 

@@ -39,7 +39,12 @@ impl AppRun<'_> {
     }
 
     /// Reports that Ferret stopped waiting for unfinished work, unless a check or one of `findings` says so.
-    pub(super) fn finishes_result(&self, findings: &[InvariantResult], conclusion: &Conclusion) -> InvariantResult {
+    pub(super) fn finishes_result(
+        &self,
+        evidence: &Evidence<'_>,
+        findings: &[InvariantResult],
+        conclusion: &Conclusion,
+    ) -> InvariantResult {
         let result = holds("app-finishes", "the application finishes its work", 1, "run");
         if self.services.start_failure.is_some() {
             // `app-command` fails the run, unless the scenario makes it a warning.
@@ -60,7 +65,10 @@ impl AppRun<'_> {
             || matches!(self.final_activity, Activity::Endless(_)) && !self.checks.is_empty()
             || findings.iter().any(explains);
         match conclusion.unfinished.clone().filter(|_| !is_reported) {
-            Some(why) => violated(result, "the application was judged before it had finished", why),
+            Some(why) => {
+                let sentences: Vec<_> = [why].into_iter().chain(causes(evidence, None)).collect();
+                violated(result, "the application was judged before it had finished", sentences.join(". "))
+            }
             None => result,
         }
     }

@@ -140,8 +140,7 @@ impl Search<'_> {
     fn waiting(&self) -> Option<Unfinished> {
         let recording = self.evidence.recording;
         let readers = self.readers();
-        let has_unconnected_process =
-            self.services.under_test().any(|instance| instance.has_never_connected(recording));
+        let has_idle_process = self.services.under_test().any(|it| !it.is_over() && it.is_idle(recording));
         let ledger = Ledger::of(self.evidence);
         let waiting = ledger.entries().filter(|(account, entry)| is_waiting(account, entry));
         let waiting = waiting.filter(|(account, _)| self.is_awaited(account.index)).filter_map(|(account, entry)| {
@@ -152,14 +151,14 @@ impl Search<'_> {
                 // The queue that dead-letters the message can take longer than the message's TTL.
                 (_, Some(Patience::Recovery)) if entry.is_dead_letter => Some(Patience::Long),
                 (_, Some(patience)) => Some(*patience),
-                (_, None) if has_unconnected_process && !entry.is_dead_letter => None,
+                (_, None) if has_idle_process && !entry.is_dead_letter => None,
                 (_, None) => return None,
             };
             let is_expected = self.expected.allows("queued", &recording.queue(queue).name);
             Some((account.index, queue, patience)).filter(|_| !is_expected)
         });
         let (publish, queue, patience) = waiting.min_by_key(|(.., patience)| std::cmp::Reverse(*patience))?;
-        // Without a patience, the queue's consumer may be a process that is slow to start.
+        // The queue has had no consumer yet. An idle process may be one that is slow to start.
         let Some(patience) = patience else { return Some(Unfinished::optional(Patience::Recovery)) };
         let what = format!("{} was waiting in queue {}", recording.message_name(publish), recording.queue(queue));
         Some(Unfinished::required(what, patience))

@@ -101,9 +101,11 @@ impl Instance {
         self.failures >= FAILURES_MAX / 2 && !self.is_over() && is_young
     }
 
-    /// Returns whether a process of the scenario is running and has never had a connection.
-    pub fn has_never_connected(&self, recording: &Recording) -> bool {
-        self.owner.is_one_process && !self.is_over() && !recording.clients.contains(&self.owner.name)
+    /// Returns whether a process of the scenario has neither published nor received a message.
+    pub fn is_idle(&self, recording: &Recording) -> bool {
+        let publishers = recording.publishes.iter().map(|publish| publish.channel);
+        let mut channels = publishers.chain(recording.deliveries.iter().map(|delivery| delivery.channel));
+        self.owner.is_one_process && !channels.any(|channel| recording.client_name(channel) == self.owner.name)
     }
 
     pub fn is_busy(&self) -> bool {

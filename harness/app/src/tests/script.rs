@@ -369,6 +369,7 @@ impl Script {
         let disturbances = &Disturbances {
             of_cluster: self.outages.iter().map(|outage| (outage.from, outage.to)).collect(),
             outages: self.outages.clone(),
+            node_failures: self.outages.iter().map(|outage| (outage.node, outage.from)).collect(),
             ..Disturbances::during(self.faults.iter().copied().collect())
         };
         read(&Ledger::of(&Evidence {

@@ -65,7 +65,7 @@ fn messages_may_stay_only_in_a_queue_that_never_had_a_consumer_or_where_that_is_
         [run(true, |it| expect_queued(it, "q")), run(true, |it| expect_queued(it, "r"))],
         ["", "app-unconsumed"]
     );
-    assert_eq!(run(false, |it| it.unconnected.push("idle".to_owned())), "app-unconsumed~");
+    assert_eq!(run(false, |it| it.idle_processes.push("idle".to_owned())), "app-unconsumed~");
 }
 
 #[test]
@@ -337,4 +337,27 @@ fn a_steady_publisher_stalls_if_it_waits_for_its_node_and_an_idle_one_does_not()
         script.end(AS_IT_IS).drain(0..6).found()
     };
     assert_eq!([run(false, 0), run(true, 0), run(false, 5000)], ["app-stalls", "", ""]);
+}
+
+#[test]
+fn a_publisher_that_waits_on_a_dead_connection_is_blamed_and_not_the_broker() {
+    let run = |has_failed| {
+        let mut script = Script::with_queue(json!({}));
+        script.process("publisher").send("", "q", false, "a").when(has_failed, |it| it.outage(1000));
+        script.recorder.write().connections[1].heartbeat = 0;
+        script.end(|it| it.ending.is_cut_short = true);
+        script
+    };
+    assert_eq!([run(true).found(), run(false).found()], ["app-retries", "liveness app-retries"]);
+    assert!(reason(&run(true)).contains("has no heartbeats"));
+}
+
+#[test]
+fn the_silence_of_a_dead_connection_does_not_prove_that_a_message_was_missing() {
+    let run = |has_failed| {
+        let mut script = Script::with_queue(json!({"x-message-ttl": 5000}));
+        script.process("worker").consume("q", false).when(has_failed, |it| it.outage(1000)).wait(20_000);
+        script.process("publisher").publish(1).end(AS_IT_IS).fates()
+    };
+    assert_eq!([run(true), run(false)], [[Fate::Expired], [Fate::Lost]]);
 }

@@ -158,13 +158,15 @@ impl<'a> Leftovers<'a> {
         if self.evidence.delay(account, entry).is_some() {
             return NoConsumer::NotDue;
         }
-        if entry.is_dead_letter {
+        // A message that only passed through queues without consumers is not parked, but delayed or misdirected.
+        let had_consumer = |entry: &Entry| entry.queue.is_some_and(|queue| self.readers.contains_key(&queue));
+        if entry.is_dead_letter && account.entries.iter().any(had_consumer) {
             return NoConsumer::Parked;
         }
         match self.idle_queue(account) {
             Some((_, reason)) => reason,
-            None if self.conclusion.unconnected.is_empty() => NoConsumer::Output,
-            None => NoConsumer::UnconnectedProcess,
+            None if self.conclusion.idle_processes.is_empty() => NoConsumer::Output,
+            None => NoConsumer::IdleProcess,
         }
     }
 

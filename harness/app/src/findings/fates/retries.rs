@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::table::Retry;
 use crate::{
-    findings::Ending,
+    findings::{Conclusion, Wait},
     intervals::LAG,
     ledger::{Account, Ledger, Outcome},
     recording::{Address, Answer, ExitCause, Process, Time},
@@ -90,7 +90,8 @@ impl<'a> Copies<'a> {
     }
 
     /// Returns what the publisher did about a failed publish. `is_silent` means that the broker did not report it.
-    pub fn retry(&self, account: &Account<'_>, is_silent: bool, ending: Ending) -> Retry {
+    pub fn retry(&self, account: &Account<'_>, is_silent: bool, conclusion: &Conclusion) -> Retry {
+        let ending = conclusion.ending;
         let recording = self.ledger.evidence.recording;
         let publish = account.publish;
         let learned = publish.answer.map(|(at, _)| at).or(publish.returned.then_some(publish.at));
@@ -101,7 +102,8 @@ impl<'a> Copies<'a> {
         let went_on = first_after(learned.unwrap_or(publish.at) + LAG);
         let exit = recording.next_exit(publish.channel, publish.at).filter(|exit| exit.at < ending.at);
         let exit = exit.filter(|exit| went_on.is_none_or(|went_on| exit.at < went_on));
-        let had_no_time = ending.is_cut_short && learned.is_none_or(|at| at + LAG >= ending.at);
+        let waits_forever = conclusion.wait == Wait::Complete && publish.at < conclusion.recent_from;
+        let had_no_time = ending.is_cut_short && !waits_forever && learned.is_none_or(|at| at + LAG >= ending.at);
         match (self.later_copy(account), exit.map(|exit| exit.cause)) {
             (LaterCopy::Found(_), _) => Retry::Resent,
             (LaterCopy::Unrecognisable, _) if is_silent => Retry::Unrecognisable,

@@ -230,7 +230,7 @@ impl<'a> Situations<'a> {
 
     fn failed(&self, account: &Account<'_>, entry: &Entry, failure: Failure) -> Situation {
         let is_silent = matches!(entry.outcome, Outcome::Unroutable(_));
-        let retry = match self.copies.retry(account, is_silent, self.conclusion.ending) {
+        let retry = match self.copies.retry(account, is_silent, self.conclusion) {
             Retry::Never | Retry::OtherMessages | Retry::Unrecognisable if self.is_notification(account, entry) => {
                 Retry::Notification
             }

@@ -94,8 +94,8 @@ pub enum NoConsumer {
     WrongQueue,
     /// A consumer of another queue received nothing, but the message has other uses or the consumer has other work.
     IdleConsumer,
-    /// A running process never connected to the broker. It may be the queue's consumer.
-    UnconnectedProcess,
+    /// A process neither published nor received a message. It may be meant as the queue's consumer.
+    IdleProcess,
     /// The queue dead-letters the message after a TTL that had not passed.
     NotDue,
     /// The message is a dead letter, which the queue keeps.
@@ -217,7 +217,7 @@ pub fn verdict(situation: Situation, checks: Checks) -> Verdict {
         (Unread(NoConsumer::WrongQueue, Complete | Brief | Abandoned), NoEvidence) => Fail(Unconsumed),
         (Unread(NoConsumer::WrongQueue, Complete | Brief | Abandoned), Hold) => Warning(Unconsumed),
         (Unread(NoConsumer::WrongQueue, Skipped), _) => Warning(Unconsumed),
-        (Unread(NoConsumer::IdleConsumer | NoConsumer::UnconnectedProcess, _), _) => Warning(Unconsumed),
+        (Unread(NoConsumer::IdleConsumer | NoConsumer::IdleProcess, _), _) => Warning(Unconsumed),
         (Unread(NoConsumer::NotDue, Brief | Abandoned), _) => Undecided(Unconsumed),
         (Unread(NoConsumer::NotDue, Complete | Skipped), _) => Warning(Unconsumed),
         (Unread(NoConsumer::Parked | NoConsumer::Output, _), _) => Pass,

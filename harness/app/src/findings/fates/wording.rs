@@ -18,7 +18,7 @@ use crate::{
         quoted, were,
     },
     ledger::{Account, Entry, Outcome},
-    recording::{Delivery, End, Recording},
+    recording::{Delivery, End, NEVER, Recording},
 };
 
 const USE_MANUAL_ACKS: &str = "Turn off automatic acks, and ack after the work";
@@ -187,7 +187,12 @@ impl Wording<'_, '_> {
             Situation::Discarded(Discarding::ByQueue) => {
                 vec!["If these messages matter, use a durable queue with a dead-letter exchange".to_owned()]
             }
-            Situation::Failed(failure, retry) => failed(failure, retry),
+            Situation::Failed(failure, retry) => {
+                let answered = account.publish.answer.map_or(NEVER, |(at, _)| at);
+                let is_still_waiting = answered >= self.situations.conclusion.ending.at;
+                let causes = if is_still_waiting { self.causes(account.publish.channel) } else { Vec::new() };
+                if causes.is_empty() { failed(failure, retry) } else { causes }
+            }
             Situation::WithoutSubscriber => {
                 vec!["If these messages matter, bind a durable queue before publishing".to_owned()]
             }
@@ -286,10 +291,9 @@ impl Wording<'_, '_> {
                     )
                 }));
             }
-            NoConsumer::UnconnectedProcess => {
-                let names = self.situations.conclusion.unconnected.join(", ");
-                sentences.push(format!("If the consumer is {names}, it never connected: does it read AMQP_URL?"));
-                return vec![format!("{} {}", sentences[0], self.expectation(entry))];
+            NoConsumer::IdleProcess => {
+                let names = self.situations.conclusion.idle_processes.join(", ");
+                sentences.push(format!("Meanwhile {names} neither published nor received a message"));
             }
             NoConsumer::NotDue => {
                 let delay = self.situations.ledger.evidence.delay(account, entry).unwrap_or_default();
