@@ -93,6 +93,7 @@ impl Secrets {
         self.0.extend(lines.map(str::to_owned));
         let json = serde_json::Value::from(value).to_string();
         self.0.push(json[1..json.len() - 1].to_owned());
+        self.0.extend(python_encodings(value));
         self.0.push(utf8_percent_encode(value, URL_ENCODED).to_string());
         // The preview of a message shows control characters as dots.
         self.0.push(value.replace(char::is_control, "."));
@@ -143,6 +144,20 @@ fn cut_secret(text: &str, secret: &str) -> Option<Range<usize>> {
     Some(text.len() - length..text.len())
 }
 
+/// Returns `value` as Python writes it in JSON, in the `repr` of a string, and in the `repr` of bytes.
+fn python_encodings(value: &str) -> Vec<String> {
+    let json = serde_json::Value::from(value).to_string();
+    let ascii = |unit: u16| match u8::try_from(unit) {
+        Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    let in_json = json[1..json.len() - 1].encode_utf16().map(ascii).collect();
+    let of_string = value.replace('\\', "\\\\").replace('\n', "\\n");
+    let of_bytes = value.as_bytes().escape_ascii().to_string().replace("\\\"", "\"");
+    // A single quote is escaped only if the value also has a double quote.
+    vec![in_json, of_string.replace('\'', "\\'"), of_string, of_bytes.replace("\\'", "'"), of_bytes]
+}
+
 #[cfg(test)]
 mod tests {
     use ferret_scenario::Scenario;
@@ -184,5 +199,13 @@ mod tests {
     fn a_secret_that_contains_another_is_masked_as_a_whole() {
         let secrets = secrets("command = ['a']", &[("A_TOKEN", "abcdef"), ("B_TOKEN", "abcdef ghi")]);
         assert_eq!(secrets.mask("TOKEN=abcdef ghi"), "TOKEN=PASSWORD");
+    }
+
+    #[test]
+    fn the_encodings_of_python_are_known() {
+        let encodings = python_encodings("gr\u{fc}n'\"77");
+        for text in [r#"gr\u00fcn'\"77"#, "gr\u{fc}n\\'\"77", r#"gr\xc3\xbcn\'"77"#] {
+            assert!(encodings.iter().any(|encoding| encoding == text), "{text}: {encodings:?}");
+        }
     }
 }
