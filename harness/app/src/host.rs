@@ -94,9 +94,9 @@ pub trait Child {
     /// Returns the exit status once the command has exited and its output has been passed on.
     fn status(&self) -> Option<ExitStatus>;
 
-    /// Returns the remaining time of the sleeps and timeouts that the command's threads wait for, if that is known.
+    /// Returns the timeouts that the command's threads wait for, if they are known.
     #[doc(hidden)]
-    fn sleeps(&self) -> Vec<Duration> {
+    fn sleeps(&self) -> Vec<Sleep> {
         Vec::new()
     }
 
@@ -104,6 +104,15 @@ pub trait Child {
     fn is_busy(&self) -> bool {
         false
     }
+}
+
+/// A thread's blocking call with a timeout.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Sleep {
+    pub remaining: Duration,
+    /// The call also ends at input, as in an event loop. Its timeout is then often only that of a heartbeat.
+    pub waits_for_io: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -35,7 +35,7 @@ mod tracker;
 pub use self::topology::PolicyWatch;
 pub use self::{
     findings::{Ending, REPEATS, UNCONFIRMED, were},
-    host::{Child, Host, Launch, Network, OutputSink, Signal, Stream, Variables, amqp_variables},
+    host::{Child, Host, Launch, Network, OutputSink, Signal, Sleep, Stream, Variables, amqp_variables},
     passwords::{mask_command, mask_passwords, mask_scenario, mask_urls_in},
     recording::Process,
     run::{AppRun, Attached, Judged, Observations},

@@ -214,8 +214,9 @@ impl Child for Process {
         self.programs.state.borrow().processes[&self.id].1
     }
 
-    fn sleeps(&self) -> Vec<Duration> {
-        self.programs.supervisor.borrow().sleeps(self.id)
+    fn sleeps(&self) -> Vec<ferret_app::Sleep> {
+        let sleeps = self.programs.supervisor.borrow().sleeps(self.id).into_iter();
+        sleeps.map(|(remaining, waits_for_io)| ferret_app::Sleep { remaining, waits_for_io }).collect()
     }
 }
 

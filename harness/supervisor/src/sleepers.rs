@@ -5,14 +5,14 @@ use std::time::Duration;
 use crate::{ProcessId, Supervisor, lifecycle::State};
 
 impl Supervisor {
-    /// Returns the remaining time of each sleep and of each blocking call with a timeout.
+    /// Returns the remaining time of each blocking call with a timeout, and whether input can end that call too.
     #[doc(hidden)]
-    pub fn sleeps(&self, ProcessId(command): ProcessId) -> Vec<Duration> {
+    pub fn sleeps(&self, ProcessId(command): ProcessId) -> Vec<(Duration, bool)> {
         let threads = self.threads.iter().filter(|thread| thread.command == command);
-        let deadlines = threads.filter_map(|thread| match &thread.state {
-            State::Waiting(wait) => wait.deadline,
-            _ => None,
+        let sleeps = threads.filter_map(|thread| {
+            let State::Waiting(wait) = &thread.state else { return None };
+            Some((Duration::from_nanos(self.clock.remaining(wait.deadline?)), wait.is_polled()))
         });
-        deadlines.map(|deadline| Duration::from_nanos(self.clock.remaining(deadline))).collect()
+        sleeps.collect()
     }
 }

@@ -77,5 +77,6 @@ fn a_live_run_cannot_pass_an_invariant_that_needs_the_simulation() {
     let scenario = Scenario::parse("model.toml", include_str!("../../scenarios/hunt/model.toml")).unwrap();
     let history = ferret::run::empty_history(&scenario);
     let (record, _) = ferret::run::evaluate_live_run(&scenario, 1, history, Vec::new(), false);
-    assert!(record.reasons.contains(&"amqp-model had nothing to check".to_owned()), "{:?}", record.reasons);
+    let is_vacuous = record.reasons.iter().any(|reason| reason.starts_with("amqp-model had nothing to check"));
+    assert!(is_vacuous, "{:?}", record.reasons);
 }

@@ -61,12 +61,19 @@ fn times(count: usize) -> String {
 
 fn heartbeat_timeout(evidence: &Evidence<'_>, is_concerned: Filter<'_>) -> Option<String> {
     let mut missed = connections(evidence.recording, is_concerned)
-        .filter_map(|(name, it)| Some((name, it.last_frame, missed_heartbeats(it, evidence.disturbances)?)));
-    let (name, last_frame, silence) = missed.next()?;
+        .filter_map(|(name, it)| Some((name, it, missed_heartbeats(it, evidence.disturbances)?)));
+    let (name, connection, silence) = missed.next()?;
+    let closed = connection.last_frame + silence;
+    let is_successor = |other: &Connection| {
+        other.process == connection.process && (connection.last_frame..closed).contains(&other.opened)
+    };
+    let advice = match evidence.recording.connections.iter().any(is_successor) {
+        true => "It had opened another connection without closing this one",
+        false => "Keep long work off the thread that serves the connection",
+    };
     Some(format!(
-        "At {}, the broker closed the connection of {name} for missed heartbeats{}: it had sent nothing for {}. Keep \
-         long work off the thread that serves the connection",
-        seconds(last_frame + silence),
+        "At {}, the broker closed the connection of {name} for missed heartbeats{}: it had sent nothing for {}. {advice}",
+        seconds(closed),
         times(1 + missed.count()),
         duration(silence)
     ))
@@ -102,7 +109,7 @@ fn dead_connection(evidence: &Evidence<'_>, is_concerned: Filter<'_>) -> Option<
         let was_unnoticed = connection.end.as_ref().is_none_or(|(at, end)| *end == End::ByClient && *at > failed + LAG);
         (connection.heartbeat == 0 && was_unnoticed).then(|| {
             format!(
-                "At {}, {node} went down. The connection of {name} has no heartbeats, so it never noticed. Turn \
+                "At {}, {node} went down. The connection of {name} has no heartbeats, so it never detected that. Turn \
                  heartbeats on",
                 seconds(failed)
             )

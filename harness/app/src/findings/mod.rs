@@ -58,6 +58,8 @@ pub struct Conclusion {
     pub ended: BTreeMap<String, ExitCause>,
     /// The services that neither published nor received a message.
     pub idle_processes: Vec<String>,
+    /// Facts about the wait that are not part of the verdict.
+    pub notes: Vec<String>,
     pub expected: ExpectedFates,
     pub severities: BTreeMap<String, Severity>,
 }
@@ -75,7 +77,7 @@ pub enum Wait {
     Skipped,
 }
 
-/// What the user's checks say about the application's work.
+/// The result of the user's checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Checks {
     /// The scenario has checks, and all of them hold.
@@ -94,6 +96,7 @@ impl Conclusion {
             checks: Checks::NoEvidence,
             ended: BTreeMap::new(),
             idle_processes: Vec::new(),
+            notes: Vec::new(),
             expected: ExpectedFates::default(),
             severities: BTreeMap::new(),
         }
@@ -102,6 +105,8 @@ impl Conclusion {
 
 pub struct Findings {
     pub results: Vec<InvariantResult>,
+    /// Facts that pass, and that can still show a mistake.
+    pub notes: Vec<String>,
     pub longest_stall: Option<Stall>,
 }
 
@@ -118,7 +123,7 @@ pub fn findings(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Findings {
     results.extend(recovery.results.iter().cloned());
     results.push(throughput::check(ledger.evidence, ending.at));
     results.push(stalls::check(ledger.evidence, &stalls));
-    Findings { results, longest_stall: stalls.into_iter().next() }
+    Findings { results, notes: verdicts.notes(), longest_stall: stalls.into_iter().next() }
 }
 
 /// A result that holds, or is vacuous if nothing was checked.

@@ -131,7 +131,7 @@ fn is_replicated(evidence: &Evidence<'_>, queue: QueueId, at: Time) -> bool {
     evidence.topology.rules(queue, at).kind == "quorum"
 }
 
-/// Returns when the channel's process ended for good, or was finished with its work.
+/// Returns when the channel's process finished its work, or was stopped at the end.
 fn gone(evidence: &Evidence<'_>, channel: ChannelId, since: Time) -> Time {
     let exit = evidence.recording.next_exit(channel, since);
     exit.filter(|exit| matches!(exit.cause, ExitCause::Finished | ExitCause::Retired)).map_or(NEVER, |exit| exit.at)

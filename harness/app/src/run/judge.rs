@@ -3,18 +3,18 @@
 use ferret_history::{History, Nanos};
 use ferret_reports::{ApplicationRecord, InvariantResult, InvariantVerdict, MessageLedger};
 use ferret_run::{RawRun, RunOptions, RunOutput};
-use ferret_scenario::application::{ProtocolEvent, Role};
+use ferret_scenario::application::ProtocolEvent;
 
-use super::{AppRun, checks::CheckRun};
+use super::{AppRun, checks::CheckRun, traffic::Stream};
 use crate::{
     Ending,
-    findings::{Checks, Conclusion, Wait, findings},
+    findings::{Checks, Conclusion, Wait, duration, findings},
     history::history,
     intervals::Disturbances,
     ledger::{Evidence, Ledger},
     passwords::mask_scenario,
     pauses::standstills,
-    recording::ExitCause,
+    recording::{ExitCause, Recording},
     services::instance::Instance,
     topology::Topology,
 };
@@ -58,8 +58,8 @@ impl AppRun<'_> {
         let mut application = ApplicationRecord::default();
         application.processes = self.services.records();
         application.traffic = crate::exploration::traffic(recording);
-        application.notes = self.background_notes();
         let findings = findings(&ledger, &conclusion);
+        application.notes.extend(conclusion.notes.iter().cloned().chain(findings.notes));
         let command = self.command_result(&evidence).filter(|_| interim.is_none());
         let has_failed = command.as_ref().is_some_and(|result| result.verdict == InvariantVerdict::Violated);
         let of_processes = (interim.is_none() && !self.application.processes.is_empty())
@@ -124,18 +124,32 @@ impl AppRun<'_> {
             let is_command = self.scenario.command_line().is_some() && exit == Some(ExitCause::Finished);
             conclusion.ended.insert(name.clone(), exit.filter(|_| !is_command).unwrap_or(ExitCause::Retired));
         }
-        let idle = self.services.under_test().filter(|it| it.spec.role == Role::Service && it.is_idle(&recording));
+        let idle = self.services.under_test().filter(|it| self.quiet.traffic.is_idle(&recording, it));
         conclusion.idle_processes = idle.map(|instance| instance.owner.name.clone()).collect();
+        conclusion.notes = self.notes(&recording);
         conclusion
     }
 
-    fn background_notes(&self) -> Vec<String> {
-        let streams = self.quiet.traffic.lingering.iter();
-        let note = |client, address| {
-            format!(
-                "{client} kept publishing to {address} after all other work, and Ferret did not wait for that to end"
-            )
-        };
-        streams.map(|stream| note(&stream.client, &stream.address)).collect()
+    /// Names the publishers that Ferret stopped without knowing whether they had finished.
+    fn notes(&self, recording: &Recording) -> Vec<String> {
+        let traffic = &self.quiet.traffic;
+        let mut notes = Vec::new();
+        for Stream { client, address } in &traffic.lingering {
+            notes.push(format!(
+                "Ferret did not wait for {client}, which kept publishing to {address} after all other work"
+            ));
+        }
+        for instance in self.services.under_test().filter(|instance| instance.is_alive()) {
+            let name = &instance.owner.name;
+            let is_named = traffic.lingering.iter().any(|stream| stream.client == *name);
+            let last_publish = traffic.as_source(recording, instance).and_then(|publishes| publishes.last().copied());
+            if let Some(at) = last_publish.filter(|_| !is_named) {
+                let pause = duration(self.recorder.now().saturating_sub(at));
+                notes.push(format!(
+                    "Ferret stopped {name} {pause} after its last publish. Any later work was not tested"
+                ));
+            }
+        }
+        notes
     }
 }

@@ -10,6 +10,7 @@ mod processes;
 mod quiet;
 mod traffic;
 mod unfinished;
+mod unseen;
 
 use std::{
     cell::Cell,

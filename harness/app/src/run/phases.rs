@@ -226,8 +226,7 @@ impl AppRun<'_> {
 
     /// Returns when the last sleeping thread of the application wakes up, within the time that Ferret waits for a job.
     fn longest_sleep(&self) -> Duration {
-        let children = self.services.under_test().filter_map(|instance| instance.owner.child.borrow().clone());
-        let sleeps = children.flat_map(|child| child.sleeps());
+        let sleeps = self.services.under_test().flat_map(Instance::sleeps).map(|sleep| sleep.remaining);
         sleeps.filter(|sleep| !self.quiet.limits.is_out_of_reach(nanos(*sleep))).max().unwrap_or_default()
     }
 

@@ -3,7 +3,7 @@
 use ferret_reports::{InvariantResult, InvariantVerdict};
 use ferret_scenario::findings::Severity;
 
-use super::{AppRun, checks::CheckRun, quiet::Activity};
+use super::{AppRun, checks::CheckRun, quiet::Activity, traffic::Endless};
 use crate::{
     findings::{Conclusion, causes, causes_in_connections, counted, holds, seconds},
     ledger::Evidence,
@@ -30,10 +30,10 @@ impl AppRun<'_> {
             sentences.push(format!("Such exits in all: {}", counts.join(", ")));
         }
         sentences.extend(causes(evidence, Some(&instance.owner.process())));
-        let exits = counted(crashed.iter().map(|(it, _)| it.crashes).sum(), "process", "processes");
+        let exits = counted(crashed.iter().map(|(it, _)| it.crashes).sum(), "unexpected exit", "unexpected exits");
         let summary = match evidence.disturbances.active.overlapping(0, crash.at).next() {
-            Some(_) => format!("{exits} exited unexpectedly after a fault"),
-            None => format!("{exits} failed without a fault"),
+            Some(_) => format!("{exits} after a fault"),
+            None => format!("{exits} without a fault"),
         };
         violated(result, &summary, sentences.join(". ") + &crash.output)
     }
@@ -67,7 +67,15 @@ impl AppRun<'_> {
         match conclusion.unfinished.clone().filter(|_| !is_reported) {
             Some(why) => {
                 let sentences: Vec<_> = [why].into_iter().chain(causes(evidence, None)).collect();
-                violated(result, "the application was judged before it had finished", sentences.join(". "))
+                let result =
+                    violated(result, "the application was judged before it had finished", sentences.join(". "));
+                // A source may be meant to run forever. Work that keeps causing more work is not.
+                match self.final_activity {
+                    Activity::Endless(Endless::Chain(_) | Endless::Work) => {
+                        InvariantResult { verdict: InvariantVerdict::Undecided, lost: None, ..result }
+                    }
+                    _ => result,
+                }
             }
             None => result,
         }

@@ -1,8 +1,8 @@
 //! Decides when the application has finished its work, so that the checks can run.
 //!
 //! Silence alone is not enough: a client may be busy with a long job, or waiting to reconnect. So Ferret waits while
-//! the application makes progress, and then for as long as its `unfinished` work can take. It stops earlier if the same
-//! message keeps coming back, or if a source of messages never ends.
+//! the application makes progress, and then for as long as its `unfinished` or `unseen` work can take.
+//! It stops earlier if the same message keeps coming back, or if a source of messages never ends.
 
 use ferret_scenario::fates::ExpectedFates;
 
@@ -10,6 +10,7 @@ use super::{
     limits::{Limits, Patience},
     traffic::{Endless, ROUNDS_MAX, Traffic},
     unfinished::{Search, Unfinished},
+    unseen::{Lull, UnseenWork},
 };
 use crate::{
     findings::{Wait, duration},
@@ -95,11 +96,20 @@ pub struct QuietDetector {
     /// The search for unfinished work reads the whole recording, so its result is kept until this time.
     valid_until: Time,
     unfinished: Option<Unfinished>,
+    unseen: UnseenWork,
 }
 
 impl QuietDetector {
     pub fn new(limits: Limits, expected: ExpectedFates) -> Self {
-        Self { limits, traffic: Traffic::default(), expected, disturbed_at: 0, valid_until: 0, unfinished: None }
+        Self {
+            limits,
+            traffic: Traffic::default(),
+            expected,
+            disturbed_at: 0,
+            valid_until: 0,
+            unfinished: None,
+            unseen: UnseenWork::default(),
+        }
     }
 
     /// Restarts the wait, because a fault is active or the cluster is recovering.
@@ -121,7 +131,8 @@ impl QuietDetector {
         if let Some(endless) = &self.traffic.endless {
             return Activity::Endless(endless.clone());
         }
-        let without_progress = now.saturating_sub(self.traffic.progress_at.max(self.disturbed_at));
+        let since = self.traffic.progress_at.max(self.disturbed_at);
+        let without_progress = now.saturating_sub(since);
         // A crash loop must end, by a recovery or as a failure, before the run can be judged.
         let is_crashing = services.instances.iter().any(|instance| instance.is_looping(now));
         if without_progress < self.limits.quiet || is_crashing {
@@ -146,16 +157,26 @@ impl QuietDetector {
         let waited = self.limits.wait_for(patience);
         // On a busy machine, a process can be slow without being stuck.
         let has_waited = without_progress >= waited && !services.under_test().any(Instance::is_busy);
-        match &self.unfinished {
+        let stalled = match &self.unfinished {
             // A client that only subscribes again and again has finished too.
-            None if silence >= self.limits.quiet || has_waited => Activity::Finished,
-            Some(work) if has_waited && work.is_optional => Activity::Finished,
-            Some(work) if has_waited => {
-                let is_brief = !self.limits.has_virtual_time && patience != Patience::Short;
-                Activity::Stalled(Stall { work: work.clone(), waited, is_brief })
-            }
-            None | Some(_) => self.working(now),
+            None if silence >= self.limits.quiet || has_waited => None,
+            Some(work) if has_waited => Some(work).filter(|work| !work.is_optional),
+            None | Some(_) => return self.working(now),
+        };
+        let lull = Lull {
+            recording,
+            services,
+            traffic: &self.traffic,
+            limits: &self.limits,
+            now,
+            since,
+            is_stalled: stalled.is_some(),
+        };
+        if self.unseen.is_possible(&lull) {
+            return self.working(now);
         }
+        let is_brief = !self.limits.has_virtual_time && patience != Patience::Short;
+        stalled.map_or(Activity::Finished, |work| Activity::Stalled(Stall { work: work.clone(), waited, is_brief }))
     }
 
     fn find_unfinished(&self, interceptor: &Interceptor, services: &Services) -> Option<Unfinished> {

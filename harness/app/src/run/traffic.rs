@@ -11,13 +11,15 @@ use std::{
 };
 
 use ferret_history::{ChannelId, EventKind, QueueId, Settle};
+use ferret_scenario::application::Role;
 
 use super::limits::Limits;
 use crate::{
     intervals::Disturbances,
     lineage::Lineage,
     message::Properties,
-    recording::{Address, Recording, Seen, Time},
+    recording::{Address, Delivery, Recording, Seen, Time},
+    services::instance::Instance,
     topology::{Exports, Topology},
 };
 
@@ -87,7 +89,41 @@ pub struct Traffic {
 
 impl Traffic {
     pub fn is_background(&self, publish: usize) -> bool {
-        matches!(self.by_publish[publish], Class::Background | Class::Lingering(_))
+        matches!(self.by_publish.get(publish), Some(Class::Background | Class::Lingering(_)))
+    }
+
+    /// Returns the deliveries to a process, without background traffic.
+    pub fn received_by<'a>(
+        &'a self,
+        recording: &'a Recording,
+        instance: &'a Instance,
+    ) -> impl Iterator<Item = &'a Delivery> {
+        let own =
+            recording.consumed().filter(|delivery| recording.client_name(delivery.channel) == instance.owner.name);
+        own.filter(|delivery| !delivery.publish.is_some_and(|publish| self.is_background(publish)))
+    }
+
+    /// Returns the times of a process's publishes, without background traffic.
+    fn published_by(&self, recording: &Recording, instance: &Instance) -> Vec<Time> {
+        let publishes = recording.publishes.iter().enumerate().filter(|(index, _)| !self.is_background(*index));
+        let own = publishes.filter(|(_, publish)| recording.client_name(publish.channel) == instance.owner.name);
+        own.map(|(_, publish)| publish.at).collect()
+    }
+
+    /// Returns the times of a process's publishes, if it has published and has received nothing.
+    pub fn as_source(&self, recording: &Recording, instance: &Instance) -> Option<Vec<Time>> {
+        let publishes = self.published_by(recording, instance);
+        (!publishes.is_empty() && self.received_by(recording, instance).next().is_none()).then_some(publishes)
+    }
+
+    /// Returns whether a service has had no traffic, or only background traffic.
+    pub fn is_idle(&self, recording: &Recording, instance: &Instance) -> bool {
+        let is_service = instance.owner.is_one_process && instance.spec.role == Role::Service;
+        let is_publisher = recording.publishes.iter().enumerate().any(|(index, publish)| {
+            let is_notification = self.by_publish.get(index) == Some(&Class::Background);
+            !is_notification && recording.client_name(publish.channel) == instance.owner.name
+        });
+        is_service && !is_publisher && self.received_by(recording, instance).next().is_none()
     }
 
     /// Reads the events that were recorded since the last call.

@@ -140,7 +140,8 @@ impl Search<'_> {
     fn waiting(&self) -> Option<Unfinished> {
         let recording = self.evidence.recording;
         let readers = self.readers();
-        let has_idle_process = self.services.under_test().any(|it| !it.is_over() && it.is_idle(recording));
+        let mut running = self.services.under_test().filter(|instance| !instance.is_over());
+        let has_idle_process = running.any(|instance| self.traffic.is_idle(recording, instance));
         let ledger = Ledger::of(self.evidence);
         let waiting = ledger.entries().filter(|(account, entry)| is_waiting(account, entry));
         let waiting = waiting.filter(|(account, _)| self.is_awaited(account.index)).filter_map(|(account, entry)| {

@@ -8,7 +8,7 @@ use ferret_scenario::application::{Process, Ready, Restart, Role};
 
 use super::launcher::{Launcher, SharedOutput, describe_exit, spawn};
 use crate::{
-    Host, Signal, Variables,
+    Host, Signal, Sleep, Variables,
     proxy::{interceptor::Owner, relay::Ending},
     recording::{End, Exit, ExitCause, Recording, SECOND, Time},
 };
@@ -62,7 +62,7 @@ pub struct Instance {
     pub(super) variables: Variables,
     /// Whether the next exit is followed by a start, if Ferret overrides the restart policy.
     restarts: Option<bool>,
-    /// Whether Ferret is stopping the process for good, as opposed to for a step.
+    /// Whether Ferret is stopping the process permanently, and not for a step.
     is_retired: bool,
     failures: u32,
     progress_at_start: u64,
@@ -101,11 +101,8 @@ impl Instance {
         self.failures >= FAILURES_MAX / 2 && !self.is_over() && is_young
     }
 
-    /// Returns whether a process of the scenario has neither published nor received a message.
-    pub fn is_idle(&self, recording: &Recording) -> bool {
-        let publishers = recording.publishes.iter().map(|publish| publish.channel);
-        let mut channels = publishers.chain(recording.deliveries.iter().map(|delivery| delivery.channel));
-        self.owner.is_one_process && !channels.any(|channel| recording.client_name(channel) == self.owner.name)
+    pub fn sleeps(&self) -> Vec<Sleep> {
+        self.owner.child.borrow().as_ref().map_or_else(Vec::new, |child| child.sleeps())
     }
 
     pub fn is_busy(&self) -> bool {

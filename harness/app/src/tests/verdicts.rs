@@ -224,7 +224,8 @@ fn a_killed_worker_with_automatic_acks_loses_what_it_may_have_held() {
         let mut script = with_messages(5);
         script.consume("q", true).repeat(5, Script::deliver).wait(pause).exit(cause).end(change).found()
     };
-    assert_eq!([run(500, ExitCause::Killed, CHECKS_HOLD), run(500, ExitCause::Finished, AS_IT_IS)], ["app-acks", ""]);
+    assert_eq!([run(500, ExitCause::Killed, CHECKS_HOLD), run(9000, ExitCause::Finished, AS_IT_IS)], ["app-acks", ""]);
+    assert_eq!(run(500, ExitCause::Finished, AS_IT_IS), "app-acks~");
     assert_eq!(
         [run(3000, ExitCause::Failed, AS_IT_IS), run(3000, ExitCause::Killed, CHECKS_HOLD)],
         ["app-acks", "app-acks~"]

@@ -172,8 +172,9 @@ impl Planner<'_> {
             .collect();
         if !unseen.is_empty() {
             let names = Vec::from_iter(unseen).join(", ");
-            notes
-                .push(format!("a crash between each two writes of {names}. That needs virtual time, and a few fsyncs"));
+            notes.push(format!(
+                "a crash between each two writes of {names}, because Ferret saw no fsync for a message, or too many"
+            ));
         }
         if !self.can_kill_nodes {
             notes.push("no node was killed, because that needs `--kill` and `--start`".to_owned());

@@ -94,7 +94,11 @@ fn a_missing_ack_fails_and_a_crash_without_a_fault_is_reported_although_the_chec
     // After 10 s of silence, the client reconnects and receives the order again.
     unacked.expect("ferret run shop.toml", 100, "1 message was redelivered again and again and never acked");
     let crashing = Shop::with("").replace("shop.py", "print(\"billed\", order)", "assert order != 'order-2'");
-    crashing.expect("ferret run shop.toml", 0, "failed without a fault. At 0.3 s, billing exited with status 1");
+    crashing.expect(
+        "ferret run shop.toml",
+        0,
+        "1 unexpected exit without a fault. At 0.3 s, billing exited with status 1",
+    );
     assert!(!crashing.run("ferret run shop.toml", 0).contains("\\n"), "a traceback keeps its lines");
     assert!(!Shop::with("").run("ferret run shop.toml", 0).contains("warning"));
 }
@@ -120,6 +124,24 @@ fn slow_work_needs_no_setting_and_the_fates_are_printed() {
     Shop::with(late).run("ferret run shop.toml", 0);
     let idle = "[[processes]]\nname = 'idle'\ncommand = ['sleep', '9999']";
     assert!(!Shop::with(idle).run("ferret run shop.toml", 0).contains("warning"));
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_pause_of_a_publisher_or_a_slow_start_of_a_consumer_does_not_end_the_run() {
+    let without_check = |shop: Shop| {
+        shop.0.write("shop.toml", shop.0.read("shop.toml").split("[[checks]]").next().unwrap());
+        shop
+    };
+    let pause = "time.sleep(20 if order == 'order-2' else 0)";
+    without_check(Shop::with("").replace("shop.py", "time.sleep(0.1)", pause)).expect(
+        "ferret run shop.toml",
+        0,
+        "5 acked",
+    );
+    let start = |wait| without_check(Shop::with("").replace("shop.py", "channel.consume()", wait));
+    start("__import__('select').select([], [], [], 8); channel.consume()").expect("ferret run shop.toml", 0, "5 acked");
+    start("time.sleep(9999)").expect("ferret run shop.toml", 0, "billing neither published nor received a message");
 }
 
 #[test]

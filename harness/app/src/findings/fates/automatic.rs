@@ -11,7 +11,7 @@ use super::table::Exposure;
 use crate::{
     intervals::LAG,
     ledger::Evidence,
-    recording::{Delivery, End, ExitCause, SECOND, Time},
+    recording::{Delivery, End, Exit, ExitCause, SECOND, Time},
 };
 
 const PROCESSING_TIME: Time = SECOND;
@@ -30,9 +30,11 @@ impl AutomaticAcks {
         for (channel, deliveries) in by_channel {
             let end = recording.channel(channel).end.as_ref();
             let cut = end.filter(|(_, end)| *end == End::ConnectionLost).map(|(at, _)| *at);
-            let exit = recording.next_exit(channel, deliveries[0].at).filter(|exit| exit.at < ended);
+            let exit = recording.next_exit(channel, deliveries[0].at).filter(|exit| exit.at <= ended);
             let killed = exit.filter(|exit| exit.cause.is_abrupt()).map(|exit| exit.at);
-            let stopped = exit.filter(|exit| exit.cause == ExitCause::Stopped).map(|exit| exit.at);
+            // A consumer that exits in order can still drop what its library has buffered. A get buffers nothing.
+            let is_orderly = |exit: &Exit| matches!(exit.cause, ExitCause::Stopped | ExitCause::Finished);
+            let stopped = exit.filter(|exit| is_orderly(exit) && !deliveries[0].by_get).map(|exit| exit.at);
             // A channel that the client had closed before its exit holds no more work.
             let was_open = |at: Time| end.is_none_or(|(closed, end)| *end != End::ByClient || closed + LAG >= at);
             let mut finished = 0;

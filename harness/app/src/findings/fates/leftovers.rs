@@ -33,7 +33,7 @@ pub struct Leftovers<'a> {
     evidence: &'a Evidence<'a>,
     conclusion: &'a Conclusion,
     pub readers: BTreeMap<QueueId, Readers>,
-    idle_queues: Vec<IdleQueue>,
+    pub idle_queues: Vec<IdleQueue>,
     /// The processes that read a lasting queue which had messages.
     supplied: BTreeSet<&'a Option<Process>>,
     /// The highest acked delivery tag of each channel.
@@ -60,7 +60,8 @@ impl<'a> Leftovers<'a> {
         let mut idle = BTreeMap::new();
         for (queue, channel, at) in subscriptions.chain(polls) {
             let connection = recording.connection(channel);
-            if !connection.is_of_application() {
+            // A process can still subscribe while it shuts down.
+            if !connection.is_of_application() || at > conclusion.ending.at {
                 continue;
             }
             let state = abandoned.get(&queue).copied().unwrap_or_else(|| leftovers.state_of(channel));

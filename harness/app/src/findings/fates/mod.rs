@@ -10,6 +10,9 @@ mod situations;
 mod table;
 mod wording;
 
+use std::collections::BTreeSet;
+
+use ferret_history::QueueId;
 use ferret_reports::{InvariantResult, InvariantVerdict};
 use ferret_scenario::findings::Severity;
 
@@ -21,10 +24,10 @@ pub(super) use self::{
 };
 use self::{
     situations::Situations,
-    table::{Situation, Verdict, verdict},
+    table::{NoConsumer, Situation, Verdict, verdict},
     wording::Wording,
 };
-use super::{Conclusion, recovery::AbandonedQueues, violated_by, were};
+use super::{Conclusion, SHOWN, recovery::AbandonedQueues, violated_by, were};
 use crate::{
     ledger::{Account, Entry, Ledger},
     recording::Delivery,
@@ -56,6 +59,8 @@ enum Level {
 pub(super) struct Verdicts<'a> {
     situations: Situations<'a>,
     judged: Vec<Judged<'a>>,
+    /// The queues whose messages pass because no consumer was meant for them.
+    outputs: BTreeSet<QueueId>,
 }
 
 impl<'a> Verdicts<'a> {
@@ -72,7 +77,11 @@ impl<'a> Verdicts<'a> {
         let of_others = foreign.filter_map(|delivery| {
             Some((Subject::Foreign(delivery), Situation::AutoAcked(situations.automatic.exposure(delivery)?)))
         });
+        let mut outputs = BTreeSet::new();
         let judge = |(subject, situation)| {
+            if let (Subject::Publish(_, entry), Situation::Unread(NoConsumer::Output, _)) = (subject, situation) {
+                outputs.extend(entry.queue);
+            }
             let (finding, level) = match verdict(situation, conclusion.checks) {
                 Verdict::Pass => return None,
                 Verdict::Warning(finding) => (finding, Level::Warning),
@@ -82,7 +91,23 @@ impl<'a> Verdicts<'a> {
             Some(Judged { subject, situation, finding, level })
         };
         let judged = of_publishes.chain(of_others).filter_map(judge).collect();
-        Self { situations, judged }
+        Self { situations, judged, outputs }
+    }
+
+    /// Names the queues that kept messages without a consumer, and those whose consumer received nothing.
+    pub fn notes(&self) -> Vec<String> {
+        let recording = self.situations.ledger.evidence.recording;
+        let list = |what: &str, queues: BTreeSet<QueueId>| {
+            let names: Vec<_> = queues.iter().take(SHOWN).map(|queue| recording.queue(*queue).to_string()).collect();
+            let more = if queues.len() > SHOWN { ", and others" } else { "" };
+            (!names.is_empty()).then(|| format!("{what}: {}{more}", names.join(", ")))
+        };
+        let idle = self.situations.leftovers.idle_queues.iter().map(|idle| idle.queue).collect();
+        let notes = [
+            list("queues with messages and no consumer", self.outputs.clone()),
+            list("queues whose consumer received nothing", idle),
+        ];
+        notes.into_iter().flatten().collect()
     }
 
     /// Adds the messages of `finding` to `result`, which holds. It describes the most serious ones.

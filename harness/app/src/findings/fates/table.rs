@@ -106,7 +106,7 @@ pub enum NoConsumer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Discarding {
-    /// A full queue refused the message, and a confirm would have told the publisher so.
+    /// A full queue refused the message, and a confirm would have reported that.
     RefusedSilently,
     /// A TTL, a limit, a rejection or the unplanned end of the queue removed the message.
     ByQueue,
@@ -127,10 +127,10 @@ pub enum Failure {
     Unrouted,
 }
 
-/// What the publisher did after a [`Failure`].
+/// The reaction of the publisher to a [`Failure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Retry {
-    /// It sent no message that could be a retry, or it was not told of the failure.
+    /// It sent no message that could be a retry, or the broker did not report the failure.
     Never,
     /// It went on with other messages to the same address. One of them may be the same work under a new id.
     OtherMessages,

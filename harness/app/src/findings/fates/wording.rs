@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::ChannelId;
+use ferret_history::{ChannelId, EventKind, Settle};
 
 use super::{
     Subject,
@@ -18,7 +18,7 @@ use crate::{
         quoted, were,
     },
     ledger::{Account, Entry, Outcome},
-    recording::{Delivery, End, NEVER, Recording},
+    recording::{Delivery, End, NEVER, Recording, Seen},
 };
 
 const USE_MANUAL_ACKS: &str = "Turn off automatic acks, and ack after the work";
@@ -123,6 +123,10 @@ impl Wording<'_, '_> {
                     let later = if holding == Holding::Overtaken { ", although it acked later deliveries" } else { "" };
                     let again = if std::ptr::eq(first, last) { "" } else { " again" };
                     let held = duration(ended - last.at);
+                    if self.has_uncommitted_ack(last) {
+                        return self
+                            .received(last, &format!("{again}, acked it, and had not sent `tx.commit` {held} later"));
+                    }
                     self.received(last, &format!("{again}, and had not acked it {held} later{later}"))
                 })
             }
@@ -184,6 +188,12 @@ impl Wording<'_, '_> {
             Situation::Discarded(Discarding::RefusedSilently) | Situation::Lost(Loss::WithoutConfirms) => {
                 vec![USE_CONFIRMS.to_owned()]
             }
+            Situation::Discarded(Discarding::ByQueue) if self.has_lost_dead_letter(entry) => {
+                vec![
+                    "The queue has a dead-letter exchange, but the dead letter had no route. Check its routing key"
+                        .to_owned(),
+                ]
+            }
             Situation::Discarded(Discarding::ByQueue) => {
                 vec!["If these messages matter, use a durable queue with a dead-letter exchange".to_owned()]
             }
@@ -192,6 +202,9 @@ impl Wording<'_, '_> {
                 let is_still_waiting = answered >= self.situations.conclusion.ending.at;
                 let causes = if is_still_waiting { self.causes(account.publish.channel) } else { Vec::new() };
                 if causes.is_empty() { failed(failure, retry) } else { causes }
+            }
+            Situation::WithoutSubscriber if account.publish.address.exchange.name.is_empty() => {
+                vec!["The queue had ended, or the name is wrong".to_owned()]
             }
             Situation::WithoutSubscriber => {
                 vec!["If these messages matter, bind a durable queue before publishing".to_owned()]
@@ -215,6 +228,24 @@ impl Wording<'_, '_> {
 
     fn causes(&self, channel: ChannelId) -> Vec<String> {
         causes(self.situations.ledger.evidence, Some(&self.recording().connection(channel).process))
+    }
+
+    fn has_lost_dead_letter(&self, entry: &Entry) -> bool {
+        let topology = &self.situations.ledger.evidence.topology;
+        let rules = entry.queue.map(|queue| topology.rules(queue, entry.entered.1));
+        matches!(entry.outcome, Outcome::Discarded(_))
+            && rules.is_some_and(|it| it.dead_letter_exchange.is_some() && !it.refuses)
+    }
+
+    /// Returns whether the consumer sent an ack for a delivery that it still holds, which only a transaction allows.
+    fn has_uncommitted_ack(&self, delivery: &Delivery) -> bool {
+        let ended = self.situations.conclusion.ending.at;
+        self.recording().seen.iter().take_while(|(at, _)| at.0 <= ended).any(|(_, seen)| {
+            let Seen::Event(EventKind::Settle { channel, tag, settle: Settle::Ack { multiple } }) = *seen else {
+                return false;
+            };
+            channel == delivery.channel && (tag == delivery.tag || multiple && tag > delivery.tag)
+        })
     }
 
     /// Says how the scenario can expect the message to stay in its queue.
@@ -255,7 +286,7 @@ impl Wording<'_, '_> {
             Consumer::Exited => format!("Its consumer {consumer} had exited, and was not restarted"),
             Consumer::KeptDown => {
                 format!(
-                    "A step ended its consumer {consumer} for good. Give the step a `for`, or the process a `restart` policy"
+                    "A step ended its consumer {consumer}, and nothing restarted it. Give the step a `for`, or the process a `restart` policy"
                 )
             }
             Consumer::Released => format!("Its consumer, {consumer}, ended before it had emptied the queue"),
@@ -334,7 +365,7 @@ fn failed(failure: Failure, retry: Retry) -> Vec<String> {
         Failure::Unconfirmed => {
             "Keep each message until it is confirmed, and publish it again after a nack or a lost channel"
         }
-        Failure::Uncommitted => "It closed the channel with an open transaction. Send `tx.commit` first",
+        Failure::Uncommitted => "Its channel ended with an open transaction. Send `tx.commit` after the publishes",
         Failure::Unrouted => {
             "Check the routing key and the bindings. Publish with `mandatory` and handle `basic.return`, or give the \
              exchange an alternate exchange"

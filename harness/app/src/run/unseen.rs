@@ -1,0 +1,90 @@
+//! Gives the application time for work that the wire does not show: a sleeping thread, the backlog of a consumer with
+//! automatic acks, or a publisher's pause. Ferret waits for such work once after each progress.
+
+use super::{
+    limits::{Limits, Patience},
+    traffic::Traffic,
+};
+use crate::{
+    recording::{Recording, SECOND, Time},
+    services::{Services, instance::Instance},
+};
+
+/// These waits together last at most this long, because a timer can publish forever.
+const BUDGET: Time = 600 * SECOND;
+/// A publisher has stopped once it has paused for this many times its longest earlier pause.
+const PAUSE_FACTOR: Time = 3;
+
+/// The state of the application when nothing on the wire is worth more waiting.
+pub struct Lull<'a> {
+    pub recording: &'a Recording,
+    pub services: &'a Services,
+    pub traffic: &'a Traffic,
+    pub limits: &'a Limits,
+    pub now: Time,
+    /// The time of the last progress or fault.
+    pub since: Time,
+    /// Some work is unfinished, so the run is about to fail.
+    pub is_stalled: bool,
+}
+
+#[derive(Default)]
+pub struct UnseenWork {
+    current: Option<Allowance>,
+    spent: Time,
+}
+
+struct Allowance {
+    since: Time,
+    is_stalled: bool,
+    from: Time,
+    until: Time,
+}
+
+impl UnseenWork {
+    /// Returns whether Ferret should keep waiting.
+    pub fn is_possible(&mut self, lull: &Lull<'_>) -> bool {
+        let is_outdated = |it: &mut Allowance| it.since != lull.since || it.is_stalled != lull.is_stalled;
+        if let Some(earlier) = self.current.take_if(is_outdated) {
+            self.spent += earlier.until.min(lull.since).saturating_sub(earlier.from);
+        }
+        let is_affordable = self.spent < BUDGET;
+        let allowance = self.current.get_or_insert_with(|| Allowance {
+            since: lull.since,
+            is_stalled: lull.is_stalled,
+            from: lull.now,
+            until: if is_affordable { lull.end() } else { lull.now },
+        });
+        lull.now < allowance.until
+    }
+}
+
+impl Lull<'_> {
+    fn end(&self) -> Time {
+        let running = self.services.under_test().filter(|instance| instance.is_alive());
+        let ends = running.flat_map(|it| [self.wake_up(it), self.next_publish(it), self.automatic_backlog(it)]);
+        ends.flatten().max().unwrap_or(self.now)
+    }
+
+    /// An idle thread often sleeps for an hour, so Ferret waits that long only before it reports a stall.
+    fn wake_up(&self, instance: &Instance) -> Option<Time> {
+        let longest = self.limits.wait_for(if self.is_stalled { Patience::Long } else { Patience::Recovery });
+        let sleeps = instance.sleeps().into_iter().filter(|sleep| !sleep.waits_for_io);
+        let remaining = sleeps.map(|sleep| ferret_history::nanos(sleep.remaining)).filter(|it| *it <= longest).max()?;
+        Some(self.now + remaining + self.limits.quiet)
+    }
+
+    fn next_publish(&self, instance: &Instance) -> Option<Time> {
+        let publishes = self.traffic.as_source(self.recording, instance)?;
+        let longest_pause = publishes.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0);
+        let longest = self.limits.wait_for(Patience::Recovery);
+        let shortest = if self.limits.has_virtual_time { 2 * self.limits.liveness } else { 0 };
+        Some(publishes.last()? + (PAUSE_FACTOR * longest_pause).min(longest).max(shortest))
+    }
+
+    fn automatic_backlog(&self, instance: &Instance) -> Option<Time> {
+        let mut deliveries = self.traffic.received_by(self.recording, instance);
+        let has_backlog = self.limits.has_virtual_time && deliveries.any(|delivery| delivery.no_ack);
+        has_backlog.then(|| self.since + self.limits.wait_for(Patience::Recovery))
+    }
+}
