@@ -53,6 +53,7 @@ impl Limits {
         let wait = match patience {
             _ if !self.has_virtual_time => 0,
             Patience::Short => 0,
+            Patience::Recovery if self.load_ended == NEVER => RECOVERY_WAIT,
             // After a long outage, a client's backoff can be as long as the outage was.
             Patience::Recovery => self.load_ended.clamp(RECOVERY_WAIT, LONG_WAIT),
             Patience::Long => LONG_WAIT,
@@ -85,5 +86,20 @@ impl Limits {
     pub fn deadline(&self) -> Time {
         let in_virtual_time = if self.has_virtual_time { TOTAL_WAIT } else { 0 };
         self.load_ended + in_virtual_time.max(TOTAL_WAIT_FACTOR * self.grace())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_wait_for_a_recovery_grows_with_the_load_and_only_in_virtual_time() {
+        let wait = |has_virtual_time, load_ended| {
+            let limits = Limits { quiet: SECOND, liveness: 15 * SECOND, has_virtual_time, load_ended, drain: 0 };
+            limits.wait_for(Patience::Recovery) / SECOND
+        };
+        assert_eq!([wait(true, NEVER), wait(true, SECOND), wait(true, 20 * MINUTE)], [300, 300, 1200]);
+        assert_eq!(wait(false, 20 * MINUTE), 15);
     }
 }
