@@ -17,7 +17,7 @@ use crate::{
     intervals::Disturbances,
     ledger::Evidence,
     proxy::interceptor::Interceptor,
-    recording::{MILLISECOND, Time},
+    recording::{MILLISECOND, Recording, SECOND, Time},
     services::{Services, instance::Instance},
     topology::Topology,
 };
@@ -126,7 +126,9 @@ impl QuietDetector {
         let active_before = self.traffic.active_at;
         self.traffic.update(recording, &interceptor.exports.borrow(), &self.limits);
         if self.traffic.active_at != active_before {
-            self.valid_until = self.valid_until.min(now + self.limits.quiet);
+            // An outdated result may delay the end of the wait, but it must not cause it.
+            let lasts = if self.unfinished.is_some() { self.limits.liveness } else { self.limits.quiet };
+            self.valid_until = self.valid_until.min(self.traffic.active_at + lasts);
         }
         if let Some(endless) = &self.traffic.endless {
             return Activity::Endless(endless.clone());
@@ -143,7 +145,7 @@ impl QuietDetector {
         }
         let silence = now.saturating_sub(self.traffic.active_at.max(self.disturbed_at));
         if now >= self.valid_until {
-            self.valid_until = now + (without_progress / 16).max(100 * MILLISECOND);
+            self.valid_until = now + (without_progress / 16).max(self.search_interval(recording));
             let found = self.find_unfinished(interceptor, services);
             // A process that has just reconnected needs time to act.
             if found.is_none() && self.unfinished.is_some() {
@@ -177,6 +179,12 @@ impl QuietDetector {
         }
         let is_brief = !self.limits.has_virtual_time && patience != Patience::Short;
         stalled.map_or(Activity::Finished, |work| Activity::Stalled(Stall { work: work.clone(), waited, is_brief }))
+    }
+
+    /// A longer recording is searched less often, so that the cost of waiting does not grow with it.
+    fn search_interval(&self, recording: &Recording) -> Time {
+        let longest = if self.limits.has_virtual_time { 60 * SECOND } else { SECOND };
+        (recording.seen.len() as Time * MILLISECOND).clamp(100 * MILLISECOND, longest)
     }
 
     fn find_unfinished(&self, interceptor: &Interceptor, services: &Services) -> Option<Unfinished> {
