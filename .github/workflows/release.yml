@@ -9,6 +9,18 @@ permissions:
   contents: read
 
 jobs:
+  crates:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    env:
+      RUSTUP_TOOLCHAIN: 1.95.0
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: .ci/release
+
   packages:
     strategy:
       fail-fast: false
