@@ -66,7 +66,7 @@ impl Limits {
         delay > LONG_WAIT.max(self.liveness)
     }
 
-    /// Returns how long sources of new messages may always go on after the load.
+    /// Returns the minimum time for which a source may keep publishing after the load.
     pub fn grace(&self) -> Time {
         self.drain + self.liveness + self.quiet
     }

@@ -25,7 +25,7 @@ use crate::{
 const RECHECK_FACTOR: u32 = 3;
 /// A check whose output keeps changing is repeated at most this often.
 const RECHECKS_MAX: u32 = 4;
-/// In virtual time, a failed check is finally repeated after at least this time, in case a job goes on after its ack.
+/// In virtual time, a failed check is finally repeated after at least this time, in case a job outlasts its ack.
 const LONG_RECHECK: Duration = Duration::from_secs(300);
 /// That is repeated at most this often, while messages flow and the check's output changes.
 const LONG_RECHECKS_MAX: u32 = 12;

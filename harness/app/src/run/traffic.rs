@@ -3,7 +3,7 @@
 //! Only progress is a reason to keep waiting. Background traffic is of two kinds:
 //!
 //! - Notifications: messages that are not persistent and reach no lasting queue, such as Celery's heartbeats.
-//! - A stream of new messages that goes on long after the load, when the application's other streams have ended.
+//! - A stream of new messages that continues long after the load, when the application's other streams have ended.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -170,7 +170,7 @@ impl Instance {
         }
     }
 
-    /// Returns whether an exit with status 0 ends a process that is meant to go on: a server or consumer that is always
+    /// Returns whether an exit with status 0 ends a process that should stay up: a server or consumer that is always
     /// restarted, or a consumer whose subscription was interrupted.
     fn has_quit(&self, recording: &Recording) -> bool {
         let started = self.lives.last().map_or(0, |life| life.from_ns);

@@ -223,7 +223,7 @@ impl Script {
         self
     }
 
-    /// Takes node 1, which has all connections so far, down for this long. The script goes on at once.
+    /// Takes node 1, which has all connections so far, down for this long. No time passes.
     pub fn outage(&mut self, milliseconds: u64) -> &mut Self {
         let to = self.now + milliseconds * MILLISECOND;
         self.faults.push((self.now, to));

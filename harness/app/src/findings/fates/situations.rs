@@ -146,7 +146,7 @@ impl<'a> Situations<'a> {
             let connection = evidence.recording.connection(delivery.channel);
             return missed_heartbeats(connection, evidence.disturbances).map(|_| Takeback::MissedHeartbeats);
         }
-        // A fault, such as a pause, can be the reason why the consumer took so long.
+        // A fault, such as a pause, can explain the late ack.
         let held = at.saturating_sub(delivery.at);
         let undisturbed = evidence.disturbances.felt.longest_gap(delivery.at, *at);
         if undisturbed < held / 2 {
@@ -255,7 +255,7 @@ impl<'a> Situations<'a> {
         was_disturbed && !(rules.durable && account.persistent)
     }
 
-    /// Background traffic goes on while Ferret stops the processes.
+    /// Background traffic continues while Ferret stops the processes.
     fn was_sent_during_shutdown(&self, account: &Account<'_>) -> bool {
         let Conclusion { wait, ending, .. } = self.conclusion;
         *wait != Wait::Skipped && ending.is_cut_short && account.publish.at + LAG >= ending.at

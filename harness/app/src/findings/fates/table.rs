@@ -16,7 +16,7 @@ pub enum Situation {
     AckedAfter(Takeback),
     /// The consumer had automatic acks, and was interrupted after the delivery.
     AutoAcked(Exposure),
-    /// The message moved to another queue, where it has a fate of its own.
+    /// The message moved to another queue, where it has a separate fate.
     DeadLettered,
     /// The message was delivered again and again, and never acked.
     Poison,
