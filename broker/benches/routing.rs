@@ -13,7 +13,9 @@ fn main() {
 
 #[divan::bench(args = ["amq.direct", "amq.fanout", "amq.topic", "amq.headers"], consts = [10, 100_000])]
 fn route<const BINDINGS: i64>(bencher: Bencher<'_, '_>, exchange: &str) {
-    let (name, spec, placement) = ("q".to_owned(), QueueSpec::default(), place(&[NodeId(1)], NodeId(1), 1));
+    let name = "q".to_owned();
+    let spec = QueueSpec::default();
+    let placement = place(&[NodeId(1)], NodeId(1), 1);
     let mut operations = vec![MetaOperation::DeclareQueue { name, spec, placement }];
     operations.extend((0..BINDINGS).map(|tenant| {
         let binding =

@@ -165,7 +165,8 @@ mod tests {
     #[test]
     fn an_exceeded_parent_leaves_each_nested_budget_its_guaranteed_bytes() {
         let node = Budget::new(MIB as u64);
-        let (first, second) = (node.nested(4 * MIB as u64), node.nested(4 * MIB as u64));
+        let first = node.nested(4 * MIB as u64);
+        let second = node.nested(4 * MIB as u64);
         let charge = first.charge(2 * MIB);
         assert!(!first.admits(1) && !second.admits(MIB) && second.admits(GUARANTEED_BYTES as usize));
         drop(charge);

@@ -24,7 +24,9 @@ impl Limits {
     }
 
     fn for_descriptors(files: usize) -> Self {
-        let (http, pending_handshakes, reserved) = ((files / 8).min(256), (files / 16).min(64), (files / 4).min(128));
+        let http = (files / 8).min(256);
+        let pending_handshakes = (files / 16).min(64);
+        let reserved = (files / 4).min(128);
         Self { clients: files - http - pending_handshakes - reserved, http, pending_handshakes }
     }
 }

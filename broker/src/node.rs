@@ -208,7 +208,8 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
         reason = &mut stop => return Ok(reason),
     };
     let addresses: Vec<String> = std::iter::once(config.client_address).chain(config.client_tls_address).collect();
-    let (wanted, most) = (config.clients.connections_max, Limits::of(cluster.platform()).clients);
+    let wanted = config.clients.connections_max;
+    let most = Limits::of(cluster.platform()).clients;
     if wanted != usize::MAX && wanted > most {
         tracing::warn!("cannot accept {wanted} client connections: the file descriptor limit allows only {most}");
     }
@@ -376,7 +377,8 @@ async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Re
     for (&peer, address) in &config.peers {
         links.admit(&platform, &handle, peer, address);
     }
-    let (catching_up, driver_handle) = (cluster.clone(), handle.clone());
+    let catching_up = cluster.clone();
+    let driver_handle = handle.clone();
     platform.spawn("catch-up", async move {
         catching_up.caught_up().await;
         driver_handle.caught_up();
@@ -396,7 +398,8 @@ async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Re
 /// probation at this start, so it is not new.
 async fn stop_if_outdated<P: Platform>(cluster: Cluster<P>, links: Links, start: storage::Start, is_established: bool) {
     const INTERVAL: Duration = Duration::from_millis(500);
-    let (platform, node) = (cluster.platform(), cluster.session().node);
+    let platform = cluster.platform();
+    let node = cluster.session().node;
     let superseded = async {
         loop {
             platform.sleep(INTERVAL).await;
@@ -423,7 +426,8 @@ fn later_incarnation(meta: &MetaState, session: Session) -> Option<u64> {
     if !is_over(session.incarnation) || is_over(u64::MAX) {
         return None;
     }
-    let (mut over, mut current) = (session.incarnation, u64::MAX);
+    let mut over = session.incarnation;
+    let mut current = u64::MAX;
     while current - over > 1 {
         let middle = over.midpoint(current);
         if is_over(middle) { over = middle } else { current = middle }

@@ -72,7 +72,8 @@ fn read(command: &Command, text: &str) -> Result<Vec<(String, Vec<String>)>, Set
     let options = options(command);
     let mut settings = Vec::new();
     for (key, value) in table.get_ref() {
-        let (name, invalid) = (key.get_ref().as_ref(), |span: Range<usize>, text: String| SettingError { span, text });
+        let name = key.get_ref().as_ref();
+        let invalid = |span: Range<usize>, text: String| SettingError { span, text };
         let Some(option) = options.iter().find(|option| option.get_long() == Some(name)) else {
             let names: Vec<&str> = options.iter().filter_map(|option| option.get_long()).collect();
             let text = format!("there is no setting `{name}`; valid settings: {}", names.join(", "));
@@ -123,7 +124,8 @@ fn options(command: &Command) -> Vec<&clap::Arg> {
 /// Formats an error with its file name, its source line, and carets under `span`.
 fn render_error(file: &str, text: &str, span: &Range<usize>, what: &str) -> String {
     let start = text[..span.start.min(text.len())].rfind('\n').map_or(0, |end| end + 1);
-    let (number, line) = (text[..start].matches('\n').count() + 1, text[start..].lines().next().unwrap_or_default());
+    let number = text[..start].matches('\n').count() + 1;
+    let line = text[start..].lines().next().unwrap_or_default();
     let before = text[start..span.start.min(text.len())].chars().count();
     let marked = text.get(span.clone()).map_or(1, |marked| marked.lines().next().unwrap_or_default().chars().count());
     let mut rendered = format!("{file}:{number}: {what}\n");

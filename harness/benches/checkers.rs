@@ -31,7 +31,8 @@ fn one_minute_history() -> History {
         let message = MessageId { publisher: ClientId(0), sequence: number, attempt: 1 };
         events.push(EventKind::Publish { message, queue: QueueId(0), channel: ChannelId(0) });
         for node in nodes {
-            let (index, term) = (LogIndex(number), Term(1));
+            let index = LogIndex(number);
+            let term = Term(1);
             let observations = [
                 Observation::Appended { group, index, term, hash: number },
                 Observation::Persisted { group, last: index },

@@ -19,7 +19,8 @@ fn decode_single_frame(bytes: &[u8]) -> Frame {
 
 fn check_method_round_trip(payload: &[u8]) {
     let Ok(method) = decode_method(payload) else { return };
-    let (mut once, mut twice) = (Vec::new(), Vec::new());
+    let mut once = Vec::new();
+    let mut twice = Vec::new();
     put_method(&mut once, 1, &method);
     let Frame::Method(1, again) = decode_single_frame(&once) else { panic!("a method became something else") };
     put_method(&mut twice, 1, &again);

@@ -19,7 +19,8 @@ impl GroupId {
     /// Returns the id of the `number`th transient queue of `session`. The id holds only the low 16 bits of the
     /// incarnation, so ids can collide if a node restarts 65,536 times while another node still tracks its old queues.
     pub fn transient(session: Session, number: u32) -> Self {
-        let (node, incarnation) = (session.node.0 & 0x7fff, session.incarnation & 0xffff);
+        let node = session.node.0 & 0x7fff;
+        let incarnation = session.incarnation & 0xffff;
         Self(Self::TRANSIENT | node << 48 | incarnation << 32 | u64::from(number))
     }
 

@@ -191,7 +191,8 @@ impl<P: Platform> Channel<P> {
             Kind::Queue => "queue",
             Kind::Exchange => "exchange",
         };
-        let (name, user) = (self.full_name(name), &self.context.user);
+        let name = self.full_name(name);
+        let user = &self.context.user;
         let text = format!("{} access to {kind} {} refused for user '{user}'", right.name(), Named(&name));
         Err(AmqpError::new(ReplyCode::AccessRefused, text))
     }
@@ -214,7 +215,8 @@ impl<P: Platform> Channel<P> {
         if self.has_topic_permission(right, exchange, key) {
             return Ok(());
         }
-        let (exchange, user) = (self.full_name(exchange), &self.context.user);
+        let exchange = self.full_name(exchange);
+        let user = &self.context.user;
         let right = right.name();
         let text =
             format!("{right} access to topic '{key}' in exchange {} refused for user '{user}'", Named(&exchange));

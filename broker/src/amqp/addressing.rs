@@ -63,7 +63,8 @@ impl Addressing {
         let Some(headers) = properties.headers() else {
             return Ok(Self { wants_direct_reply, ttl, priority, ..Self::default() });
         };
-        let (copies, delay) = (copies(headers)?, delay::requested_delay(&properties));
+        let copies = copies(headers)?;
+        let delay = delay::requested_delay(&properties);
         let with_headers = Some(content.properties.clone());
         if headers.contains_key(BCC_HEADER) {
             let visible = without_header(headers, BCC_HEADER);

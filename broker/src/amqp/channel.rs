@@ -264,7 +264,8 @@ impl<P: Platform> Channel<P> {
             if self.needs_earlier_timeout_check() {
                 timeout_check.set(self.schedule_timeout_check());
             }
-            let (platform, offered_until) = (self.cluster().platform().clone(), self.offered_until());
+            let platform = self.cluster().platform().clone();
+            let offered_until = self.offered_until();
             let offers_end = async {
                 match offered_until {
                     Some(until) => platform.sleep(until.saturating_sub(platform.now())).await,

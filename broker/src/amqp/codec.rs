@@ -226,7 +226,8 @@ fn put_frame(out: &mut Vec<u8>, kind: u8, channel: u16, payload: &[&[u8]]) {
 }
 
 fn put_head(out: &mut Vec<u8>, kind: u8, channel: u16, size: usize) {
-    let ([high, low], [a, b, c, d]) = (channel.to_be_bytes(), size_field(size));
+    let [high, low] = channel.to_be_bytes();
+    let [a, b, c, d] = size_field(size);
     out.extend_from_slice(&[kind, high, low, a, b, c, d]);
 }
 

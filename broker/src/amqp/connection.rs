@@ -135,7 +135,8 @@ pub(super) async fn serve<P: Platform>(
     }
     let label = label(&negotiated, &peer);
     if let Peer::Remote { .. } = peer {
-        let (library, vhost) = (&negotiated.library, &negotiated.vhost);
+        let library = &negotiated.library;
+        let vhost = &negotiated.vhost;
         tracing::info!("{label}: connected to virtual host '{vhost}' by {library}");
     }
     let intake = Intake::new(&server.intake);
@@ -188,7 +189,8 @@ fn client(
         blocked: false,
         channels: Vec::new(),
     };
-    let (blocked_notifier, endings) = (Rc::clone(blocked_notifier), endings.clone());
+    let blocked_notifier = Rc::clone(blocked_notifier);
+    let endings = endings.clone();
     let close = move |reason: &str| {
         // The send fails only if the connection is already ending.
         let _ = endings.send(CloseEvent::Error(AmqpError::new(ReplyCode::ConnectionForced, reason)));

@@ -280,7 +280,8 @@ impl<P: Platform> Channel<P> {
             }
             return;
         }
-        let (acks, consumer_tag) = (consumer.acks, short_string(&consumer.tag));
+        let acks = consumer.acks;
+        let consumer_tag = short_string(&consumer.tag);
         if acks == Acks::Manual && (!self.has_shared_credit() || self.sharing.overtakes(group, delivery.number)) {
             self.decline(group, id, delivery);
             return;
@@ -318,7 +319,8 @@ impl<P: Platform> Channel<P> {
             return;
         }
         consumer.window = held + headroom;
-        let (group, prefetch) = (consumer.group, Some(consumer.window));
+        let group = consumer.group;
+        let prefetch = Some(consumer.window);
         self.cluster().submit(group, Operation::Limit { channel: self.context.id, consumer: id, prefetch });
     }
 
@@ -345,7 +347,8 @@ impl<P: Platform> Channel<P> {
             }
             if !consumer.cancelling {
                 consumer.credit = Credit::Withheld;
-                let (cluster, shared) = (&self.context.server.cluster, self.prefetch_shared);
+                let cluster = &self.context.server.cluster;
+                let shared = self.prefetch_shared;
                 restore_credit(cluster, self.context.id, (id, &mut consumer), shared, &self.unacked);
             }
             self.consumers.insert(id, consumer);
@@ -356,7 +359,8 @@ impl<P: Platform> Channel<P> {
     pub(super) fn restore_credits(&mut self) {
         for (id, consumer) in &mut self.consumers {
             if consumer.credit != Credit::Full && !consumer.cancelling {
-                let (cluster, shared) = (&self.context.server.cluster, self.prefetch_shared);
+                let cluster = &self.context.server.cluster;
+                let shared = self.prefetch_shared;
                 restore_credit(cluster, self.context.id, (*id, consumer), shared, &self.unacked);
             }
         }
@@ -417,7 +421,9 @@ impl<P: Platform> Channel<P> {
             Acks::Manual => self.unacked.hold(group, delivery.number, consumer),
             Acks::Automatic => self.unacked.next_tag(),
         };
-        let (message, channel, count) = (delivery.number.0, self.context.id, delivery.delivery_count);
+        let message = delivery.number.0;
+        let channel = self.context.id;
+        let count = delivery.delivery_count;
         // Skip transient queues: they have no log, and none of their other events are observed.
         if !group.is_transient() {
             self.cluster().platform().observe(Observation::Delivered { group, message, channel, count, tag });
@@ -474,7 +480,8 @@ fn restore_credit<P: Platform>(
         // new limit.
         cluster.submit(consumer.group, Operation::Cancel { channel, consumer: id });
     }
-    (consumer.credit, consumer.share) = (credit, Share::Full);
+    consumer.credit = credit;
+    consumer.share = Share::Full;
     cluster.submit(consumer.group, attach_operation(channel, id, consumer, effective_prefetch(left, shared)));
 }
 

@@ -44,7 +44,8 @@ pub(super) async fn run<P: Platform>(cluster: Cluster<P>) {
         let new_dead_letter = cluster.dead_letters_changed();
         for group in cluster.queues_with_dead_letters() {
             if busy.borrow_mut().insert(group) {
-                let (cluster, busy) = (cluster.clone(), Rc::clone(&busy));
+                let cluster = cluster.clone();
+                let busy = Rc::clone(&busy);
                 cluster.platform().clone().spawn("dead-letters", async move {
                     forward_all(&cluster, group).await;
                     busy.borrow_mut().remove(&group);
@@ -117,9 +118,12 @@ impl<P: Platform> Forwarder<'_, P> {
     /// Sends as many of the round's dead letters as memory and disk space allow, and at least one. Returns the number
     /// of bytes that they will write to disk.
     async fn send(&mut self, round: BTreeSet<MessageNumber>) -> u64 {
-        let (cluster, channel) = (self.cluster, self.channel);
+        let cluster = self.cluster;
+        let channel = self.channel;
         let found = cluster.with_dead_letters(self.group, |name, to, queue| {
-            let (mut letters, mut bytes, room) = (Vec::new(), 0, cluster.copy_batch_bytes().max(1));
+            let mut letters = Vec::new();
+            let mut bytes = 0;
+            let room = cluster.copy_batch_bytes().max(1);
             for number in round {
                 if bytes >= room {
                     self.progress.defer(number);
@@ -145,7 +149,8 @@ impl<P: Platform> Forwarder<'_, P> {
             let Some(forwarded) = forwarded else { continue };
             // The properties were validated on publish.
             let properties = codec::decode_properties(&forwarded.message.properties).unwrap_or_default();
-            let (delay, priority) = (requested_delay(&properties), properties.priority().unwrap_or(0));
+            let delay = requested_delay(&properties);
+            let priority = properties.priority().unwrap_or(0);
             let targets = route_dead_letter(cluster, vhost, &forwarded, &properties).await;
             if targets.is_none() && self.waits_for_routes(letter.reason) {
                 self.progress.keep_unrouted(letter.number, cluster.platform().now());
@@ -158,7 +163,8 @@ impl<P: Platform> Forwarder<'_, P> {
             }
             let targets = targets.unwrap_or_default();
             let bytes = forwarded.message.body.len() + forwarded.message.properties.len();
-            let (fits, fanout) = (cluster.try_reserve_copies(&targets, bytes), cluster.fanout(&targets, bytes));
+            let fits = cluster.try_reserve_copies(&targets, bytes);
+            let fanout = cluster.fanout(&targets, bytes);
             for target in targets {
                 if !fits && !target.is_transient()
                     || cluster.must_shrink_first(target)
@@ -236,7 +242,8 @@ async fn route_dead_letter<P: Platform>(
     loop {
         let mut missing_delay_queues = BTreeSet::new();
         {
-            let (meta, headers) = (cluster.meta(), || arguments::headers(properties));
+            let meta = cluster.meta();
+            let headers = || arguments::headers(properties);
             // On the default exchange, routing keys are queue names.
             let named = |key: &String| if exchange.is_empty() { full_name(vhost, key) } else { key.clone() };
             let keys: Vec<String> = forwarded.routing_keys.iter().map(named).collect();

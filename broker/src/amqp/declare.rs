@@ -54,7 +54,8 @@ impl<P: Platform> Channel<P> {
                 Ok(())
             }
             QueueMethod::Unbind(unbind) => {
-                let (queue, exchange) = (unbind.queue.as_str(), unbind.exchange.as_str());
+                let queue = unbind.queue.as_str();
+                let exchange = unbind.exchange.as_str();
                 self.authorize_queue_binding(queue, exchange, unbind.routing_key.as_str()).await?;
                 let queue = self.queue_name(unbind.queue.as_str())?;
                 if let Some(record) = self.find_queue(&queue).await? {
@@ -300,7 +301,8 @@ impl<P: Platform> Channel<P> {
     /// Submits the delete to the queue's log and returns the outcome. Returns `None` if the queue is already gone or an
     /// unconditional delete times out.
     async fn submit_delete(&mut self, group: GroupId, delete: &queue::Delete) -> Option<Outcome> {
-        let (if_empty, if_unused) = (delete.if_empty, delete.if_unused);
+        let if_empty = delete.if_empty;
+        let if_unused = delete.if_unused;
         planted!(self, {}, DeleteDecidedEarly => return self.decide_delete_early(group, delete).await);
         let timeout = self.cluster().platform().sleep(DELETE_TIMEOUT);
         let answer = async {
@@ -327,7 +329,8 @@ impl<P: Platform> Channel<P> {
     /// Removes a deleted queue from the metadata, after waiting up to `DELETE_TIMEOUT` for its dead letters to be
     /// forwarded. Also used when the deleting node failed before this step.
     async fn remove_queue_record(&mut self, name: &FullName, group: GroupId) -> Result<(), AmqpError> {
-        let (cluster, timeout) = (self.cluster().clone(), self.cluster().platform().sleep(DELETE_TIMEOUT));
+        let cluster = self.cluster().clone();
+        let timeout = self.cluster().platform().sleep(DELETE_TIMEOUT);
         let sent = async move {
             tokio::select! {
                 biased;

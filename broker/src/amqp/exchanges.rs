@@ -28,7 +28,8 @@ impl<P: Platform> Channel<P> {
             ExchangeMethod::Declare(declare) => self.declare_exchange(declare).await,
             ExchangeMethod::Delete(delete) => {
                 self.authorize(Right::Configure, Kind::Exchange, delete.exchange.as_str()).await?;
-                let (name, if_unused) = (self.full_name(delete.exchange.as_str()), delete.if_unused);
+                let name = self.full_name(delete.exchange.as_str());
+                let if_unused = delete.if_unused;
                 self.flush_dead_letters_through(&name).await;
                 self.change_meta(MetaOperation::DeleteExchange { name: name.into(), if_unused }).await?;
                 self.reply_unless(delete.nowait, ExchangeMethod::DeleteOk(exchange::DeleteOk {}));
@@ -127,7 +128,8 @@ impl<P: Platform> Channel<P> {
 /// # Errors
 /// 503 for an unknown type; 406 if an argument does not apply to the type or is not a valid name.
 fn exchange_spec(name: &str, declare: &exchange::Declare) -> Result<ExchangeSpec, AmqpError> {
-    let (kind, arguments) = (ExchangeKind::Direct, arguments(&declare.arguments));
+    let kind = ExchangeKind::Direct;
+    let arguments = arguments(&declare.arguments);
     let exchange::Declare { durable, auto_delete, internal, .. } = *declare;
     let spec = ExchangeSpec { kind, durable, auto_delete, internal, arguments };
     Ok(spec.declared(name, declare.kind.as_str())?)

@@ -237,7 +237,8 @@ async fn authenticate(start_ok: &connection::StartOk, authenticator: &impl Authe
         let method = AMQPClass::Connection(connection::AMQPMethod::StartOk(start_ok.clone()));
         AmqpError::new(ReplyCode::AccessRefused, text).caused_by(&method)
     };
-    let (mechanism, response) = (start_ok.mechanism.as_str(), start_ok.response.as_bytes());
+    let mechanism = start_ok.mechanism.as_str();
+    let response = start_ok.response.as_bytes();
     let login = match mechanism {
         "EXTERNAL" => match authenticator.certificate_user() {
             Some(name) if authenticator.is_user(&name).await => return Ok(name),

@@ -85,7 +85,8 @@ pub(super) enum Pause {
 
 impl Intake {
     pub(super) fn new(limits: &IntakeLimits) -> Self {
-        let (bodies, methods) = (limits.unfinished.nested(u64::MAX), limits.waiting.nested(METHOD_BYTES_MAX));
+        let bodies = limits.unfinished.nested(u64::MAX);
+        let methods = limits.waiting.nested(METHOD_BYTES_MAX);
         Self { limits: limits.clone(), bodies, methods, turn: None, had_turn: false }
     }
 
@@ -118,7 +119,8 @@ impl Intake {
     /// Counts a complete request until its channel has handled it.
     pub(super) fn charge(&mut self, request: &mut Request) -> Option<Pause> {
         if self.bodies.used() == 0 {
-            (self.turn, self.had_turn) = (None, false);
+            self.turn = None;
+            self.had_turn = false;
         }
         let weight = request.memory_bytes();
         match request {
@@ -148,7 +150,8 @@ impl Intake {
             }
             Pause::Messages => {}
         }
-        let (mut room, since) = (pin!(self.limits.waiting.wait_until_within_limit()), platform.now());
+        let mut room = pin!(self.limits.waiting.wait_until_within_limit());
+        let since = platform.now();
         tokio::select! {
             biased;
             () = &mut room => {}

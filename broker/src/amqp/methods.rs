@@ -28,7 +28,8 @@ impl<P: Platform> Channel<P> {
 
     async fn dispatch_with_timeout(&mut self, method: &AMQPClass) -> Result<Flow, AmqpError> {
         // Time with a full output buffer does not count: that delay is caused by a client that is not reading.
-        let (platform, outgoing) = (self.cluster().platform().clone(), self.context.outgoing.clone());
+        let platform = self.cluster().platform().clone();
+        let outgoing = self.context.outgoing.clone();
         let timeout = async {
             let mut waited = Duration::ZERO;
             while waited < CLUSTER_TIMEOUT {

@@ -11,7 +11,8 @@ pub(super) const LIMIT: usize = 32;
 
 /// The part of a method frame's payload that begins with its field table, if it has one.
 pub(super) fn method_table(payload: &[u8]) -> Option<&[u8]> {
-    let (class, method) = (read_u16(payload)?, read_u16(payload.get(2..)?)?);
+    let class = read_u16(payload)?;
+    let method = read_u16(payload.get(2..)?)?;
     let arguments = payload.get(4..)?;
     // For each method: the number of short strings after the reserved field, and whether a flags octet precedes the
     // table.

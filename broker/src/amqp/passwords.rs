@@ -97,7 +97,8 @@ mod tests {
             assert!(is_valid(user(b"old"), b"old").await && is_valid(user(b"old"), b"old").await);
             assert!(!is_valid(user(b"old"), b"new").await && !is_valid(user(b"new"), b"old").await);
             assert!(is_valid(user(b"new"), b"new").await && !is_valid(user(b"new"), b"old").await);
-            let (right, wrong) = (passwords.correct.borrow().len(), passwords.wrong.borrow().len());
+            let right = passwords.correct.borrow().len();
+            let wrong = passwords.wrong.borrow().len();
             assert!(!is_valid(user(b"new"), b"old").await && is_valid(user(b"new"), b"new").await);
             assert_eq!((passwords.correct.borrow().len(), passwords.wrong.borrow().len()), (right, wrong));
             for guess in &guesses {

@@ -37,7 +37,8 @@ impl<P: Platform> Channel<P> {
             Sabotage::NextExchangeTakesAll,
         ];
         let [hash_needs_word, any_header, alternate, next] = bugs.map(|bug| self.sabotaged(bug));
-        let (meta, key) = (self.cluster().meta(), publish.routing_key.as_str());
+        let meta = self.cluster().meta();
+        let key = publish.routing_key.as_str();
         let Some(exchange) = meta.exchange(&self.full_name(publish.exchange.as_str())) else { return };
         let bound = |group: GroupId| {
             let name = meta.queue_of(group).map(|(name, _)| name);

@@ -62,7 +62,8 @@ impl<P: Platform> Channel<P> {
             let text = format!("user_id property set to '{claimed}' but authenticated user was '{user}'");
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
         }
-        let (exchange, routing_key) = (publish.exchange.as_str(), publish.routing_key.as_str());
+        let exchange = publish.exchange.as_str();
+        let routing_key = publish.routing_key.as_str();
         self.authorize(Right::Write, Kind::Exchange, exchange).await?;
         self.authorize_topic(Right::Write, exchange, routing_key).await?;
         let addressing = Addressing::extract(&mut content)?;
@@ -93,7 +94,8 @@ impl<P: Platform> Channel<P> {
     /// # Errors
     /// 406 beyond that limit.
     fn charge_transaction(&self, Routed { content, addressing, groups }: &mut Routed) -> Result<(), AmqpError> {
-        let (budget, meta) = (&self.context.server.intake.transactions, self.cluster().meta());
+        let budget = &self.context.server.intake.transactions;
+        let meta = self.cluster().meta();
         let queues = groups.iter().map(|group| meta.queue_of(*group).map_or(0, |(name, _)| name.len()));
         // A CC or BCC key counts twice, because it is also kept in the header.
         let keys = addressing.copies.iter().map(|key| 2 * key.len());
@@ -113,11 +115,13 @@ impl<P: Platform> Channel<P> {
     /// stored copy, and blocks the publisher until there is enough.
     pub(super) async fn reserve(&mut self, publish: &Publish, Routed { content, groups, .. }: &Routed) {
         if groups.is_empty() && publish.mandatory {
-            let (budget, bytes) = (self.context.outgoing.budget(), content.bytes());
+            let budget = self.context.outgoing.budget();
+            let bytes = content.bytes();
             return self.await_handling_events(async move { budget.admission(bytes).await }).await;
         }
         if groups.iter().any(|group| self.cluster().is_out_of_memory(*group)) {
-            let (cluster, groups) = (self.cluster().clone(), groups.clone());
+            let cluster = self.cluster().clone();
+            let groups = groups.clone();
             self.context.blocked_notifier.block(LOW_ON_MEMORY);
             self.await_handling_events(async move { cluster.await_memory(&groups).await }).await;
             self.context.blocked_notifier.unblock();
@@ -134,7 +138,8 @@ impl<P: Platform> Channel<P> {
 
     /// Submits the message to its queues. An unroutable mandatory message is returned to the publisher.
     pub(super) fn submit_routed(&mut self, publish: &Publish, Routed { mut content, addressing, mut groups }: Routed) {
-        let (exchange, routing_key) = (publish.exchange.as_str(), publish.routing_key.as_str());
+        let exchange = publish.exchange.as_str();
+        let routing_key = publish.routing_key.as_str();
         self.count_publish(&groups, publish.mandatory);
         planted!(
             self,
@@ -162,11 +167,13 @@ impl<P: Platform> Channel<P> {
         };
         self.extra_copies += groups.len().saturating_sub(1);
         // Nack instead of blocking if the backlog is for an unreachable node, which may never come back.
-        let (cluster, limit) = (self.cluster(), self.context.server.config.backlog_max);
+        let cluster = self.cluster();
+        let limit = self.context.server.config.backlog_max;
         let overfull = |group: &mut GroupId| cluster.is_unreachable(*group) && cluster.backlog_bytes(*group) > limit;
         let refused = groups.extract_if(.., overfull).count() > 0;
         let mut operations = Vec::with_capacity(groups.len());
-        let (fanout, mut with_bcc) = (cluster.fanout(&groups, bytes), None);
+        let fanout = cluster.fanout(&groups, bytes);
+        let mut with_bcc = None;
         let copies = std::iter::repeat_n(message, groups.len());
         for (group, mut message) in groups.into_iter().zip(copies) {
             let channel = self.context.id;
@@ -258,7 +265,8 @@ impl<P: Platform> Channel<P> {
         let groups = loop {
             let mut missing_delay_queues = BTreeSet::new();
             {
-                let (meta, keys) = (self.cluster().meta(), keys().collect::<Vec<_>>());
+                let meta = self.cluster().meta();
+                let keys = keys().collect::<Vec<_>>();
                 let headers = || addressing.headers();
                 let Some(queues) = meta.route_with_keys(exchange, &keys, headers, &mut missing_delay_queues) else {
                     return Ok(None);
@@ -320,12 +328,14 @@ impl<P: Platform> Channel<P> {
             self.await_handling_events(async move { backlog.wait_until_within_limit().await }).await;
             self.context.blocked_notifier.unblock();
         }
-        let (cluster, config) = (self.cluster().clone(), &self.context.server.config);
+        let cluster = self.cluster().clone();
+        let config = &self.context.server.config;
         let resume_threshold = config.contents_alarm();
         if let Some(shortage) = cluster.resource_alarm(config.contents_max) {
             let server = Rc::clone(&self.context.server);
             if shortage == ResourceAlarm::Memory && !server.short_of_memory.replace(true) {
-                let (used, limit) = (cluster.memory_bytes() >> 20, config.contents_max >> 20);
+                let used = cluster.memory_bytes() >> 20;
+                let limit = config.contents_max >> 20;
                 tracing::warn!("messages use {used} MiB of memory (limit {limit} MiB): publishers are blocked");
             }
             self.context.blocked_notifier.block(match shortage {

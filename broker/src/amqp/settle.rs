@@ -124,7 +124,8 @@ impl<P: Platform> Channel<P> {
     /// bindings, as in RabbitMQ, where dead-lettering is a single step. A blocked target delays the change by at most
     /// `DEAD_LETTER_FLUSH_TIMEOUT`.
     pub(super) async fn flush_dead_letters_through(&mut self, exchange: &str) {
-        let (cluster, dead_lettering) = (self.cluster().clone(), self.dead_lettering.clone());
+        let cluster = self.cluster().clone();
+        let dead_lettering = self.dead_lettering.clone();
         let passed = async {
             for (group, sequence) in dead_lettering {
                 cluster.applied(group, sequence).await;

@@ -195,7 +195,8 @@ impl<P: Platform> Channel<P> {
             else {
                 continue;
             };
-            let (group, held) = (consumer.group, self.unacked.consumed_by(id));
+            let group = consumer.group;
+            let held = self.unacked.consumed_by(id);
             let part = (credit / others.saturating_add(1)).max(1);
             if let Some((sequence, allowed)) = self.raise_limit(id, held.saturating_add(part)) {
                 let part = allowed.saturating_sub(held);
@@ -240,7 +241,8 @@ impl<P: Platform> Channel<P> {
     /// Requeues a message that was never sent to the client. Returns the operation's sequence number.
     fn requeue_undelivered(&self, group: GroupId, message: MessageNumber) -> u64 {
         let settle = if self.may_use_level(group, level::UNSEEN) { Settle::Unseen } else { Settle::Release };
-        let (channel, messages) = (self.context.id, vec![message]);
+        let channel = self.context.id;
+        let messages = vec![message];
         self.cluster().submit(group, Operation::Settle { channel, messages, settle })
     }
 

@@ -95,7 +95,8 @@ impl<P: Platform> Channel<P> {
         }
         // The client treats its acks as final after `tx.commit-ok`, so wait until they are applied. As for publishes,
         // there is no timeout.
-        let (cluster, settling) = (self.cluster().clone(), self.settling.clone());
+        let cluster = self.cluster().clone();
+        let settling = self.settling.clone();
         self.await_handling_events(async move {
             for (group, sequence) in settling {
                 cluster.applied(group, sequence).await;

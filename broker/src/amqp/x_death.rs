@@ -291,7 +291,8 @@ mod tests {
             death.insert("reason".into(), string("expired"));
             AMQPValue::FieldTable(death)
         };
-        let (mut list, mut headers) = (FieldArray::default(), FieldTable::default());
+        let mut list = FieldArray::default();
+        let mut headers = FieldTable::default();
         ["a", "b", "a", "a"].into_iter().for_each(|queue| list.push(death(queue)));
         headers.insert(X_DEATH_HEADER.into(), AMQPValue::FieldArray(list));
         let properties = codec::encode_properties(&BasicProperties::default().with_headers(headers));

@@ -49,7 +49,8 @@ impl AckRegistry {
 
     /// Registers a consumer until the returned tracker is dropped.
     pub(crate) fn track(self: &Rc<Self>, channel: u64, tag: &str) -> AckTracker {
-        let (key, progress) = ((channel, tag.to_owned()), Rc::default());
+        let key = (channel, tag.to_owned());
+        let progress = Rc::default();
         self.consumers.borrow_mut().insert(key.clone(), Rc::clone(&progress));
         AckTracker { registry: Rc::clone(self), key, progress }
     }

@@ -178,7 +178,9 @@ impl<P: Platform> Inner<P> {
                     *ruled_by = None;
                 }
                 let bug = EnabledBug::in_queues(&self.platform);
-                let (before, bytes, had_ended) = (state.number_last(), state.bytes_in_memory(), ended(state));
+                let before = state.number_last();
+                let bytes = state.bytes_in_memory();
+                let had_ended = ended(state);
                 let effects = state.apply_at(now, bug, command);
                 traffic.count(state.number_last() - before, &effects);
                 if let Some(pages) = self.pages.get() {
@@ -288,15 +290,19 @@ impl<P: Platform> Inner<P> {
             }
             Effect::Outcome { .. } | Effect::Deliver { .. } => {}
             Effect::Attached { consumer: ConsumerKey { channel, consumer }, prefetch } => {
-                let (owner, channel) = (channel.session.node, channel.channel);
+                let owner = channel.session.node;
+                let channel = channel.channel;
                 self.platform.observe(Observation::ConsumerAttached { group, owner, channel, consumer, prefetch });
             }
             Effect::Detached { consumer: ConsumerKey { channel, consumer } } => {
-                let (owner, channel) = (channel.session.node, channel.channel);
+                let owner = channel.session.node;
+                let channel = channel.channel;
                 self.platform.observe(Observation::ConsumerDetached { group, owner, channel, consumer });
             }
             Effect::Assigned { message, by, consumer, count } => {
-                let (message, owner, channel) = (message.0, by.session.node, by.channel);
+                let message = message.0;
+                let owner = by.session.node;
+                let channel = by.channel;
                 self.platform.observe(Observation::Assigned { group, message, owner, channel, consumer, count });
             }
             Effect::Settled { message } => {
@@ -309,11 +315,14 @@ impl<P: Platform> Inner<P> {
                 self.platform.observe(Observation::Requeued { group, message: message.0 });
             }
             Effect::Limited { consumer: ConsumerKey { channel, consumer }, prefetch } => {
-                let (owner, channel) = (channel.session.node, channel.channel);
+                let owner = channel.session.node;
+                let channel = channel.channel;
                 self.platform.observe(Observation::ConsumerLimited { group, owner, channel, consumer, prefetch });
             }
             Effect::Unseen { message, by } => {
-                let (message, owner, channel) = (message.0, by.session.node, by.channel);
+                let message = message.0;
+                let owner = by.session.node;
+                let channel = by.channel;
                 self.platform.observe(Observation::Unseen { group, message, owner, channel });
             }
             Effect::GivenUp { message, reason } => {

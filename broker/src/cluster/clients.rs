@@ -163,7 +163,8 @@ impl Clients {
 impl<P: Platform> Cluster<P> {
     /// Returns this node's consumers that are waiting to become the single active consumer of their queue.
     pub(crate) fn waiting_consumers(&self) -> Vec<ConsumerName> {
-        let (queues, transient) = (self.inner.queues.borrow(), self.inner.transient.borrow());
+        let queues = self.inner.queues.borrow();
+        let transient = self.inner.transient.borrow();
         let waits = |(group, key): (GroupId, ConsumerKey)| {
             let replicated = queues.get(&group).map(|queue| &queue.state);
             let state = replicated.or_else(|| transient.local_state(group).map(|(_, state)| state));

@@ -81,7 +81,8 @@ impl<P: Platform> Cluster<P> {
     /// A newly joined node is only a learner until it votes in the metadata group. Until then it does not know which
     /// queues exist, and would treat a new queue as one whose log it may have lost.
     pub(crate) async fn placement(&self, size: u32) -> Placement {
-        let (mut nodes, own) = (self.nodes(), self.platform().node());
+        let mut nodes = self.nodes();
+        let own = self.platform().node();
         let has_grown = self.meta().joined().next().is_some();
         let mut newcomers = Vec::new();
         if has_grown && let Some(meta) = self.driver().status(GroupId::META).await {

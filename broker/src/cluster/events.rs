@@ -94,7 +94,8 @@ impl<P: Platform> Events<P> {
         if queued.detached_bytes.is_none() && self.budget.admits(bytes) {
             let Some(spot) = &delivery.paged else { return Some(queued.event) };
             if let Some(contents) = self.cluster.pages().look(spot.page()) {
-                (delivery.message, delivery.paged) = (spot.message(&contents), None);
+                delivery.message = spot.message(&contents);
+                delivery.paged = None;
                 return Some(queued.event);
             }
         }
@@ -106,7 +107,8 @@ impl<P: Platform> Events<P> {
 impl<P: Platform> Inner<P> {
     /// Hands a delivery of a replicated queue to its channel.
     pub(super) fn queue_delivery(&self, group: GroupId, to: ConsumerKey, mut delivery: Delivery) {
-        let (budget, bytes) = (&self.resources.queued_deliveries, content_bytes(&delivery.message));
+        let budget = &self.resources.queued_deliveries;
+        let bytes = content_bytes(&delivery.message);
         let detaches = bytes > 0
             && budget.is_exceeded()
             && self.queues.borrow().get(&group).is_some_and(|queue| queue.state.holder(delivery.number).is_some());

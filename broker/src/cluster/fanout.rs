@@ -53,7 +53,8 @@ pub(super) struct Fanouts {
 
 impl Default for Fanouts {
     fn default() -> Self {
-        let (backlog, window_bytes) = (Budget::new(u64::MAX), Cell::new(WINDOW_BYTES_MAX));
+        let backlog = Budget::new(u64::MAX);
+        let window_bytes = Cell::new(WINDOW_BYTES_MAX);
         Self { backlog, window_bytes, waiting: RefCell::default(), pacing: Cell::default() }
     }
 }
@@ -95,7 +96,8 @@ impl<P: Platform> Cluster<P> {
     /// Submits one copy of a message, as [`Self::submit`] does.
     pub(crate) fn submit_copy(&self, fanout: &Fanout, group: GroupId, operation: Operation) -> u64 {
         let sequence = self.submit(group, operation);
-        let (fanouts, mut queues) = (&self.inner.resources.fanouts, self.inner.queues.borrow_mut());
+        let fanouts = &self.inner.resources.fanouts;
+        let mut queues = self.inner.queues.borrow_mut();
         let Some(queue) = queues.get_mut(&group) else { return sequence };
         queue.pending.attach(sequence, Rc::clone(&fanout.charge));
         if fanout.paced {
@@ -112,7 +114,8 @@ impl<P: Platform> Cluster<P> {
 
     /// Releases copies in rounds until none is left.
     async fn pace(self) {
-        let (inner, platform) = (&self.inner, self.platform());
+        let inner = &self.inner;
+        let platform = self.platform();
         let fanouts = &inner.resources.fanouts;
         while !fanouts.waiting.borrow().is_empty() {
             let (released, bytes) = inner.release_round();
@@ -134,9 +137,13 @@ impl<P: Platform> Inner<P> {
     /// While a disk is nearly full, it releases a single copy, and only one that blocks other operations: consumers
     /// must be able to free space.
     fn release_round(&self) -> (Vec<(GroupId, u64)>, u64) {
-        let (fanouts, disk_is_low) = (&self.resources.fanouts, self.resources.is_short_of_disk());
-        let (mut queues, leaders) = (self.queues.borrow_mut(), self.leaders.borrow());
-        let (mut urgent, mut usual, mut skipped) = (VecDeque::new(), VecDeque::new(), VecDeque::new());
+        let fanouts = &self.resources.fanouts;
+        let disk_is_low = self.resources.is_short_of_disk();
+        let mut queues = self.queues.borrow_mut();
+        let leaders = self.leaders.borrow();
+        let mut urgent = VecDeque::new();
+        let mut usual = VecDeque::new();
+        let mut skipped = VecDeque::new();
         let is_awaited = |operation: &Operation| !matches!(operation, Operation::CloseChannel { .. });
         for group in fanouts.waiting.take() {
             let Some(queue) = queues.get(&group) else { continue };
@@ -149,7 +156,9 @@ impl<P: Platform> Inner<P> {
         }
         let mut turns = urgent;
         turns.append(&mut usual);
-        let (window, mut released, mut bytes) = (if disk_is_low { 1 } else { fanouts.window_bytes() }, Vec::new(), 0);
+        let window = if disk_is_low { 1 } else { fanouts.window_bytes() };
+        let mut released = Vec::new();
+        let mut bytes = 0;
         while bytes < window
             && let Some(group) = turns.pop_front()
         {

@@ -163,7 +163,8 @@ impl<P: Platform> Host for ClusterHost<P> {
         let inner = &self.inner;
         inner.flushing.set(false);
         inner.send_peer_messages();
-        let (now, session) = (inner.platform.now(), inner.session);
+        let now = inner.platform.now();
+        let session = inner.session;
         let leaders = inner.leaders.borrow();
         let mut commands = Vec::new();
         if leaders.contains_key(&GroupId::META) {

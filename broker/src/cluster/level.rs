@@ -33,7 +33,8 @@ impl<P: Platform> Cluster<P> {
 
     /// The number of members that have connected to this node and sent a message recently, including this node.
     pub(crate) fn online_count(&self) -> usize {
-        let (own, links) = (self.platform().node(), &self.inner.links);
+        let own = self.platform().node();
+        let links = &self.inner.links;
         let is_online = |node: &NodeId| *node == own || links.level(*node).is_some() && is_responsive(links, *node);
         self.nodes().into_iter().filter(is_online).count()
     }

@@ -40,7 +40,8 @@ impl<P: Platform> Inner<P> {
         if planted!(self.platform, !any_silent, NodeNeverLost => true) {
             return;
         }
-        let (mut found, mut logged) = (false, BTreeSet::new());
+        let mut found = false;
+        let mut logged = BTreeSet::new();
         let mut queues = self.queues.borrow_mut();
         let holds_for_silent = |state: &QueueState| {
             state.sessions().iter().any(|(session, _)| silent(session.node) && state.holds_for(session))

@@ -333,7 +333,8 @@ impl<P: Platform> Cluster<P> {
         self.inner.create_local(group, name, spec, connection);
         self.inner.transient.borrow_mut().register(group);
         loop {
-            let (name, spec) = (name.to_owned(), spec.clone());
+            let name = name.to_owned();
+            let spec = spec.clone();
             match self.change_meta(MetaOperation::DeclareTransient { name, spec, group, connection }).await {
                 // This also covers a retry after a missed outcome, which finds the queue from the first attempt.
                 MetaOutcome::Queue { group: declared, .. } if declared == group => return (group, true),

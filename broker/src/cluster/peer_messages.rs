@@ -187,7 +187,8 @@ mod tests {
 
     #[test]
     fn the_virtual_host_is_omitted_only_for_a_node_that_is_known_to_be_older() {
-        let (group, operation) = (GroupId(7), Operation::Count { channel: 1 });
+        let group = GroupId(7);
+        let operation = Operation::Count { channel: 1 };
         let plain = PeerMessage::Ask { group, operation: operation.clone() };
         let confined = PeerMessage::AskInVhost { group, operation, vhost: "bank".to_owned() };
         assert_eq!(confined.for_level(Some(level::VHOST_IN_REMOTE_OPERATIONS)), Some(confined.clone()));

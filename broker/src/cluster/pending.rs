@@ -164,7 +164,8 @@ impl<T: Clone> Pending<T> {
         let mut batches = Vec::new();
         while self.may_propose() {
             let first = self.first + self.proposed as u64;
-            let (mut operations, mut bytes) = (Vec::new(), 0);
+            let mut operations = Vec::new();
+            let mut bytes = 0;
             for (operation, size) in self.operations.range(self.proposed..self.proposable()) {
                 let full = operations.len() >= operations_max || bytes + size > COMMAND_BYTES_MAX;
                 if full && !operations.is_empty() {

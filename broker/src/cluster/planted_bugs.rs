@@ -30,7 +30,8 @@ impl<P: Platform> Inner<P> {
         operation: Operation,
         channel: Option<u64>,
     ) -> u64 {
-        let (publishes, bytes) = (is_publish(&operation), bytes_of(&operation));
+        let publishes = is_publish(&operation);
+        let bytes = bytes_of(&operation);
         let sequence = queue.pending.push(operation, bytes);
         if publishes && self.leads(group) {
             queue.suppressed_outcomes.insert(sequence);

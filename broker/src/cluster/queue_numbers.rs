@@ -23,7 +23,8 @@ impl QueueNumbers {
 
 fn permute(number: u32, key: u64) -> u32 {
     let [a, b, c, d] = number.to_be_bytes();
-    let (mut left, mut right) = ([a, b], [c, d]);
+    let mut left = [a, b];
+    let mut right = [c, d];
     for round in 0..4_u8 {
         let mixed = digest::digest(&digest::SHA256, &[&key.to_le_bytes()[..], &[round], &right].concat());
         let [x, y] = [mixed.as_ref()[0], mixed.as_ref()[1]];

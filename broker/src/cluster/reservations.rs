@@ -59,7 +59,8 @@ impl Reservations {
         let submitted_elsewhere: u64 = self.peers.values().map(|(report, _)| report.submitted_bytes).sum();
         let available = limit.saturating_sub(self.reserved).saturating_sub(submitted_elsewhere);
         if bytes > available {
-            (self.refused_at, self.failed) = (Some(now), true);
+            self.refused_at = Some(now);
+            self.failed = true;
             return false;
         }
         let share = (available / (self.peers.len() as u64 + 1)).max(self.share_min);
@@ -107,7 +108,8 @@ impl Reservations {
         now: Duration,
     ) -> Option<DiskReport> {
         self.own_limit = self.reserved.saturating_add(free_bytes.saturating_sub(submitted_bytes));
-        (self.reported, self.share_min) = (self.reserved, disk_min / SHARE_DIVISOR);
+        self.reported = self.reserved;
+        self.share_min = disk_min / SHARE_DIVISOR;
         self.last_serial += 1;
         let is_limited = free_bytes < u64::MAX || self.peers.values().any(|(report, _)| report.free_bytes < u64::MAX);
         is_limited.then(|| DiskReport {

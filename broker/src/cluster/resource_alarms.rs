@@ -171,9 +171,11 @@ impl<P: Platform> Inner<P> {
     fn queues_pinning_unused_pages(&self) -> Vec<GroupId> {
         let Some(pages) = self.pages.get() else { return Vec::new() };
         let on_disk = |state: &QueueState| state.bytes() - state.bytes_in_memory();
-        let (file, low) = (pages.file_bytes(), self.resources.disk_is_low.get());
+        let file = pages.file_bytes();
+        let low = self.resources.disk_is_low.get();
         let wastes = |group: GroupId, state: &QueueState| {
-            let (referenced, needed) = (pages.named_bytes(group), on_disk(state));
+            let referenced = pages.named_bytes(group);
+            let needed = on_disk(state);
             referenced >= WASTED_FILES * file && needed < referenced / 2 || low && needed + file < referenced
         };
         let queues = self.queues.borrow();
@@ -315,7 +317,8 @@ impl<P: Platform> Inner<P> {
         let stored = queues.iter().filter(|(group, _)| !group.is_transient());
         let in_memory: u64 = stored.map(|(_, queue)| queue.state.bytes_in_memory()).sum();
         drop(queues);
-        let (room, unused) = (pages.free_space(), free.saturating_sub(pages.unwritten_bytes() + in_memory));
+        let room = pages.free_space();
+        let unused = free.saturating_sub(pages.unwritten_bytes() + in_memory);
         let left = unused.saturating_add(pages.spare_bytes()).saturating_sub(room.reserved_bytes());
         let spare = left.saturating_sub(disk_min);
         // A message is written twice: to the log and to a page. The margin lets small messages reach the limit, so that
@@ -323,7 +326,8 @@ impl<P: Platform> Inner<P> {
         let margin = pages.file_bytes() / RECHECK_FILE_DIVISOR;
         let is_unlimited = planted!(self.platform, disk_min == 0 || free == u64::MAX, DiskSeenLate => true);
         let storable = if is_unlimited { u64::MAX } else { spare / 2 + margin };
-        let (submitted, now) = (self.submitted_bytes(), self.platform.now());
+        let submitted = self.submitted_bytes();
+        let now = self.platform.now();
         let report = self.resources.reservations.borrow_mut().record_measurement(storable, submitted, disk_min, now);
         self.retry_reservations();
         self.resources.bytes_since_check.set(0);

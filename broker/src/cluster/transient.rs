@@ -217,7 +217,8 @@ impl<P: Platform> Inner<P> {
         let (first, effects, ended) = {
             let mut transient = self.transient.borrow_mut();
             let HostedQueue { state, traffic, .. } = transient.local.get_mut(&group)?;
-            let (before, bytes) = (state.number_last(), state.bytes_in_memory());
+            let before = state.number_last();
+            let bytes = state.bytes_in_memory();
             let first = state.applied(session).unwrap_or(0) + 1;
             let now = Some(self.wall_millis());
             let bug = EnabledBug::in_queues(&self.platform);
@@ -337,7 +338,8 @@ impl<P: Platform> Inner<P> {
     /// Applies an operation to a deleted queue, discards the effects and returns the sequence. The queue is kept while
     /// it has dead letters.
     fn apply_to_deleted(&self, group: GroupId, mut queue: HostedQueue, operation: Operation) -> u64 {
-        let (session, before) = (self.session, queue.state.bytes_in_memory());
+        let session = self.session;
+        let before = queue.state.bytes_in_memory();
         let first = queue.state.applied(session).unwrap_or(0) + 1;
         let bug = EnabledBug::in_queues(&self.platform);
         queue.state.apply_at(None, bug, Command { session, first, operations: vec![operation] });

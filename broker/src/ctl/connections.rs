@@ -29,7 +29,9 @@ async fn close_each(names: &[&str], close: impl AsyncFn(&str) -> Result<(u16, Js
         }
     }
     let Some((name, error)) = failures.first() else { return Ok(()) };
-    let (failed, all, name) = (failures.len(), names.len(), printable(name));
+    let failed = failures.len();
+    let all = names.len();
+    let name = printable(name);
     Err(format!("cannot close {failed} of {all} connections ('{name}': {error}): run the command again"))
 }
 

@@ -87,7 +87,8 @@ impl<P: Platform> Management<P> {
         if !self.has_queue(vhost, name) {
             return Err(ApiResponse::not_found());
         }
-        let (if_unused, if_empty) = (request.flag("if-unused"), request.flag("if-empty"));
+        let if_unused = request.flag("if-unused");
+        let if_empty = request.flag("if-empty");
         let delete = queue::Delete { queue: short_string(name)?, if_unused, if_empty, nowait: false };
         self.channel(&request.principal.user, vhost).await?.call(AMQPClass::Queue(Queue::Delete(delete))).await?;
         Ok(no_content())
@@ -153,9 +154,10 @@ impl<P: Platform> Management<P> {
         destination: &str,
     ) -> Result<ApiResponse, ApiResponse> {
         let body = request.json()?;
-        let (key, arguments) =
-            (short_string(body["routing_key"].as_str().unwrap_or_default())?, values::to_table(&body["arguments"])?);
-        let (source_name, to) = (short_string(source)?, short_string(destination)?);
+        let key = short_string(body["routing_key"].as_str().unwrap_or_default())?;
+        let arguments = values::to_table(&body["arguments"])?;
+        let source_name = short_string(source)?;
+        let to = short_string(destination)?;
         let bind = if kind == "q" {
             AMQPClass::Queue(Queue::Bind(queue::Bind {
                 queue: to,
@@ -215,7 +217,8 @@ impl<P: Platform> Management<P> {
         if name.contains('\0') {
             return Err(ApiResponse::bad_request("the name of a virtual host must not contain a zero byte"));
         }
-        let (creator, wanted) = (&request.principal.user, default_queue_type(&request.json()?)?);
+        let creator = &request.principal.user;
+        let wanted = default_queue_type(&request.json()?)?;
         if wanted.is_some() {
             // Catch up first, because the new default queue type is compared with the current one.
             self.cluster.catch_up().await;
@@ -228,7 +231,8 @@ impl<P: Platform> Management<P> {
             let added = self.cluster.change(MetaOperation::AddVhost { name: name.to_owned() }).await;
             added.map_err(|refusal| ApiResponse::bad_request(refusal.text))?;
             if self.cluster.meta().access().user(creator).is_some() {
-                let (user, vhost) = (creator.to_owned(), name.to_owned());
+                let user = creator.to_owned();
+                let vhost = name.to_owned();
                 self.change_access(AccessChange::Permission { user, vhost, permission: Some(full_permission()) })
                     .await?;
             }
@@ -302,7 +306,8 @@ impl<P: Platform> Management<P> {
         let as_text = body["encoding"].as_str().unwrap_or("auto") == "auto";
         let truncate_to = number("truncate").and_then(|bytes| usize::try_from(bytes).ok());
         let mut channel = self.channel(&request.principal.user, vhost).await?;
-        let (mut messages, mut last) = (Vec::from(*b"["), None);
+        let mut messages = Vec::from(*b"[");
+        let mut last = None;
         let mut memory = self.budget.reservation();
         for _ in 0..count {
             let Some(fetched) = channel.get(short_string(name)?.as_str()).await? else { break };

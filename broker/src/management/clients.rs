@@ -24,7 +24,8 @@ impl<P: Platform> Management<P> {
         let wall = self.cluster.platform().wall();
         self.flat_map_connections(|node, it| {
             let (peer, host) = it.name.split_once(" -> ").unwrap_or((&it.name, ""));
-            let ((peer_host, peer_port), (host, port)) = (address(peer), address(host));
+            let (peer_host, peer_port) = address(peer);
+            let (host, port) = address(host);
             let mut properties = json!({"product": it.library});
             // rabbitmqadmin v2 accepts a missing name, but not a null.
             if let Some(name) = &it.client_name {
@@ -73,7 +74,9 @@ impl<P: Platform> Management<P> {
     /// Returns the consumer timeout from the queue's arguments or policies, or else this node's default. 0 means no
     /// timeout.
     fn consumer_timeout_ms(&self, queue: &str) -> u64 {
-        let (meta, (vhost, name), none) = (self.cluster.meta(), split(queue), Arguments::new());
+        let meta = self.cluster.meta();
+        let (vhost, name) = split(queue);
+        let none = Arguments::new();
         let declared = meta.queue(queue).map_or(&none, |queue| &queue.spec.arguments);
         let timeout = meta.policies().consumer_timeout(vhost, name, declared);
         timeout.unwrap_or(self.server.config.consumer_timeout).as_millis() as u64

@@ -89,7 +89,9 @@ impl<P: Platform> Management<P> {
         let own = self.cluster.session().node;
         let (replies, mut replied) = mpsc::unbounded_channel();
         for (node, address) in self.addresses().into_iter().filter(|(node, _)| *node != own) {
-            let (transport, request, replies) = (platform.clone(), request.clone(), replies.clone());
+            let transport = platform.clone();
+            let request = request.clone();
+            let replies = replies.clone();
             drop(platform.spawn("http-ask", async move {
                 tokio::select! {
                     biased;

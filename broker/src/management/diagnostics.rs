@@ -47,7 +47,8 @@ impl<P: Platform> Management<P> {
             return self.queue_details(vhost, name).await;
         }
         let (queue, activity, view) = tokio::join!(self.queue_details(vhost, name), self.activity(), self.view());
-        let (mut queue, full_name) = (queue?, full_name(vhost, name));
+        let mut queue = queue?;
+        let full_name = full_name(vhost, name);
         activity.count_stalled(std::slice::from_mut(&mut queue));
         let progress: BTreeMap<_, _> = activity
             .consumers(&full_name)
@@ -91,7 +92,9 @@ impl<P: Platform> Management<P> {
 
     /// Returns the `value` and the `source` of each setting that is in effect.
     fn settings(&self, vhost: &str, name: &str, spec: &QueueSpec, effective: &Arguments) -> Json {
-        let (meta, declared, shown) = (self.cluster.meta(), spec.declared_arguments(), values::arguments(effective));
+        let meta = self.cluster.meta();
+        let declared = spec.declared_arguments();
+        let shown = values::arguments(effective);
         let [policy, operator_policy] = meta.policies().definitions_for(vhost, name, &spec.arguments);
         let setting = |key: &str| {
             let argument = format!("x-{key}");
@@ -111,7 +114,8 @@ impl<P: Platform> Management<P> {
     /// default exchange without a fixed routing key, which can route to any queue.
     fn dead_letter_target(&self, view: &ClusterView, vhost: &str, effective: &Arguments) -> Option<Json> {
         let text = |argument: &str| effective.get(argument).and_then(Value::as_text);
-        let (exchange, key) = (text("x-dead-letter-exchange")?, text("x-dead-letter-routing-key"));
+        let exchange = text("x-dead-letter-exchange")?;
+        let key = text("x-dead-letter-routing-key");
         if exchange.is_empty() {
             let exists = |name: &&str| self.queue_spec(view, &full_name(vhost, name)).is_some();
             let queues = key.map(|name| Vec::from_iter(Some(name).filter(exists)));

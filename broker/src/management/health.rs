@@ -125,7 +125,8 @@ impl<P: Platform> Management<P> {
 
     /// Returns the queues that would lose their majority without this node.
     async fn quorum_critical_queues(&self) -> Vec<Json> {
-        let (own, nodes) = (self.cluster.session().node, self.cluster.nodes().len());
+        let own = self.cluster.session().node;
+        let nodes = self.cluster.nodes().len();
         let queues = self.queues(None, None).await;
         let online = |queue: &Json, node: NodeId| {
             queue["online"].as_array().is_some_and(|nodes| nodes.iter().any(|it| *it == node.to_string()))

@@ -57,7 +57,8 @@ pub(super) fn list_response(
     if parameter("page").is_none() {
         return Ok(ApiResponse::json(&project(&items).into()));
     }
-    let (page, size) = (number("page", 1)?, number("page_size", PAGE_SIZE)?.min(PAGE_SIZE_MAX));
+    let page = number("page", 1)?;
+    let size = number("page_size", PAGE_SIZE)?.min(PAGE_SIZE_MAX);
     let pages = items.len().div_ceil(size);
     if page > pages.max(1) {
         return Err(ApiResponse::bad_request(format!("page_out_of_range: {page} of {pages}")));

@@ -180,7 +180,9 @@ impl<P: Platform> Management<P> {
             write_header(&mut text, &name, &format!("Current number of {role}"), false);
             write_sample(&mut text, &name, &[("protocol", "amqp091")], count);
         }
-        let (node, cluster, version) = (own.to_string(), self.cluster_name(), env!("CARGO_PKG_VERSION"));
+        let node = own.to_string();
+        let cluster = self.cluster_name();
+        let version = env!("CARGO_PKG_VERSION");
         write_header(&mut text, "rabbitmq_identity_info", "RabbitMQ node & cluster identity info", false);
         let identity = [
             ("rabbitmq_node", node.as_str()),

@@ -143,10 +143,13 @@ impl<P: Platform> Management<P> {
         let platform = self.cluster.platform().clone();
         let management = Rc::clone(&self);
         // Count started and completed requests, to detect an idle connection.
-        let (begun, answered) = (Rc::new(Cell::new(0_u64)), Rc::new(Cell::new(0)));
+        let begun = Rc::new(Cell::new(0_u64));
+        let answered = Rc::new(Cell::new(0));
         let counts = (Rc::clone(&begun), Rc::clone(&answered));
         let service = service_fn(move |request: Request<Incoming>| {
-            let (management, peer, (begun, answered)) = (Rc::clone(&management), peer.clone(), counts.clone());
+            let management = Rc::clone(&management);
+            let peer = peer.clone();
+            let (begun, answered) = counts.clone();
             async move {
                 begun.set(begun.get() + 1);
                 let response = management.respond(request, &peer).await;
@@ -162,7 +165,8 @@ impl<P: Platform> Management<P> {
                 if begun.get() == seen && answered.get() == seen {
                     return;
                 }
-                (seen, limit) = (begun.get(), IDLE_TIMEOUT);
+                seen = begun.get();
+                limit = IDLE_TIMEOUT;
             }
         };
         tokio::select! {

@@ -19,7 +19,8 @@ impl<P: Platform> Management<P> {
     }
 
     pub(super) async fn node_details(&self) -> Json {
-        let (platform, config) = (self.cluster.platform(), &self.server.config);
+        let platform = self.cluster.platform();
+        let config = &self.server.config;
         let (clients, clients_max) = self.server.connection_slots();
         let (open, files_max) = platform.files_open().unzip();
         let free = platform.disk().free().await.ok().flatten();

@@ -187,7 +187,8 @@ impl<P: Platform> Management<P> {
 /// False in a single-node cluster, where redundancy is impossible.
 pub(super) fn is_quorum_critical(queue: &Json, nodes: usize) -> bool {
     let count = |field: &str| queue[field].as_array().map_or(0, Vec::len);
-    let (members, online) = (count("members"), count("online"));
+    let members = count("members");
+    let online = count("online");
     (members > 1 || nodes > 1) && 2 * online.saturating_sub(1) <= members
 }
 

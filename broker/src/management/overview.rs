@@ -24,7 +24,8 @@ impl<P: Platform> Management<P> {
         activity.count_stalled(&mut queues);
         let stats =
             activity.message_stats(self.cluster.meta().vhosts().filter(|vhost| counts(&json!({"vhost": vhost}))));
-        let (sum, queue_count) = (rates::sum(queues.iter()), queues.len());
+        let sum = rates::sum(queues.iter());
+        let queue_count = queues.len();
         // A monitor gets the totals of all virtual hosts, but not the names of their queues.
         queues.iter_mut().filter(|queue| !sees(queue)).for_each(|queue| queue["name"] = problems::HIDDEN.into());
         let connections = || {

@@ -20,7 +20,8 @@ impl<P: Platform> Management<P> {
             ["below-node-connection-limit"] => passed(),
             ["is-in-service" | "ready-to-serve-clients"] => self.health("ready"),
             ["reached-target-cluster-size"] => {
-                let (online, target) = (self.cluster.online_count(), self.cluster.nodes().len());
+                let online = self.cluster.online_count();
+                let target = self.cluster.nodes().len();
                 let reason = format!("target cluster size not reached: {online} of {target} nodes are online");
                 if online < target { failed(&reason, &json!({"online": online, "target": target})) } else { passed() }
             }

@@ -76,7 +76,8 @@ pub(super) fn find(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -> 
     }
     let has_leaders = count == 0 && !view.leaderless;
     for (node, details) in view.details.iter().filter(|(node, _)| !view.drained.contains(node)) {
-        let (clients, limit) = (details["node"]["sockets_used"].as_u64(), details["node"]["sockets_total"].as_u64());
+        let clients = details["node"]["sockets_used"].as_u64();
+        let limit = details["node"]["sockets_total"].as_u64();
         if details["accepts_clients"] == false {
             let remedy =
                 "It has not caught up with the cluster, or is loading definitions. If this lasts, read its log.";

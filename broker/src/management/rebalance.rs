@@ -20,7 +20,8 @@ impl<P: Platform> Management<P> {
         let serves = |node: &NodeId| view.is_up(*node) && !view.drained.contains(node);
         let nodes: Vec<NodeId> = view.members.iter().copied().filter(serves).collect();
         let transfers = plan_transfers(&queues, &nodes);
-        let (platform, addresses) = (self.cluster.platform().clone(), self.own_address_first());
+        let platform = self.cluster.platform().clone();
+        let addresses = self.own_address_first();
         tracing::info!("rebalancing: transferring the leadership of {} queues", transfers.len());
         drop(self.cluster.platform().spawn("rebalance", async move {
             for (queue, to) in transfers {

@@ -140,7 +140,9 @@ impl ApiRequest {
 
 /// Reads a body within the memory budget.
 async fn read_body(mut body: Incoming, memory: &mut Reservation) -> Result<Bytes, ApiResponse> {
-    let (mut kept, mut cost, mut length) = (Ok(Vec::new()), JsonCost::default(), 0);
+    let mut kept = Ok(Vec::new());
+    let mut cost = JsonCost::default();
+    let mut length = 0;
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| ApiResponse::bad_request("the body is cut short"))?;
         let Some(chunk) = frame.data_ref() else { continue };

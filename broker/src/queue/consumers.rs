@@ -264,7 +264,8 @@ fn consumer_hash(key: ConsumerKey, consumer: &Consumer) -> u64 {
     // 0 hashes as `u64::MAX`.
     let prefetch = consumer.prefetch.map_or(0, |prefetch| if prefetch == 0 { u64::MAX } else { prefetch.into() });
     let ticket = consumer.ticket.unwrap_or(0);
-    let (held, priority) = (consumer.held.into(), u64::from(consumer.priority.cast_unsigned()));
+    let held = consumer.held.into();
+    let priority = u64::from(consumer.priority.cast_unsigned());
     let fields = [node, incarnation, channel, key.consumer, kind, prefetch, held, ticket, priority];
     hash::item(Kind::Consumer, fields)
 }

@@ -81,7 +81,8 @@ pub(super) enum Recipient {
 
 impl Item {
     pub(super) fn new(message: Message, terms: MessageAttributes, count: u32, failures: u32) -> Self {
-        let (hash, body) = (hash::message(&message), message.body.len() as u64);
+        let hash = hash::message(&message);
+        let body = message.body.len() as u64;
         let properties = u32::try_from(message.properties.len()).unwrap_or(u32::MAX);
         Self { content: Content::InMemory(message), terms, count, failures, body, properties, hash }
     }
@@ -318,7 +319,8 @@ impl Messages {
         let page = page * self.page_factor() as u64;
         let max_bytes = if self.is_backlog() { 0 } else { max_bytes };
         while self.ready_memory > max_bytes + page && !self.by_time {
-            let (mut last, mut weight) = (Vec::new(), 0);
+            let mut last = Vec::new();
+            let mut weight = 0;
             while weight < page
                 && let Some(entry) = self.ready.last_entry().filter(|entry| entry.get().is_fresh())
             {
@@ -381,7 +383,8 @@ impl Messages {
         let mut in_memory: Vec<&mut Item> =
             others.filter(|item| matches!(item.content, Content::InMemory(_))).collect();
         while !in_memory.is_empty() {
-            let (mut builder, mut ends) = (PageBuilder::default(), vec![0]);
+            let mut builder = PageBuilder::default();
+            let mut ends = vec![0];
             for item in &in_memory {
                 let Content::InMemory(message) = &item.content else { continue };
                 ends.push(builder.write(message));
@@ -497,7 +500,8 @@ fn held_hash(number: MessageNumber, held: &Held) -> u64 {
         Recipient::Consumer(consumer) => (0, consumer),
         Recipient::Get { sequence } => (1, sequence),
     };
-    let (count, failures) = (held.item.count.into(), held.item.failures.into());
+    let count = held.item.count.into();
+    let failures = held.item.failures.into();
     let content = hash::content(held.item.hash, held.item.terms);
     let fields = [number.0, content, count, failures, node, incarnation, channel, taker, id];
     hash::item(Kind::Held, fields)

@@ -202,7 +202,8 @@ impl PageBuilder {
         }
         self.base = Some(base);
         let end = self.write(message);
-        let (hash, body) = (item.hash, message.body.len() as u32);
+        let hash = item.hash;
+        let body = message.body.len() as u32;
         IndexEntry { hash, number, expires, end, body, properties: item.properties }.write(&mut self.index);
         true
     }

@@ -95,7 +95,8 @@ struct PageTable {
 
 impl PageTable {
     fn position(&mut self, page: &Page) -> u32 {
-        let (place, next) = (page.place(), self.places.len() as u32);
+        let place = page.place();
+        let next = self.places.len() as u32;
         *self.positions.entry(place).or_insert_with(|| {
             self.places.push(place);
             next

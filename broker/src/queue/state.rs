@@ -79,7 +79,9 @@ impl QueueState {
         self.bug = bug;
         self.now = now.unwrap_or(self.now);
         let mut effects = Vec::with_capacity(EFFECTS_PER_OPERATION * command.operations.len());
-        let (session, first, count) = (command.session, command.first, command.operations.len());
+        let session = command.session;
+        let first = command.first;
+        let count = command.operations.len();
         let admission = planted!(
             self.bug,
             self.sessions.admit(session, first, count),
@@ -405,7 +407,8 @@ impl QueueState {
             return Outcome::Full;
         }
         self.number_last += 1;
-        let (number, item) = (MessageNumber(self.number_last), Item::new(message, terms, 0, 0));
+        let number = MessageNumber(self.number_last);
+        let item = Item::new(message, terms, 0, 0);
         if priority > 0 {
             effects.push(Effect::Ranked { message: number, priority });
         }

@@ -116,7 +116,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
 
     pub(super) fn report_members(&self, id: GroupId, index: LogIndex, members: &Members) {
         let Members { voters, learners } = members.clone();
-        let (voters, learners) = (voters.into(), learners.into());
+        let voters = voters.into();
+        let learners = learners.into();
         self.platform.observe(Observation::Members { group: id, index, voters, learners });
     }
 }
@@ -147,7 +148,8 @@ impl Group {
     }
 
     fn member_lag(&self) -> BTreeMap<NodeId, u64> {
-        let (raft, progress) = (&self.node.raft, self.node.raft.prs());
+        let raft = &self.node.raft;
+        let progress = self.node.raft.prs();
         let last = raft.raft_log.last_index();
         let lacks = progress.iter().map(|(node, it)| (NodeId(*node), last.saturating_sub(it.matched)));
         if self.leads() { lacks.collect() } else { BTreeMap::new() }
@@ -206,7 +208,8 @@ impl Group {
             }
         }
         self.node.propose_conf_change(Vec::new(), change.to_raft()).map_err(|_| Refusal::Busy)?;
-        let (index, term) = (LogIndex(self.node.raft.raft_log.last_index()), Term(self.node.raft.term));
+        let index = LogIndex(self.node.raft.raft_log.last_index());
+        let term = Term(self.node.raft.term);
         platform.observe(Observation::ChangeBegan { group: self.id, index, term });
         Ok(())
     }

@@ -34,7 +34,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
         })?;
         self.pages.free_space().spend(snapshot.data.len() as u64);
         if let Some(state) = self.host.state_hash(id) {
-            let (index, term, state_hash) = (snapshot.index, snapshot.term, replica_hash(state, &snapshot.members));
+            let index = snapshot.index;
+            let term = snapshot.term;
+            let state_hash = replica_hash(state, &snapshot.members);
             self.platform.observe(Observation::SnapshotInstalled { group: id, index, term, state_hash });
         }
         if id == GroupId::META {
@@ -81,7 +83,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
             // A queue that was just deleted has no state to report.
             let Some(state) = self.host.state_hash(id) else { continue };
             let state_hash = replica_hash(state, self.groups[&id].members());
-            let (index, term, hash) = (LogIndex(entry.index), Term(entry.term), entry_hash(&entry_from_raft(entry)));
+            let index = LogIndex(entry.index);
+            let term = Term(entry.term);
+            let hash = entry_hash(&entry_from_raft(entry));
             self.platform.observe(Observation::Applied { group: id, index, term, hash, state_hash });
         }
         let group = self.groups.get_mut(&id).expect("a group is closed between rounds only");
@@ -108,7 +112,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         // Free the old snapshot first. It can be as large as the queue, and this avoids a third copy in memory.
         group.drop_snapshot();
         let snapshot = group.compact(&self.platform, self.host.snapshot(id), tail);
-        let (index, term) = (snapshot.index, snapshot.term);
+        let index = snapshot.index;
+        let term = snapshot.term;
         self.platform.observe(Observation::Compacted { group: id, index, term });
         self.write_snapshot(id, snapshot);
         self.count_log_bytes(id);

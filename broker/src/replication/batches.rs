@@ -75,7 +75,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 std::mem::take(&mut self.next_batch);
             let bytes: usize = records.iter().map(Record::bytes).sum();
             let limit = self.config.stall_limit + large_messages::extra_write_time(bytes);
-            let (since, bytes) = (self.platform.now(), bytes as u64);
+            let since = self.platform.now();
+            let bytes = bytes as u64;
             self.in_flight.push_back(InFlight {
                 since,
                 bytes,

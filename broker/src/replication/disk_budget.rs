@@ -23,7 +23,8 @@ pub(super) const COPIES: u64 = 2;
 impl<P: Platform, H: Host> Driver<P, H> {
     /// Truncates an append message to the entries that fit on disk, and reserves space for them.
     pub(super) fn admit_entries(&self, id: GroupId, message: &mut WireMessage) {
-        let (space, log) = (self.pages.free_space(), &self.groups[&id].node.raft.raft_log);
+        let space = self.pages.free_space();
+        let log = &self.groups[&id].node.raft.raft_log;
         if message.kind != MessageKind::Append
             || !space.is_limited()
             || !log.match_term(message.index, message.log_term)

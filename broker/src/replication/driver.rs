@@ -344,7 +344,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 
     fn open(&mut self, open: OpenGroup) -> Result<(), DriverError> {
-        let (id, campaign) = (open.group, open.campaign);
+        let id = open.group;
+        let campaign = open.campaign;
         if self.groups.contains_key(&id) {
             return Ok(());
         }

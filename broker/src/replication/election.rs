@@ -43,7 +43,9 @@ impl Election {
         node: &mut RawNode<GroupLog>,
     ) -> Option<LeaderChange> {
         let raft = &mut node.raft;
-        let (role, term, leader) = (raft.state, raft.term, raft.leader_id);
+        let role = raft.state;
+        let term = raft.term;
+        let leader = raft.leader_id;
         if (role, term) != (self.role, self.term) {
             self.timeout = random_timeout(platform, raft.election_timeout());
         }
@@ -61,7 +63,9 @@ impl Election {
             platform.observe(Observation::BecameLeader { group, term: Term(term) });
         }
         let changed = (leader, term) != (self.leader, self.term);
-        (self.role, self.term, self.leader) = (role, term, leader);
+        self.role = role;
+        self.term = term;
+        self.leader = leader;
         changed.then_some(LeaderChange { leader: (leader != 0).then_some(NodeId(leader)), term: Term(term) })
     }
 

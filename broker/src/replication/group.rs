@@ -306,7 +306,8 @@ pub(crate) fn report_appended<P: Platform>(platform: &P, group: GroupId, entries
         .iter()
         .map(|entry| {
             let entry = entry_from_raft(entry);
-            let (index, term) = (entry.index, entry.term);
+            let index = entry.index;
+            let term = entry.term;
             if platform.observes_entries() {
                 platform.observe(Observation::Appended { group, index, term, hash: entry_hash(&entry) });
             }

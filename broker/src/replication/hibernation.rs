@@ -86,7 +86,8 @@ impl Group {
     /// Whether the Raft state has changed since the last call.
     fn position_changed(&mut self) -> bool {
         let raft = &self.node.raft;
-        let (last_index, transferee) = (raft.raft_log.last_index(), raft.lead_transferee);
+        let last_index = raft.raft_log.last_index();
+        let transferee = raft.lead_transferee;
         let position = Position { term: raft.term, leader: raft.leader_id, last_index, transferee };
         std::mem::replace(&mut self.activity.position, position) != position
     }
@@ -208,7 +209,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn wake(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id).filter(|group| group.hibernates()) else { return };
         planted!(self.platform, {}, FollowerNeverWakes if group.activity.leader_process.is_some() => return);
-        (group.activity.hibernating, group.activity.idle_ticks) = (false, 0);
+        group.activity.hibernating = false;
+        group.activity.idle_ticks = 0;
         let leader_process = group.activity.leader_process.take();
         self.hibernation.scheduled.remove(&id);
         self.hibernation.awake.insert(id);
@@ -276,7 +278,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if group.node.has_ready() {
             return;
         }
-        let (term, index) = (group.node.raft.term, group.node.raft.raft_log.last_index());
+        let term = group.node.raft.term;
+        let index = group.node.raft.raft_log.last_index();
         let followers: Vec<NodeId> = group.all_members().filter(|member| *member != self.config.node).collect();
         group.activity.hibernating = true;
         self.hibernation.awake.remove(&id);
@@ -291,7 +294,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let raft = &group.node.raft;
         let is_current = raft.raft_log.last_index() == index && group.is_fully_applied();
         if (raft.term, raft.leader_id) == (term, from.0) && is_current && self.contacts.reaches(from) {
-            (group.activity.hibernating, group.activity.leader_process) = (true, self.contacts.process(from));
+            group.activity.hibernating = true;
+            group.activity.leader_process = self.contacts.process(from);
             self.hibernation.awake.remove(&id);
         } else {
             self.send_hibernation(from, id, HibernationMessage::Wake);

@@ -170,7 +170,9 @@ impl Links {
         if peer == self.node || known {
             return;
         }
-        let (links, platform_, driver) = (self.clone(), platform.clone(), driver.clone());
+        let links = self.clone();
+        let platform_ = platform.clone();
+        let driver = driver.clone();
         let entry = Rc::new(Peer {
             address: RefCell::new(address.into()),
             alternate_address: RefCell::default(),
@@ -199,7 +201,8 @@ impl Links {
 
     /// Starts the task that measures each peer's silence and logs unresponsive peers.
     pub fn run<P: Platform>(&self, platform: &P) {
-        let (links, platform_) = (self.clone(), platform.clone());
+        let links = self.clone();
+        let platform_ = platform.clone();
         platform.spawn("link-silence", async move {
             let mut silent = BTreeSet::new();
             loop {
@@ -238,7 +241,9 @@ impl Links {
                         ));
                         continue;
                     };
-                    let (links, platform_, driver) = (self.clone(), platform.clone(), driver.clone());
+                    let links = self.clone();
+                    let platform_ = platform.clone();
+                    let driver = driver.clone();
                     let on_admin = on_admin.clone();
                     platform.spawn("link-in", async move {
                         match links.handle_incoming(&platform_, (stream, permit), &driver, on_admin).await {
@@ -369,7 +374,9 @@ impl Links {
     }
 
     fn hello(&self, to: Option<NodeId>) -> Frame {
-        let (node, cluster, address) = (self.node, self.cluster, (*self.address).to_owned());
+        let node = self.node;
+        let cluster = self.cluster;
+        let address = (*self.address).to_owned();
         let belongs = self.bootstrap.borrow().affiliation();
         Frame::Hello(Hello {
             version: WIRE_VERSION,

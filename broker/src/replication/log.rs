@@ -41,7 +41,8 @@ impl GroupLog {
     /// Builds the log from recovered state. `members` is used if there is no snapshot.
     pub(crate) fn new(members: Members, recovered: Option<RecoveredGroup>) -> Self {
         let Some(recovered) = recovered else {
-            let (hard_state, entries) = (HardState::default(), VecDeque::new());
+            let hard_state = HardState::default();
+            let entries = VecDeque::new();
             return Self { hard_state, members, snapshot: None, before: (0, 0), entries, bytes: 0 };
         };
         let hard_state = HardState {
@@ -251,7 +252,8 @@ mod tests {
 
     #[test]
     fn trimming_frees_only_entries_covered_by_the_snapshot() {
-        let (mut log, each) = (log(9), entry(1, 1).data.len() as u64);
+        let mut log = log(9);
+        let each = entry(1, 1).data.len() as u64;
         log.trim_tail(u64::MAX, 0);
         assert_eq!((log.first_index(), log.bytes()), (Ok(1), 9 * each), "there is no snapshot");
         log.compact(snapshot(6), 4);

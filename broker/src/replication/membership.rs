@@ -112,7 +112,8 @@ impl MemberChange {
     /// Returns the reason why this change is invalid for `members`, if any.
     pub(crate) fn refusal(self, members: &Members) -> Option<Refusal> {
         let node = self.node();
-        let (votes, follows) = (members.voters.contains(&node), members.learners.contains(&node));
+        let votes = members.voters.contains(&node);
+        let follows = members.learners.contains(&node);
         match self {
             Self::Voter(_) if votes => Some(Refusal::VotesAlready(node)),
             Self::Voter(_) | Self::Learner(_) | Self::Gone(_) if !votes && !follows => Some(Refusal::NotAMember(node)),

@@ -36,7 +36,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 break;
             }
             let group = &self.groups[&id];
-            let (before, grown) = (applied_bytes(group), group.has_grown());
+            let before = applied_bytes(group);
+            let grown = group.has_grown();
             // Count the old snapshot too: it may contain messages that have since been consumed.
             let outdated = if grown { group.node.store().snapshot_bytes() } else { 0 };
             if before + outdated < group_bytes_min || !group.can_compact() {

@@ -38,7 +38,8 @@ pub(super) fn step_quietly(group: &mut Group, message: Message) -> raft::Result<
     let raft = &group.node.raft;
     let is_empty_append = message.msg_type == MessageType::MsgAppend && message.entries.is_empty();
     let may_omit = is_empty_append && message.log_term == raft.term && group.probation.is_none();
-    let (committed, queued) = (raft.raft_log.committed, raft.msgs.len());
+    let committed = raft.raft_log.committed;
+    let queued = raft.msgs.len();
     group.node.step(message)?;
     if may_omit && group.node.raft.raft_log.committed > committed {
         group.node.raft.msgs.truncate(queued);

@@ -151,7 +151,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
             return;
         }
         self.transfers.writing = true;
-        let (pages, driver) = (self.pages.clone(), self.handle.clone());
+        let pages = self.pages.clone();
+        let driver = self.handle.clone();
         let unsynced = planted!(self.platform, false, PagesUnsynced => true);
         self.platform.spawn("pages", async move {
             match pages.flush(unsynced).await {
@@ -203,7 +204,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         fetched.retain(|_, page| !taken.contains(&page.place()));
         local.extend(places.iter().filter_map(|place| fetched.remove_entry(place)));
         let missing = places.into_iter().filter(|place| !written && !local.contains_key(place));
-        let (index, missing) = (snapshot.index, missing.map(|place| (place, None)).collect());
+        let index = snapshot.index;
+        let missing = missing.map(|place| (place, None)).collect();
         let incoming = Incoming { from, message, local, missing, last_page_tick: self.ticks, complete: false };
         let bytes = incoming.unwritten_bytes();
         if id != GroupId::META && !self.pages.free_space().try_reserve(bytes) {
@@ -248,7 +250,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let local: Vec<PagePlace> = incoming.local.values().map(Page::place).collect();
         if incoming.missing.is_empty() && !incoming.complete && self.pages.have_written(&local) {
             incoming.complete = true;
-            let (from, mut message) = (incoming.from, incoming.message.clone());
+            let from = incoming.from;
+            let mut message = incoming.message.clone();
             if let Some(snapshot) = &mut message.snapshot {
                 let (places, state) = split_page_list(&snapshot.data);
                 let places: Vec<PagePlace> = places.iter().map(|place| incoming.local[place].place()).collect();
@@ -283,7 +286,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
             }
             return;
         };
-        let (pages, links, driver) = (self.pages.clone(), self.links.clone(), self.handle.clone());
+        let pages = self.pages.clone();
+        let links = self.links.clone();
+        let driver = self.handle.clone();
         self.platform.spawn("send-page", async move {
             match pages.read(&page).await {
                 // If the send queue is full, the follower repeats its request.

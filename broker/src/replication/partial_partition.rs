@@ -23,7 +23,8 @@ pub(super) struct BetterConnected(BTreeMap<NodeId, u64>);
 impl<P: Platform, H: Host> Driver<P, H> {
     /// Transfers the groups that this node leads to a better connected voter, if there is one. Called at each tick.
     pub(super) fn avoid_partial_partition(&mut self) {
-        let (now, timeout) = (self.ticks, self.config.election_ticks as u64);
+        let now = self.ticks;
+        let timeout = self.config.election_ticks as u64;
         let since = |peer| (peer, self.better_connected.0.get(&peer).copied().unwrap_or(now));
         self.better_connected.0 = self.contacts.better_connected().into_iter().map(since).collect();
         // Peers detect a failed node at slightly different times. That is not a partial partition.

@@ -57,7 +57,8 @@ pub(super) fn commit_with_learners(node: &mut RawNode<GroupLog>) {
     let quorum = node.store().members().voters.len() / 2 + 1;
     let mut matched: Vec<u64> = node.raft.prs().iter().map(|(_, progress)| progress.matched).collect();
     matched.sort_unstable_by(|one, two| two.cmp(one));
-    let (index, term) = (matched[quorum - 1], node.raft.term);
+    let index = matched[quorum - 1];
+    let term = node.raft.term;
     node.raft.raft_log.maybe_commit(index, term);
 }
 
@@ -89,7 +90,8 @@ pub(super) fn cap_heartbeat_commit(node: &RawNode<GroupLog>, message: &mut WireM
 
 pub(super) fn exaggerate_candidate_log(message: &mut WireMessage) {
     if is_vote_request(message) {
-        (message.log_term, message.index) = (u64::MAX, u64::MAX);
+        message.log_term = u64::MAX;
+        message.index = u64::MAX;
     }
 }
 

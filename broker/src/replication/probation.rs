@@ -92,7 +92,8 @@ impl Group {
         let raft = &mut self.node.raft;
         let term = raft.term;
         if raft.state != StateRole::Leader {
-            let (term, is_empty) = (Term(raft.term), self.probation.is_none() && raft.raft_log.last_index() == 0);
+            let term = Term(raft.term);
+            let is_empty = self.probation.is_none() && raft.raft_log.last_index() == 0;
             return (is_empty && self.id != GroupId::META).then_some(ProbationMessage::Untouched { disk, term });
         }
         raft.prs().get(node.0)?;
@@ -103,7 +104,8 @@ impl Group {
             // Reset the follower's progress: the entries acknowledged by its old disk are lost.
             let progress = raft.mut_prs().get_mut(node.0).expect("it was there a moment ago");
             let had_entries = progress.matched > 0;
-            (progress.matched, progress.committed_index) = (0, 0);
+            progress.matched = 0;
+            progress.committed_index = 0;
             progress.become_probe();
             self.node.propose(Vec::new(), Vec::new()).ok()?;
             let index = self.node.raft.raft_log.last_index();
@@ -164,7 +166,8 @@ impl Group {
     /// Advances the probation timer and returns the nodes to send a request to on this tick. These are the leader or,
     /// if none is known, all other voters.
     fn tick_probation(&mut self, own: NodeId) -> Vec<NodeId> {
-        let (group, leader) = (self.id, self.election.leader());
+        let group = self.id;
+        let leader = self.election.leader();
         let others = self.members().voters.iter().copied().filter(|node| *node != own);
         let targets = leader.map_or_else(|| others.collect(), |leader| vec![leader]);
         let Some(probation) = self.probation.as_mut() else { return Vec::new() };
@@ -254,7 +257,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 
     fn confirm_founder_disk(&self, node: NodeId, disk: DiskId) {
-        let (home, belongs) = (self.bootstrap.borrow().home(), self.bootstrap.borrow().affiliation());
+        let home = self.bootstrap.borrow().home();
+        let belongs = self.bootstrap.borrow().affiliation();
         let original = home.is_some_and(|home| home.original);
         self.send_to_founder(node, ProbationMessage::Recorded { disk, original, belongs });
     }

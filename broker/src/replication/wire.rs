@@ -418,7 +418,8 @@ impl Frame {
             _ => {}
         }
         let payload = &bytes[HEADER_BYTES..];
-        let (len, crc) = (payload.len() as u32, crc32c::crc32c(payload));
+        let len = payload.len() as u32;
+        let crc = crc32c::crc32c(payload);
         bytes[..4].copy_from_slice(&len.to_le_bytes());
         bytes[4..HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -461,7 +462,8 @@ impl Frame {
         match &mut frame {
             Self::Hello(hello) => {
                 let (level, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-                (hello.level, hello.starts) = (level, postcard::from_bytes(rest).unwrap_or_default());
+                hello.level = level;
+                hello.starts = postcard::from_bytes(rest).unwrap_or_default();
             }
             Self::Ping { disk_is_low, report } => {
                 *disk_is_low = rest == [1];
@@ -535,7 +537,8 @@ mod tests {
     #[tokio::test]
     async fn a_hello_carries_the_feature_level_and_defaults_to_the_first() {
         let hello = |level| {
-            let (node, address) = (NodeId(1), "n1:1".to_owned());
+            let node = NodeId(1);
+            let address = "n1:1".to_owned();
             Frame::Hello(Hello {
                 version: WIRE_VERSION,
                 node,

@@ -89,7 +89,8 @@ impl From<Saved2> for Saved {
             let mut exchange = Exchange::new(spec.into());
             for (routing_key, queues) in bindings {
                 for queue in queues {
-                    let (to, routing_key) = (Destination::Queue(queue), routing_key.clone());
+                    let to = Destination::Queue(queue);
+                    let routing_key = routing_key.clone();
                     exchange.bind(&Binding { to, routing_key, arguments: Arguments::new() });
                 }
             }

@@ -48,7 +48,8 @@ impl Headers {
         let satisfied =
             |(name, value): (&String, &Value)| [(name.clone(), Value::Void), (name.clone(), value.canonical())];
         let satisfied: BTreeSet<Condition> = headers.iter().flat_map(satisfied).collect();
-        let (mut found, mut left) = (BTreeSet::new(), vec![ROOT]);
+        let mut found = BTreeSet::new();
+        let mut left = vec![ROOT];
         while let Some(place) = left.pop() {
             let node = self.0.node(place);
             found.extend(node.destinations.keys());
@@ -106,27 +107,28 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn the_trie_agrees_with_a_linear_scan_as_bindings_are_removed(
-            bindings in vec((tables(), select(vec!["all", "any", "all-with-x", "any-with-x"]), "[p-z]"), 0..16),
-            headers in tables(),
-        ) {
-            let (mut index, mut left) = (Headers::default(), Vec::new());
-            for (mut arguments, how, queue) in bindings {
-                arguments.insert(MATCH.to_owned(), Value::text(how));
-                let to = Destination::Queue(queue);
-                index.add(&arguments, &to);
-                left.push((arguments, to));
+            #[test]
+            fn the_trie_agrees_with_a_linear_scan_as_bindings_are_removed(
+                bindings in vec((tables(), select(vec!["all", "any", "all-with-x", "any-with-x"]), "[p-z]"), 0..16),
+                headers in tables(),
+            ) {
+    let mut index = Headers::default();
+    let mut left = Vec::new();
+                for (mut arguments, how, queue) in bindings {
+                    arguments.insert(MATCH.to_owned(), Value::text(how));
+                    let to = Destination::Queue(queue);
+                    index.add(&arguments, &to);
+                    left.push((arguments, to));
+                }
+                while !left.is_empty() {
+                    let expected = left.iter().filter(|(arguments, _)| naive(arguments, &headers)).map(|(_, to)| to);
+                    prop_assert_eq!(index.matching(&headers), expected.collect::<BTreeSet<_>>());
+                    let (arguments, to) = left.swap_remove(0);
+                    index.remove(&arguments, &to);
+                }
+                prop_assert_eq!(index.0.node_count(), 1);
             }
-            while !left.is_empty() {
-                let expected = left.iter().filter(|(arguments, _)| naive(arguments, &headers)).map(|(_, to)| to);
-                prop_assert_eq!(index.matching(&headers), expected.collect::<BTreeSet<_>>());
-                let (arguments, to) = left.swap_remove(0);
-                index.remove(&arguments, &to);
-            }
-            prop_assert_eq!(index.0.node_count(), 1);
         }
-    }
 
     fn table(fields: &[(&str, Value)]) -> Arguments {
         fields.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect()
@@ -134,7 +136,8 @@ mod tests {
 
     #[test]
     fn all_requires_every_header_and_any_requires_one() {
-        let (format, size) = (("format", Value::text("pdf")), ("size", Value::Integer(4)));
+        let format = ("format", Value::text("pdf"));
+        let size = ("size", Value::Integer(4));
         let with = |mode: &str| table(&[(MATCH, Value::text(mode)), format.clone(), size.clone()]);
         for (headers, all, any) in [
             (table(&[format.clone(), size.clone(), ("more", Value::Void)]), true, true),

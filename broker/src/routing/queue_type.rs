@@ -39,7 +39,8 @@ impl QueueSpec {
 impl MetaState {
     /// `spec` of the new queue `full_name`, with the default type of its virtual host.
     pub(crate) fn with_default_type(&self, full_name: &str, spec: &QueueSpec) -> QueueSpec {
-        let (mut spec, kind) = (spec.clone(), self.default_queue_type(split(full_name).0));
+        let mut spec = spec.clone();
+        let kind = self.default_queue_type(split(full_name).0);
         if kind == QueueType::Quorum && spec.takes_default_type() {
             spec.arguments.insert(QUEUE_TYPE.to_owned(), Value::text(kind.name()));
         }

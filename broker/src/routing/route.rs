@@ -86,7 +86,9 @@ impl MetaState {
     /// Returns the queues that a message with unknown headers may reach from the exchange `first`. `routing_key` is
     /// `None` if it is unknown too. Returns `None` if the message may reach any queue, through the default exchange.
     pub(crate) fn reachable_queues(&self, first: &str, routing_key: Option<&str>) -> Option<BTreeSet<&str>> {
-        let (mut queues, mut seen, mut pending) = (BTreeSet::new(), BTreeSet::from([first]), vec![first]);
+        let mut queues = BTreeSet::new();
+        let mut seen = BTreeSet::from([first]);
+        let mut pending = vec![first];
         while let Some(name) = pending.pop() {
             if name.is_empty() {
                 queues.extend(self.queue_entry(&self.resolve(split(first).0, routing_key?)).map(|(name, _)| name));
@@ -111,7 +113,8 @@ impl MetaState {
 
     /// Whether any message that is published to `first` can pass through `exchange`.
     pub(crate) fn leads_to(&self, first: &str, exchange: &str) -> bool {
-        let (mut seen, mut pending) = (BTreeSet::from([first]), vec![first]);
+        let mut seen = BTreeSet::from([first]);
+        let mut pending = vec![first];
         while let Some(name) = pending.pop() {
             if self.stored_key(name) == exchange {
                 return true;

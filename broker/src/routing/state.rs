@@ -581,7 +581,8 @@ fn hash_of(value: &impl Serialize) -> u64 {
 }
 
 fn queue_binding(queue: &str, routing_key: &str) -> Binding {
-    let (to, routing_key) = (Destination::Queue(queue.to_owned()), routing_key.to_owned());
+    let to = Destination::Queue(queue.to_owned());
+    let routing_key = routing_key.to_owned();
     Binding { to, routing_key, arguments: Arguments::new() }
 }
 

@@ -68,7 +68,8 @@ impl<Step: Eq + Hash> Trie<Step> {
 
     /// Undoes one call to [`Self::add`] and frees nodes that become empty.
     pub(super) fn remove(&mut self, path: impl IntoIterator<Item = Step>, destination: &Destination) {
-        let (mut at, mut taken) = (ROOT, Vec::new());
+        let mut at = ROOT;
+        let mut taken = Vec::new();
         for step in path {
             let Some(&next) = self.nodes[at].next.get(&step) else { return };
             taken.push((at, step));

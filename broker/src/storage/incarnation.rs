@@ -99,7 +99,8 @@ pub(super) async fn read<D: Disk>(disk: &D, node: NodeId) -> Result<Start, Stora
     let number = |at: usize| bytes[at..].first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes));
     let is_complete = bytes.len() == LEN;
     let [incarnation, owner, id] = if is_complete { [number(0), number(8), number(16)] } else { [0; 3] };
-    let (start, owner) = (Start { incarnation, disk: DiskId(id) }, NodeId(owner));
+    let start = Start { incarnation, disk: DiskId(id) };
+    let owner = NodeId(owner);
     if bytes != encode(start, owner) {
         return Err(corrupt("the count of starts does not match its checksum".to_owned()));
     }

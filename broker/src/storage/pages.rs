@@ -138,7 +138,9 @@ struct OpenFile<F> {
 
 impl<D: Disk> Clone for Pages<D> {
     fn clone(&self) -> Self {
-        let (table, open, spare) = (Rc::clone(&self.table), Rc::clone(&self.open), Rc::clone(&self.spare));
+        let table = Rc::clone(&self.table);
+        let open = Rc::clone(&self.open);
+        let spare = Rc::clone(&self.spare);
         Self { disk: self.disk.clone(), table, open, spare, free_space: Rc::clone(&self.free_space) }
     }
 }
@@ -241,7 +243,8 @@ impl<D: Disk> Pages<D> {
         let mut part = || {
             let places = parts.next().unwrap_or_default();
             async move {
-                let (mut found, mut last) = (Vec::with_capacity(places.len()), None);
+                let mut found = Vec::with_capacity(places.len());
+                let mut last = None;
                 for &place in places {
                     found.push(self.load_index(place, &mut last).await?);
                 }
@@ -330,7 +333,8 @@ impl<D: Disk> Pages<D> {
         let pages: Vec<Page> = self.table.borrow().unwritten.iter().cloned().collect();
         for of_file in pages.chunk_by(|one, next| one.place().file == next.place().file) {
             let number = of_file[0].place().file;
-            let (name, file) = (name(number), self.open(number).await?);
+            let name = name(number);
+            let file = self.open(number).await?;
             for page in of_file {
                 let contents = page.0.unwritten.borrow().clone();
                 let contents = contents.expect("only flush clears the contents, and flushes do not overlap");

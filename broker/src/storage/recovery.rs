@@ -65,11 +65,13 @@ pub(super) async fn recover<D: Disk>(disk: &D, bug: EnabledBug) -> Result<Recove
         let empty = lost.then_some("the file is empty");
         if let Some(detail) = scanned.damage.or(empty) {
             if !last || lost || planted!(bug, was_synced(&bytes, scanned.end, number), DamageCut => false) {
-                let (file, offset) = (segment::name(number), scanned.end as u64);
+                let file = segment::name(number);
+                let offset = scanned.end as u64;
                 return Err(StorageError::Corrupt { file, offset, detail: detail.to_owned() });
             }
             if !is_unwritten(detail) {
-                let (from, to) = (scanned.end, bytes.len());
+                let from = scanned.end;
+                let to = bytes.len();
                 tracing::warn!(file = segment::name(number), from, to, detail, "cut the unsynced tail of the log");
             }
         }
@@ -86,7 +88,8 @@ pub(super) async fn recover<D: Disk>(disk: &D, bug: EnabledBug) -> Result<Recove
         return Err(StorageError::lost(manifest::NAME, "the file is missing"));
     }
     replay.check(&segment::name(number_first))?;
-    let (mut groups, mut extents) = (BTreeMap::new(), BTreeMap::new());
+    let mut groups = BTreeMap::new();
+    let mut extents = BTreeMap::new();
     for (group, Replayed { hard_state, snapshot, entries, extent }) in replay.groups {
         groups.insert(group, RecoveredGroup { hard_state, snapshot, entries });
         extents.insert(group, extent);
@@ -104,7 +107,9 @@ pub(super) async fn recover<D: Disk>(disk: &D, bug: EnabledBug) -> Result<Recove
         Some(listed) => listed.recreate(disk, last).await?,
         None => Manifest::create(disk, number_first, last).await?,
     };
-    let (founder_disks, home, previous) = (replay.founder_disks, replay.home, previous.unwrap_or(0));
+    let founder_disks = replay.founder_disks;
+    let home = replay.home;
+    let previous = previous.unwrap_or(0);
     Ok(Recovered { segments, manifest, number_first, previous, extents, groups, founder_disks, home })
 }
 

@@ -171,7 +171,8 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// [`StorageError::Io`], after which unsynced writes may be lost; [`StorageError::Failed`].
     pub fn sync(&self) -> impl Future<Output = Result<(), StorageError>> + use<D> {
-        let (file, state) = (Rc::clone(&self.file), Rc::clone(&self.state));
+        let file = Rc::clone(&self.file);
+        let state = Rc::clone(&self.state);
         let Segment { number, bytes } = self.current();
         async move {
             if state.failed.get() {

@@ -349,7 +349,8 @@ fn deleting_a_queue_cancels_its_consumers_and_ignores_late_acks() {
         client.open_channel(2).await;
         client.send(2, delete_queue("q")).await;
         let cancel = basic::Cancel { consumer_tag: consumer.as_str().into(), nowait: true };
-        let (mut cancelled, mut deleted) = (false, false);
+        let mut cancelled = false;
+        let mut deleted = false;
         while !(cancelled && deleted) {
             match client.frame().await {
                 Some(Frame::Method(1, AMQPClass::Basic(Basic::Cancel(method)))) if method == cancel => cancelled = true,

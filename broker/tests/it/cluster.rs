@@ -121,7 +121,8 @@ impl Channel {
     }
 
     fn ack(&self, group: GroupId, message: MessageNumber) {
-        let (channel, messages) = (self.id, vec![message]);
+        let channel = self.id;
+        let messages = vec![message];
         self.cluster.submit(group, Operation::Settle { channel, messages, settle: Settle::Ack });
     }
 }
@@ -363,7 +364,8 @@ fn run_with_random_faults(seed: u64) -> Vec<Vec<Observation>> {
             rng_state = rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (rng_state >> 33) % bound
         };
-        let (mut next, mut confirmed) = (0, Vec::new());
+        let mut next = 0;
+        let mut confirmed = Vec::new();
         for _ in 0..12 {
             let victim = draw(3) as usize;
             let stalls = draw(3) == 0;

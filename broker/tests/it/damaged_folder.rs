@@ -114,7 +114,8 @@ fn a_node_on_an_older_copy_of_its_folder_stops_and_does_not_start_again() {
 #[test]
 fn a_copy_from_the_latest_run_is_detected_by_peers_that_have_restarted_since() {
     simulate(async {
-        let (world, disks) = (World::default(), NODES.map(|_| MemoryDisk::default()));
+        let world = World::default();
+        let disks = NODES.map(|_| MemoryDisk::default());
         let mut nodes = Vec::new();
         for (node, disk) in NODES.into_iter().zip(&disks) {
             nodes.push(start(&world, node, disk, 0).await.expect("an empty folder").0);

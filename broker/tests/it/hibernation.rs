@@ -35,7 +35,8 @@ async fn raft_messages(nodes: &[Process]) -> u64 {
 
 /// Publishes one message, and returns the time until its confirm.
 async fn publish(process: &Process, group: GroupId) -> Duration {
-    let (mut channel, start) = (process.channel(), process.platform.now());
+    let mut channel = process.channel();
+    let start = process.platform.now();
     channel.cluster.submit(group, Operation::Publish { channel: channel.id, message: Message::default() });
     assert!(matches!(channel.events.recv().await, Some(ChannelEvent::Outcome { .. })));
     process.platform.now() - start

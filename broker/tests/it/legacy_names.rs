@@ -21,19 +21,22 @@ use crate::{
 
 /// Stores a queue with one message and an exchange that is bound to it, as earlier releases did.
 async fn store_in_old_form(node: &Process, queue: &str, exchange: &str) {
-    let (group, mut channel) = (node.declare(queue).await, node.channel());
+    let group = node.declare(queue).await;
+    let mut channel = node.channel();
     let message = Message { properties: vec![0, 0].into(), body: "old".into(), ..Message::default() };
     node.cluster.submit(group, Operation::Publish { channel: channel.id, message });
     channel.events.recv().await;
     let spec = ExchangeSpec::durable(ExchangeKind::Fanout);
     node.cluster.change_meta(MetaOperation::DeclareExchange { name: exchange.into(), spec }).await;
-    let (to, routing_key) = (Destination::Queue(queue.into()), String::new());
+    let to = Destination::Queue(queue.into());
+    let routing_key = String::new();
     let binding = Binding { to, routing_key, arguments: Default::default() };
     node.cluster.change_meta(MetaOperation::Bind { exchange: exchange.into(), binding }).await;
 }
 
 async fn root_client(node: &Process, vhosts: &[&str]) -> RawClient {
-    let (cluster, mut config) = (node.cluster.clone(), AmqpConfig::default());
+    let cluster = node.cluster.clone();
+    let mut config = AmqpConfig::default();
     config.vhosts.extend(vhosts.iter().map(|name| (*name).to_owned()));
     node.platform.spawn("amqp", async move { drop(amqp::serve(cluster, &["clients:5672".to_owned()], config).await) });
     let mut client = RawClient::login(node.platform.connect_when_bound("clients:5672").await, 0).await;

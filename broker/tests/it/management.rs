@@ -265,7 +265,8 @@ fn assert_single_active_consumer(declared: serde_json::Value, definition: serde_
             };
             (of("n2"), of("n3"))
         };
-        let (active, waiting) = (Some((true, "up".to_owned())), Some((false, "waiting".to_owned())));
+        let active = Some((true, "up".to_owned()));
+        let waiting = Some((false, "waiting".to_owned()));
         assert_eq!(seen().await, (active.clone(), waiting));
         drop(clients.remove(0));
         let deadline = cluster.machine.now() + Duration::from_secs(10);
@@ -390,7 +391,8 @@ fn permissions_are_enforced_over_amqp_and_http() {
         client.open_channel(1).await;
         client.declare(1, "app.orders").await;
         let other = queue::Declare { queue: "orders".into(), durable: true, ..queue::Declare::default() };
-        let (get, consume) = (basic::Get::default(), basic::Consume::default());
+        let get = basic::Get::default();
+        let consume = basic::Consume::default();
         for (number, wrong) in (2..).zip([
             AMQPClass::Queue(queue::AMQPMethod::Declare(other)),
             AMQPClass::Basic(basic::AMQPMethod::Get(basic::Get { queue: "orders".into(), ..get })),

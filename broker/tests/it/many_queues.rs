@@ -62,7 +62,8 @@ async fn assert_all_delivered(process: &Process, group: GroupId) {
 fn enough_queues_page_out_to_meet_the_memory_limit() {
     simulate(async {
         let nodes = machines().start_all().await;
-        let (groups, mut publisher) = (declare(&nodes[0]).await, nodes[0].channel());
+        let groups = declare(&nodes[0]).await;
+        let mut publisher = nodes[0].channel();
         for &group in &groups {
             fill(&mut publisher, group).await;
         }
@@ -82,7 +83,8 @@ fn memory_pressure_compacts_logs_and_a_returning_node_gets_snapshots() {
     simulate(async {
         let machines = machines();
         let nodes = machines.start_all().await;
-        let (groups, mut publisher) = (declare(&nodes[0]).await, nodes[0].channel());
+        let groups = declare(&nodes[0]).await;
+        let mut publisher = nodes[0].channel();
         nodes[2].kill();
         // Purge each queue after filling it, so that only the logs, not the queued messages, fill the memory.
         let (&kept, purged) = groups.split_first().expect("there are some");

@@ -273,7 +273,8 @@ async fn a_node_joins_and_leaves_every_group() {
         assert_eq!(machines.members(N5).await.members.voters, [N1, NodeId(2), NodeId(3)]);
 
         // A transient queue has no Raft membership, so it must not block the node's removal.
-        let (name, group) = ("brief".to_owned(), GroupId(TRANSIENT | 5 << 48 | 1 << 32 | 1));
+        let name = "brief".to_owned();
+        let group = GroupId(TRANSIENT | 5 << 48 | 1 << 32 | 1);
         assert!(group.is_transient());
         let declare = MetaOperation::DeclareTransient { name, spec: QueueSpec::default(), group, connection: None };
         assert!(matches!(cluster.change_meta(declare).await, MetaOutcome::Queue { .. }));

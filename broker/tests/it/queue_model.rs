@@ -109,7 +109,8 @@ fn commands(sent: &[GeneratedCommand]) -> Vec<Command> {
     for sent in sent {
         let (incarnation, applied) = nodes.get_mut(&sent.node).expect("all nodes are there");
         if sent.restart {
-            (*incarnation, *applied) = (*incarnation + 1, 0);
+            *incarnation = *incarnation + 1;
+            *applied = 0;
         }
         let session = session(sent.node, *incarnation - u64::from(sent.outdated));
         let first = (*applied + 1).saturating_add_signed(sent.offset);
@@ -141,7 +142,8 @@ proptest! {
     #[test]
     #[ignore = "second tier: slow"]
     fn the_queue_does_what_the_naive_model_does(sent in proptest::collection::vec(sent(), 0..60)) {
-        let (mut model, mut state) = (Naive::default(), QueueState::default());
+let mut model = Naive::default();
+let mut state = QueueState::default();
         for command in commands(&sent) {
             prop_assert_eq!(state.apply(&command), model.apply(&command));
             check_against(&model, &state)?;
@@ -220,7 +222,8 @@ proptest! {
         sent in proptest::collection::vec(sent(), 0..60),
         missed in 0..20_u64,
     ) {
-        let (mut model, mut state) = (Naive::default(), QueueState::default());
+let mut model = Naive::default();
+let mut state = QueueState::default();
         for command in commands(&sent) {
             model.apply(&command);
             state.apply(&command);
@@ -260,7 +263,9 @@ proptest! {
 
 /// Builds a mostly paged-out queue of `count` messages of `bytes` bytes each. Returns it with the size of each page.
 fn long_queue(count: u64, bytes: usize, pages: &Pages<MemoryDisk>) -> (QueueState, Vec<usize>) {
-    let (mut state, mut sizes, message) = (QueueState::default(), Vec::new(), message(&vec![7; bytes]));
+    let mut state = QueueState::default();
+    let mut sizes = Vec::new();
+    let message = message(&vec![7; bytes]);
     for first in 1..=count {
         let operations = vec![Operation::Publish { channel: 1, message: message.clone() }];
         state.apply(&Command { session: session(1, 1), first, operations });

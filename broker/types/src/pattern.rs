@@ -18,7 +18,8 @@ pub fn needs_rewriting(pattern: &str) -> bool {
 
 /// Escapes the constructs that only PCRE treats as literals: text between `\Q` and `\E`, and the hyphen in `[\w-.]`.
 fn rewritten(pattern: &str) -> String {
-    let (mut out, mut rest) = (String::new(), pattern);
+    let mut out = String::new();
+    let mut rest = pattern;
     while let Some((before, escaped)) = rest.split_once('\\') {
         out.push_str(before);
         let mut chars = escaped.chars();

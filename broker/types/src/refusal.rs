@@ -103,7 +103,8 @@ impl Refusal {
         received: &Arguments,
         current: &Arguments,
     ) -> Result<(), Self> {
-        let (received, current) = (received.get(argument), current.get(argument));
+        let received = received.get(argument);
+        let current = current.get(argument);
         if received == current {
             return Ok(());
         }

@@ -78,7 +78,8 @@ type CodeUnitDecoder = fn([u8; 2]) -> u16;
 fn detect_utf16(bytes: &[u8]) -> Option<CodeUnitDecoder> {
     let sample = &bytes[..bytes.len().min(SAMPLE_BYTES)];
     let zeros = |odd: usize| sample.iter().skip(odd).step_by(2).filter(|byte| **byte == 0).count();
-    let (even, odd) = (zeros(0), zeros(1));
+    let even = zeros(0);
+    let odd = zeros(1);
     let is_most = |zeros: usize, others: usize| zeros * 4 > sample.len() / 2 && others * 8 < zeros;
     if is_most(odd, even) {
         Some(u16::from_le_bytes)
@@ -103,9 +104,12 @@ fn utf8(bytes: Vec<u8>) -> Result<String, NotText> {
         Ok(text) => return Ok(text),
         Err(error) => error,
     };
-    let (bytes, error) = (error.as_bytes(), error.utf8_error());
-    let (line, byte) = (line_after(&bytes[..error.valid_up_to()]), bytes[error.valid_up_to()]);
-    let (mut strays, mut letters) = (0, 0);
+    let bytes = error.as_bytes();
+    let error = error.utf8_error();
+    let line = line_after(&bytes[..error.valid_up_to()]);
+    let byte = bytes[error.valid_up_to()];
+    let mut strays = 0;
+    let mut letters = 0;
     for chunk in bytes.utf8_chunks() {
         strays += usize::from(!chunk.invalid().is_empty());
         letters += chunk.valid().chars().filter(|character| !character.is_ascii()).count();

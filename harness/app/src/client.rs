@@ -63,7 +63,8 @@ impl Client {
         client.reply().await?;
         let mut client_properties = FieldTable::default();
         client_properties.insert("connection_name".into(), AMQPValue::LongString(name.into()));
-        let (mechanism, response) = (login.mechanism.as_str().into(), login.response.clone().into());
+        let mechanism = login.mechanism.as_str().into();
+        let response = login.response.clone().into();
         let start = connection::StartOk { client_properties, mechanism, response, locale: "en_US".into() };
         let AMQPClass::Connection(Tune(tune)) = client.call(AMQPClass::Connection(StartOk(start))).await? else {
             return Err(Failure::new("the login needs a challenge"));

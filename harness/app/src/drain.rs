@@ -47,7 +47,8 @@ impl Drain {
         self.recorder.write().seen.retain(|(_, seen)| !is_phase(seen));
         self.recorder.write().drained.clear();
         self.recorder.write().record(self.recorder.now(), EventKind::DrainBegan);
-        let (mut deadline, mut pause) = (None, PAUSE);
+        let mut deadline = None;
+        let mut pause = PAUSE;
         loop {
             let (mut queues, missing) = self.queues(exports, disturbances);
             if queues.is_empty() {
@@ -56,7 +57,8 @@ impl Drain {
                     break;
                 }
                 sleep(pause).await;
-                (queues, pause) = (missing, (2 * pause).min(10 * PAUSE));
+                queues = missing;
+                pause = (2 * pause).min(10 * PAUSE);
             }
             self.drain_all(queues).await;
         }
@@ -181,7 +183,8 @@ impl Drain {
             if self.ack_own(client).await? < batch {
                 return Ok(());
             }
-            (left, batch) = (left.saturating_sub(batch as u64), BATCH_MAX.min(2 * batch));
+            left = left.saturating_sub(batch as u64);
+            batch = BATCH_MAX.min(2 * batch);
         }
         Err(Failure::new("messages keep arriving. Stop its producers before the verdict"))
     }

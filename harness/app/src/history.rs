@@ -11,7 +11,8 @@ use super::{ledger::Ledger, recording::Seen};
 pub fn history(ledger: &Ledger<'_>) -> History {
     let recording = ledger.evidence.recording;
     // The connections of one process become one client.
-    let (mut clients, mut client_ids) = (Vec::new(), BTreeMap::new());
+    let mut clients = Vec::new();
+    let mut client_ids = BTreeMap::new();
     for name in &recording.clients {
         client_ids.entry(name).or_insert_with(|| {
             clients.push(name.clone());
@@ -20,7 +21,8 @@ pub fn history(ledger: &Ledger<'_>) -> History {
     }
     let client_of = |connection: ClientId| client_ids[&recording.clients[connection.0 as usize]];
     // Queues that only the definitions name are left out.
-    let (mut queues, mut ids) = (Vec::new(), BTreeMap::new());
+    let mut queues = Vec::new();
+    let mut ids = BTreeMap::new();
     let mut id_of = |queue: Result<QueueId, String>| {
         *ids.entry(queue).or_insert_with_key(|queue: &Result<QueueId, String>| {
             queues.push(queue.as_ref().map_or_else(String::clone, |queue| recording.queue(*queue).to_string()));
@@ -80,7 +82,8 @@ pub fn history(ledger: &Ledger<'_>) -> History {
                 let copy = |index| {
                     copies(index).find(|(queue, _)| *queue == Some(seen.queue)).or_else(|| copies(index).next())
                 };
-                let (message, queue) = (seen.publish.and_then(copy).map(|(_, message)| message), id_of(Ok(seen.queue)));
+                let message = seen.publish.and_then(copy).map(|(_, message)| message);
+                let queue = id_of(Ok(seen.queue));
                 let delivery = Delivery { message, redelivered: seen.redelivered, delivery_count: None, tag: seen.tag };
                 push(match seen.by_get {
                     true => EventKind::GetReply { channel, queue, delivery: Some(delivery) },

@@ -51,7 +51,8 @@ impl Properties {
 
     pub fn deaths(&self) -> Vec<Death> {
         let death = |entry: &Value| {
-            let (queue, reason) = (entry["queue"].as_str()?.to_owned(), entry["reason"].as_str()?.to_owned());
+            let queue = entry["queue"].as_str()?.to_owned();
+            let reason = entry["reason"].as_str()?.to_owned();
             Some(Death { queue, reason, count: entry["count"].as_u64().unwrap_or(1) })
         };
         self.list("x-death").iter().filter_map(death).collect()

@@ -222,7 +222,8 @@ fn link_successors<'a, K: Ord>(
             free.front().copied()
         });
         if let Some(next) = next.min() {
-            (successors[number], taken[next]) = (Some(next), true);
+            successors[number] = Some(next);
+            taken[next] = true;
         }
     }
 }
@@ -241,7 +242,8 @@ mod tests {
         let seen = seen.into_iter().map(|(at, seen)| (Nanos(at * MILLISECOND), seen)).collect();
         let clients = clients.iter().map(|name| (*name).to_owned()).collect();
         let mut state = Recording::default();
-        (state.seen, state.clients) = (seen, clients);
+        state.seen = seen;
+        state.clients = clients;
         state.add_queue(Name::new("/", "orders"));
         let pauses = standstills(&state, Nanos(9000 * MILLISECOND));
         pauses
@@ -251,7 +253,9 @@ mod tests {
     }
 
     fn opened(client: u32) -> Seen {
-        let (channel, node, connection) = (ChannelId(client), warren_platform::NodeId(1), Connection::New);
+        let channel = ChannelId(client);
+        let node = warren_platform::NodeId(1);
+        let connection = Connection::New;
         Seen::Event(EventKind::ChannelOpened { client: ClientId(client), channel, node, connection })
     }
 
@@ -271,7 +275,8 @@ mod tests {
     }
 
     fn subscribes(client: u32) -> [Seen; 2] {
-        let (channel, queue) = (ChannelId(client), ORDERS);
+        let channel = ChannelId(client);
+        let queue = ORDERS;
         let asked = EventKind::Subscribe { channel, queue, prefetch: 1, no_ack: false };
         [Seen::Event(asked), Seen::Event(EventKind::Subscribed { channel, queue })]
     }
@@ -322,7 +327,8 @@ mod tests {
 
     #[test]
     fn resuming_part_of_the_work_ends_the_pause() {
-        let ([asked, attached], [again, attached_again]) = (subscribes(0), subscribes(1));
+        let [asked, attached] = subscribes(0);
+        let [again, attached_again] = subscribes(1);
         let mut seen = vec![(1, opened(0)), (2, publishes(0, 1)), (3, confirmed(1)), (4, asked), (5, attached)];
         seen.extend([(100, lost(0)), (110, opened(1)), (120, again), (130, attached_again)]);
         assert_eq!(pauses_of(&["worker", "worker#2"], seen), [standstill("worker", 100, 130, Some("worker#2"))]);

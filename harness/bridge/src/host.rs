@@ -56,8 +56,10 @@ impl<'a> SimHost<'a> {
     pub fn new(mut backend: SimBackend<'a>, scenario: &'a Scenario, config: Config) -> Result<Self, Error> {
         let stop = Arc::clone(&config.stop);
         let supervisor = Supervisor::new(config).map_err(|error| Error::Application(error.to_string()))?;
-        let (data, programs) = (supervisor.data_folder().to_owned(), Programs::new(supervisor));
-        let (admin, ports) = (Machine::add(&mut backend, "the harness"), Ports::default());
+        let data = supervisor.data_folder().to_owned();
+        let programs = Programs::new(supervisor);
+        let admin = Machine::add(&mut backend, "the harness");
+        let ports = Ports::default();
         let shared = (Rc::clone(&programs), Rc::clone(&admin), Rc::clone(&ports));
         admin.spawn(Box::pin(async move { shared.0.run(shared.1.platform(), shared.2).await }));
         Ok(Self { backend, programs, notes: Vec::new(), scenario, ports, admin, data, stop, zero: Nanos(0) })
@@ -100,7 +102,8 @@ impl<'a> SimHost<'a> {
         &mut self,
         task: impl AsyncFnOnce(SimPlatform) -> T + 'static,
     ) -> Result<Option<T>, Halt<Error>> {
-        let (result, admin) = (Rc::new(Cell::new(None)), Rc::clone(&self.admin));
+        let result = Rc::new(Cell::new(None));
+        let admin = Rc::clone(&self.admin);
         let shared = Rc::clone(&result);
         self.admin.spawn(Box::pin(async move { shared.set(Some(task(admin.platform()).await)) }));
         self.wait(&AtomicBool::new(false), CLUSTER_TIMEOUT, Faults::Off, |_| Rc::strong_count(&result) == 1).await?;
@@ -118,7 +121,8 @@ impl Host for SimHost<'_> {
     }
 
     fn clock(&self) -> Box<dyn Fn() -> u64> {
-        let (clock, zero) = (self.backend.clock(), self.zero);
+        let clock = self.backend.clock();
+        let zero = self.zero;
         Box::new(move || clock().since(zero).0)
     }
 
@@ -137,7 +141,8 @@ impl Host for SimHost<'_> {
 
     fn open_ports(&mut self, proxy: Proxy) -> Result<Variables, Error> {
         // The suffix keeps the name apart from those of built-in clients and of the operator.
-        let (machine, mut ports) = (Machine::add(&mut self.backend, &format!("{}.app", proxy.name())), Vec::new());
+        let machine = Machine::add(&mut self.backend, &format!("{}.app", proxy.name()));
+        let mut ports = Vec::new();
         for node in self.all_nodes() {
             let port = self.programs.supervisor.borrow_mut().listen_delayed().map_err(port_error)?;
             self.ports.borrow_mut().insert(port, Route { proxy: proxy.clone(), machine: Rc::clone(&machine), node });
@@ -158,7 +163,8 @@ impl Host for SimHost<'_> {
         let machine = Machine::add(&mut self.backend, "proxy");
         let address = |node: NodeId| format!("proxy:{}", 5672 + node.0);
         for node in self.all_nodes() {
-            let (proxy, own) = (proxy.clone(), Rc::clone(&machine));
+            let proxy = proxy.clone();
+            let own = Rc::clone(&machine);
             machine.spawn(Box::pin(async move {
                 let mut listener = own.platform().listen(&address(node)).await.expect("the port is free");
                 while let Ok((client, _)) = listener.accept().await {

@@ -59,7 +59,9 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
         // The name must be drawn on this thread, whose randomness is real.
         let data = tempfile::Builder::new().prefix("ferret-").tempdir();
         let data = data.map_err(|error| Error::Application(format!("cannot create FERRET_DATA: {error}")))?;
-        let (own, options, folder) = (scenario.clone(), *options, data.path().to_owned());
+        let own = scenario.clone();
+        let options = *options;
+        let folder = data.path().to_owned();
         let work = move |stop: &_, progress: &_| execute((&own, seed, &options), folder, stop, progress);
         let mut judged = ferret_run::on_simulation_thread(seed, stop, progress, work).map_err(Error::Simulation)??;
         if scenario.application().keeps_data {
@@ -115,10 +117,12 @@ fn execute(
     let (mut run, result) = played?;
     run.is_complete &= !matches!(result, Ok(false));
     progress.enter(Phase::Judging);
-    let (programs, notes) = (host.programs.summary(), std::mem::take(&mut host.notes));
+    let programs = host.programs.summary();
+    let notes = std::mem::take(&mut host.notes);
     let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.finish().with_log(log) };
     if let Err(Error::Simulation(error)) = &result {
-        (raw.stopped, raw.failure) = (false, Some(error.clone()));
+        raw.stopped = false;
+        raw.failure = Some(error.clone());
     }
     let zero = raw.load_began.0;
     let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {

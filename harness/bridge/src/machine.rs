@@ -18,7 +18,8 @@ pub struct Machine {
 impl Machine {
     /// The faults of the network reach the machine, but no fault stops it.
     pub fn add(backend: &mut SimBackend<'_>, name: &str) -> Rc<Self> {
-        let (platform, (tasks, queued)) = (Rc::new(OnceCell::new()), mpsc::unbounded_channel());
+        let platform = Rc::new(OnceCell::new());
+        let (tasks, queued) = mpsc::unbounded_channel();
         let once = std::cell::Cell::new(Some((Rc::clone(&platform), queued)));
         backend.add_client(name, move |platform| {
             let (shared, mut queued) = once.take().expect("the machine starts once");

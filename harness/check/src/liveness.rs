@@ -189,7 +189,8 @@ fn unrecoverable_reason(
         .map(|(node, _)| *node)
         .collect();
     if !running.is_empty() && gone.len() * 2 >= running.len() {
-        let (gone, all) = (gone.len(), running.len());
+        let gone = gone.len();
+        let all = running.len();
         return Some(format!("{gone} of {all} nodes are down at the end, so no majority can form"));
     }
     let without_quorum =

@@ -53,7 +53,8 @@ pub fn check_tenants(calls: &[Call], may_lose_data: bool) -> InvariantResult {
 
 /// Returns a clause about the first wrong reply, and the calls that show it. The last one has that reply.
 fn find_violation(calls: &[Call], may_lose_data: bool) -> Option<(&'static str, Vec<usize>)> {
-    let (mut queues, mut publishes) = (BTreeMap::<_, Queue>::new(), BTreeMap::new());
+    let mut queues = BTreeMap::<_, Queue>::new();
+    let mut publishes = BTreeMap::new();
     for (index, &(request, reply, _)) in calls.iter().enumerate() {
         let queue = queues.entry((request.vhost, request.queue)).or_default();
         if let Operation::Publish(number) = request.operation {

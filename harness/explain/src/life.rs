@@ -142,7 +142,8 @@ impl Narrator<'_> {
             positions.push(seen.received);
             positions.extend(self.settle_of(seen));
         }
-        let (mut given_up, mut settled) = (None, None);
+        let mut given_up = None;
+        let mut settled = None;
         if let (Some(group), Some(number)) = (group, number) {
             let facts = ledger.applied_log().queues.get(&group).map(|log| &log.effects[..]).unwrap_or_default();
             for fact in facts {
@@ -222,7 +223,8 @@ impl Narrator<'_> {
     pub(super) fn entries(&self, group: GroupId) -> Vec<AppliedEntry> {
         let Some(log) = self.ledger.applied_log().queues.get(&group) else { return Vec::new() };
         // If the recording starts mid-log, the message numbers assigned by its first entry are unknown.
-        let (mut before, mut last) = (log.from_start.then_some(0), 0);
+        let mut before = log.from_start.then_some(0);
+        let mut last = 0;
         let mut entries = Vec::new();
         for fact in &log.effects {
             match *fact.observation {
@@ -278,7 +280,9 @@ impl Narrator<'_> {
         let until = ledger.time(confirmed).0.saturating_add(APPEND_WINDOW_NS);
         let unrelated = self.unrelated_entries(group, attempt);
         let mut numbered = false;
-        let (mut applied, mut appended, mut late) = (None, None, false);
+        let mut applied = None;
+        let mut appended = None;
+        let mut late = false;
         for (at, by, observation) in ledger.observations() {
             if at < attempt.published {
                 continue;

@@ -151,7 +151,8 @@ impl Replica {
             }
             Observation::SnapshotInstalled { group, index, .. } if covers(group, index) => {
                 let before = (self.lost, self.covered);
-                (self.lost, self.covered) = (slot.replaced, !slot.replaced);
+                self.lost = slot.replaced;
+                self.covered = !slot.replaced;
                 // Record a snapshot only if it changes the entry's status on this node.
                 if before != (self.lost, self.covered) {
                     let what = if slot.replaced { "has another entry in its place" } else { "covers it" };

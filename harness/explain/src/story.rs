@@ -250,7 +250,8 @@ fn describe_lifecycle(narrator: &Narrator<'_>, life: &Lifecycle) -> String {
         let number = life.number.map(|number| format!(" as message {number}")).unwrap_or_default();
         let leader = life.replicas.iter().find(|replica| replica.led);
         let leader = leader.map(|replica| format!(", which {} led,", replica.node)).unwrap_or_default();
-        let (index, queue) = (entry.index.0, ledger.group(entry.group));
+        let index = entry.index.0;
+        let queue = ledger.group(entry.group);
         sentences.push(format!("Entry {index} of the log of {queue}{leader} carried it{number}{caveat}"));
         let durable: Vec<String> = life
             .replicas

@@ -84,7 +84,8 @@ fn serialize_drains(
     let mut by_start: Vec<usize> = (0..drains.len()).collect();
     by_start.sort_unstable_by_key(|&drain| intervals[drains[drain].start].start);
     let mut steps: Vec<Step> = Vec::new();
-    let (mut cluster, mut latest) = (0, 0);
+    let mut cluster = 0;
+    let mut latest = 0;
     for drain in by_start {
         let Interval { start, end, .. } = intervals[drains[drain].start];
         cluster += usize::from(start > latest);
@@ -131,7 +132,8 @@ fn serialize_drains(
     };
     for (index, interval) in ordered.iter_mut().enumerate().filter(|(index, _)| !pinned[*index]) {
         let Interval { start, end, .. } = intervals[index];
-        (interval.start, interval.end) = (scale[&start].0, scale[&end.max(start)].1);
+        interval.start = scale[&start].0;
+        interval.end = scale[&end.max(start)].1;
     }
     // A drain finds the queue empty only after its last removal.
     for (drain, last) in lasts {

@@ -118,7 +118,8 @@ impl LinkedLists {
     }
 
     pub fn unlink(&mut self, position: u32) {
-        let (previous, next) = (self.previous[position as usize], self.next[position as usize]);
+        let previous = self.previous[position as usize];
+        let next = self.next[position as usize];
         self.next[previous as usize] = next;
         if next != NONE {
             self.previous[next as usize] = previous;
@@ -126,7 +127,8 @@ impl LinkedLists {
     }
 
     pub fn relink(&mut self, position: u32) {
-        let (previous, next) = (self.previous[position as usize], self.next[position as usize]);
+        let previous = self.previous[position as usize];
+        let next = self.next[position as usize];
         self.next[previous as usize] = position;
         if next != NONE {
             self.previous[next as usize] = position;

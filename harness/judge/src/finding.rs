@@ -28,7 +28,9 @@ impl Explainer<'_> {
     /// Formats an operation with its process, time range and line numbers.
     pub fn operation(&self, index: usize) -> String {
         let process = &self.history.processes[self.history.operations[index].process as usize];
-        let (what, when, line) = (self.history.describe(index), self.history.when(index), self.history.lines(index));
+        let what = self.history.describe(index);
+        let when = self.history.when(index);
+        let line = self.history.lines(index);
         format!("`{what}` by process {process} ({when}, {line})")
     }
 
@@ -39,7 +41,8 @@ impl Explainer<'_> {
     /// Builds the finding for a search that linearized `order` but could not linearize `stuck`. `state` describes the
     /// object after `order`.
     pub fn stuck(&self, stuck: usize, order: &[usize], state: &str) -> Finding {
-        let (what, model) = (self.operation(stuck), self.model.name());
+        let what = self.operation(stuck);
+        let model = self.model.name();
         let sentence = match order.len() {
             0 => {
                 format!("{what} cannot be linearized{}: a new {model} cannot return this result", self.object_suffix())
@@ -102,7 +105,9 @@ impl Explainer<'_> {
             Pattern::Overtaken { earlier_add, earlier_remove: Some(remove), later_add, later_remove }
                 if source(remove) == source(later_remove) =>
             {
-                let (drain, earlier, later) = (describe(remove), describe(earlier_add), describe(later_add));
+                let drain = describe(remove);
+                let earlier = describe(earlier_add);
+                let later = describe(later_add);
                 (
                     format!("{drain} dequeued the value of {later} before the value of the earlier {earlier}"),
                     vec![remove],

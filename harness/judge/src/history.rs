@@ -148,14 +148,16 @@ impl History {
     /// Formats an operation for display: `read → 3`, `write 3 (unknown)`.
     pub fn describe(&self, index: usize) -> String {
         let operation = &self.operations[index];
-        let (name, value) = (operation.verb.name(), &operation.value);
+        let name = operation.verb.name();
+        let value = &operation.value;
         let mut text = match (operation.verb, operation.outcome) {
             (verb, Outcome::Unknown | Outcome::Failed) if verb.has_result() => name.to_owned(),
             (Verb::Dequeue, _) if value.is_null() => format!("{name} → empty"),
             (verb, _) if verb.has_result() => format!("{name} → {}", shortened(&value.to_string())),
             (Verb::Acquire | Verb::Release | Verb::Delete, _) => name.to_owned(),
             (Verb::Cas, outcome) => {
-                let (from, to) = (&value[0], &value[1]);
+                let from = &value[0];
+                let to = &value[1];
                 let answer = if outcome != Outcome::Ok {
                     ""
                 } else if operation.refused {

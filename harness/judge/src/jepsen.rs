@@ -43,7 +43,8 @@ fn read_maps(
         }
         _ => None,
     };
-    let (mut line, mut counted) = (1, 0);
+    let mut line = 1;
+    let mut counted = 0;
     while !mistakes.is_full() {
         match (reader.peek()?, opened) {
             (None, None) => break,
@@ -129,7 +130,11 @@ pub(super) fn event(
     line: u32,
     syntax: Syntax,
 ) -> Result<Option<Event>, EventError> {
-    let (mut process, mut kind, mut verb, mut value, mut key) = (None, None, None, None, None);
+    let mut process = None;
+    let mut kind = None;
+    let mut verb = None;
+    let mut value = None;
+    let mut key = None;
     for (name, given, at) in entries {
         match name.as_str() {
             "process" => process = Some((given, at)),

@@ -33,7 +33,8 @@ fn read_objects(text: &str, events: &mut Events, mistakes: &mut Mistakes) -> Res
     let begin = skip(0, ' ');
     let is_array = text[begin..].starts_with('[');
     let mut at = begin + usize::from(is_array);
-    let (mut line, mut counted) = (1, 0);
+    let mut line = 1;
+    let mut counted = 0;
     while !mistakes.is_full() {
         at = skip(at, if is_array { ',' } else { ' ' });
         match text[at..].chars().next() {

@@ -57,7 +57,8 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
         other_kinds: Vec::new(),
         skipped: 0,
     };
-    let (mut processes, mut keys) = (Names::default(), Keys::default());
+    let mut processes = Names::default();
+    let mut keys = Keys::default();
     let mut offset = 0;
     for (line, number) in text.split_inclusive('\n').zip(1..) {
         if mistakes.is_full() {
@@ -83,7 +84,8 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
         let help = "give its key, or \"key\": null if it has none";
         mistakes.add(span, "this line has no `key`, and others have one", "missing key", help);
     }
-    (history.processes, history.keys) = (processes.names, keys.names.names);
+    history.processes = processes.names;
+    history.keys = keys.names.names;
     mark_transactions(&mut history.operations);
     history
 }
@@ -265,7 +267,8 @@ fn diagnose(text: &str, error: &serde_json::Error) -> LineError {
 /// field.
 pub(super) fn field(object: &str, name: &str) -> Option<(Range<usize>, Range<usize>)> {
     let bytes = object.as_bytes();
-    let (mut depth, mut at) = (0_u32, 0);
+    let mut depth = 0_u32;
+    let mut at = 0;
     let mut key: Option<Range<usize>> = None;
     let mut begin = None;
     while at < bytes.len() {

@@ -176,7 +176,8 @@ pub fn judge(
             }
             let operation = &history.operations[index];
             let process = &history.processes[operation.process as usize];
-            let (line, when) = (history.lines(other), history.when(other));
+            let line = history.lines(other);
+            let when = history.when(other);
             let message = format!("process {process} is still busy with the operation it began at {line} ({when})");
             let help = "a process runs one operation at a time: use a separate process for each concurrent operation";
             mistakes.add(operation.span.clone(), message, "begun too early", help);

@@ -133,7 +133,8 @@ pub(super) fn groups<'a>(actions: impl Iterator<Item = &'a Action>, keys: usize)
     }
     for action in actions {
         for pair in action.windows(2) {
-            let (a, b) = (root(&mut parents, pair[0].key()), root(&mut parents, pair[1].key()));
+            let a = root(&mut parents, pair[0].key());
+            let b = root(&mut parents, pair[1].key());
             parents[a.max(b) as usize] = a.min(b);
         }
     }

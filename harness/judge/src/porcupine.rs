@@ -59,7 +59,8 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
     }
     let mut events = Events::default();
     let mut strays: Vec<Stray> = Vec::new();
-    let (mut offset, mut is_report) = (0, false);
+    let mut offset = 0;
+    let mut is_report = false;
     for (line, number) in text.split_inclusive('\n').zip(1..) {
         if mistakes.is_full() {
             break;

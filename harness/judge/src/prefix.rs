@@ -40,7 +40,8 @@ pub(super) fn locate_violation<A: Clone>(
         cut.unzip()
     };
     // Invariant: the prefix with `fits` completions is linearizable, and the prefix with `fails` completions is not.
-    let (mut fits, mut fails) = (0, ends.len());
+    let mut fits = 0;
+    let mut fails = ends.len();
     while fits + 1 < fails {
         let middle = fits.midpoint(fails);
         let (_, cut) = prefix(middle);

@@ -60,7 +60,8 @@ pub(super) fn order(operations: &[TimedAction<Action>]) -> Option<Vec<usize>> {
     let mut stages: Vec<(usize, usize)> = Vec::with_capacity(operations.len());
     // Repeated additions of an element. They may take effect at any time from the element's stage on.
     let mut again: Vec<(usize, usize)> = Vec::new();
-    let (mut seen, mut stage): (&[u32], usize) = (&[], 1);
+    let mut seen: &[u32] = &[];
+    let mut stage: usize = 1;
     for (elements, index) in reads {
         if elements != seen {
             stage += 2;

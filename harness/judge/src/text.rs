@@ -137,7 +137,9 @@ impl Object for Text<'_> {
                 self.is = was;
             }
             Undo::Overwritten { written, appended, was } => {
-                (self.written, self.appended, self.is) = (written, appended, was);
+                self.written = written;
+                self.appended = appended;
+                self.is = was;
             }
         }
     }

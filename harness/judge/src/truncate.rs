@@ -38,7 +38,8 @@ pub(super) fn excerpt(text: &str, span: &Range<usize>) -> Excerpt {
     }
     let line_begin = |at: usize| text[..at].rfind('\n').map_or(0, |newline| newline + 1);
     let next_line = |at: usize| text[at..].find('\n').map_or(text.len(), |newline| at + newline + 1);
-    let (begin, last) = (line_begin(place), next_line(next_line(end)));
+    let begin = line_begin(place);
+    let last = next_line(next_line(end));
     let first = line_begin(begin.saturating_sub(1));
     let mut shown = Excerpt { text: "\n".repeat(text[..first].matches('\n').count()), span: 0..0, column: None };
     let mut at = first;

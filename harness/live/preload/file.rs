@@ -34,7 +34,8 @@ unsafe extern "C" {
 ///
 /// Does not allocate before that check, because a signal handler may be writing to a pipe.
 pub fn with_data_path<T>(file: c_int, then: impl FnOnce(&Path) -> T) -> Option<T> {
-    let (mut link, mut path) = ([0; 32], [0; 4096]);
+    let mut link = [0; 32];
+    let mut path = [0; 4096];
     write!(&mut link[..], "/proc/self/fd/{file}").ok()?;
     // SAFETY: `link` is NUL-terminated, and the length passed is the size of `path`.
     let bytes = unsafe { readlink(link.as_ptr().cast(), path.as_mut_ptr(), path.len()) };
@@ -84,7 +85,8 @@ fn sync(file: c_int, kind: u64, real: unsafe extern "C" fn(c_int) -> c_int) -> c
         return sync();
     }
     wait_while(Word::Stall, 1);
-    let (min, max) = (get(Word::SlowMin), get(Word::SlowMax));
+    let min = get(Word::SlowMin);
+    let max = get(Word::SlowMax);
     if max > 0 {
         count(Word::Slowed);
         pause(Duration::from_nanos(min + next_random() % (max - min + 1)));

@@ -134,7 +134,8 @@ pub fn commit() {
 /// no such file, or `None` if the backup failed.
 fn back_up(path: &Path) -> Option<[u64; 2]> {
     let Ok(metadata) = fs::symlink_metadata(path) else { return Some([0, 0]) };
-    let (directory, now) = (env_path(UNSYNCED)?.with_extension(REMOVED), clock::now());
+    let directory = env_path(UNSYNCED)?.with_extension(REMOVED);
+    let now = clock::now();
     fs::create_dir_all(&directory).ok()?;
     prune(&directory, now);
     let backup = directory.join(now.to_string());

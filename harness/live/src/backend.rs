@@ -101,10 +101,13 @@ impl LiveBackend {
             self.cluster.management.import(file).await?;
         }
         self.leaders = LeaderSpans::default();
-        (self.scenario, self.began, self.growth) = (Rc::new(scenario.clone()), now(), UsageSampler::default());
+        self.scenario = Rc::new(scenario.clone());
+        self.began = now();
+        self.growth = UsageSampler::default();
         self.recorder = start_recording(History::default(), self.began, &self.cluster);
         self.standstills = HostStalls::watch(folder, &self.recorder)?;
-        let (scenario, recorder) = (self.scenario.clone(), self.recorder.clone());
+        let scenario = self.scenario.clone();
+        let recorder = self.recorder.clone();
         self.injector = FaultInjector::new(scenario, recorder, self.view.clone(), seed, !self.serves_untouched);
         Ok(self)
     }

@@ -30,7 +30,9 @@ pub async fn execute(
         LiveBackend::prepare_for_builtin_clients(scenario, seed, (broker, folder), ferret_run::empty_history(scenario))
             .await?;
     let complete = run_clients(&mut backend, broker, folder, stop).await?;
-    let (broker, standstills, zero) = (backend.broker.clone(), backend.standstills.clone(), backend.zero);
+    let broker = backend.broker.clone();
+    let standstills = backend.standstills.clone();
+    let zero = backend.zero;
     let booting: Vec<_> = backend.cluster.booting().filter(|_| complete).collect();
     let leaders = backend.leaders.since(zero);
     let (history, faults) = backend.finish();
@@ -56,7 +58,8 @@ async fn run_clients(
     folder: &Path,
     stop: &AtomicBool,
 ) -> Result<bool, LiveError> {
-    let (scenario, recorder) = (Rc::clone(&backend.scenario), Rc::clone(&backend.recorder));
+    let scenario = Rc::clone(&backend.scenario);
+    let recorder = Rc::clone(&backend.recorder);
     let workload_state = BuiltinClients::initial_state(&scenario, &recorder);
     let platform = platform(folder)?;
     if !matches!(broker, Broker::Warren(_)) {
@@ -99,13 +102,15 @@ pub(super) fn start_clients(
 /// That client's `basic.consume` then fails with `noproc`, which would violate `liveness` without any fault.
 async fn declare_quorum_queues(backend: &LiveBackend, platform: &RealPlatform) {
     const TIMEOUT: Duration = Duration::from_secs(10);
-    let (queues, endpoints) = (&backend.scenario.queues, backend.endpoints());
+    let queues = &backend.scenario.queues;
+    let endpoints = backend.endpoints();
     let names: Vec<String> = queues.iter().map(|queue| queue.name.clone()).collect();
     // RabbitMQ puts the leader on the declaring node, so the nodes take turns.
     for (queue, endpoint) in
         queues.iter().filter(|queue| queue.kind == QueueKind::Quorum).zip(endpoints.values().cycle())
     {
-        let (url, setup) = (endpoint.url(&endpoint.address), ferret_run::queue_declaration(queue, &names));
+        let url = endpoint.url(&endpoint.address);
+        let setup = ferret_run::queue_declaration(queue, &names);
         // The clients declare the queue again, so a failure here needs no handling.
         tokio::select! {
             _ = Link::open(ClientKind::Native, platform, &url, &setup) => {}

@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn a_step_is_refused_for_its_fault_option_target_or_trigger() {
-        let (warren, rabbitmq) = (Broker::Warren(Program::new("w".into())), Broker::RabbitMq(Program::new("r".into())));
+        let warren = Broker::Warren(Program::new("w".into()));
+        let rabbitmq = Broker::RabbitMq(Program::new("r".into()));
         let commands = Commands { kill: Some("true".into()), start: Some("true".into()), ..Commands::default() };
         let existing = Broker::Existing(Vec::new(), commands);
         for (step, broker, has_app, reason) in [

@@ -74,7 +74,9 @@ pub struct Clients {
 
 impl Clients {
     pub fn new(platform: RealPlatform, proxy: NetworkProxy, endpoints: BTreeMap<NodeId, NodeEndpoint>) -> Self {
-        let (clients, crashed, reset) = (RefCell::default(), Cell::default(), Cell::default());
+        let clients = RefCell::default();
+        let crashed = Cell::default();
+        let reset = Cell::default();
         Self { platform, proxy, endpoints: Rc::new(endpoints), clients, crashed, reset }
     }
 }
@@ -83,10 +85,12 @@ impl ClientHost for Clients {
     type Platform = RealPlatform;
 
     fn add(&self, _name: &str, boot: impl Fn(RealPlatform) -> LocalBoxFuture<'static, ()> + 'static) -> MachineId {
-        let (platform, poll_delay) = (self.platform.clone(), Rc::<PollDelay>::default());
+        let platform = self.platform.clone();
+        let poll_delay = Rc::<PollDelay>::default();
         let own = Rc::clone(&poll_delay);
         let boot = Box::new(move || -> LocalBoxFuture<'static, ()> {
-            let (client, poll_delay) = (boot(platform.clone()), Rc::clone(&own));
+            let client = boot(platform.clone());
+            let poll_delay = Rc::clone(&own);
             Box::pin(async move { poll_delay.run(client).await })
         });
         let mut clients = self.clients.borrow_mut();
@@ -95,7 +99,9 @@ impl ClientHost for Clients {
     }
 
     fn client_addresses(&self, client: u32) -> Rc<dyn Fn(NodeId) -> String> {
-        let (proxy, endpoints, known) = (self.proxy.clone(), Rc::clone(&self.endpoints), RefCell::new(BTreeMap::new()));
+        let proxy = self.proxy.clone();
+        let endpoints = Rc::clone(&self.endpoints);
+        let known = RefCell::new(BTreeMap::new());
         Rc::new(move |node| {
             let Some(endpoint) = endpoints.get(&node) else { return String::new() };
             let mut known = known.borrow_mut();

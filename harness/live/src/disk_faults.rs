@@ -95,7 +95,8 @@ mod tests {
     /// Creates a file of three pages and its journal. Only the first page was synced, and the second was written twice
     /// afterwards.
     fn partly_synced_file(folder: &Path) -> (PathBuf, PathBuf) {
-        let (file, entries) = (folder.join("log"), folder.join("n1.unsynced"));
+        let file = folder.join("log");
+        let entries = folder.join("n1.unsynced");
         fs::write(&file, [[1; 4096], [3; 4096], [4; 4096]].concat()).expect("it is written");
         let inode = file.metadata().expect("it is there").ino();
         let first = entry([0, inode, 0, 4096, 0, 0], &file, &[]);

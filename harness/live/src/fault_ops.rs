@@ -131,7 +131,8 @@ pub fn plan(action: &Action<ResolvedTargets>, lasts: Option<Duration>, nodes: &[
             (0..).zip(&node.nodes).flat_map(turn).collect()
         }
         Action::Flap { period, .. } => {
-            let (links, half) = (affected_links(action, nodes), (*period / 2).max(Duration::from_millis(10)));
+            let links = affected_links(action, nodes);
+            let half = (*period / 2).max(Duration::from_millis(10));
             let turns = lasts.map_or(1, |lasts| (lasts.as_nanos() / half.as_nanos()) as u32 + 1);
             let op = |turn: u32| {
                 if turn.is_multiple_of(2) { FaultOp::Cut(links.clone()) } else { FaultOp::Reconnect(links.clone()) }

@@ -92,7 +92,10 @@ impl FaultInjector {
     ) -> Self {
         let drawn = scenario.draw(seed);
         let scheduler = Scheduler::new(scenario, recorder.clone(), view.clone(), Leaders::Polled, drawn);
-        let (active, down, stopping, powered_off) = (Vec::new(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let active = Vec::new();
+        let down = BTreeMap::new();
+        let stopping = BTreeMap::new();
+        let powered_off = BTreeMap::new();
         Self {
             scheduler,
             recorder,
@@ -226,7 +229,8 @@ impl FaultInjector {
         let ops = fault_ops::plan(&action, lasts, &nodes);
         let due = ops.into_iter().map(|(after, op)| (Nanos(began.0 + nanos(after)), op)).collect();
         let links = fault_ops::affected_links(&action, &nodes);
-        let (held_before, hits_before) = (cluster.wires.delay_count(&links), self.hits(&action, cluster));
+        let held_before = cluster.wires.delay_count(&links);
+        let hits_before = self.hits(&action, cluster);
         self.active.push(ActiveFault {
             fault,
             action,
@@ -251,7 +255,8 @@ impl FaultInjector {
     }
 
     fn execute(&mut self, active: usize, op: FaultOp, cluster: &mut Cluster) -> Result<(), LiveError> {
-        let (mut undo, mut effects) = (None, None);
+        let mut undo = None;
+        let mut effects = None;
         match &op {
             FaultOp::ImpairLinks(links, impairment) => {
                 cluster.wires.impair(links, self.active[active].fault, impairment);

@@ -26,7 +26,8 @@ impl HostStalls {
     /// Starts a task that detects stalls by probing the disk that holds `folder`.
     pub fn watch(folder: &Path, recorder: &Rc<Recorder>) -> Result<Self, LiveError> {
         let probe = DiskProbe::new(folder).map_err(LiveError::io(format!("write to {}", folder.display())))?;
-        let (found, recorder) = (Self::default(), Rc::clone(recorder));
+        let found = Self::default();
+        let recorder = Rc::clone(recorder);
         let list = Rc::clone(&found.0);
         spawn(async move {
             // Stop at the end of the run, or at a write error. A full or broken disk is reported elsewhere.

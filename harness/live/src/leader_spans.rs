@@ -29,7 +29,8 @@ impl LeaderSpans {
             }
             if let Some(node) = leader {
                 self.open.insert(queue.to_owned(), (node, self.spans.len()));
-                let (group, node) = (queue.to_owned(), node.to_string());
+                let group = queue.to_owned();
+                let node = node.to_string();
                 self.spans.push(LeaderSpan { group, term: 0, node, from_ns: now.0, to_ns: None });
             }
         }
@@ -52,9 +53,11 @@ mod tests {
 
     #[test]
     fn a_span_ends_when_the_leader_changes_or_its_node_is_down() {
-        let (mut view, mut spans) = (ClusterView::default(), LeaderSpans::default());
+        let mut view = ClusterView::default();
+        let mut spans = LeaderSpans::default();
         for (at, leader, down) in [(1, 3, None), (5, 1, None), (20, 1, None), (30, 1, Some(1)), (40, 2, Some(1))] {
-            let (leader, members) = (Some(NodeId(leader)), Members { voters: Vec::new(), learners: Vec::new() });
+            let leader = Some(NodeId(leader));
+            let members = Members { voters: Vec::new(), learners: Vec::new() };
             view.update_from_status(&[GroupMembers { queue: Some("q".into()), leader, term: Term(0), members }]);
             spans.sample(&view, down.map(NodeId).as_slice(), Nanos(at));
         }

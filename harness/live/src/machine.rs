@@ -94,7 +94,8 @@ impl Machine {
     /// Creates a machine without faults, whose data directory is `data`.
     pub fn new(data: &Path) -> io::Result<Self> {
         let file = |name| memfd_create(name, MemfdFlags::CLOEXEC).map(fs::File::from);
-        let (library, page) = (file("ferret-preload")?, file("ferret-page")?);
+        let library = file("ferret-preload")?;
+        let page = file("ferret-page")?;
         library.write_all_at(LIBRARY, 0)?;
         page.write_all_at(&[0; WORDS * 8], 0)?;
         let folder = data.parent().unwrap_or(Path::new(".")).canonicalize()?;
@@ -159,8 +160,14 @@ impl Machine {
 
     /// Writes the combined settings of all active faults to the shared page.
     fn write_settings(&mut self) -> io::Result<()> {
-        let (mut stall, mut fails, mut wake, mut slow) = (0, 0, Duration::ZERO, [Duration::ZERO; 2]);
-        let (mut gain, mut frozen, mut wall_ahead, mut wall_frozen) = (0, false, 0, false);
+        let mut stall = 0;
+        let mut fails = 0;
+        let mut wake = Duration::ZERO;
+        let mut slow = [Duration::ZERO; 2];
+        let mut gain = 0;
+        let mut frozen = false;
+        let mut wall_ahead = 0;
+        let mut wall_frozen = false;
         for fault in &self.faults {
             match fault {
                 PreloadFault::Stall(StallScope::Sync) => stall = stall.max(1),
@@ -198,10 +205,13 @@ impl Machine {
     /// Writes new clock settings to the shared page. Keeps the drift accumulated so far, so that the monotonic clock
     /// never goes backwards.
     fn set_clocks(&mut self, gain: i64, wall_ahead: i64, wall_frozen: bool) -> io::Result<()> {
-        let (now, wall) = (time(ClockId::Monotonic), time(ClockId::Realtime));
+        let now = time(ClockId::Monotonic);
+        let wall = time(ClockId::Realtime);
         let clock = &mut self.clock;
         clock.ahead += (i128::from(now - clock.since) * i128::from(clock.gain) / i128::from(MILLION)) as i64;
-        (clock.since, clock.gain, clock.wall_ahead) = (now, gain, wall_ahead);
+        clock.since = now;
+        clock.gain = gain;
+        clock.wall_ahead = wall_ahead;
         clock.wall_frozen_at = match wall_frozen {
             true if clock.wall_frozen_at == 0 => wall + clock.ahead + wall_ahead,
             true => clock.wall_frozen_at,

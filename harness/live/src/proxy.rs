@@ -93,7 +93,8 @@ impl NetworkProxy {
             loop {
                 match listener.accept().await {
                     Ok((near, _)) => {
-                        let (proxy, address) = (proxy.clone(), address.clone());
+                        let proxy = proxy.clone();
+                        let address = address.clone();
                         spawn(async move { proxy.serve_connection((from, to), (party, to), near, &address).await });
                     }
                     // The process is probably out of file descriptors. Retry, because some may be released soon.
@@ -247,7 +248,8 @@ impl NetworkProxy {
         // Disable Nagle's algorithm, as the nodes do. This fails only for a closed socket.
         let _ = (near.set_nodelay(true), far.set_nodelay(true));
         let _open = ConnectionGuard::new(&self.0, parties);
-        let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+        let (near_in, near_out) = near.into_split();
+        let (far_in, far_out) = far.into_split();
         // Close both directions when one ends. Neither nodes nor clients use half-closed connections.
         tokio::select! {
             () = self.forward(direction, near_in, far_out) => {}
@@ -362,7 +364,8 @@ mod tests {
 
     #[test]
     fn an_impairment_delays_one_direction_until_it_is_cleared() {
-        let (proxy, mut rng) = (NetworkProxy::default(), Pcg64::seed_from_u64(1));
+        let proxy = NetworkProxy::default();
+        let mut rng = Pcg64::seed_from_u64(1);
         let latency = LinkFault::Latency(Spread::exactly(Duration::from_millis(50)));
         proxy.impair(&[DIRECTION], 7, &latency);
         proxy.impair(&[DIRECTION], 8, &LinkFault::Latency(Spread::exactly(Duration::from_millis(100))));
@@ -382,7 +385,9 @@ mod tests {
 
     #[test]
     fn data_sent_at_the_same_time_shares_the_bandwidth() {
-        let (proxy, start, millis) = (NetworkProxy::default(), now(), Duration::from_millis);
+        let proxy = NetworkProxy::default();
+        let start = now();
+        let millis = Duration::from_millis;
         proxy.impair(&[DIRECTION], 7, &LinkFault::Bandwidth { bytes_per_second: 1000, queue_bytes: 0 });
         assert_eq!(proxy.reserve(DIRECTION, 10, start), Some((10, millis(10))));
         assert_eq!(proxy.reserve(DIRECTION, 5000, start), Some((50, millis(60))));

@@ -57,7 +57,8 @@ impl Probe {
 /// The last lines of a node's log, under a heading, to append to a message. Empty if there are none.
 pub(super) fn log_tail(log: &Path) -> String {
     let read = || -> io::Result<Vec<u8>> {
-        let (mut file, mut bytes) = (File::open(log)?, Vec::new());
+        let mut file = File::open(log)?;
+        let mut bytes = Vec::new();
         file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL_BYTES)))?;
         file.read_to_end(&mut bytes)?;
         Ok(bytes)

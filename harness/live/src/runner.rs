@@ -48,7 +48,8 @@ impl<'a> Runner<'a> {
         app: Option<&App<'_>>,
         stop: &AtomicBool,
     ) -> Result<(LiveOutput, Option<Observations>), LiveError> {
-        let (began, broker) = (real::now(), self.broker);
+        let began = real::now();
+        let broker = self.broker;
         let runtime = self.runtime.as_ref().expect("only a drop takes the runtime");
         let kept = self.kept.take().filter(|(backend, _)| backend.scenario.path == scenario.path);
         if kept.is_none() {
@@ -127,7 +128,8 @@ impl<'a> Runner<'a> {
 
 impl Drop for Runner<'_> {
     fn drop(&mut self) {
-        (self.kept, self.tasks) = (None, LocalSet::new());
+        self.kept = None;
+        self.tasks = LocalSet::new();
         // Do not block: a disk probe may still be waiting for its fsync.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }

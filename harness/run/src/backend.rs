@@ -142,7 +142,8 @@ pub struct SimBackend<'a> {
 impl<'a> SimBackend<'a> {
     pub fn new(scenario: &Scenario, seed: u64, options: &RunOptions, progress: &'a Progress) -> Self {
         let scenario = Rc::new(scenario.clone());
-        let ((mut history, roles), has_processes) = (machines::initial_history(&scenario), scenario.has_processes());
+        let (mut history, roles) = machines::initial_history(&scenario);
+        let has_processes = scenario.has_processes();
         if has_processes {
             let History { nodes, queues, skewed_clocks, .. } = history;
             history = History { nodes, queues, skewed_clocks, ..History::default() };
@@ -152,8 +153,11 @@ impl<'a> SimBackend<'a> {
         let recorder_cell: Rc<RefCell<Option<Rc<Recorder>>>> = Rc::default();
         let disturbances = Rc::<RefCell<Disturbances>>::default();
         let sink = {
-            let (disturbances, model_groups) = (disturbances.clone(), ModelGroups::default());
-            let (recorder, view, replicas) = (recorder_cell.clone(), view.clone(), replicas.clone());
+            let disturbances = disturbances.clone();
+            let model_groups = ModelGroups::default();
+            let recorder = recorder_cell.clone();
+            let view = view.clone();
+            let replicas = replicas.clone();
             move |at: Nanos, node: NodeId, mut observation: Observation| {
                 let is_hidden = model_groups.hides(&observation);
                 view.borrow_mut().observe(node, &observation);
@@ -173,7 +177,8 @@ impl<'a> SimBackend<'a> {
         };
         let world = World::new(world_config(&scenario, seed, options), Rc::new(sink));
         let trace = {
-            let (world, disturbances) = (world.clone(), disturbances.clone());
+            let world = world.clone();
+            let disturbances = disturbances.clone();
             move |event: &Event| {
                 disturbances.borrow_mut().observe(event.at, &event.kind);
                 world.trace(None, event.at.0, stable_hash(&event.kind));
@@ -201,7 +206,8 @@ impl<'a> SimBackend<'a> {
             .then(|| Tenants::add(&world, &scenario, &workload_state));
         let sampler = Sampler::new(&nodes, clients.values().flatten().copied());
         let drawn = scenario.draw(seed);
-        let (machines, cluster) = ((nodes.clone(), clients, controls), (world.clone(), view.clone()));
+        let machines = (nodes.clone(), clients, controls);
+        let cluster = (world.clone(), view.clone());
         let nemesis = Nemesis::new(cluster, recorder.clone(), scenario.clone(), machines, operator, drawn);
         Self {
             progress,

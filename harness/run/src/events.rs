@@ -300,7 +300,8 @@ fn fill_gaps(log: &mut EventLog) {
         streams.entry((publish.queue, publish.channel)).or_default().push(row);
     }
     for ((queue, _), stream) in streams {
-        let (mut before, mut unnumbered) = (0, Vec::new());
+        let mut before = 0;
+        let mut unnumbered = Vec::new();
         let end = last_message_number(log, queue) + 1;
         for row in stream.into_iter().map(Some).chain([None]) {
             let number = row.map_or(end, |row| log.publishes[row].number);

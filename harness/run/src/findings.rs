@@ -48,7 +48,8 @@ pub(super) fn of_builtin_clients(
     };
     let of_messages =
         |name, promise| discarded(holding(name, promise, published, "publishes"), scenario, history, discards);
-    let (queues, readers) = (scenario.queues.len() as u64, (scenario.consumers.len() + scenario.getters.len()) as u64);
+    let queues = scenario.queues.len() as u64;
+    let readers = (scenario.consumers.len() + scenario.getters.len()) as u64;
     let mut results = vec![
         of_settings(
             holding(DURABILITY, "confirmed messages go to quorum queues", queues, "queues"),
@@ -79,7 +80,8 @@ fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, di
         let may_drop_later = scenario.queues[queue as usize].rules.drop_unseen();
         Some((name, why(cause == Cause::Rejected && !may_drop_later).filter(|_| is_relevant)?))
     };
-    let (mut total, mut sentences) = (0, Vec::new());
+    let mut total = 0;
+    let mut sentences = Vec::new();
     for (case, (count, first)) in &discards.counted {
         let Some((queue, why)) = dead_end(case) else { continue };
         let how = match case.1 {

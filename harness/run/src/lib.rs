@@ -128,7 +128,8 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
             return Err(SimError::Engine("a scenario with `[[processes]]` needs `ferret::bridge::run`".to_owned()));
         }
         release_of(&scenario).map_err(SimError::Release)?;
-        let (scenario, options) = (scenario.clone(), *options);
+        let scenario = scenario.clone();
+        let options = *options;
         on_simulation_thread(seed, stop, progress, move |stop, progress| {
             (backend::execute(&scenario, seed, &options, handover, stop, progress), thread_cpu())
         })
@@ -320,7 +321,8 @@ fn evaluate_with(
     let invariants = raw.owed.map_or_else(|| ferret_check::applicable_invariants(&history, &requested), <[_]>::to_vec);
     record.invariants = ferret_check::check(&history, &config, &invariants);
     record.invariants.retain(|result| raw.owed.is_some() || raw.found.iter().all(|found| found.name != result.name));
-    let (has_application, first_found) = (raw.owed.is_some(), record.invariants.len());
+    let has_application = raw.owed.is_some();
+    let first_found = record.invariants.len();
     let is_undecided = raw.found.iter().any(|result| result.verdict == InvariantVerdict::Undecided);
     let has_other_clients = !has_application && raw.found.iter().any(|result| result.checked > 0);
     record.invariants.extend(raw.found);

@@ -111,8 +111,8 @@ fn body_size_ranges(scenario: &Scenario) -> Vec<[u64; 2]> {
         let gets_any = gets_dead_letters || scenario.consumers.iter().any(|group| group.habits.forward == Some(queue));
         let senders =
             scenario.publishers.iter().filter(|group| gets_any || group.exchange.is_some() || group.queue == queue);
-        let (least, most) =
-            (senders.clone().map(|group| group.body.min).min(), senders.map(|group| group.body.max).max());
+        let least = senders.clone().map(|group| group.body.min).min();
+        let most = senders.map(|group| group.body.max).max();
         [least.unwrap_or(1), most.unwrap_or(u64::MAX)]
     };
     (0..scenario.queues.len()).map(of_queue).collect()
@@ -274,7 +274,8 @@ pub fn add_clients<V: ClientHost>(
             .map(|queue| builder.role(queue, Placement::Spread, 0, false, DRAIN_PREFETCH))
             .collect(),
         nodes: {
-            let (view, scenario) = (view.clone(), scenario.clone());
+            let view = view.clone();
+            let scenario = scenario.clone();
             Rc::new(move || members(&view, &scenario).len())
         },
         limit: scenario.run.drain,
@@ -349,7 +350,8 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
             for member in 0..group.count {
                 // Subscribers use queue 0 only to derive names for their temporary queues.
                 let mut role = self.role(0, group.node, member, true, 0);
-                (role.setup.declare, role.setup.tells_attached) = (false, true);
+                role.setup.declare = false;
+                role.setup.tells_attached = true;
                 let plan = SubscriberPlan {
                     role,
                     awaits_load: !self.scenario.publishers.is_empty() || !self.scenario.lockers.is_empty(),
@@ -377,7 +379,9 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
             let mut role = builder.role(queue, placement, member, false, 0);
             role.setup.declare = false;
             role.kind = ClientKind::Native;
-            let (changes, last, interval) = (Vec::new(), Vec::new(), Duration::ZERO);
+            let changes = Vec::new();
+            let last = Vec::new();
+            let interval = Duration::ZERO;
             AdminPlan { role, names: names.clone(), changes, interval, last, until: None, asked: Rc::default() }
         };
         for group in &scenario.admins {
@@ -385,7 +389,8 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
                 let mut plan = plan(self, group.queue, group.node, member);
                 plan.role.relies = true;
                 plan.changes = group.requests.iter().flat_map(|request| changes(&scenario, group, *request)).collect();
-                (plan.interval, plan.until) = (interval(group.rate), group.until);
+                plan.interval = interval(group.rate);
+                plan.until = group.until;
                 // Other queues lose their bindings with the exchange.
                 let only = (!group.requests.contains(&Request::DeleteExchange)).then_some(group.queue);
                 plan.last = initial_topology(&scenario, only);
@@ -399,7 +404,8 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
 
     fn node_selector(&self, placement: Placement, member: u32) -> Rc<dyn Fn(usize) -> (NodeId, String)> {
         let scenario = self.scenario.clone();
-        let (view, addresses) = (self.view.clone(), self.host.client_addresses(self.client_next));
+        let view = self.view.clone();
+        let addresses = self.host.client_addresses(self.client_next);
         Rc::new(move |hop| {
             let nodes = members(&view, &scenario);
             let leader = |queue: usize| view.borrow().leader(&scenario.queues[queue].name);

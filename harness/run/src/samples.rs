@@ -83,10 +83,8 @@ impl Sampler {
             for (to, &other) in self.nodes.iter().enumerate().filter(|(to, _)| *to != from) {
                 seen.push(((index(from), index(to)), counts([world.link(one, other)])));
             }
-            let (out, back) = (
-                counts(self.clients.iter().map(|&client| world.link(one, client))),
-                counts(self.clients.iter().map(|&client| world.link(client, one))),
-            );
+            let out = counts(self.clients.iter().map(|&client| world.link(one, client)));
+            let back = counts(self.clients.iter().map(|&client| world.link(client, one)));
             seen.push(((index(from), LinkSample::CLIENTS), out));
             seen.push(((LinkSample::CLIENTS, index(from)), back));
         }

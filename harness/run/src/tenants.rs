@@ -25,7 +25,8 @@ pub(crate) fn has_client_for(scenario: &Scenario, invariant: Invariant) -> bool 
 impl Tenants {
     pub(crate) fn add(world: &World, scenario: &Scenario, workload: &Rc<WorkloadState>) -> Self {
         let addresses: Vec<String> = scenario.cluster.node_ids().map(client_address).collect();
-        let (calls, workload) = (Rc::default(), Rc::clone(workload));
+        let calls = Rc::default();
+        let workload = Rc::clone(workload);
         let tenants = Self(Rc::clone(&calls));
         world.add_client(MACHINE, move |platform| {
             Box::pin(tenant::run(platform, addresses.clone(), Rc::clone(&calls), Rc::clone(&workload)))

@@ -10,13 +10,15 @@ use warren::routing::ALTERNATE_EXCHANGE;
 
 /// Returns the routing, TTL and delay of each publisher. Omits publishers that just address a queue by name.
 pub(super) fn publishing(scenario: &Scenario) -> Vec<Publishing> {
-    let (mut publishing, mut first) = (Vec::new(), 0);
+    let mut publishing = Vec::new();
+    let mut first = 0;
     for Publishers { count, queue, exchange, routing, expires, delay, .. } in &scenario.publishers {
         let by_more = |exchange: &usize| scenario.exchanges[*exchange].has_custom_routing() || routing.key.is_some();
         let taken_by = exchange.filter(by_more).map(|exchange| {
             scenario.matching_bindings(exchange, &scenario.routing_key(routing, *queue), &routing.headers)
         });
-        let (ttl_ms, delay_ms) = (expires.map(millis), delay.map(millis));
+        let ttl_ms = expires.map(millis);
+        let delay_ms = delay.map(millis);
         if taken_by.is_some() || ttl_ms.is_some() || delay_ms.is_some() {
             let how = |client| Publishing { client: ClientId(client), taken_by: taken_by.clone(), ttl_ms, delay_ms };
             publishing.extend((first..first + count).map(how));
@@ -42,7 +44,8 @@ pub(super) fn initial_topology(scenario: &Scenario, only: Option<usize>) -> Vec<
 
 /// Returns the changes that declare an exchange and its bindings. `only` restricts the bindings to one queue.
 fn exchange_with_bindings(scenario: &Scenario, index: usize, only: Option<usize>) -> impl Iterator<Item = Change> {
-    let (exchange, of_file) = (exchange_id(index), &scenario.exchanges[index]);
+    let exchange = exchange_id(index);
+    let of_file = &scenario.exchanges[index];
     let bound = of_file.numbered().filter(move |(binding, _)| only.is_none_or(|only| only == binding.queue));
     let binds = bound.map(move |(binding, number)| Change::Bind { exchange, queue: queue_id(binding.queue), number });
     [Change::DeclareExchange { exchange, fanout: of_file.kind == ExchangeKind::Fanout }].into_iter().chain(binds)
@@ -65,7 +68,8 @@ pub(super) fn exchange_setup(scenario: &Scenario, exchange: &Exchange) -> Exchan
             BindingPath::Exchange(next) => BindingTarget::ToExchange(scenario.exchanges[next].name.clone()),
             BindingPath::Alternate => BindingTarget::ByDeclaration,
         };
-        let (key, arguments) = (binding.key(*kind, &scenario.queues), binding.arguments());
+        let key = binding.key(*kind, &scenario.queues);
+        let arguments = binding.arguments();
         ((queue_id(binding.queue), number), BindingSetup { key, arguments, leads })
     };
     ExchangeSetup {

@@ -57,14 +57,16 @@ pub fn verdict(
     }
     let effective = faults.iter().filter(|fault| fault.bit).count();
     if (effective as u64) < expect.effective_faults {
-        let (all, least) = (faults.len(), expect.effective_faults);
+        let all = faults.len();
+        let least = expect.effective_faults;
         report(
             Verdict::Vacuous,
             format!("{effective} of {all} faults had an effect; {least} must, or nothing is tested"),
         );
     }
     for threshold in thresholds.iter().filter(|threshold| !threshold.held) {
-        let (name, limit) = (&threshold.name, &threshold.limit);
+        let name = &threshold.name;
+        let limit = &threshold.limit;
         let reason = match &threshold.measured {
             Some(measured) => format!("{name} is {measured}, not {limit}"),
             None => format!("{name} was not measured, so it is unknown whether it is {limit}"),
@@ -155,7 +157,8 @@ impl Measured {
 
 /// Returns a metric's value from a run's record, or `None` if there was nothing to measure.
 pub fn measured(metric: Metric, record: &RunRecord) -> Option<Measured> {
-    let (latency, growth) = (&record.latency, record.growth.as_ref());
+    let latency = &record.latency;
+    let growth = record.growth.as_ref();
     let value = |amount: u64, text: String| Some(Measured { amount, text });
     match metric {
         Metric::DiskMax => {

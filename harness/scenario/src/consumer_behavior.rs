@@ -152,7 +152,8 @@ impl Checker<'_> {
 
     /// Reports consumer options that conflict with another option or have no effect.
     fn check_option_conflicts(&mut self, table: &ConsumersTable, behavior: &ConsumerBehavior, ack: AckMode) {
-        let (auto, forwards) = ((ack == AckMode::Auto, "ack = \"auto\""), (behavior.forward.is_some(), "forward"));
+        let auto = (ack == AckMode::Auto, "ack = \"auto\"");
+        let forwards = (behavior.forward.is_some(), "forward");
         let requeues_on_cancel = span(&table.on_cancel).filter(|_| behavior.on_cancel != OnCancel::Finish);
         let recovers = behavior.on_cancel == OnCancel::Recover;
         let clashes = [

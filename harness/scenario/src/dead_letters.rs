@@ -90,7 +90,8 @@ impl Scenario {
         let lost = routes.filter_map(|(queue, (arriving, exchange))| {
             let exchange = (*exchange)?;
             let key = self.route_dead_letters(queue, exchange, arriving).1?;
-            let (queue, exchange) = (&self.queues[queue].name, &self.exchanges[exchange].name);
+            let queue = &self.queues[queue].name;
+            let exchange = &self.exchanges[exchange].name;
             Some(format!(
                 "dead letters of `{queue}` are lost: `{exchange}` does not route the key `{key}` to any queue"
             ))
@@ -122,7 +123,8 @@ impl Scenario {
         arriving: &BTreeSet<KeyAndHeaders>,
     ) -> (BTreeSet<QueueId>, Option<String>) {
         let unnamed = BTreeSet::from([(self.queues[queue].name.clone(), BTreeMap::new())]);
-        let (mut to, mut lost) = (BTreeSet::new(), None);
+        let mut to = BTreeSet::new();
+        let mut lost = None;
         for (original_key, headers) in if arriving.is_empty() { &unnamed } else { arriving } {
             let key = self.queues[queue].rules.letter_key.as_ref().unwrap_or(original_key);
             let matched = self.matching_bindings(exchange, key, headers);

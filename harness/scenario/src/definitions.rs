@@ -188,7 +188,8 @@ const EXCHANGE_KEYS: [&str; 3] = ["exchange", "alternate", "dead-letter-exchange
 
 /// Collects the strings that may refer to queues and exchanges, and the names that the scenario defines itself.
 fn mentions(document: &DeTable<'_>) -> Mentions {
-    let (queues, exchanges) = (defined_names(document, "queues"), defined_names(document, "exchanges"));
+    let queues = defined_names(document, "queues");
+    let exchanges = defined_names(document, "exchanges");
     let mut mentions = Mentions { queues, exchanges, ..Mentions::default() };
     let naming = REFERRING_TABLES.iter().filter_map(|name| Some((*name, document.get(*name)?.get_ref())));
     let mut pending: Vec<(&str, &DeValue<'_>)> = naming.collect();

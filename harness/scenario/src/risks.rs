@@ -26,7 +26,8 @@ impl Scenario {
         let mut path = vec![queue];
         loop {
             let last = &self.queues[path[path.len() - 1]];
-            let (name, rules) = (&last.name, &last.rules);
+            let name = &last.name;
+            let rules = &last.rules;
             let Some(next) = rules.dead_letters.map(|next| next.0 as usize) else {
                 return match &rules.letter_exchange {
                     None => Some(format!("`{name}` has no dead-letter queue. Set `dead-letters` on it")),
@@ -100,7 +101,8 @@ impl Scenario {
         let published = self.published_to();
         let mut risks = Vec::new();
         for index in self.reached_queues() {
-            let (name, rules) = (&self.queues[index].name, &self.queues[index].rules);
+            let name = &self.queues[index].name;
+            let rules = &self.queues[index].rules;
             let consumers = || self.consumers.iter().filter(|it| it.queue == index || it.also.contains(&index));
             // The limits of a dead-letter queue are reported with the queue that feeds it.
             let is_first = published.contains(&index);

@@ -175,7 +175,9 @@ impl Scenario {
             let matched = || self.matching_bindings(next, key, headers).into_iter().map(|(to, _)| to).collect();
             downstream.entry(next).or_insert_with(matched).contains(&queue)
         };
-        let (mut is_matched, mut matched, mut alternates) = (false, Vec::new(), Vec::new());
+        let mut is_matched = false;
+        let mut matched = Vec::new();
+        let mut alternates = Vec::new();
         for (binding, number) in exchange.numbered() {
             let here = (QueueId(binding.queue as u32), number);
             if binding.way == BindingPath::Alternate {

@@ -295,7 +295,8 @@ fn check_enum(schema: &Value, text: &str, span: &Range<usize>, problems: &mut Pr
 
 fn check_range(schema: &Value, number: Option<f64>, span: &Range<usize>, name: &str, problems: &mut Problems) -> bool {
     let bound = |key: &str| schema.get(key).and_then(Value::as_f64);
-    let (least, most) = (bound("minimum"), bound("maximum"));
+    let least = bound("minimum");
+    let most = bound("maximum");
     let fits = number.is_some_and(|number| {
         number.is_finite() && least.is_none_or(|least| number >= least) && most.is_none_or(|most| number <= most)
     });

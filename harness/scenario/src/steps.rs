@@ -88,7 +88,8 @@ impl StepChecker<'_> {
 
     /// Parses the action of a step. Reports a step that has no action or more than one.
     fn action(&mut self, at: &At<StepTable>) -> Option<(Action<Vec<Target>>, Option<ProcessAction>)> {
-        let (actions, process_keys) = (at.value.actions(), at.value.process_keys());
+        let actions = at.value.actions();
+        let process_keys = at.value.process_keys();
         let mut given: Vec<_> = actions.iter().filter_map(|&(fault, span)| Some((fault.key, span?))).collect();
         given.extend(
             process_keys.iter().filter(|key| key.is_only_for_processes()).map(|key| (key.fault.key(), key.span)),

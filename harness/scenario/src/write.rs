@@ -341,7 +341,8 @@ impl Scenario {
         };
         line(out, "invariants", list(&names(&expect.invariants)));
         if !expect.violated.is_empty() {
-            let (mut violated, checks) = (names(&expect.violated), self.expected_liveness_checks());
+            let mut violated = names(&expect.violated);
+            let checks = self.expected_liveness_checks();
             violated.retain(|name| checks.is_empty() || *name != super::Invariant::Liveness.name());
             violated.extend(checks.iter().map(|check| check.name()));
             line(out, "violated", list(&violated));

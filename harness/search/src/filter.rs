@@ -110,8 +110,10 @@ impl Pattern {
 /// Returns whether `glob` matches all of `value`. Takes at most O(glob length × value length) time, because it
 /// backtracks only to the last `*`.
 fn glob_matches(glob: &str, value: &str) -> bool {
-    let (glob, value): (Vec<char>, Vec<char>) = (glob.chars().collect(), value.chars().collect());
-    let (mut g, mut v) = (0, 0);
+    let glob: Vec<char> = glob.chars().collect();
+    let value: Vec<char> = value.chars().collect();
+    let mut g = 0;
+    let mut v = 0;
     let mut star: Option<(usize, usize)> = None;
     while v < value.len() {
         match glob.get(g) {
@@ -123,7 +125,8 @@ fn glob_matches(glob: &str, value: &str) -> bool {
             _ => match star {
                 Some((after, from)) => {
                     star = Some((after, from + 1));
-                    (g, v) = (after, from + 1);
+                    g = after;
+                    v = from + 1;
                 }
                 None => return false,
             },

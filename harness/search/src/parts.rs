@@ -79,7 +79,8 @@ pub fn join(parts: &[Part]) -> Result<Vec<(usize, &SweptRun)>, MergeError> {
 }
 
 fn check_same_sweep(first: &Part, part: &Part) -> Result<(), MergeError> {
-    let (one, other) = (&first.sweep, &part.sweep);
+    let one = &first.sweep;
+    let other = &part.sweep;
     // A build id ends in `unknown` if the program could not read its executable. Such builds cannot be compared.
     if one.build != other.build || other.build.ends_with("unknown") {
         return Err(MergeError::Build {

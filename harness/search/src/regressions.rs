@@ -78,7 +78,8 @@ pub fn render(seeds: &[StoredSeed]) -> String {
     );
     for StoredSeed { seed, invariant, reason } in sorted {
         let quoted = |text: &str| toml::Value::String(text.to_owned()).to_string();
-        let (invariant, reason) = (quoted(invariant), quoted(reason));
+        let invariant = quoted(invariant);
+        let reason = quoted(reason);
         let _ = writeln!(text, "  {{ seed = {seed}, invariant = {invariant}, reason = {reason} }},");
     }
     text + "]\n"

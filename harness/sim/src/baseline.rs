@@ -107,7 +107,8 @@ fn host_main(
     addresses: &Rc<Vec<SocketAddr>>,
     arrived: &Rc<Cell<u64>>,
 ) -> impl Fn() -> LocalBoxFuture<'static, turmoil::Result> + 'static {
-    let (addresses, arrived) = (Rc::clone(addresses), Rc::clone(arrived));
+    let addresses = Rc::clone(addresses);
+    let arrived = Rc::clone(arrived);
     move || {
         let machines: Vec<_> = (first..)
             .zip(&sent)

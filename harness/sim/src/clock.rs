@@ -115,7 +115,8 @@ impl Clock {
     /// Reads the wall clock for the process, in nanoseconds since the Unix epoch, and counts the read if the clock is
     /// skewed.
     pub(super) fn read_wall(&self, now: u64) -> u64 {
-        let (shown, right) = (self.wall(now), entropy::EPOCH.as_nanos() as u64 + now);
+        let shown = self.wall(now);
+        let right = entropy::EPOCH.as_nanos() as u64 + now;
         if shown != right {
             self.count(|counters| counters.wall_skewed += 1);
         }
@@ -142,7 +143,8 @@ impl Clock {
 
     /// Stores the current readings of both clocks as the base from which they advance.
     fn checkpoint(&self, now: u64) {
-        let (monotonic, wall) = (self.monotonic(now), self.wall(now));
+        let monotonic = self.monotonic(now);
+        let wall = self.wall(now);
         self.never_skewed.set(false);
         self.since.set(now);
         self.monotonic.set(monotonic);
@@ -203,7 +205,8 @@ mod tests {
         for gain in [-900_000, -3, 0, 7, 500_000] {
             clock.set_rate(0, ClockRate::Drift(gain));
             let wait = clock.true_wait(1_000_003).as_nanos() as u64;
-            let (before, after) = (clock.monotonic(0), clock.monotonic(wait));
+            let before = clock.monotonic(0);
+            let after = clock.monotonic(wait);
             assert!((1_000_003..1_000_005).contains(&(after - before)), "{gain}: {}", after - before);
         }
     }

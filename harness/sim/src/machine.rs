@@ -149,7 +149,8 @@ impl Machine {
         let deadline = self.clock.monotonic(self.now()).saturating_add(length);
         let mut changes = self.clock.changes();
         let first = if changes == 0 { duration } else { self.clock.true_wait(length) };
-        let (machine, sleep) = (Rc::clone(self), self.world.sleep(first));
+        let machine = Rc::clone(self);
+        let sleep = self.world.sleep(first);
         async move {
             let mut sleep = pin!(sleep);
             poll_fn(move |context| {
@@ -326,7 +327,9 @@ impl Machine {
         if !self.powered.get() {
             return;
         }
-        let (a, b, to) = (segment.trace_a(), segment.trace_b(), segment.to);
+        let a = segment.trace_a();
+        let b = segment.trace_b();
+        let to = segment.to;
         let trace = |kind| self.world.trace(Some(self.id), kind, a, b);
         if to == self.id {
             // Loopback has no loss and no latency.

@@ -104,15 +104,18 @@ impl TraceEvent {
     /// [`World::machine_names`](super::World::machine_names).
     pub fn describe(&self, machines: &[String]) -> String {
         let name = |id: u64| usize::try_from(id).ok().and_then(|id| machines.get(id)).map_or("?", String::as_str);
-        let (seconds, nanos) = (self.at.0 / 1_000_000_000, self.at.0 % 1_000_000_000);
+        let seconds = self.at.0 / 1_000_000_000;
+        let nanos = self.at.0 % 1_000_000_000;
         let place = self.machine.map_or("world", |machine| name(machine.0.into()));
         let mut text = format!("{seconds}.{nanos:09} s  {place:<8} {}", self.kind.verb());
-        let (a, b) = (self.a, self.b);
+        let a = self.a;
+        let b = self.b;
         // Writing to a string cannot fail.
         let _ = match self.kind.arguments() {
             Arguments::None => Ok(()),
             Arguments::Packet => {
-                let (to, connection) = (name(self.receiver() as u64), a >> 8 & 0xff_ffff_ffff);
+                let to = name(self.receiver() as u64);
+                let connection = a >> 8 & 0xff_ffff_ffff;
                 write!(text, " to {to}, connection {connection}, shape {b:#x}")
             }
             Arguments::File(what) => write!(text, " file {a}, {what} {b:#x}"),
@@ -227,7 +230,8 @@ impl fmt::Display for Divergence {
 /// Returns the first difference between two recorded traces, or `None` if they are equal.
 pub fn first_difference(first: &[TraceEvent], second: &[TraceEvent]) -> Option<Divergence> {
     let position = first.iter().zip(second).position(|(a, b)| a != b).unwrap_or(first.len().min(second.len()));
-    let (a, b) = (first.get(position).copied(), second.get(position).copied());
+    let a = first.get(position).copied();
+    let b = second.get(position).copied();
     (a != b).then_some(Divergence { position, first: a, second: b })
 }
 

@@ -51,7 +51,8 @@ pub fn run_watched<R: Send + 'static>(
         isolate::run_seeded(seed, f)
     };
     let thread = isolate::builder(seed).spawn(body).map_err(isolate::spawn_error)?;
-    let (mut ticks_seen, mut waited) = (0, Duration::ZERO);
+    let mut ticks_seen = 0;
+    let mut waited = Duration::ZERO;
     while ended.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         on_check();
         let ticks = status.ticks.load(Ordering::Relaxed);

@@ -216,7 +216,8 @@ impl World {
         });
         shared.set_clock(0);
         let host = Rc::new(SharedHost::default());
-        let (software, world) = (Rc::clone(&host), Rc::downgrade(&shared));
+        let software = Rc::clone(&host);
+        let world = Rc::downgrade(&shared);
         sim.host(HOST, move || Rc::clone(&software).run(world.clone()));
         Self(Rc::new(Inner { config, shared, sim: RefCell::new(sim), host }))
     }
@@ -254,7 +255,8 @@ impl World {
         let shared = &self.0.shared;
         assert!(shared.resolve(name).is_none(), "two machines cannot both be called {name}");
         let id = MachineId(shared.machines.borrow().len() as u32);
-        let (seed, stream) = (self.0.config.seed, u64::from(id.0) * 2);
+        let seed = self.0.config.seed;
+        let stream = u64::from(id.0) * 2;
         let WorldConfig { disk_sync, disk_sector, disk_size, .. } = &self.0.config;
         let kind = (disk_sync.clone(), *disk_sector, *disk_size);
         let disk = DiskState::new(id, Rc::clone(shared), SimRng::new(seed, stream + 1), kind);
@@ -301,7 +303,8 @@ impl World {
     /// Advances virtual time by one tick if no timer of a platform fires and no packet arrives in it. Otherwise returns
     /// false, and [`Self::step`] must run the tick. Use `step` also after any action that may have woken a task.
     pub fn skip_idle_tick(&self) -> bool {
-        let (shared, tick) = (&self.0.shared, nanos(self.0.config.tick));
+        let shared = &self.0.shared;
+        let tick = nanos(self.0.config.tick);
         let is_skipped = shared.idle.try_skip(shared.now(), tick);
         if is_skipped {
             shared.set_clock(shared.now() + tick);

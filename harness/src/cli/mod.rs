@@ -146,7 +146,9 @@ pub fn main<S: Simulate>(
     // Input files are untrusted. Escape control characters in human-readable output, even if it goes to a pipe or a CI
     // log. Machine-readable output is left unchanged.
     let Streams { out, err, out_style, err_style, progress } = streams;
-    let (out_style, err_style, progress) = (*out_style, *err_style, *progress);
+    let out_style = *out_style;
+    let err_style = *err_style;
+    let progress = *progress;
     let printable =
         |stream| if err_style.colour || progress { Printable::new(stream) } else { Printable::plain(stream) };
     let mut err = WithoutCommands::text(printable(&mut **err));
@@ -247,8 +249,10 @@ pub fn run_program(scenarios: Vec<(&'static str, &'static str)>) -> ExitCode {
             return exit::INTERNAL.into();
         }
     };
-    let (mut out, mut err) = (UntilClosed::new(stdout()), stderr());
-    let (mut out_terminal, mut err_terminal) = (Printable::new(UntilClosed::new(stdout())), Printable::new(stderr()));
+    let mut out = UntilClosed::new(stdout());
+    let mut err = stderr();
+    let mut out_terminal = Printable::new(UntilClosed::new(stdout()));
+    let mut err_terminal = Printable::new(stderr());
     let mut streams = Streams {
         out: if stdout().is_terminal() { &mut out_terminal } else { &mut out },
         err: if stderr().is_terminal() { &mut err_terminal } else { &mut err },

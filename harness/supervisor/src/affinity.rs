@@ -19,7 +19,8 @@ pub(crate) struct Pinned {
 impl Pinned {
     /// Chooses the CPU with the fewest supervisors. Among those it prefers the kernel's current choice.
     pub fn new() -> Option<Self> {
-        let (allowed, current) = (sched_getaffinity(None).ok()?, sched_getcpu());
+        let allowed = sched_getaffinity(None).ok()?;
+        let current = sched_getcpu();
         let pinned = loop {
             let cpus = (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu));
             let (users, _, cpu) = cpus.map(|cpu| (USERS[cpu].load(SeqCst), cpu != current, cpu)).min()?;

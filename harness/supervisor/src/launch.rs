@@ -81,7 +81,8 @@ impl Init {
     }
 
     fn map_user(&self) -> io::Result<()> {
-        let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+        let user = rustix::process::geteuid().as_raw();
+        let group = rustix::process::getegid().as_raw();
         let write = |name: &str, text: &str| fs::write(format!("/proc/{}/{name}", self.caller.pid), text);
         write("setgroups", "deny")?;
         write("uid_map", &format!("{user} {user} 1"))?;
@@ -250,7 +251,8 @@ fn recover(caller: &Caller) -> io::Result<io::Error> {
 
 /// Copies C strings into the process, and returns their addresses.
 fn put_strings(caller: &Caller, strings: &[impl AsRef<OsStr>]) -> io::Result<Vec<u64>> {
-    let (mut bytes, mut offsets) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut offsets = Vec::new();
     for string in strings {
         offsets.push(bytes.len() as u64);
         bytes.extend(CString::new(string.as_ref().as_bytes())?.as_bytes_with_nul());

@@ -103,7 +103,8 @@ impl Supervisor {
     pub(crate) fn add_thread(&mut self, tracee: Tracee, command: usize) {
         self.processes.entry(tracee.pid).or_default();
         let inner_id = field(&tracee.proc_file("status"), "NSpid:", 10) as Pid;
-        let (state, last_call) = (State::Ready, Sysno::clone as u64);
+        let state = State::Ready;
+        let last_call = Sysno::clone as u64;
         self.threads.push(Thread {
             tracee,
             inner_id,

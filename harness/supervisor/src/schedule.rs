@@ -72,7 +72,8 @@ impl Supervisor {
             return Err(error);
         }
         self.announce_readable();
-        (self.output_bytes, self.step_ends) = (0, false);
+        self.output_bytes = 0;
+        self.step_ends = false;
         let threads = self.threads.iter().filter_map(|thread| self.runnable_at(thread));
         let timers = self.timers.iter().filter_map(|timer| timer.due());
         let outside = self.waits_for_outside().then_some(self.clock.now + MILLISECOND);
@@ -237,7 +238,8 @@ impl Supervisor {
     fn explain(&mut self, error: &io::Error) -> Result<(), Error> {
         let process = self.command().name.clone();
         let Thread { tracee, inner_id, last_call, busy, .. } = self.thread();
-        let (call, seconds) = (call_name(*last_call), BUSY_MAX.as_secs());
+        let call = call_name(*last_call);
+        let seconds = BUSY_MAX.as_secs();
         let spinning = (*busy >= BUSY_MAX).then(|| (Verdict::Busy, tracee.proc_file("comm")));
         let (problem, name) = match tracee.tracer.watchdog.verdict().cloned().or(spinning) {
             Some((Verdict::Busy, name)) => {

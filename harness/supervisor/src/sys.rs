@@ -138,7 +138,8 @@ fn read_clock(clock: i32) -> Duration {
 pub(crate) fn fork_filtered(namespaces: i32, gate: BorrowedFd, filter: &[libc::sock_filter]) -> io::Result<Pid> {
     let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_ptr().cast_mut() };
     let mut gate = libc::pollfd { fd: gate.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-    let (zero, one) = (0usize, 1usize);
+    let zero = 0usize;
+    let one = 1usize;
     // SAFETY: the child has a copy of the memory, in which all pointers stay valid. It makes only system calls, so it
     // needs no lock that another thread held, and it never returns.
     unsafe {

@@ -82,7 +82,8 @@ impl Supervisor {
         let index = self.find_timer(key).ok_or_else(invalid)?;
         match call {
             TimerCall::Alarm => {
-                let (left, time) = (self.time_left(index), u64::from(first as u32) * SECOND);
+                let left = self.time_left(index);
+                let time = u64::from(first as u32) * SECOND;
                 self.timers[index].deadline = (time > 0).then(|| self.clock.after(time));
                 self.timers[index].interval = 0;
                 return Ok(left.div_ceil(SECOND) as i64);
@@ -112,7 +113,8 @@ impl Supervisor {
     }
 
     fn create_posix_timer(&mut self, caller: &Caller) -> io::Result<()> {
-        let ([clock, event, output, ..], pid) = (caller.args, caller.pid);
+        let [clock, event, output, ..] = caller.args;
+        let pid = caller.pid;
         let id = (0..u32::MAX).find(|id| self.find_timer(Key::Posix(pid, *id)).is_none()).ok_or_else(invalid)?;
         let [value, how, target] =
             if event == 0 { [id.into(), libc::SIGALRM as u64, 0] } else { caller.read_words(event)? };
@@ -137,10 +139,12 @@ impl Supervisor {
         if result < 0 {
             return Ok(result);
         }
-        let (reader, writer) = (caller.read_int(ends)?, caller.read_int(ends + 4)?);
+        let reader = caller.read_int(ends)?;
+        let writer = caller.read_int(ends + 4)?;
         let pipe = caller.open_pipe(writer.into(), true)?;
         caller.inject(Sysno::close, &[writer.into()])?;
-        let (key, command) = (Key::Descriptor(file_id(&pipe.metadata()?)), self.thread().command);
+        let key = Key::Descriptor(file_id(&pipe.metadata()?));
+        let command = self.thread().command;
         self.timers.push(Timer::new(key, Action::Write { pipe, command }, caller.args[0] as i32));
         Ok(reader.into())
     }
@@ -159,7 +163,8 @@ impl Supervisor {
     }
 
     fn set_timer(&mut self, caller: &Caller, index: usize, [flags, new, old]: [u64; 3], unit: Unit) -> io::Result<()> {
-        let (interval, time) = (caller.read_time(new, unit)?, caller.read_time(new + 16, unit)?);
+        let interval = caller.read_time(new, unit)?;
+        let time = caller.read_time(new + 16, unit)?;
         self.get_timer(caller, index, old, unit)?;
         let timer = &mut self.timers[index];
         timer.interval = interval;

@@ -278,7 +278,8 @@ impl Caller {
 
     /// Maps zeroed memory into the thread's process.
     pub fn allocate(&self, length: u64) -> io::Result<u64> {
-        let (access, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+        let access = libc::PROT_READ | libc::PROT_WRITE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
         self.require(Sysno::mmap, &[0, length, access as u64, flags as u64, u64::MAX])
     }
 }

@@ -51,7 +51,8 @@ impl Progress {
 impl Supervisor {
     pub(crate) fn transfer(&mut self, caller: &Caller, transfer: Transfer) -> io::Result<Flow> {
         let Ok(metadata) = fs::metadata(caller.fd_path(transfer.fd)) else { return Ok(Flow::Quiet) };
-        let (kind, file) = (metadata.file_type(), file_id(&metadata));
+        let kind = metadata.file_type();
+        let file = file_id(&metadata);
         if kind.is_char_device() && RANDOM_DEVICES.contains(&metadata.rdev()) && !transfer.writes {
             let mut count = 0;
             for [address, length] in segments(caller, transfer.buffers)? {

@@ -132,7 +132,8 @@ impl Supervisor {
             _ => None,
         };
         if let Some((index, unlimited, deadline)) = timed {
-            (wait.attempt, wait.deadline) = (wait.attempt.with_arg(index, unlimited), Some(deadline));
+            wait.attempt = wait.attempt.with_arg(index, unlimited);
+            wait.deadline = Some(deadline);
         }
         if matches!(kind, WaitKind::Sleep { .. }) {
             wait.attempt = wait.attempt.with_call(Sysno::ppoll, &[]);
@@ -271,7 +272,8 @@ impl Supervisor {
 
     pub(crate) fn futex(&mut self, caller: &Caller) -> io::Result<Flow> {
         let [address, operation, value, _, second, _] = caller.args;
-        let (operation, value) = (operation as i32, value as u32);
+        let operation = operation as i32;
+        let value = value as u32;
         let shared = operation & libc::FUTEX_PRIVATE_FLAG == 0;
         let kind = WaitKind::Futex { shared };
         let clock =

@@ -88,7 +88,8 @@ struct Sample {
 impl Sample {
     fn check(&mut self, shared: &Shared, stop: &AtomicBool) {
         let run = (shared.running.load(SeqCst), shared.changes.load(SeqCst));
-        let (pid, tid) = ((run.0 >> 32) as Pid, run.0 as Pid);
+        let pid = (run.0 >> 32) as Pid;
+        let tid = run.0 as Pid;
         if pid == 0 {
             return;
         }

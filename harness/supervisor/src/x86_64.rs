@@ -118,7 +118,8 @@ pub(crate) fn emulate_counter(tid: Pid, counter: impl FnOnce() -> u64) -> io::Re
         _ => return Ok(false),
     }
     let counter = counter();
-    (words[RAX], words[RDX]) = (counter & 0xffff_ffff, counter >> 32);
+    words[RAX] = counter & 0xffff_ffff;
+    words[RDX] = counter >> 32;
     Registers(words).store(tid).map(|()| true)
 }
 

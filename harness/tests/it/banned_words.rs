@@ -31,7 +31,8 @@ const BANNED: [(&str, &str); 18] = [
 fn find_banned(text: &str) -> Vec<String> {
     let is_part = |c: char| c.is_alphanumeric() || "-_{}".contains(c);
     let stands_alone = |at: usize, word: &str| {
-        let (before, after) = (text[..at].chars().next_back(), text[at + word.len()..].chars().next());
+        let before = text[..at].chars().next_back();
+        let after = text[at + word.len()..].chars().next();
         !before.is_some_and(is_part) && !after.is_some_and(is_part)
     };
     let lower = text.to_ascii_lowercase();

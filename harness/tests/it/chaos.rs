@@ -24,7 +24,9 @@ fn fired(record: &RunRecord) -> BTreeMap<String, u64> {
 #[ignore = "second tier: slow"]
 fn the_seed_determines_which_chaos_points_fire() {
     let run = |seed| TestScenario { run: "duration = \"4s\"\nchaos = 5", seed, ..TestScenario::default() }.run().record;
-    let (first, second, other) = (run(1), run(1), run(2));
+    let first = run(1);
+    let second = run(1);
+    let other = run(2);
     assert_eq!((&first.chaos, &first.trace_hash), (&second.chaos, &second.trace_hash));
     assert_ne!(first.chaos, other.chaos);
     assert_eq!(first.chaos.len(), Chaos::ALL.len());

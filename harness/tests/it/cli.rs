@@ -417,7 +417,8 @@ fn a_panic_of_the_simulation_is_an_internal_error_of_its_run() {
 
 #[test]
 fn an_invalid_scenario_keeps_all_from_running() {
-    let (valid, invalid) = (named("first"), named("second").replace("rate = 100", "raet = 100"));
+    let valid = named("first");
+    let invalid = named("second").replace("rate = 100", "raet = 100");
     for verb in ["run", "check"] {
         let call = ferret(verb, &[("a.toml", &valid), ("b.toml", &invalid)], &[], &FakeSimulator::default());
         assert_eq!(call.code, exit::INVALID_SCENARIO);

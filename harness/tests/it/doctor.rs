@@ -52,7 +52,8 @@ fn the_library_is_tried_and_needs_a_temporary_folder() {
 #[ignore = "second tier: real processes"]
 fn rabbitmq_is_reported_with_its_version_a_wrong_home_or_a_broken_erlang() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (home, erl) = (folder.path().join("rabbitmq"), folder.path().join("erlang/bin/erl"));
+    let home = folder.path().join("rabbitmq");
+    let erl = folder.path().join("erlang/bin/erl");
     write_script(&home.join("sbin/rabbitmq-server"), "exit 1");
     write_script(&erl, "echo 27");
     assert!(diagnose("rabbitmq", &[("RABBITMQ_HOME", &home)], "limited").contains("was not checked"));

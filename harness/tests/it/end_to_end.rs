@@ -26,7 +26,8 @@ fn invariant<'a>(output: &'a RunOutput, name: &str) -> &'a InvariantResult {
 #[ignore = "second tier: slow"]
 fn one_seed_gives_one_run_and_another_seed_another() {
     let play = TestScenario::with_steps(PARTITION);
-    let (once, again) = (play.run(), play.run());
+    let once = play.run();
+    let again = play.run();
     assert_eq!(once.history, again.history);
     assert_eq!(without_wall_time(once.record.clone()), without_wall_time(again.record));
     let other = TestScenario { seed: 2, ..play }.run();
@@ -83,7 +84,8 @@ fn redelivering_without_the_flag_is_found() {
 #[test]
 fn a_stopped_run_is_incomplete_and_keeps_partial_results() {
     let play = TestScenario::with_steps(PARTITION);
-    let (stop, progress) = (AtomicBool::new(true), Progress::default());
+    let stop = AtomicBool::new(true);
+    let progress = Progress::default();
     let output = run::run(&play.scenario(), 1, &RunOptions::default(), &stop, &progress);
     assert_eq!(output.record.verdict.exit_code(), 5);
     assert_eq!(output.record.reasons, ["the run was stopped before its end"]);

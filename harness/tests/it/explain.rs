@@ -143,12 +143,14 @@ impl HistoryBuilder {
     }
 
     fn appended(&mut self, ms: u64, node: u64, index: u64, term: u64) -> &mut Self {
-        let (index, term) = (LogIndex(index), Term(term));
+        let index = LogIndex(index);
+        let term = Term(term);
         self.node(ms, node, Observation::Appended { group: GROUP, index, term, hash: index.0 * 7 + term.0 })
     }
 
     fn applied(&mut self, ms: u64, node: u64, index: u64, term: u64) -> &mut Self {
-        let (index, term) = (LogIndex(index), Term(term));
+        let index = LogIndex(index);
+        let term = Term(term);
         self.node(ms, node, Observation::Committed { group: GROUP, index, term });
         self.node(ms, node, Observation::Enqueued { group: GROUP, last: index.0 });
         self.node(
@@ -160,7 +162,9 @@ impl HistoryBuilder {
 
     /// Records that `node` applies entry 1, which enqueues message 1 and assigns it to the consumer on n2.
     fn assigned(&mut self, ms: u64, node: u64) -> &mut Self {
-        let (index, term, owner) = (LogIndex(1), Term(1), NodeId(2));
+        let index = LogIndex(1);
+        let term = Term(1);
+        let owner = NodeId(2);
         self.node(ms, node, Observation::Committed { group: GROUP, index, term });
         self.node(ms, node, Observation::Enqueued { group: GROUP, last: 1 });
         let assigned = Observation::Assigned { group: GROUP, message: 1, owner, channel: 4, consumer: None, count: 0 };
@@ -257,9 +261,11 @@ impl SavedRuns {
 }
 
 fn call(verb: &str, args: &[&str], script: &CannedHistories) -> (u8, String) {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let code = {
-        let (out, err) = (&mut out, &mut err);
+        let out = &mut out;
+        let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let verb = ["ferret", verb];
         let args = verb.iter().chain(args).map(OsString::from);
@@ -296,7 +302,8 @@ fn any_message_can_be_explained() {
 #[test]
 fn a_dropped_message_is_not_explained_as_a_client_settle() {
     let applied = |builder: &mut HistoryBuilder, ms: u64, index: u64, observation: Observation| {
-        let (index, term) = (LogIndex(index), Term(1));
+        let index = LogIndex(index);
+        let term = Term(1);
         builder.node(ms, 1, Observation::Committed { group: GROUP, index, term }).node(ms, 1, observation);
         builder.node(ms, 1, Observation::Applied { group: GROUP, index, term, hash: index.0, state_hash: index.0 });
     };
@@ -318,11 +325,9 @@ fn a_dropped_message_is_not_explained_as_a_client_settle() {
         }
         SavedRuns::of(vec![builder.end()]).call("explain", &["run-1"], &["--message", "pub-1/1"]).1.replace('\n', " ")
     };
-    let (dropped, moved, stuck) = (
-        story(Reason::DeliveryLimit, Some(2_000)),
-        story(Reason::Rejected, Some(2_040)),
-        story(Reason::Rejected, None),
-    );
+    let dropped = story(Reason::DeliveryLimit, Some(2_000));
+    let moved = story(Reason::Rejected, Some(2_040));
+    let stuck = story(Reason::Rejected, None);
     assert!(
         dropped.contains("orders dropped or dead-lettered it at 2.000 s because it had reached the delivery limit."),
         "{dropped}"
@@ -412,9 +417,11 @@ fn a_diff_names_what_only_one_of_two_runs_has() {
     let liveness = record.invariants.iter_mut().find(|invariant| invariant.name == "liveness").expect("it is judged");
     liveness.verdict = InvariantVerdict::NotRecoverable;
     record.sometimes.push(SometimesResult { name: "rarely".to_owned(), required: false, count: 3 });
-    let (point, sentence) = ("raft.message-lost".to_owned(), "a message is lost".to_owned());
+    let point = "raft.message-lost".to_owned();
+    let sentence = "a message is lost".to_owned();
     record.chaos.push(ChaosRecord { point, sentence, asked: 900, fired: 7 });
-    let (name, limit) = ("unavailable.max".to_owned(), "< 400ms".to_owned());
+    let name = "unavailable.max".to_owned();
+    let limit = "< 400ms".to_owned();
     record.thresholds.push(ThresholdResult { name, limit, measured: Some("1.2s".to_owned()), held: false });
     fs::write(&file, serde_json::to_vec(&record).expect("it is JSON")).expect("it is written");
     let (_, output) = runs.call("diff", &["run-1", "run-2"], &[]);

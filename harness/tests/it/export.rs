@@ -45,9 +45,11 @@ steps = [
 
 /// Runs `ferret ARGS` in-process and returns the exit code, stdout and stderr.
 fn ferret(args: &[&str]) -> (u8, Vec<u8>, String) {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let code = {
-        let (out, err) = (&mut out, &mut err);
+        let out = &mut out;
+        let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let args = ["ferret"].iter().chain(args).map(OsString::from);
         cli::main(args, &Simulation, &Interrupt::default(), &mut streams)
@@ -66,7 +68,8 @@ impl RunFixture {
         let folder = tempfile::tempdir().expect("a folder for the test");
         fs::write(folder.path().join("scenario.toml"), scenario).expect("a scenario is written");
         let this = Self { folder };
-        let (file, out) = (this.path("scenario.toml"), this.path("run"));
+        let file = this.path("scenario.toml");
+        let out = this.path("run");
         let (_, _, err) = ferret(&[&["run", path_str(&file), "--out", path_str(&out)], options].concat());
         assert!(out.join("sweep.json").is_file(), "{err}");
         this
@@ -87,7 +90,8 @@ impl RunFixture {
 
     /// Exports the run in `format` and returns the file's contents.
     fn export(&self, format: &str, options: &[&str]) -> Vec<u8> {
-        let (run, out) = (self.path("run"), self.path("out"));
+        let run = self.path("run");
+        let out = self.path("out");
         let args = [&["export", path_str(&run), "--format", format, "--out", path_str(&out)], options].concat();
         let (code, _, err) = ferret(&args);
         assert_eq!(code, exit::PASS, "{err}");

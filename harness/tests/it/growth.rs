@@ -63,7 +63,8 @@ body = "100KiB"
 #[test]
 #[ignore = "second tier: slow"]
 fn a_node_that_is_short_of_memory_stops_its_publishers_and_loses_nothing() {
-    let (limited, unlimited) = (run_flood("nodes = 3\nmemory = \"1MiB\""), run_flood("nodes = 3"));
+    let limited = run_flood("nodes = 3\nmemory = \"1MiB\"");
+    let unlimited = run_flood("nodes = 3");
     let stopped =
         |output: &RunOutput| output.history.events.iter().any(|event| matches!(event.kind, EventKind::Blocked { .. }));
     assert!(stopped(&limited) && !stopped(&unlimited));

@@ -48,7 +48,8 @@ fn builtin_scenarios_match_the_repository() {
     let valid = all.lines().filter(|line| line.starts_with("ok "));
     assert_eq!(valid.count(), count_scenarios(&tree), "rebuild the binary: {all}");
     let file = "smoke/lapin-leader-change.toml";
-    let (own, trees) = (format!("builtin:{file}"), tree.join(file));
+    let own = format!("builtin:{file}");
+    let trees = tree.join(file);
     let traces = [&*own, &*trees.to_string_lossy()].map(|path| {
         let (status, out, err) = installed.ferret(&["run", path, "--message-format", "json"]);
         assert_eq!(status, code(exit::PASS), "{err}");

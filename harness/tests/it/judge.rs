@@ -36,7 +36,8 @@ impl Simulate for NoSimulator {
 
 /// Runs the command line in-process and returns the exit code, stdout and stderr.
 fn run_cli(arguments: &[OsString]) -> (u8, String, String) {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let mut streams =
         Streams { out: &mut out, err: &mut err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
     let line = ["ferret".into()].into_iter().chain(arguments.iter().cloned());
@@ -428,7 +429,10 @@ fn registers(operations: u64, keys: u64) -> String {
         if verb == "write" {
             held[key as usize] = at;
         }
-        let (process, value, start, end) = (at % 10, held[key as usize], at * 10, at * 10 + 45);
+        let process = at % 10;
+        let value = held[key as usize];
+        let start = at * 10;
+        let end = at * 10 + 45;
         lines += &format!(
             r#"{{"process":{process},"key":{key},"operation":"{verb}","value":{value},"start":{start},"end":{end},"outcome":"ok"}}"#
         );

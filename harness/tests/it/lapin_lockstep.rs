@@ -421,7 +421,9 @@ struct Client {
 
 impl Client {
     fn new(platform: &SimPlatform, cut_off: &Rc<Cell<bool>>, event_log: &EventLog, threads: &Threads) -> Self {
-        let (cut_off, event_log, threads) = (cut_off.clone(), event_log.clone(), threads.clone());
+        let cut_off = cut_off.clone();
+        let event_log = event_log.clone();
+        let threads = threads.clone();
         Self { platform: platform.clone(), cut_off, event_log, threads }
     }
 
@@ -481,10 +483,12 @@ fn simulate_world(
     main: impl AsyncFn(Client) + Copy + 'static,
 ) -> (Result<Events, SimError>, Vec<TraceEvent>) {
     let world = world(config);
-    let (event_log, threads) = (EventLog::default(), Threads::default());
+    let event_log = EventLog::default();
+    let threads = Threads::default();
     let broker_log = event_log.clone();
     machine(&world, "broker", move |platform| broker::serve(platform, script.clone(), broker_log.clone()));
-    let (cut_off, client_log) = (Rc::<Cell<bool>>::default(), event_log.clone());
+    let cut_off = Rc::<Cell<bool>>::default();
+    let client_log = event_log.clone();
     let cut_asked = cut_off.clone();
     let client = machine(&world, "client", move |platform| {
         let client = Client::new(&platform, &cut_off, &client_log, &threads);

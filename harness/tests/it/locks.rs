@@ -45,7 +45,8 @@ fn result_of(output: &RunOutput, invariant: &str) -> InvariantResult {
 
 /// Returns the clients that acquired the lock and the methods (nack, reject) that released it.
 fn takers(output: &RunOutput) -> (BTreeSet<String>, BTreeSet<String>) {
-    let (mut takers, mut ways) = (BTreeSet::new(), BTreeSet::new());
+    let mut takers = BTreeSet::new();
+    let mut ways = BTreeSet::new();
     let mut clients = std::collections::BTreeMap::new();
     for event in &output.history.events {
         match &event.kind {
@@ -70,7 +71,8 @@ fn takers(output: &RunOutput) -> (BTreeSet<String>, BTreeSet<String>) {
 #[test]
 #[ignore = "second tier: slow"]
 fn every_locker_gets_the_lock_and_returns_it() {
-    let (native, lapin) = ("duration = \"8s\"", "duration = \"8s\"\nclient = \"lapin\"");
+    let native = "duration = \"8s\"";
+    let lapin = "duration = \"8s\"\nclient = \"lapin\"";
     for (run, clients) in [(native, GETTERS), (native, CONSUMERS), (lapin, GETTERS), (lapin, CONSUMERS)] {
         let output = TestScenario { run, clients, ..TestScenario::default() }.run();
         assert_eq!(output.record.verdict, Verdict::Pass, "{run} {clients}: {:?}", output.record.reasons);

@@ -66,13 +66,17 @@ fn violated(history: &History) -> Vec<String> {
 #[test]
 #[ignore = "second tier: slow"]
 fn pruning_changes_no_verdict_or_metric() {
-    let (whole, long) = (run(120, None, None), run(120, Some(HOLD), None));
+    let whole = run(120, None, None);
+    let long = run(120, Some(HOLD), None);
     assert_eq!(whole.record.verdict, Verdict::Pass, "{:?}", whole.record.reasons);
-    let (all, left, forgotten) = (whole.history.events.len(), long.history.events.len(), &long.history.forgotten);
+    let all = whole.history.events.len();
+    let left = long.history.events.len();
+    let forgotten = &long.history.forgotten;
     assert_eq!(forgotten.objection, None);
     assert_eq!(left + forgotten.events as usize, all);
     assert!(left * 8 < all, "{left} of {all} events are left");
-    let (whole, long) = (whole.record, long.record);
+    let whole = whole.record;
+    let long = long.record;
     assert_eq!((whole.verdict, &whole.trace_hash), (long.verdict, &long.trace_hash));
     assert_eq!(verdicts(&whole.invariants), verdicts(&long.invariants));
     for (whole, long) in whole.invariants.iter().zip(&long.invariants) {
@@ -88,7 +92,8 @@ fn pruning_changes_no_verdict_or_metric() {
 #[ignore = "second tier: slow"]
 fn an_early_violation_is_kept_and_pruning_continues() {
     for bug in [Sabotage::RedeliverWithoutFlag, Sabotage::SkipSync] {
-        let (whole, long) = (run(100, None, Some(bug)), run(100, Some(HOLD), Some(bug)));
+        let whole = run(100, None, Some(bug));
+        let long = run(100, Some(HOLD), Some(bug));
         assert_eq!(whole.record.verdict, Verdict::Violated, "{bug:?}");
         let names = |output: &RunOutput| output.record.violated().map(|it| it.name.clone()).collect::<Vec<_>>();
         assert_eq!(names(&whole), names(&long), "{bug:?}");
@@ -113,7 +118,8 @@ fn a_pruned_message_that_reappears_is_a_violation() {
     let history = run(80, None, None).history;
     assert_eq!(violated(&check::pruned_history(&history, &CheckConfig::default(), HOLD)), [""; 0]);
     let from = |second: u64| history.events.partition_point(|event| event.at < Nanos(second * SECOND));
-    let (early, late) = (&history.events[from(12)..], from(78));
+    let early = &history.events[from(12)..];
+    let late = from(78);
 
     let is_fresh = |event: &&Event| matches!(event.kind, EventKind::Deliver { delivery, .. } if !delivery.redelivered);
     let mut delivered = history.clone();
@@ -168,13 +174,15 @@ fn a_pruned_run_saves_every_event_and_explains_any_message() {
     let leave = |hold: &str| {
         let (code, printed) = ferret(&["run", &path("long.toml"), "--seed", "1", "--hold", hold, "--out", &path(hold)]);
         assert_eq!(code, exit::PASS, "{printed}");
-        let (run, mut lines) = (path(&format!("{hold}/long/seed-1")), String::new());
+        let run = path(&format!("{hold}/long/seed-1"));
+        let mut lines = String::new();
         let file = fs::File::open(format!("{run}/history.jsonl.gz")).expect("the history is there");
         MultiGzDecoder::new(file).read_to_string(&mut lines).expect("it is text");
         let page = fs::read_to_string(format!("{run}/report.html")).expect("the page is there");
         (lines, page, ferret(&["explain", &run, "--message", "pub-1/70", "--hold", hold]))
     };
-    let ((all, whole_page, whole_story), (lines, page, story)) = (leave("all"), leave("5000"));
+    let (all, whole_page, whole_story) = leave("all");
+    let (lines, page, story) = leave("5000");
     assert!(all == lines, "the histories differ");
     assert_eq!((story.0, &story.1), (exit::PASS, &whole_story.1));
     assert!(page.contains("This run is long") && !whole_page.contains("This run is long"));

@@ -77,7 +77,8 @@ fn keys(schema: &Value) -> BTreeSet<&str> {
 #[test]
 fn the_manual_has_every_key_and_name_of_scenarios_and_policies() {
     let pages = pages();
-    let (scenario, policy) = (scenario::schema(), ferret::gate::schema());
+    let scenario = scenario::schema();
+    let policy = ferret::gate::schema();
     let names = Invariant::ALL.map(Invariant::name).into_iter().chain(Sometimes::ALL.map(Sometimes::name));
     let of_scenarios = keys(scenario.as_value()).into_iter().chain(names).chain(Metric::ALL.map(Metric::name));
     let of_scenarios: Vec<&str> = of_scenarios.collect();

@@ -80,7 +80,8 @@ fn a_transfer_makes_the_named_follower_the_leader() {
     let step = r#"{ at = "1s", transfer-leader = { queue = "orders", to = "one-follower:orders" } }"#;
     let output = play(3, step);
     let fault = assert_effect(&output, "transfer-leader", "changed 1 leader; ");
-    let (before, after) = (leader(&output, began(fault)), leader(&output, ended(fault)));
+    let before = leader(&output, began(fault));
+    let after = leader(&output, ended(fault));
     assert_ne!(before, after);
     assert!(
         fault.description.starts_with(&format!("make {after} (follower of orders) the leader of orders")),
@@ -108,7 +109,8 @@ fn a_queue_grows_by_a_learner_on_every_replica() {
 fn removing_the_leader_transfers_leadership_first() {
     let output = play(3, r#"{ at = "1s", shrink = { queue = "orders", node = "leader:orders" } }"#);
     let fault = assert_effect(&output, "shrink", "changed 1 group; ");
-    let (before, after) = (leader(&output, began(fault)), leader(&output, ended(fault)));
+    let before = leader(&output, began(fault));
+    let after = leader(&output, ended(fault));
     assert_ne!(before, after);
     let voters = voters(&output, ended(fault) + SECOND);
     let [left] = &voters.iter().collect::<Vec<_>>()[..] else { panic!("the nodes disagree on the voters: {voters:?}") };

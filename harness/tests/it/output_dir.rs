@@ -12,9 +12,11 @@ use crate::{
 
 /// Runs `ferret ARGS` in-process and returns the exit code and stderr.
 fn ferret(args: &[&str], script: &FakeSimulator) -> (u8, String) {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let code = {
-        let (out, err) = (&mut out, &mut err);
+        let out = &mut out;
+        let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let interrupt = script.interrupted.clone().unwrap_or_default();
         cli::main(["ferret"].iter().chain(args).map(OsString::from), script, &interrupt, &mut streams)
@@ -29,7 +31,9 @@ fn path_str(path: &Path) -> &str {
 #[test]
 fn an_empty_input_folder_is_reported_and_nothing_runs() {
     let folder = tempfile::tempdir().expect("a folder for the test");
-    let (file, empty, out) = (folder.path().join("a.toml"), folder.path().join("empty"), folder.path().join("out"));
+    let file = folder.path().join("a.toml");
+    let empty = folder.path().join("empty");
+    let out = folder.path().join("out");
     fs::write(&file, named("first")).expect("a scenario is written");
     fs::create_dir(&empty).expect("a folder is made");
     for args in [
@@ -49,7 +53,8 @@ fn an_empty_input_folder_is_reported_and_nothing_runs() {
 #[test]
 fn old_runs_are_removed_and_unrelated_files_are_kept() {
     let folder = tempfile::tempdir().expect("a folder for the test");
-    let (first, second) = (folder.path().join("a.toml"), folder.path().join("b.toml"));
+    let first = folder.path().join("a.toml");
+    let second = folder.path().join("b.toml");
     fs::write(&first, named("first")).expect("a scenario is written");
     fs::write(&second, named("second")).expect("a scenario is written");
     let out = folder.path().join("out");
@@ -87,7 +92,8 @@ fn a_command_does_not_overwrite_its_input() {
 #[test]
 fn skipped_runs_are_listed_with_seed_and_reason() {
     let folder = tempfile::tempdir().expect("a folder for the test");
-    let (first, second) = (folder.path().join("a.toml"), folder.path().join("b.toml"));
+    let first = folder.path().join("a.toml");
+    let second = folder.path().join("b.toml");
     fs::write(&first, named("first")).expect("a scenario is written");
     fs::write(&second, named("second")).expect("a scenario is written");
     let out = folder.path().join("out");
@@ -237,7 +243,8 @@ fn only_files_written_by_ferret_are_overwritten() {
     for name in names.into_iter().chain(["first/seed-2/report.html", "first/seed-2/history.jsonl.gz"]) {
         let file = format!("out/{name}");
         workspace.write(&file, "mine");
-        let (ran, output) = (script.ran.lock().expect("no run panicked").len(), run());
+        let ran = script.ran.lock().expect("no run panicked").len();
+        let output = run();
         let expected = format!(
             "ferret: FOLDER/{file} would be replaced, but is not an earlier Ferret result: name another folder with \
              --out, or remove it\n"
@@ -248,7 +255,8 @@ fn only_files_written_by_ferret_are_overwritten() {
     }
     assert_eq!((run().code, run().code), (exit::PASS, exit::PASS), "earlier output may be overwritten");
     for name in ["report.html", "first/seed-1/run.json"] {
-        let (place, other) = (workspace.path(&format!("out/{name}")), workspace.path("other"));
+        let place = workspace.path(&format!("out/{name}"));
+        let other = workspace.path("other");
         fs::rename(&place, &other).expect("it is there");
         std::os::unix::fs::symlink(&other, &place).expect("a link is made");
         assert_eq!(run().code, exit::USAGE, "{name} leads out of the folder");
@@ -266,7 +274,8 @@ fn a_locked_output_folder_is_refused_and_its_holder_is_named() {
     workspace.write("out/.ferret.lock", "`ferret run b.toml --out out` (process 17)\n");
     let other = fs::File::open(workspace.path("out/.ferret.lock")).expect("it is there");
     other.lock().expect("the lock is free");
-    let (ran, output) = (script.ran.lock().expect("no run panicked").len(), run());
+    let ran = script.ran.lock().expect("no run panicked").len();
+    let output = run();
     assert_eq!((output.code, output.out.as_str()), (exit::USAGE, ""), "{}", output.err);
     assert!(
         output.err.contains("`ferret run b.toml --out out` (process 17) is writing its results there"),

@@ -91,7 +91,8 @@ fn a_channel_error_drops_later_publishes_and_the_channel_reopens() {
     assert!(!ends.is_empty() && ends.iter().all(|reason| reason.starts_with("channel closed: 404 ")), "{ends:?}");
     assert_eq!(sockets(&output).iter().collect::<BTreeSet<_>>().len(), 1);
     // The broker keeps publishes sent before the channel error, confirmed or not, and drops those sent after it.
-    let (mut unknown, mut seen) = (BTreeSet::new(), BTreeSet::new());
+    let mut unknown = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for event in &output.history.events {
         match &event.kind {
             EventKind::PublishOutcome { message, outcome: PublishOutcome::Unknown } => drop(unknown.insert(*message)),

@@ -50,9 +50,11 @@ const KILL_LEADER: &str = r#"{ at = "1s", kill = { node = "leader:orders" }, for
 
 /// Runs `ferret ARGS` in-process and returns the exit code and the combined stdout and stderr.
 pub fn ferret(args: &[&str]) -> (u8, String) {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let code = {
-        let (out, err) = (&mut out, &mut err);
+        let out = &mut out;
+        let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let args = ["ferret"].iter().chain(args).map(OsString::from);
         cli::main(args, &Simulation, &Interrupt::default(), &mut streams)
@@ -93,7 +95,8 @@ fn path_str(path: &Path) -> &str {
 #[ignore = "second tier: slow"]
 fn a_failing_seed_is_shrunk_to_a_concrete_scenario_that_replays_to_the_byte() {
     let folder = Folder::new();
-    let (file, repro) = (folder.path("greedy.toml"), folder.path("small.repro.toml"));
+    let file = folder.path("greedy.toml");
+    let repro = folder.path("small.repro.toml");
     let shrink = ["shrink", path_str(&file), "--seed", "2", "--sabotage", "prefetch-plus-one", "--budget", "40s"];
     let (code, printed) = ferret(&[&shrink[..], &["--out", path_str(&repro)]].concat());
     assert_eq!(code, 100, "{printed}");
@@ -139,7 +142,8 @@ fn a_failing_seed_is_shrunk_to_a_concrete_scenario_that_replays_to_the_byte() {
 #[ignore = "second tier: slow"]
 fn a_seed_that_does_not_fail_leaves_nothing_to_shrink_and_no_file() {
     let folder = Folder::new();
-    let (file, repro) = (folder.path("greedy.toml"), folder.path("small.repro.toml"));
+    let file = folder.path("greedy.toml");
+    let repro = folder.path("small.repro.toml");
     let (code, printed) = ferret(&["shrink", path_str(&file), "--seed", "2", "--out", path_str(&repro)]);
     assert_eq!(
         (code, printed.as_str()),
@@ -196,7 +200,8 @@ fn system_entropy_in_the_broker_is_reported_as_nondeterminism() {
     let folder = Folder::new();
     let text = SCENARIO.replace("steps = [", &format!("steps = [\n  {KILL_LEADER}"));
     fs::write(folder.path("greedy.toml"), text).expect("a scenario is written");
-    let (file, out) = (folder.path("greedy.toml"), folder.path("out"));
+    let file = folder.path("greedy.toml");
+    let out = folder.path("out");
     // Two runs may match by chance, but ten pairs are very unlikely to.
     let options = ["run", &file.to_string_lossy(), "--seeds", "1..10", "--out", &out.to_string_lossy()];
     let options = options.map(str::to_owned);

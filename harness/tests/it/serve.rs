@@ -50,8 +50,10 @@ fn run(folder: &TempDir, out: &Path, scenarios: &[&str], options: &[&str], scrip
 }
 
 fn ferret(args: Vec<OsString>, script: &FakeSimulator) {
-    let (mut printed, mut err) = (Vec::new(), Vec::new());
-    let (out, err) = (&mut printed, &mut err);
+    let mut printed = Vec::new();
+    let mut err = Vec::new();
+    let out = &mut printed;
+    let err = &mut err;
     let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
     cli::main(args, script, &Interrupt::default(), &mut streams);
 }
@@ -133,7 +135,8 @@ fn sweeps_are_listed_newest_first_with_failures_and_report_links() {
     let server = Server::of(store());
     let list = server.get("/");
     assert_eq!(list.status, 200);
-    let (new, old) = (list.body.find(NEW).expect("the new one"), list.body.find(OLD).expect("the old one"));
+    let new = list.body.find(NEW).expect("the new one");
+    let old = list.body.find(OLD).expect("the old one");
     assert!(new < old);
     for part in
         ["2 invocations", "2 of 4 runs failed", "--sabotage forget-vote", "no-confirmed-loss violated", "seeds 1 to 2"]
@@ -274,8 +277,8 @@ fn a_sweep_with_inconsistent_files_does_not_pass() {
         text
     };
     let server = Server::of(folder);
-    let (shown, report) =
-        (|verdict: &str| server.get(&format!("/?verdict={verdict}")).body, format!("{OLD}/report.html"));
+    let shown = |verdict: &str| server.get(&format!("/?verdict={verdict}")).body;
+    let report = format!("{OLD}/report.html");
     assert!(shown("pass").contains(&report));
     let whole = edit("calm/seed-1/run.json", &|run| run["verdict"] = "violated".into());
     let list = shown("violated");

@@ -11,9 +11,11 @@ use ferret::cli::{self, Interrupt, Simulation, Streams, Style};
 
 /// Runs `ferret ARGS` in-process, asserts success and returns stdout.
 fn ferret(args: &[&str]) -> String {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let code = {
-        let (out, err) = (&mut out, &mut err);
+        let out = &mut out;
+        let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let args = ["ferret"].iter().chain(args).map(OsString::from);
         cli::main(args, &Simulation, &Interrupt::default(), &mut streams)

@@ -137,12 +137,15 @@ fn at_most_one_node_loses_synced_data_and_only_in_a_quiet_period() {
 #[test]
 #[ignore = "second tier: slow"]
 fn generated_membership_changes_are_survivable() {
-    let (mut joins, mut leaves) = (0, 0);
+    let mut joins = 0;
+    let mut leaves = 0;
     for scenario in all_scenarios() {
         for seed in 0..40 {
             let drawn = swarmed(scenario.clone(), seed);
             let founders = drawn.cluster.nodes;
-            let (mut members, mut joined, mut gone) = (founders, BTreeSet::new(), BTreeSet::new());
+            let mut members = founders;
+            let mut joined = BTreeSet::new();
+            let mut gone = BTreeSet::new();
             let mut removed = 0;
             for step in drawn.steps.iter().filter(|step| step.trigger.is_none()) {
                 let Action::Operate { node, admin_action } = &step.action else { continue };
@@ -168,7 +171,8 @@ fn generated_membership_changes_are_survivable() {
             let loses = drawn.steps.iter().any(|step| matches!(step.action, Action::Wipe { .. }));
             // A wipe is never combined with a removal. It may follow a join, which has completed by then.
             assert!(!loses || removed == 0, "{}", drawn.text);
-            (joins, leaves) = (joins + joined.len(), leaves + removed);
+            joins = joins + joined.len();
+            leaves = leaves + removed;
         }
     }
     assert!(joins > 100 && leaves > 100, "it is tried often enough: {joins} and {leaves}");
@@ -188,7 +192,8 @@ fn every_admin_action_is_generated_and_often_has_an_effect() {
         assert!(matches!(verdict, Verdict::Pass | Verdict::Vacuous), "seed {seed}: {:?}", output.record.reasons);
         for fault in &output.record.faults {
             let (bit, all) = effective.entry(fault.kind.clone()).or_default();
-            (*bit, *all) = (*bit + u32::from(fault.bit), *all + 1);
+            *bit = *bit + u32::from(fault.bit);
+            *all = *all + 1;
         }
     }
     for admin_action in actions {
@@ -343,7 +348,9 @@ fn without_a_swarm_table_the_timeline_and_its_expectations_are_replaced() {
 fn some_clusters_start_small_and_any_member_may_be_wiped() {
     let scenario =
         all_scenarios().into_iter().find(|scenario| scenario.name == "quorum-leader-loss").expect("the gate has it");
-    let (mut founders, mut wiped_founders, mut wiped_others) = (BTreeSet::new(), 0, 0);
+    let mut founders = BTreeSet::new();
+    let mut wiped_founders = 0;
+    let mut wiped_others = 0;
     for seed in 0..400 {
         let drawn = swarmed(scenario.clone(), seed);
         let began = drawn.cluster.nodes;
@@ -421,7 +428,8 @@ fn publisher_order_is_not_required_if_all_publishes_are_delayed() {
 #[test]
 #[ignore = "second tier: slow"]
 fn an_admin_that_redeclares_a_queue_also_rebinds_it() {
-    let (mut own, mut drawn) = (0, 0);
+    let mut own = 0;
+    let mut drawn = 0;
     for scenario in
         all_scenarios().into_iter().filter(|scenario| scenario.exchanges.is_empty() && !has_combinations(scenario))
     {

@@ -214,12 +214,15 @@ impl Write for InterruptOnWrite {
 #[test]
 fn progress_is_shown_however_fast_results_come() {
     let workspace = Workspace::new(&[("a.toml", &named("first"))]);
-    let (script, interrupt) = (FakeSimulator::default(), Interrupt::default());
-    let (file, out) = (workspace.path("a.toml"), workspace.path("out"));
+    let script = FakeSimulator::default();
+    let interrupt = Interrupt::default();
+    let file = workspace.path("a.toml");
+    let out = workspace.path("out");
     let options = ["--seeds", "1..1000", "--jobs", "1", "--keep", "failed"].map(OsString::from);
     let args = ["ferret".into(), "run".into(), file.into(), "--out".into(), out.into()].into_iter().chain(options);
     let mut err = InterruptOnWrite(interrupt.clone());
-    let (out_style, err_style) = (Style::PLAIN, Style::PLAIN);
+    let out_style = Style::PLAIN;
+    let err_style = Style::PLAIN;
     let mut streams = Streams { out: &mut io::sink(), err: &mut err, out_style, err_style, progress: true };
     assert_eq!(cli::main(args, &script, &interrupt, &mut streams), exit::INCOMPLETE);
     let ran = script.ran.into_inner().expect("no run panicked").len();
@@ -249,7 +252,8 @@ fn keep_failed_drops_the_histories_of_passing_runs() {
 /// Runs a sweep in four partitions, then merges those listed in `given`.
 fn run_and_merge(workspace: &Workspace, script: &FakeSimulator, given: &[u32]) -> CommandOutput {
     for part in 1..=4 {
-        let (out, slice) = (format!("part-{part}"), format!("slice:{part}/4"));
+        let out = format!("part-{part}");
+        let slice = format!("slice:{part}/4");
         run(workspace, &out, &["--seeds", "1..5", "--partition", &slice], script);
     }
     merge(workspace, given)
@@ -268,7 +272,8 @@ fn merged_partitions_equal_a_single_sweep() {
     let one = run(&workspace, "one", &["--seeds", "1..5"], &script);
     let many = run_and_merge(&workspace, &script, &[3, 1, 4, 2]);
     assert_eq!((one.code, many.code), (100, 100), "{}", many.err);
-    let (one, many) = (sweep_of(&workspace, "one"), sweep_of(&workspace, "whole"));
+    let one = sweep_of(&workspace, "one");
+    let many = sweep_of(&workspace, "whole");
     assert_eq!(many.results_hash, one.results_hash);
     assert_eq!((&many.runs, &many.plan, many.slice), (&one.runs, &one.plan, None));
     let vacuous = many.runs.iter().filter(|run| run.verdict == Verdict::Vacuous).count();
@@ -436,7 +441,8 @@ fn a_partition_with_a_wrong_or_missing_history_is_not_merged() {
     let script = FakeSimulator { bad: Some((2, Verdict::Violated)), ..FakeSimulator::default() };
     let workspace = Workspace::new(&[("s/a.toml", &named("first"))]);
     for part in ["1", "2"] {
-        let (out, slice) = (format!("@part-{part}"), format!("slice:{part}/2"));
+        let out = format!("@part-{part}");
+        let slice = format!("slice:{part}/2");
         workspace.ferret(&["run", "@s", "--seeds", "1..2", "--partition", &slice, "--out", &out], &script);
     }
     let history = workspace.path("part-2/first/seed-2/history.jsonl.gz");

@@ -25,14 +25,16 @@ fn scenario(queue: &str, dead: &str, consumer: Option<&str>) -> String {
 }
 
 fn simulate(text: &str, hold: Option<usize>) -> RunRecord {
-    let (scenario, options) = (Scenario::parse("s.toml", text).unwrap(), RunOptions { hold, ..RunOptions::default() });
+    let scenario = Scenario::parse("s.toml", text).unwrap();
+    let options = RunOptions { hold, ..RunOptions::default() };
     run(&scenario, 1, &options, &AtomicBool::new(false), &Progress::default()).record
 }
 
 #[test]
 #[ignore = "second tier: slow"]
 fn a_setting_that_loses_messages_is_a_warning_unless_the_scenario_makes_it_fail() {
-    let (cycle, poison) = ("ttl = '100ms'\ndead-letters = 'q'", Some("poison = 1.0"));
+    let cycle = "ttl = '100ms'\ndead-letters = 'q'";
+    let poison = Some("poison = 1.0");
     let fanout = scenario("", "max-length = 1", Some(""))
         .replace("rate = 50", "rate = 50\nexchange = 'all'")
         .replace("[expect]", "[[exchanges]]\nname = 'all'\ntype = 'fanout'\nqueues = ['q', 'dead']\n[expect]");

@@ -57,9 +57,11 @@ impl Workspace {
 /// Runs the command line `args` in-process, and replaces `folder` with `FOLDER` in its output.
 pub fn run_in(folder: &Path, args: Vec<OsString>, script: &FakeSimulator) -> CommandOutput {
     let interrupt = script.interrupted.clone().unwrap_or_default();
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let code = {
-        let (out, err) = (&mut out, &mut err);
+        let out = &mut out;
+        let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         cli::main(args, script, &interrupt, &mut streams)
     };

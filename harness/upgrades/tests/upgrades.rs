@@ -32,7 +32,8 @@ fn observations_encode_identically_in_both_versions() {
     fn encoded(observation: impl serde::Serialize + Debug) -> Vec<u8> {
         postcard::to_stdvec(&observation).expect("it has no map of unknown length")
     }
-    let (now, then) = (today::Chaos::ALL.map(today::Chaos::name), older::Chaos::ALL.map(older::Chaos::name));
+    let now = today::Chaos::ALL.map(today::Chaos::name);
+    let then = older::Chaos::ALL.map(older::Chaos::name);
     assert_eq!(now[..then.len()], then);
     assert_eq!(
         encoded(older::Observation::GivenUp {

@@ -136,8 +136,10 @@ struct Admin<P: Platform> {
 impl<P: Platform> Admin<P> {
     /// Requests changes, reconnecting as needed. From phase `end` on, applies the plan's final changes and returns.
     async fn work(&self, end: Phase) {
-        let (role, workload) = (&self.plan.role, &self.workload);
-        let (mut attempt, mut completed) = (0, 0);
+        let role = &self.plan.role;
+        let workload = &self.workload;
+        let mut attempt = 0;
+        let mut completed = 0;
         while let Some((mut link, mut channel, node)) =
             role.connect(&self.platform, workload, &mut attempt, Phase::Drain).await
         {

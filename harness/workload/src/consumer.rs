@@ -134,7 +134,8 @@ impl<P: Platform> Consumer<P> {
         let mut rng = Pcg64::new(u128::from(platform.random()), 0);
         let now = platform.now();
         let mut next = |every: Option<Spread<Duration>>| every.map(|every| now + every.draw(&mut rng));
-        let (cancel_at, disconnect_at) = (next(plan.habits.cancel_every), next(plan.habits.leave_every));
+        let cancel_at = next(plan.habits.cancel_every);
+        let disconnect_at = next(plan.habits.leave_every);
         Self {
             platform: platform.clone(),
             plan: Rc::clone(plan),
@@ -159,7 +160,9 @@ impl<P: Platform> Consumer<P> {
             self.workload.recorder.record(EventKind::ConsumerPriority { channel: self.channel, priority });
             link.set_consumer_priority(priority);
         }
-        let (platform, plan, workload) = (self.platform.clone(), Rc::clone(&self.plan), Rc::clone(&self.workload));
+        let platform = self.platform.clone();
+        let plan = Rc::clone(&self.plan);
+        let workload = Rc::clone(&self.workload);
         let channel = self.channel;
         let role = &plan.role;
         self.subscribe_extra_queues(link);
@@ -181,42 +184,43 @@ impl<P: Platform> Consumer<P> {
             }
             self.cancel_or_resubscribe(link, now);
             tokio::select! {
-                biased;
-                event = link.next() => match event {
-                    LinkEvent::Delivered(incoming) => {
-                        let (queue, delivery) = (self.queue_of(incoming.consumer), delivery(&incoming));
-                        workload.recorder.record(EventKind::Deliver { channel, queue, delivery });
-                        workload.record_dead_letter(channel, &incoming);
-                        match &plan.forward {
-                            Some((queue, route)) => self.forward(link, *queue, route, &incoming, now),
-                            None if !plan.no_ack => self.schedule_settle(&incoming, delivery.message, now),
-                            None => {}
+                            biased;
+                            event = link.next() => match event {
+                                LinkEvent::Delivered(incoming) => {
+            let queue = self.queue_of(incoming.consumer);
+            let delivery = delivery(&incoming);
+                                    workload.recorder.record(EventKind::Deliver { channel, queue, delivery });
+                                    workload.record_dead_letter(channel, &incoming);
+                                    match &plan.forward {
+                                        Some((queue, route)) => self.forward(link, *queue, route, &incoming, now),
+                                        None if !plan.no_ack => self.schedule_settle(&incoming, delivery.message, now),
+                                        None => {}
+                                    }
+                                }
+                                LinkEvent::Outcome { tag, outcome } => self.on_forward_outcome(link, tag, outcome),
+                                LinkEvent::Returned(body) => self.published.mark_returned(body::decode(&body)),
+                                LinkEvent::Consuming(consumer) => {
+                                    workload.recorder.record(EventKind::Subscribed { channel, queue: self.queue_of(consumer) });
+                                }
+                                LinkEvent::Cancelled(consumer) => {
+                                    workload.recorder.record(EventKind::Unsubscribed { channel, queue: self.queue_of(consumer) });
+                                    if consumer == 0 {
+                                        if self.state == State::Cancelling {
+                                            self.requeue_unsettled(link);
+                                        }
+                                        self.state = State::Cancelled(platform.now() + RESUBSCRIBE_DELAY);
+                                    }
+                                }
+                                LinkEvent::Committed => {
+                                    if let Some(tag) = self.committing.pop_front() {
+                                        workload.recorder.record(EventKind::SettleCommitted { channel, tag });
+                                    }
+                                }
+                                LinkEvent::Closed(reason) => return reason,
+                                _ => {}
+                            },
+                            () = platform.sleep(self.time_until_next_action(now)) => {}
                         }
-                    }
-                    LinkEvent::Outcome { tag, outcome } => self.on_forward_outcome(link, tag, outcome),
-                    LinkEvent::Returned(body) => self.published.mark_returned(body::decode(&body)),
-                    LinkEvent::Consuming(consumer) => {
-                        workload.recorder.record(EventKind::Subscribed { channel, queue: self.queue_of(consumer) });
-                    }
-                    LinkEvent::Cancelled(consumer) => {
-                        workload.recorder.record(EventKind::Unsubscribed { channel, queue: self.queue_of(consumer) });
-                        if consumer == 0 {
-                            if self.state == State::Cancelling {
-                                self.requeue_unsettled(link);
-                            }
-                            self.state = State::Cancelled(platform.now() + RESUBSCRIBE_DELAY);
-                        }
-                    }
-                    LinkEvent::Committed => {
-                        if let Some(tag) = self.committing.pop_front() {
-                            workload.recorder.record(EventKind::SettleCommitted { channel, tag });
-                        }
-                    }
-                    LinkEvent::Closed(reason) => return reason,
-                    _ => {}
-                },
-                () = platform.sleep(self.time_until_next_action(now)) => {}
-            }
         }
     }
 
@@ -229,7 +233,8 @@ impl<P: Platform> Consumer<P> {
     /// Subscribes to the plan's additional queues.
     fn subscribe_extra_queues(&mut self, link: &mut Link) {
         let ConsumerPlan { also, role, .. } = &*self.plan;
-        let (channel, prefetch) = (self.channel, role.setup.prefetch);
+        let channel = self.channel;
+        let prefetch = role.setup.prefetch;
         if !also.is_empty() {
             self.workload.recorder.record(EventKind::SharedPrefetch { channel, prefetch });
         }

@@ -56,7 +56,8 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, workload: Rc<Workloa
     }
     workload.busy.set(workload.busy.get() + 1);
     let began = platform.now();
-    let (mut errors, mut rounds) = (Vec::new(), 0);
+    let mut errors = Vec::new();
+    let mut rounds = 0;
     let complete = loop {
         let elapsed = platform.now() - began;
         let last_round = elapsed >= plan.limit;
@@ -135,10 +136,12 @@ async fn empty_by_consuming<P: Platform>(
     link: &mut Link,
     channel: ChannelId,
 ) -> Result<(), String> {
-    let (queue, prefetch) = (role.queue, role.setup.prefetch);
+    let queue = role.queue;
+    let prefetch = role.setup.prefetch;
     workload.recorder.record(EventKind::Subscribe { channel, queue, prefetch, no_ack: false });
     link.consume(&role.setup.queue, false);
-    let (mut timeout, mut result) = (REPLY_TIMEOUT, Err(CloseReason::DrainConsumeTimeout.to_string()));
+    let mut timeout = REPLY_TIMEOUT;
+    let mut result = Err(CloseReason::DrainConsumeTimeout.to_string());
     loop {
         match next_event(platform, link, timeout).await {
             Some(LinkEvent::Consuming(_)) => (timeout, result) = (IDLE_TIMEOUT, Ok(())),

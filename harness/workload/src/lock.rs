@@ -99,7 +99,8 @@ struct Locker<'a, P: Platform> {
 impl<P: Platform> Locker<'_, P> {
     /// Acquires and releases the lock on one channel until the channel closes or the load ends. Returns the reason.
     async fn work(mut self, link: &mut Link) -> String {
-        let (channel, queue) = (self.channel, self.plan.role.queue);
+        let channel = self.channel;
+        let queue = self.plan.role.queue;
         let name = &self.plan.role.setup.queue;
         if self.plan.take == AcquireMode::Consume {
             let prefetch = self.plan.role.setup.prefetch;

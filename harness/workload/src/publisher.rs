@@ -455,7 +455,8 @@ impl<P: Platform> Publisher<P> {
         let role = &self.plan.role;
         let message = MessageId { publisher: role.client, sequence, attempt };
         if self.plan.exchange.is_some() || !self.plan.route.mandatory {
-            let (exchange, mandatory) = (self.plan.exchange, self.plan.route.mandatory);
+            let exchange = self.plan.exchange;
+            let mandatory = self.plan.route.mandatory;
             self.workload.recorder.record(EventKind::Routed { message, exchange, mandatory });
         }
         self.workload.recorder.record(EventKind::Publish { message, queue: role.queue, channel });

@@ -61,7 +61,8 @@ pub async fn run<P: Platform>(platform: P, plan: SubscriberPlan, workload: Rc<Wo
         platform.sleep(PHASE_POLL).await;
     }
     for attempt in (0..).take_while(|_| workload.phase.get() < Phase::Settle) {
-        let ((node, address), (other, other_address)) = (choose(attempt), choose(attempt + 1));
+        let (node, address) = choose(attempt);
+        let (other, other_address) = choose(attempt + 1);
         if let Ok(owner) = NativeLink::open(&platform, &address, setup).await
             && let Ok(sender) = NativeLink::open(&platform, &other_address, setup).await
         {
@@ -97,7 +98,9 @@ impl<P: Platform> Round<'_, P> {
         let mut route = Route { mandatory: self.kind != Kind::DirectReply && rng.random_bool(0.5), ..Route::to(&name) };
         if self.kind != Kind::DirectReply && rng.random_bool(0.5) {
             route.exchange = EXCHANGE.to_owned();
-            let (exchange, to, key) = (route.exchange.clone(), name.clone(), name.clone());
+            let exchange = route.exchange.clone();
+            let to = name.clone();
+            let key = name.clone();
             self.owner.ask(&Request::Bind(Binding {
                 exchange,
                 to,
@@ -186,7 +189,9 @@ impl<P: Platform> Round<'_, P> {
     async fn publish_and_receive(&mut self, route: &Route, stay: Duration) -> Result<(), String> {
         let mut next = self.platform.now();
         let until = next + stay;
-        let (mut unanswered, mut awaited, mut returned) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        let mut unanswered = BTreeMap::new();
+        let mut awaited = BTreeSet::new();
+        let mut returned = BTreeSet::new();
         loop {
             let now = self.platform.now();
             let stopped = now > until || self.workload.phase.get() >= Phase::Settle;

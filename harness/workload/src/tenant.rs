@@ -92,7 +92,8 @@ fn draw(platform: &impl Platform, number: u64) -> Request {
 
 /// Returns `None` if the request was neither sent nor refused.
 async fn call(platform: &impl Platform, address: &str, request: Request) -> Option<Reply> {
-    let (name, mut is_sent) = (request.user.name, false);
+    let name = request.user.name;
+    let mut is_sent = false;
     let attempt = async {
         let login = Login::parse(&format!("amqp://{name}:{name}@{address}/{}", request.vhost.replace('/', "%2f")))?;
         let mut stream = platform.connect(address).await.map_err(|error| error.to_string())?;
@@ -138,7 +139,8 @@ async fn perform(
         basic::AMQPMethod::{Get, GetEmpty, GetOk, Nack, Return},
         queue::AMQPMethod::{Bind, Declare, Delete, Purge},
     };
-    let (name, mut bytes) = (|| request.queue.into(), Vec::new());
+    let name = || request.queue.into();
+    let mut bytes = Vec::new();
     let mut put = |method| frames::encode(&AMQPFrame::Method(CHANNEL, method), &mut bytes);
     match request.operation {
         Operation::Declare => {

@@ -91,10 +91,12 @@ impl AvailabilityTracker {
     }
 
     fn flush(&mut self) {
-        let (now, mut pending) = (self.now, std::mem::take(&mut self.pending));
+        let now = self.now;
+        let mut pending = std::mem::take(&mut self.pending);
         pending.sort_unstable();
         for (event, queue) in pending.drain(..) {
-            let (ended, stopped) = (self.ended, self.load_stopped);
+            let ended = self.ended;
+            let stopped = self.load_stopped;
             match queue {
                 Some(queue) => self.queue(queue).apply(now, event, ended, stopped),
                 None => self.queues.values_mut().for_each(|queue| queue.tracker.apply(now, event)),

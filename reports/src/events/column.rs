@@ -76,7 +76,9 @@ mod tests {
 
     #[test]
     fn deltas_are_computed_per_source() {
-        let (mut column, mut one, mut other) = (Column::default(), 0, 0);
+        let mut column = Column::default();
+        let mut one = 0;
+        let mut other = 0;
         for (i, value) in [100, 7, 101, 8].into_iter().enumerate() {
             column.delta_to(if i % 2 == 0 { &mut one } else { &mut other }, value);
         }

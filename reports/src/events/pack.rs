@@ -68,7 +68,8 @@ impl Packed {
 fn publishes(packer: &mut Packer, log: &EventLog, unit: u64) {
     let mut columns: [Column; 9] = Default::default();
     let [client, at, channel, queue, sequence, attempt, outcome, after, number] = &mut columns;
-    let (mut sequences, mut numbers) = (BTreeMap::new(), BTreeMap::new());
+    let mut sequences = BTreeMap::new();
+    let mut numbers = BTreeMap::new();
     for publish in &log.publishes {
         client.plain(publish.client.into());
         at.delta(publish.at_ns / unit);
@@ -158,7 +159,8 @@ fn replicas(packer: &mut Packer, log: &EventLog, unit: u64) -> Vec<[u32; 3]> {
 fn disks(packer: &mut Packer, log: &EventLog) {
     let mut columns: [Column; 8] = Default::default();
     let [node, at, syncs, held, slowed, failed, stored, memory] = &mut columns;
-    let (mut on_disk, mut in_memory) = (BTreeMap::new(), BTreeMap::new());
+    let mut on_disk = BTreeMap::new();
+    let mut in_memory = BTreeMap::new();
     for sample in &log.disks {
         node.plain(sample.node.into());
         at.delta(sample.sample);

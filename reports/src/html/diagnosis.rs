@@ -93,7 +93,8 @@ impl<'a> FailurePoint<'a> {
     fn new(run: &'a RunRecord, incidents: &[MessageIncident]) -> Self {
         let mut named: Vec<_> = (0..).zip(&run.faults).filter(|(_, fault)| fault.bit).collect();
         let coincides = |index: &u32| incidents.iter().any(|incident| incident.faults.contains(index));
-        let (effective, is_narrowed) = (named.len(), named.iter().any(|(index, _)| coincides(index)));
+        let effective = named.len();
+        let is_narrowed = named.iter().any(|(index, _)| coincides(index));
         named.retain(|(index, _)| !is_narrowed || coincides(index));
         named.sort_by_key(|(_, fault)| fault.began_ns);
         named.truncate(FAULTS_MAX);

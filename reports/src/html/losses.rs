@@ -74,10 +74,12 @@ fn strip(log: &EventLog, queue: u32, name: &str, received: &[bool]) -> Markup {
     let cells = messages.len().min(CELLS_MAX);
     let mut lost_cells = String::new();
     for cell in 0..cells {
-        let (from, to) = (cell * messages.len() / cells, (cell + 1) * messages.len() / cells);
+        let from = cell * messages.len() / cells;
+        let to = (cell + 1) * messages.len() / cells;
         let share = is_lost[from..to].iter().filter(|lost| **lost).count() as f64 / (to - from) as f64;
         if share > 0.0 {
-            let (x, width) = (cell as f64 / cells as f64 * STRIP_WIDTH, (STRIP_WIDTH / cells as f64).max(2.0));
+            let x = cell as f64 / cells as f64 * STRIP_WIDTH;
+            let width = (STRIP_WIDTH / cells as f64).max(2.0);
             let height = (share * (STRIP_HEIGHT - 4) as f64).max(4.0) + 4.0;
             let _ = write!(lost_cells, "M{x:.1} {STRIP_HEIGHT}v-{height:.1}h{width:.1}v{height:.1}z");
         }

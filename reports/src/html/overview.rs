@@ -222,7 +222,8 @@ pub(super) fn totals(runs: &[&RunRecord], listed: &[LinkedRun<'_>]) -> String {
     let sum = |value: fn(&RunRecord) -> f64| {
         runs.iter().map(|run| value(run)).filter(|v| v.is_finite()).fold(0.0, |sum, one| sum + one)
     };
-    let (simulated, wall) = (sum(|run| run.virtual_seconds), sum(|run| run.wall_seconds));
+    let simulated = sum(|run| run.virtual_seconds);
+    let wall = sum(|run| run.wall_seconds);
     let published: u64 = runs.iter().map(|run| run.messages.published).sum();
     let confirmed: u64 = runs.iter().map(|run| run.messages.confirmed).sum();
     let faults = runs.iter().flat_map(|run| &run.faults).filter(|fault| fault.bit).count();

@@ -16,7 +16,8 @@ pub(super) fn region(content: impl Render) -> Markup {
 /// Copies the regions of `old` into `fresh`. Returns `None` if the pages have different numbers of regions.
 pub(super) fn refill(fresh: &str, old: &str) -> Option<String> {
     let mut out = String::with_capacity(old.len() + 1024);
-    let (mut fresh, mut old) = (fresh, old);
+    let mut fresh = fresh;
+    let mut old = old;
     while let Some((outside, rest)) = fresh.split_once(BEGIN) {
         out.push_str(outside);
         let (_, rest) = rest.split_once(END)?;

@@ -61,7 +61,8 @@ fn by_scenario<'a>(runs: &[LinkedRun<'a>]) -> Vec<ScenarioRuns<'a>> {
 }
 
 fn scenario_card(scenario: &ScenarioRuns<'_>, needs_path: bool, is_open: bool) -> Markup {
-    let (runs, worst) = (&scenario.0, scenario.worst());
+    let runs = &scenario.0;
+    let worst = scenario.worst();
     html! {
         details.scenario-runs open[is_open] {
             summary {

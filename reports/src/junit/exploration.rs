@@ -24,7 +24,8 @@ pub fn render_exploration_junit(record: &ExplorationRecord, runs: &[RunRecord], 
     let mut numbers = BTreeMap::new();
     for (index, point) in record.points.iter().enumerate() {
         let number = numbers.entry((&point.event, &point.fault)).and_modify(|number| *number += 1).or_insert(1);
-        let (name, run) = (format!("{}: {} ({number})", point.event, point.fault), runs.get(index + 1));
+        let name = format!("{}: {} ({number})", point.event, point.fault);
+        let run = runs.get(index + 1);
         let mut point_case = case(&name, run, point_status(record, index, run));
         let warnings = describe_warnings(record.warnings_at(index));
         if !warnings.is_empty() {

@@ -21,7 +21,8 @@ const PART_BYTES_MAX: usize = 30_000;
 
 /// Renders the whole summary of an exploration. `runs` begins with the run without faults, which is shown if it failed.
 pub fn render_exploration_summary(record: &ExplorationRecord, runs: &[RunRecord], verdict: Verdict) -> String {
-    let (baseline, unmade) = (runs.get(..1).unwrap_or_default(), SkippedRuns::default());
+    let baseline = runs.get(..1).unwrap_or_default();
+    let unmade = SkippedRuns::default();
     let titles = Titles::new(baseline, &unmade);
     let mut out = format!("## {} {}\n", symbol(verdict), verdict.word());
     out.push_str(&render_exploration_markdown(record));

@@ -61,7 +61,8 @@ fn gate_summary(gate: &GateRecord) -> String {
     out.push_str("| | Check | Verdict | Finding |\n|---|---|---|---|\n");
     for check in gate.checks.iter().take(ROWS_MAX) {
         let replay = check.replay.as_ref().map(|replay| format!(" {}", code(replay))).unwrap_or_default();
-        let (name, word) = (cell(&check.name), check.verdict.word());
+        let name = cell(&check.name);
+        let word = check.verdict.word();
         let _ = writeln!(
             out,
             "| {} | {name} | {word} | {}{replay} |",

@@ -23,7 +23,9 @@ pub(crate) fn failed(output: &[&str]) -> (RunRecord, ApplicationRecord) {
     let mut run = RunRecord { verdict: Verdict::Violated, ..sample::passing(1) };
     run.faults.truncate(1);
     let fault = &mut run.faults[0];
-    (fault.description, fault.began_ns, fault.ended_ns) = ("kill billing after ack 3".into(), Some(20), Some(20));
+    fault.description = "kill billing after ack 3".into();
+    fault.began_ns = Some(20);
+    fault.ended_ns = Some(20);
     let acked = event(10, WitnessKind::Client, "acked order-3");
     run.invariants = vec![InvariantResult {
         name: "billed-once".into(),
@@ -91,7 +93,8 @@ fn a_finding_shows_its_own_remedy_and_its_first_case_once() {
 fn the_failure_point_among_several_faults_is_unknown_without_an_incident() {
     let (mut run, mut application) = failed(&[LOST]);
     run.faults.push(run.faults[0].clone());
-    (run.faults[1].description, run.faults[1].began_ns) = ("pause n2".into(), Some(5));
+    run.faults[1].description = "pause n2".into();
+    run.faults[1].began_ns = Some(5);
     let screen = first_screen(&page(&run, &application));
     assert_once_in_order(&screen, &["Unknown", "pause n2", "after ack 3", "Next step", "ferret explore"]);
 
@@ -105,7 +108,8 @@ fn the_failure_point_among_several_faults_is_unknown_without_an_incident() {
 #[test]
 fn a_failed_process_precedes_a_failed_check() {
     let (mut run, application) = failed(&["9 of 10 billed", LOST]);
-    let (name, explanation) = ("app-command".into(), Some("billing gave up. Its output:\n  | a\n  |   b".into()));
+    let name = "app-command".into();
+    let explanation = Some("billing gave up. Its output:\n  | a\n  |   b".into());
     run.invariants.push(InvariantResult {
         name,
         explanation,
@@ -121,7 +125,8 @@ fn a_failed_process_precedes_a_failed_check() {
 #[test]
 fn only_whole_message_ids_link_to_their_events() {
     let (run, application) = failed(&["order-30 reorder-3 ['order-3'] order-3.", LOST]);
-    let (page, link) = (page(&run, &application), "<a href=\"#check-1-message-1\">order-3</a>");
+    let page = page(&run, &application);
+    let link = "<a href=\"#check-1-message-1\">order-3</a>";
     assert!(page.contains(&format!("order-30 reorder-3 ['{link}'] {link}.\n{link} was never billed</pre>")));
     assert!(text_between(&page, "id=\"check-1-message-1\"", "</details>").contains("acked order-3"));
     assert!(page.contains("href=\"#message=orders%232%2F3\""));
@@ -140,7 +145,8 @@ fn a_simulated_run_says_whether_it_replays() {
     assert!(!first_screen(&page(&run, &application)).contains("Replays"));
     application.replayable = Some(true);
     assert!(first_screen(&page(&run, &application)).contains("exactly"));
-    (application.replayable, application.notes) = (Some(false), vec!["first: a\nsecond: b".into()]);
+    application.replayable = Some(false);
+    application.notes = vec!["first: a\nsecond: b".into()];
     let parts = ["Run again", &run.trace_hash, "a second run differed", "first: a\nsecond: b"];
     assert_once_in_order(&first_screen(&page(&run, &application)), &parts);
 }
@@ -157,11 +163,13 @@ fn a_page_with_a_new_verdict_keeps_the_application() {
 #[test]
 fn hostile_output_stays_text_in_html() {
     let (run, mut application) = failed(&[HOSTILE, HOSTILE]);
-    let (process, message) = (&mut application.processes[0], &mut application.checks[0].messages[0]);
+    let process = &mut application.processes[0];
+    let message = &mut application.checks[0].messages[0];
     for text in [&mut process.name, &mut process.output[0].text, &mut message.id, &mut message.names[0]] {
         *text = HOSTILE.into();
     }
-    (process.lives[0].end, application.notes) = (Some(HOSTILE.into()), vec![HOSTILE.into()]);
+    process.lives[0].end = Some(HOSTILE.into());
+    application.notes = vec![HOSTILE.into()];
     let overview = render_overview_html(&[LinkedRun { record: &run, page: "a" }], &SkippedRuns::default(), run.verdict);
     for page in [add_remedy_html(&page(&run, &application), &run, HOSTILE).unwrap(), overview] {
         assert!(!page.contains("<img") && !page.contains('\u{1b}'));
@@ -172,7 +180,8 @@ fn hostile_output_stays_text_in_html() {
 #[test]
 fn quoted_output_keeps_its_lines_and_is_inert_in_ci_formats() {
     let (run, _) = failed(&[HOSTILE, "```", LOST]);
-    let (runs, unmade) = (slice::from_ref(&run), &SkippedRuns::default());
+    let runs = slice::from_ref(&run);
+    let unmade = &SkippedRuns::default();
     let markdown = render_markdown(runs, unmade, run.verdict);
     assert_once_in_order(&markdown, &["\n```text\n| ::error::x ## [", "<img", &format!("\n| ```\n| {LOST}\n```\n")]);
     let junit = render_junit(runs, unmade);

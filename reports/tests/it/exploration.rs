@@ -16,9 +16,11 @@ use crate::{
 /// An exploration of one event. The points at the indexes `failures` share a cause.
 pub(crate) fn explored(points: &[(&str, Verdict)], failures: &[usize]) -> ExplorationRecord {
     let mut record = ExplorationRecord::default();
-    (record.scenario, record.untested) = ("shop".into(), vec!["nodes were not killed".into()]);
+    record.scenario = "shop".into();
+    record.untested = vec!["nodes were not killed".into()];
     for (index, &(fault, verdict)) in points.iter().enumerate() {
-        let (event, folder) = ("billing acks".into(), format!("shop.{index}/seed-1"));
+        let event = "billing acks".into();
+        let folder = format!("shop.{index}/seed-1");
         record.points.push(FailurePoint { event, fault: fault.into(), steps: vec!["{}".into()], verdict, folder });
     }
     record.causes.extend((!failures.is_empty()).then(|| FailureCause {
@@ -148,7 +150,8 @@ fn a_failed_run_without_faults_is_shown() {
 fn hostile_text_stays_text() {
     let mut record = explored(&[(HOSTILE, Violated), (HOSTILE, Violated)], &[0, 1, 99]);
     record.warnings.push(warning(HOSTILE, &[0, 1, 99]));
-    let (point, cause) = (&mut record.points[1], &mut record.causes[0]);
+    let point = &mut record.points[1];
+    let cause = &mut record.causes[0];
     let texts = [&mut point.event, &mut point.steps[0], &mut point.folder, &mut cause.sentence, &mut cause.remedy];
     for text in texts.into_iter().chain([&mut record.scenario, &mut record.untested[0]]) {
         *text = HOSTILE.into();

@@ -56,7 +56,8 @@ fn the_earliest_violation_is_listed_first_everywhere() {
     let mut run = sample::passing(1);
     run.verdict = Verdict::Violated;
     let event = |at_ns: u64, who: &str| {
-        let (who, what) = (who.to_owned(), "did it".to_owned());
+        let who = who.to_owned();
+        let what = "did it".to_owned();
         WitnessEvent { at_ns, who, what, kind: WitnessKind::Node }
     };
     let [later, sooner, optional] = [0, 1, 2].map(|index| run.invariants[index].name.clone());
@@ -253,7 +254,8 @@ fn a_cluster_that_could_not_recover_is_not_called_violated() {
 
 #[test]
 fn the_page_without_its_events_stays_small() {
-    let (one, many) = (page(&sample::violated(7)).len(), overview(&sample::twelve()).len());
+    let one = page(&sample::violated(7)).len();
+    let many = overview(&sample::twelve()).len();
     assert!(one < 190_000 && many < 80_000, "{one} {many}");
 }
 

@@ -77,7 +77,8 @@ fn a_group_with_one_seed_keeps_the_group_name() {
 #[test]
 fn scenario_files_that_share_a_name_get_distinct_suite_names() {
     let mut runs = vec![sample::passing(1), sample::passing(1), sample::violated(2)];
-    (runs[0].scenario.path, runs[1].scenario.path) = ("gate/a.toml".into(), "soak/a.toml".into());
+    runs[0].scenario.path = "gate/a.toml".into();
+    runs[1].scenario.path = "soak/a.toml".into();
     runs[2].scenario.name = "leader-partition".into();
     let name = runs[0].scenario.name.clone();
     let xml = render_junit(&runs, &SkippedRuns::default());

@@ -80,7 +80,8 @@ fn scenario_files_that_share_a_name_are_distinguished_by_path() {
     let mut runs = vec![sample::violated(1), sample::passing(1)];
     runs[0].scenario.name = "same".into();
     runs[1].scenario.name = "same".into();
-    (runs[0].scenario.path, runs[1].scenario.path) = ("gate/a.toml".into(), "soak/a.toml".into());
+    runs[0].scenario.path = "gate/a.toml".into();
+    runs[1].scenario.path = "soak/a.toml".into();
     let unmade = SkippedRuns {
         why: "interrupted".into(),
         runs: vec![SkippedRun { scenario: "same".into(), path: "soak/a.toml".into(), seed: 2 }],

@@ -19,7 +19,9 @@ fn seeds_section(runs: &[RunRecord]) -> String {
 fn failed_seeds_come_first_and_every_seed_has_a_link() {
     let passing = sample::passing(1);
     let mut runs: Vec<_> = (1..=2_000).map(|seed| RunRecord { seed, ..passing.clone() }).collect();
-    (runs[1_500].verdict, runs[1_999].verdict, runs[1_999].seed) = (Verdict::Vacuous, Verdict::Violated, u64::MAX);
+    runs[1_500].verdict = Verdict::Vacuous;
+    runs[1_999].verdict = Verdict::Violated;
+    runs[1_999].seed = u64::MAX;
     let section = seeds_section(&runs);
     let parts = ["2 of 2,000 runs failed", ">18446744073709551615<", "Vacuous: 1 seed<", ">1501<", "1,978 more seeds"];
     assert_once_in_order(&section, &parts);
@@ -48,7 +50,8 @@ fn an_invariant_is_counted_by_result() {
 
 #[test]
 fn a_gate_shows_checks_changes_and_a_matrix_for_each_exploration() {
-    let (passed, failed) = (explored(&[("cut", Verdict::Pass)], &[]), explored(&[("cut", Verdict::Violated)], &[0]));
+    let passed = explored(&[("cut", Verdict::Pass)], &[]);
+    let failed = explored(&[("cut", Verdict::Violated)], &[0]);
     let point = LinkedRun { record: &sample::violated(1), page: "shop.0/seed-1/report.html" };
     let page = render_gate_html(&[point], &SkippedRuns::default(), &gate(HOSTILE), &[&passed, &failed]);
     assert_once_in_order(&page, &["80 of 120 checks failed", "75 more failed checks", "40 passing checks"]);

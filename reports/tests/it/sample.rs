@@ -441,7 +441,10 @@ fn stalled(at: u64) -> bool {
 
 fn latency(rng: &mut Xorshift, end_ns: u64) -> (Latency, u64, u64, u64) {
     let mut buckets = Vec::new();
-    let (mut published, mut confirmed, mut delivered, mut waiting) = (0_u64, 0_u64, 0_u64, 0_u32);
+    let mut published = 0_u64;
+    let mut confirmed = 0_u64;
+    let mut delivered = 0_u64;
+    let mut waiting = 0_u32;
     for bucket in 0..end_ns.div_ceil(BUCKET_NS) {
         let at = bucket * BUCKET_NS;
         let loaded = (SECOND / 2..60 * SECOND).contains(&at);

@@ -18,7 +18,8 @@ fn warned(seed: u64) -> RunRecord {
 
 #[test]
 fn every_rendering_explains_a_warning_once() {
-    let (runs, unmade) = ([warned(1), sample::passing(2), warned(3)], SkippedRuns::default());
+    let runs = [warned(1), sample::passing(2), warned(3)];
+    let unmade = SkippedRuns::default();
     let linked = runs.each_ref().map(|record| LinkedRun { record, page: "report.html" });
     for page in [
         render_markdown(&runs, &unmade, Verdict::Pass),

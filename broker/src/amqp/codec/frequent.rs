@@ -33,7 +33,9 @@ impl<'a> FrequentMethod<'a> {
         let method = match id {
             PUBLISH => {
                 let _reserved = rest.try_get_u16().ok()?;
-                let (exchange, key, flags) = (read_string(rest)?, read_string(rest)?, rest.try_get_u8().ok()?);
+                let exchange = read_string(rest)?;
+                let key = read_string(rest)?;
+                let flags = rest.try_get_u8().ok()?;
                 Self::Publish { exchange, key, mandatory: flags & 1 != 0, immediate: flags & 2 != 0 }
             }
             DELIVER => Self::Deliver {

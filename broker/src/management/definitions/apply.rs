@@ -32,7 +32,8 @@ pub(in crate::management) async fn apply<P: Platform>(
     definitions: &Definitions,
     cluster: &Cluster<P>,
 ) -> Result<(), ApplyError> {
-    let (mut done, mut refused) = (0, Vec::new());
+    let mut done = 0;
+    let mut refused = Vec::new();
     for batch in batches(&definitions.entries) {
         tokio::select! {
             biased;

@@ -183,16 +183,19 @@ impl<'a> Parser<'a> {
         Ok(match list {
             List::Vhosts => Some(self.vhost(json)?),
             List::Users => {
-                let (name, user) = (text(json, "name")?, users::user(json)?);
+                let name = text(json, "name")?;
+                let user = users::user(json)?;
                 self.skip_limits(&format!("user '{name}'"), &json["limits"].take());
                 Some(Change::User { name, user })
             }
             List::Permissions => {
-                let (user, permission) = (text(json, "user")?, Some(users::permission(json)?));
+                let user = text(json, "user")?;
+                let permission = Some(users::permission(json)?);
                 access(AccessChange::Permission { user, vhost, permission })
             }
             List::TopicPermissions => {
-                let (user, exchange) = (text(json, "user")?, text(json, "exchange")?);
+                let user = text(json, "user")?;
+                let exchange = text(json, "exchange")?;
                 access(AccessChange::Topics { user, vhost, exchange, permission: Some(users::topic_permission(json)?) })
             }
             List::Policies => Some(set_policy(vhost, json, false)?),
@@ -315,7 +318,8 @@ fn exchange(vhost: &str, json: &Json) -> Result<Option<Change>, ApiResponse> {
 
 /// Parses a binding entry. Returns `None` for the implicit bindings of the default exchange.
 fn binding(vhost: &str, json: &Json) -> Result<Option<Change>, ApiResponse> {
-    let (source, destination) = (text(json, "source")?, full_name(vhost, &text(json, "destination")?));
+    let source = text(json, "source")?;
+    let destination = full_name(vhost, &text(json, "destination")?);
     if source.is_empty() {
         return Ok(None);
     }

@@ -115,7 +115,8 @@ impl Definitions {
     /// Returns each with a line for the report.
     pub(super) fn take_unresolved(&mut self, exists: impl Fn(&Object) -> bool) -> Vec<(Entry, String)> {
         let predeclared = MetaState::default();
-        let (mut defined, mut unresolved) = (BTreeSet::new(), Vec::new());
+        let mut defined = BTreeSet::new();
+        let mut unresolved = Vec::new();
         for entry in std::mem::take(&mut self.entries) {
             let is_missing = |object: &Object| match object {
                 Object::Exchange(name) if predeclared.exchange(split(name).1).is_some() => false,
@@ -176,7 +177,8 @@ impl Entry {
 
     /// The dead-letter and alternate exchanges that the entry names.
     fn fallback_exchanges(&self) -> impl Iterator<Item = Object> {
-        let (arguments, definition) = (&self.json["arguments"], &self.json["definition"]);
+        let arguments = &self.json["arguments"];
+        let definition = &self.json["definition"];
         let names = [
             &arguments["x-dead-letter-exchange"],
             &arguments[ALTERNATE_EXCHANGE],

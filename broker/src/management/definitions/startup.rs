@@ -28,7 +28,8 @@ impl<P: Platform> Management<P> {
     /// Imports `definitions`, and returns the entries for [`Self::finish_import`]. Existing users and their permissions
     /// stay unchanged, because their passwords may have been changed since the file was written.
     pub(crate) async fn import_at_start(&self, mut definitions: Definitions) -> Vec<Entry> {
-        let (cluster, server) = (&self.cluster, &*self.server);
+        let cluster = &self.cluster;
+        let server = &*self.server;
         let users: BTreeSet<String> = cluster.meta().access().users().map(|(name, _)| name.to_owned()).collect();
         definitions.entries.retain(|entry| match &entry.change {
             Change::User { name, .. } => !users.contains(name),

@@ -82,7 +82,8 @@ impl Disk for RealDisk {
     }
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let (from, to) = (self.folder.path.join(from), self.folder.path.join(to));
+        let from = self.folder.path.join(from);
+        let to = self.folder.path.join(to);
         blocking(move || fs::rename(from, to)).await
     }
 

@@ -51,7 +51,8 @@ impl ObservationLogger {
             Observation::GivenUp { group, reason: Reason::DeliveryLimit, .. } => self.with_group(*group, |known| {
                 known.over_limit += 1;
                 if known.over_limit.is_power_of_two() {
-                    let (name, so_far) = (&known.name, known.over_limit);
+                    let name = &known.name;
+                    let so_far = known.over_limit;
                     tracing::warn!(so_far, "{name} gave up a message that exceeded its delivery limit");
                 }
             }),

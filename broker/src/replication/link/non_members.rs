@@ -12,7 +12,9 @@ impl Links {
             task.abort();
         }
         if self.bootstrap.borrow().is_founder(peer) {
-            let (links, platform_, address) = (self.clone(), platform.clone(), removed.address.borrow().clone());
+            let links = self.clone();
+            let platform_ = platform.clone();
+            let address = removed.address.borrow().clone();
             drop(
                 platform.spawn(
                     "link-removed",

@@ -54,7 +54,8 @@ impl Links {
         let silent = Cell::new(0);
         let (reader, writer) = tokio::io::split(stream);
         let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
-        let (writer, part) = (Mutex::new(writer), Notify::new());
+        let writer = Mutex::new(writer);
+        let part = Notify::new();
         let answer = async |frame: Frame| {
             let mut writer = writer.lock().await;
             writer.write_all(&frame.encode()).await?;

@@ -102,7 +102,8 @@ impl Links {
         own.drain(..own.len().saturating_sub(RUNS_MAX));
         self.starts.own.replace(own);
         self.starts.peers.replace(peers);
-        let (starts, saver) = (self.starts.clone(), platform.clone());
+        let starts = self.starts.clone();
+        let saver = platform.clone();
         platform.spawn("save-positions", async move {
             loop {
                 starts.changed.notified().await;

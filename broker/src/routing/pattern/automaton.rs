@@ -62,7 +62,8 @@ impl Automaton {
     /// Compiles `expr`. Returns `None` if the pattern is too large, or has an unsupported construct such as a
     /// conditional or a backtracking verb.
     pub(super) fn new(expr: &Expr) -> Option<Self> {
-        let (states, classes) = (vec![State::Accept], vec![CharClass::any()]);
+        let states = vec![State::Accept];
+        let classes = vec![CharClass::any()];
         let automaton = Self { states, classes, passes: Vec::new(), approximations: 0 };
         let mut compiler = Compiler { automaton, class_ids: BTreeMap::new(), nodes: 0 };
         compiler.pass(expr, Direction::Forward)?;
@@ -81,7 +82,8 @@ impl Automaton {
         let mut accepted = vec![false; self.passes.len() * width];
         // For each state, the last cell of `accepted` for which it was visited.
         let mut visited = vec![usize::MAX; self.states.len()];
-        let (mut stack, mut advanced) = (Vec::new(), Vec::new());
+        let mut stack = Vec::new();
+        let mut advanced = Vec::new();
         let mut steps = self.states.len();
         for (row, &Pass { start, direction }) in self.passes.iter().enumerate() {
             for offset in 0..width {

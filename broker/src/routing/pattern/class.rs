@@ -40,7 +40,8 @@ impl CharClass {
 
 /// Whether `assertion` holds between the characters `name[position - 1]` and `name[position]`.
 pub(super) fn holds(assertion: Assertion, name: &[char], position: usize) -> bool {
-    let (before, after) = (name[..position].last().copied(), name.get(position).copied());
+    let before = name[..position].last().copied();
+    let after = name.get(position).copied();
     let is_break = |it: char, crlf: bool| it == '\n' || crlf && it == '\r';
     let is_line_edge = |neighbour: Option<char>, crlf: bool| {
         neighbour.is_none_or(|it| is_break(it, crlf)) && !(crlf && before == Some('\r') && after == Some('\n'))

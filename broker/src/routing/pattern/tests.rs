@@ -34,7 +34,8 @@ fn backreferences_and_atomic_groups_keep_their_meaning() {
 
 #[test]
 fn exponential_backtracking_is_filtered_out_or_abandoned_and_spends_the_budget() {
-    let (pattern, name) = (r"^(([a-z]+\.?)+)(?<!x)-\1$", "a".repeat(250));
+    let pattern = r"^(([a-z]+\.?)+)(?<!x)-\1$";
+    let name = "a".repeat(250);
     assert!(steps_of(|| assert!(!is_match(pattern, &name))) < 30 * 255);
     let budget = MatchBudget::for_one_tick();
     for _ in 0..2 {

@@ -177,8 +177,9 @@ fn missing_and_reserved_names_get_the_right_reply_codes() {
         MetaOperation::DeleteExchange { name: "x".into(), if_unused: true },
     ]);
     let codes: Vec<_> = outcomes.iter().map(refused_with).collect();
-    let (not_found, access, precondition) =
-        (Some(RefusalCode::NotFound), Some(RefusalCode::AccessRefused), Some(RefusalCode::PreconditionFailed));
+    let not_found = Some(RefusalCode::NotFound);
+    let access = Some(RefusalCode::AccessRefused);
+    let precondition = Some(RefusalCode::PreconditionFailed);
     assert_eq!(
         codes,
         [not_found, not_found, access, access, access, None, None, None, None, None, precondition],
@@ -438,7 +439,8 @@ fn exchange_to_exchange_routing_reaches_each_queue_once() {
         bind("rest", "b", ""),
     ]);
     assert!(outcomes.iter().all(|outcome| refused_with(outcome).is_none()), "{outcomes:?}");
-    let (a, b) = (GroupId(2), GroupId(3));
+    let a = GroupId(2);
+    let b = GroupId(3);
     assert_eq!(route(&state, "x", "one.two"), Some(vec![a]), "cycles terminate and queues are deduplicated");
     assert_eq!(route(&state, "x", "two"), Some(vec![b]), "the alternate exchange receives unroutable messages");
     assert_eq!(route(&state, "y", "two"), Some(vec![a, b]));
@@ -466,7 +468,8 @@ fn headers_are_decoded_only_when_routing_needs_them() {
 
 #[test]
 fn transient_queues_are_deleted_with_their_session() {
-    let (one, other) = (GroupId(1 << 63), GroupId(1 << 63 | 1));
+    let one = GroupId(1 << 63);
+    let other = GroupId(1 << 63 | 1);
     let (mut state, outcomes) =
         applied(vec![declare_transient("t", one), declare_transient("t", other), bind("amq.direct", "t", "k")]);
     assert_eq!(outcomes[1], MetaOutcome::Queue { group: one, created: false });

@@ -59,7 +59,8 @@ fn unfinished_bodies_beyond_the_limit_close_the_connection() {
 const MIB: usize = 1 << 20;
 
 fn large_messages(config: &mut AmqpConfig) {
-    (config.contents_max, config.message_size_max) = (2 << 20, 4 << 20);
+    config.contents_max = 2 << 20;
+    config.message_size_max = 4 << 20;
 }
 
 /// Whether `sending` ends before the broker has been idle for a second of virtual time.
@@ -74,7 +75,8 @@ async fn is_read(broker: &Broker, sending: impl Future<Output = ()>) -> bool {
 #[test]
 fn an_open_transaction_does_not_take_the_memory_of_other_publishers() {
     with_settings(large_messages, |broker| async move {
-        let (mut holder, mut other) = (broker.client_with_channel().await, broker.client_with_channel().await);
+        let mut holder = broker.client_with_channel().await;
+        let mut other = broker.client_with_channel().await;
         holder.declare(1, "q").await;
         holder.send(1, AMQPClass::Tx(tx::AMQPMethod::Select(tx::Select {}))).await;
         holder.method(1).await;
@@ -144,7 +146,8 @@ fn waiting_methods_count_with_their_parsed_arguments_over_all_channels() {
         broker.platform.disk().stall();
         let mut declare = queue::Declare { queue: "q".into(), durable: true, ..Default::default() };
         declare.arguments.insert("list".into(), AMQPValue::FieldArray(vec![AMQPValue::Void; 4000].into()));
-        let (mut declares, method) = (0, AMQPClass::Queue(queue::AMQPMethod::Declare(declare)));
+        let mut declares = 0;
+        let method = AMQPClass::Queue(queue::AMQPMethod::Declare(declare));
         let sending = async {
             for channel in (1..=200).flat_map(|channel| [channel; 2]) {
                 client.send(channel, method.clone()).await;
@@ -178,7 +181,8 @@ fn a_consumer_that_does_not_read_is_closed_only_when_another_waits_for_its_memor
 #[test]
 fn deliveries_that_waited_without_their_messages_arrive_whole_and_in_order() {
     with_settings(small_memory, |broker| async move {
-        let (mut publisher, mut consumer) = (broker.client_with_channel().await, broker.client_with_channel().await);
+        let mut publisher = broker.client_with_channel().await;
+        let mut consumer = broker.client_with_channel().await;
         publisher.declare(1, "q").await;
         consumer.consume(1, basic::Consume { queue: "q".into(), no_ack: true, ..Default::default() }).await;
         for number in 0..60 {
@@ -327,7 +331,8 @@ fn a_dead_letter_waits_in_its_queue_until_the_disk_has_room_for_all_copies() {
 #[test]
 fn a_fanout_waits_until_the_smallest_disk_of_the_cluster_has_room() {
     crate::cluster::simulate(async {
-        let (world, nodes) = (World::default(), crate::cluster::NODES);
+        let world = World::default();
+        let nodes = crate::cluster::NODES;
         let peers: BTreeMap<_, _> = nodes.into_iter().map(|node| (node, format!("{node}:25672"))).collect();
         let disks = [LARGE_DISK, LARGE_DISK, SMALL_DISK].map(MemoryDisk::with_free);
         for (node, disk) in nodes.into_iter().zip(disks.clone()) {

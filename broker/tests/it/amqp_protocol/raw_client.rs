@@ -134,7 +134,8 @@ impl RawClient {
         let AMQPClass::Basic(method) = self.method(channel).await else { panic!("no content") };
         let Some(Frame::Header(on, header)) = self.frame().await else { panic!("no content after {method:?}") };
         assert_eq!(on, channel);
-        let (mut body, mut frames) = (Vec::new(), 0);
+        let mut body = Vec::new();
+        let mut frames = 0;
         while (body.len() as u64) < header.body_size {
             let Some(Frame::Body(on, part)) = self.frame().await else { panic!("a body breaks off") };
             assert_eq!(on, channel);

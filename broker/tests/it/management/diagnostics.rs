@@ -64,7 +64,9 @@ fn only_the_consumer_that_acks_nothing_is_stalled() {
         let mut client = cluster.client(2).await;
         client.declare(1, "jobs").await;
         for tag in ["stuck", "slow", "automatic"] {
-            let (queue, consumer_tag, no_ack) = ("jobs".into(), tag.into(), tag == "automatic");
+            let queue = "jobs".into();
+            let consumer_tag = tag.into();
+            let no_ack = tag == "automatic";
             client.consume(1, basic::Consume { queue, consumer_tag, no_ack, ..Default::default() }).await;
         }
         let mut tags: BTreeMap<String, Vec<u64>> = BTreeMap::new();

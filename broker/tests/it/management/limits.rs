@@ -55,7 +55,8 @@ fn a_full_transient_queue_blocks_the_publishers_of_other_nodes_until_it_is_purge
                 client.open_channel(1).await;
                 client
             };
-            let (mut owner, mut publisher) = (connect(2).await, connect(1).await);
+            let mut owner = connect(2).await;
+            let mut publisher = connect(1).await;
             let declare = queue::Declare { queue: "brief".into(), ..Default::default() };
             owner.send(1, AMQPClass::Queue(queue::AMQPMethod::Declare(declare))).await;
             owner.method(1).await;

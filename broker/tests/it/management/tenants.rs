@@ -155,8 +155,10 @@ fn a_name_with_a_made_up_incarnation_does_not_disturb_the_real_queue() {
 #[test]
 fn the_http_api_shows_broker_named_queues_in_their_own_virtual_host_only() {
     with_bank(async |cluster| {
-        let (mut owner, mut requester) = (client(&cluster, 1, "bank").await, client(&cluster, 1, "bank").await);
-        let (name, address) = (exclusive_queue(&mut owner, true).await, reply_address(&mut requester).await);
+        let mut owner = client(&cluster, 1, "bank").await;
+        let mut requester = client(&cluster, 1, "bank").await;
+        let name = exclusive_queue(&mut owner, true).await;
+        let address = reply_address(&mut requester).await;
         for node in [1, 2] {
             for list in ["queues", "bindings", "consumers"] {
                 assert_eq!(cluster.get(node, &format!("{list}/%2F")).await, json!([]), "{list}");
@@ -189,7 +191,8 @@ fn declarations_that_race_with_the_deletion_of_their_virtual_host_leave_nothing_
     with_bank(async |cluster| {
         let mut clients = [client(&cluster, 1, "bank").await, client(&cluster, 1, "bank").await];
         for number in 0..40 {
-            let (name, nowait) = (format!("d{number}"), true);
+            let name = format!("d{number}");
+            let nowait = true;
             let queue = queue::Declare { queue: name.as_str().into(), durable: true, nowait, ..Default::default() };
             clients[0].send(1, AMQPClass::Queue(queue::AMQPMethod::Declare(queue))).await;
             let exchange =

@@ -230,7 +230,8 @@ impl Naive {
     }
 
     fn assign(&mut self, at: usize, by: ChannelKey, consumer: Option<u64>, acks: Acks, effects: &mut Vec<Effect>) {
-        let (message, count) = (self.messages[at].number, self.messages[at].count);
+        let message = self.messages[at].number;
+        let count = self.messages[at].count;
         effects.push(Effect::Assigned { message, by, consumer, count });
         match acks {
             Acks::Manual => self.messages[at].held = Some((by, consumer)),

@@ -77,7 +77,8 @@ fn unused_files_are_recycled_and_do_not_accumulate() {
 fn a_queue_of_many_pages_is_the_same_after_a_restart() {
     let disk = TornDisk::default();
     let pages = run_now(Pages::recover(disk.clone(), &BTreeMap::new())).unwrap().with_files_of(64 << 10);
-    let (mut state, session) = (QueueState::default(), Session { node: NodeId(1), incarnation: 1 });
+    let mut state = QueueState::default();
+    let session = Session { node: NodeId(1), incarnation: 1 };
     for first in 1..=301u64 {
         let message = Message { body: first.to_le_bytes().to_vec().into(), ..Message::default() };
         state.apply(&Command { session, first, operations: vec![Operation::Publish { channel: 1, message }] });

@@ -173,7 +173,8 @@ impl Inode {
         let writing = (!dirty.is_empty() && rng.random()).then(|| dirty[rng.random_range(0..dirty.len())]);
         let survive = rng.random_range(0.0..=1.0);
         self.dirty.retain(|_| rng.random_bool(survive));
-        let (old, new) = (self.durable.len(), self.volatile.len());
+        let old = self.durable.len();
+        let new = self.volatile.len();
         self.write_back();
         let len = match rng.random_range(0..4) {
             0 => old,

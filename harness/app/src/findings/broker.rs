@@ -48,7 +48,8 @@ fn duplicates(ledger: &Ledger<'_>) -> InvariantResult {
     let recording = ledger.evidence.recording;
     let cases = ledger.accounts.iter().filter_map(|account| {
         let delivery = account.duplicate?;
-        let (message, queue) = (quoted(recording, account.index), recording.queue(delivery.queue));
+        let message = quoted(recording, account.index);
+        let queue = recording.queue(delivery.queue);
         let text = format!("received {message} from queue {queue} again, without the redelivered flag");
         Some(Case { at: delivery.at, channel: delivery.channel, text })
     });
@@ -67,7 +68,8 @@ fn duplicates(ledger: &Ledger<'_>) -> InvariantResult {
 /// active or the connection is blocked, or after the connection's node has gone down.
 fn liveness(Evidence { recording, disturbances, .. }: &Evidence<'_>, ending: Ending) -> InvariantResult {
     let cases = recording.publishes.iter().enumerate().filter_map(|(index, publish)| {
-        let (from, to) = (publish.awaited?, publish.answer.map_or(ending.at, |(at, _)| at));
+        let from = publish.awaited?;
+        let to = publish.answer.map_or(ending.at, |(at, _)| at);
         if to <= from + ending.liveness {
             return None;
         }

@@ -51,7 +51,9 @@ fn order(Evidence { recording, topology, .. }: &Evidence<'_>) -> InvariantResult
     let mut acks: Vec<_> =
         ordered.filter_map(|delivery| Some((delivery.acked()?, delivery.publish?, delivery))).collect();
     acks.sort_by_key(|(at, index, _)| (*at, *index));
-    let (mut finished, mut latest, mut cases) = (BTreeSet::new(), BTreeMap::new(), Vec::new());
+    let mut finished = BTreeSet::new();
+    let mut latest = BTreeMap::new();
+    let mut cases = Vec::new();
     for (at, index, delivery) in
         acks.into_iter().filter(|(_, index, delivery)| finished.insert((delivery.queue, *index)))
     {
@@ -61,7 +63,8 @@ fn order(Evidence { recording, topology, .. }: &Evidence<'_>) -> InvariantResult
             .entry((delivery.queue, publish.channel, properties.priority, properties.number("x-delay")))
             .or_insert(index);
         if *latest > index {
-            let (message, queue) = (quoted(recording, index), recording.queue(delivery.queue));
+            let message = quoted(recording, index);
+            let queue = recording.queue(delivery.queue);
             let text = format!("acked {message} of queue {queue} after the later {}", recording.message_name(*latest));
             cases.push(Case { at, channel: delivery.channel, text });
         }

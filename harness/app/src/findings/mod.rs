@@ -174,7 +174,8 @@ fn violated_by(
     remedy: &str,
 ) -> InvariantResult {
     let cases = cases.into_iter();
-    let (count, shown) = (cases.len(), cases.take(SHOWN).collect::<Vec<_>>());
+    let count = cases.len();
+    let shown = cases.take(SHOWN).collect::<Vec<_>>();
     if let Some(Case { at, channel, text }) = shown.first() {
         let remedy = if remedy.is_empty() { String::new() } else { format!(". {remedy}") };
         result.verdict = InvariantVerdict::Violated;

@@ -101,7 +101,8 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
     let backlog = backlog(ledger, conclusion);
     let mut abandoned = AbandonedQueues::new();
     let [mut returns, mut resumes, mut publishes, mut channels] = [const { Vec::new() }; 4];
-    let (activities, mut interrupted) = (activities(evidence), [0; 2]);
+    let activities = activities(evidence);
+    let mut interrupted = [0; 2];
     for (work, by_client) in &activities {
         let mut in_order: Vec<_> = by_client.values().collect();
         in_order.sort_by_key(|activity| activity.until());
@@ -290,7 +291,8 @@ impl Activity<'_> {
 
     /// Whether this activity carries on the work of `broken`, which was interrupted `at`.
     fn continues(&self, recording: &Recording, broken: &Self, at: Time) -> bool {
-        let (own, other) = (recording.connection(self.channel), recording.connection(broken.channel));
+        let own = recording.connection(self.channel);
+        let other = recording.connection(broken.channel);
         // A client can reconnect before the proxy sees its old connection end.
         let is_new = own.opened > at || own.opened > broken.last && own.process == other.process;
         let is_working =

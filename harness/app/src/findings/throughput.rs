@@ -68,7 +68,8 @@ fn slowdown(
     let waits = deliveries.iter().filter(|delivery| !delivery.redelivered && delivery.deaths.is_empty()).filter_map(
         |delivery| {
             let publish = &recording.publishes[delivery.publish?];
-            let (from, to) = (publish.confirmed().unwrap_or(publish.at).max(since), delivery.at.min(until));
+            let from = publish.confirmed().unwrap_or(publish.at).max(since);
+            let to = delivery.at.min(until);
             let is_delayed = || publish.properties.windows(7).any(|name| name == b"x-delay");
             (to >= from + BACKLOG_AGE && !is_delayed()).then_some((from, to))
         },
@@ -80,7 +81,8 @@ fn slowdown(
     };
     let rate =
         |from: Time, to: Time| settled(from, to) as f64 * SECOND as f64 / to.saturating_sub(from).max(SECOND) as f64;
-    let (rate_before, rate_after) = (rate(deliveries[0].at, began), rate(from, to));
+    let rate_before = rate(deliveries[0].at, began);
+    let rate_after = rate(from, to);
     let prefetch = |at| attached(at).map(|consumer| prefetch(recording, consumer, at)).max();
     let change = match (prefetch(began)?, prefetch(to)?) {
         (before, after) if f64::from(before) >= FACTOR * f64::from(after) && before < u16::MAX => {

@@ -145,14 +145,17 @@ impl Contents {
         let source =
             |position: usize| Some(stays[position].0.publish.channel).filter(|_| !stays[position].1.is_dead_letter);
         let mut contents = Self { pushed_out: BTreeMap::new(), overfull: Vec::new() };
-        let (mut present, mut present_bytes) = (BTreeSet::new(), 0);
+        let mut present = BTreeSet::new();
+        let mut present_bytes = 0;
         // `concurrent` is the first stay that can have entered after the current one.
         // `run` is the first of the consecutive stays from the current channel.
-        let (mut concurrent, mut run) = (0, 0);
+        let mut concurrent = 0;
+        let mut run = 0;
         for (position, (account, entry)) in stays.iter().enumerate() {
-            let (now, rules) = (entry.entered.0, evidence.topology.rules(queue, entry.entered.1));
-            let (length_max, bytes_max) =
-                (rules.length_max.unwrap_or(NEVER).min(NEVER), rules.bytes_max.unwrap_or(NEVER));
+            let now = entry.entered.0;
+            let rules = evidence.topology.rules(queue, entry.entered.1);
+            let length_max = rules.length_max.unwrap_or(NEVER).min(NEVER);
+            let bytes_max = rules.bytes_max.unwrap_or(NEVER);
             while let Some((_, left)) = present.first().copied().filter(|(settled, _): &(Time, usize)| *settled < now) {
                 present.pop_first();
                 present_bytes -= size(stays[left].0);

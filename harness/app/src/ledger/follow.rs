@@ -61,7 +61,8 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
         deliveries: &[&'a Delivery],
     ) -> Account<'a> {
         let Routed { index, publish, ref properties, ref route, window } = *routed;
-        let (stays, was_delivered) = (stays(evidence, routed, deliveries), !deliveries.is_empty());
+        let stays = stays(evidence, routed, deliveries);
+        let was_delivered = !deliveries.is_empty();
         let mut tracer = Self { evidence, excuses, routed, stays, matched: VecDeque::new(), entries: Vec::new() };
         let keys: Vec<&str> = properties.keys("CC").chain([publish.address.key.as_str()]).collect();
         let arrival =
@@ -165,7 +166,8 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
         if let Some(outcome) = self.unaccepted().filter(|_| deliveries.is_empty() && arrival.from.is_none()) {
             return self.push(arrival, deliveries, outcome);
         }
-        let (missing, rules) = (self.missing(arrival, deliveries), self.rules(arrival));
+        let missing = self.missing(arrival, deliveries);
+        let rules = self.rules(arrival);
         if arrival.certainty == Certainty::Racing {
             if let Some(cause) = self.excuses.removal(&missing).filter(|_| !self.routed.publish.returned) {
                 self.push(arrival, deliveries, Outcome::Removed(cause));
@@ -221,7 +223,8 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
     /// Returns the outcome of a missing message that no queue rule explains: lost, or unchecked if Ferret cannot prove
     /// the loss.
     fn unexcused(&self, arrival: &Arrival<'r>, missing: &Missing) -> Outcome {
-        let (recording, rules) = (self.evidence.recording, self.rules(arrival));
+        let recording = self.evidence.recording;
+        let rules = self.rules(arrival);
         let name = recording.queue(arrival.queue);
         let residence = Residence {
             queue: arrival.queue,
@@ -269,7 +272,9 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
 
     /// Records that the queue discarded the message within `window`, and follows the dead letter.
     fn discard(&mut self, arrival: &Arrival<'r>, deliveries: &[&Delivery], why: Discard, window: Window) {
-        let (position, unmatched, rules) = (self.entries.len(), self.stays.len(), self.rules(arrival));
+        let position = self.entries.len();
+        let unmatched = self.stays.len();
+        let rules = self.rules(arrival);
         let was_seen_later = self.stays.iter().any(|stay| self.death_in(stay, arrival.queue).is_some());
         self.push(arrival, deliveries, Outcome::DeadLettered(why));
         let mut is_route_known = true;
@@ -283,7 +288,8 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
             let route = self.evidence.topology.route(exchange, &keys, &self.routed.properties.headers, window);
             is_route_known = !route.is_incomplete || !route.queues.is_empty();
             for (queue, certainty) in route.queues.into_iter().filter(|(queue, _)| !passed.contains(queue)) {
-                let (certainty, from) = (certainty.min(arrival.certainty), Some(arrival.queue));
+                let certainty = certainty.min(arrival.certainty);
+                let from = Some(arrival.queue);
                 self.enter(Arrival { queue, certainty, window, keys: keys.clone(), from, passed: passed.clone() });
             }
         }

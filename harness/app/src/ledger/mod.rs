@@ -189,7 +189,8 @@ impl<'a> Ledger<'a> {
         for delivery in &recording.deliveries {
             delivery.publish.inspect(|index| deliveries[*index].push(delivery));
         }
-        let (absence, inferred) = (Absence::of(evidence), InferredRoutes::of(evidence, &deliveries));
+        let absence = Absence::of(evidence);
+        let inferred = InferredRoutes::of(evidence, &deliveries);
         let follow_all = |mut excuses: Excuses<'_>| -> Vec<Account<'a>> {
             let follow = |(index, deliveries): (usize, &Vec<&'a Delivery>)| {
                 let mut routed = evidence.routed(index);

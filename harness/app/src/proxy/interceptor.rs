@@ -187,7 +187,8 @@ impl Interceptor {
             if delay.is_zero() {
                 self.fire(fault, owner);
             } else {
-                let (interceptor, owner) = (Rc::clone(self), Rc::clone(owner));
+                let interceptor = Rc::clone(self);
+                let owner = Rc::clone(owner);
                 network.spawn(Box::pin(async move {
                     sleep(delay).await;
                     interceptor.fire(fault, &owner);
@@ -212,14 +213,16 @@ impl Interceptor {
 
     /// A publish is routed only if a trigger needs its queues, and only by its routing key.
     fn queues_of(&self, event: &PendingEvent, state: &mut State) -> Vec<String> {
-        let (recording, now) = (&*self.recorder.read(), self.recorder.now());
+        let recording = &*self.recorder.read();
+        let now = self.recorder.now();
         let name = |queue| recording.queue(queue).name.to_string();
         let is_needed = state.armed.values().any(|(step, _)| step.trigger.filter.queue.is_some());
         let (None, Some(address), true) = (event.queue, &event.address, is_needed) else {
             return event.queue.map(name).into_iter().collect();
         };
         if state.routes.get(address).is_none_or(|(requests, _)| *requests != recording.requests.len()) {
-            let (exports, disturbances) = (self.exports.borrow(), Disturbances::default());
+            let exports = self.exports.borrow();
+            let disturbances = Disturbances::default();
             let topology = Topology::of(recording, &exports, &disturbances);
             let route = topology.route(&address.exchange, &[&address.key], &Table::new(), (now, now));
             let queues = route.queues.into_keys().map(name).collect();

@@ -155,11 +155,13 @@ fn pump(relay: &RefCell<Relay>, cx: &mut Context<'_>, mut streams: [&mut dyn Str
                 && Pin::new(&mut **stream).poll_flush(cx).is_ready()
             {
                 half.output.clear();
-                (half.written, has_progressed) = (0, true);
+                half.written = 0;
+                has_progressed = true;
             }
             half.input.buffer.reserve(READ_BYTES);
             if wants_input && let Poll::Ready(read) = pin!(stream.read_buf(&mut half.input.buffer)).poll(cx) {
-                (half.has_ended, has_progressed) = (!matches!(read, Ok(1..)), true);
+                half.has_ended = !matches!(read, Ok(1..));
+                has_progressed = true;
             }
         }
         if !has_progressed {

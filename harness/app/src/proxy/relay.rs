@@ -73,7 +73,8 @@ pub struct Relay {
 impl Relay {
     pub(super) fn new(tracker: Tracker, proxy: Option<Proxy>, network: Rc<dyn Network>) -> Rc<RefCell<Self>> {
         let (halves, ending, nacked, cancelling, is_blocked) = Default::default();
-        let (owner, waker) = (proxy.as_ref().map(|proxy| Rc::clone(&proxy.owner)), Waker::noop().clone());
+        let owner = proxy.as_ref().map(|proxy| Rc::clone(&proxy.owner));
+        let waker = Waker::noop().clone();
         let relay = Self { tracker, proxy, network, halves, ending, nacked, cancelling, is_blocked, waker };
         let relay = Rc::new(RefCell::new(relay));
         owner.inspect(|owner| owner.add_relay(&relay));
@@ -153,7 +154,8 @@ impl Relay {
     }
 
     fn forward(&mut self, from: Side, command: &Command) {
-        let (now, out) = (self.tracker.recorder().now(), &mut self.halves[from.other() as usize].output);
+        let now = self.tracker.recorder().now();
+        let out = &mut self.halves[from.other() as usize].output;
         for frame in &command.frames {
             match from {
                 Side::Client => self.tracker.client_sent(now, frame, out),

@@ -50,7 +50,8 @@ impl CheckRun {
 
     pub fn judge(&self, ledger: &Ledger<'_>, faults: &[FaultRecord]) -> (InvariantResult, CheckRecord) {
         let Check { name, description, .. } = &self.check;
-        let (lines, tail) = (self.text(), self.output.borrow().tail());
+        let lines = self.text();
+        let tail = self.output.borrow().tail();
         let messages = linked_messages(&lines, ledger);
         let promise = description.as_deref().unwrap_or("the check exits with status 0");
         let mut result = InvariantResult { required: true, ..holds(name, promise, 1, "run of the check") };
@@ -94,7 +95,8 @@ impl CheckRun {
 /// Returns the events of `message`, and the faults that had an effect.
 fn witness(message: Option<&LinkedMessage>, faults: &[FaultRecord]) -> Vec<WitnessEvent> {
     let began = (0..).zip(faults).filter(|(_, fault)| fault.bit).filter_map(|(number, fault)| {
-        let (who, what) = ("faults".to_owned(), fault.description.clone());
+        let who = "faults".to_owned();
+        let what = fault.description.clone();
         Some(WitnessEvent { at_ns: fault.began_ns?, who, what, kind: WitnessKind::FaultBegan(number) })
     });
     let mut events: Vec<_> = message.iter().flat_map(|it| it.events.clone()).chain(began.take(EVENTS_MAX)).collect();
@@ -130,7 +132,8 @@ fn linked_messages(lines: &[String], ledger: &Ledger<'_>) -> Vec<LinkedMessage> 
 
 /// Returns the events of one publish. Each has its position among the recorded events of the same instant.
 fn life(id: &str, account: &Account<'_>, recording: &Recording) -> Vec<(usize, WitnessEvent)> {
-    let (Account { publish, deliveries, index: own, .. }, mut events) = (account, Vec::new());
+    let Account { publish, deliveries, index: own, .. } = account;
+    let mut events = Vec::new();
     let mut add = |at_ns, channel, what, is_event: &dyn Fn(&Seen) -> bool| {
         let from = &recording.seen[recording.seen.partition_point(|(at, _)| at.0 < at_ns)..];
         let position = from.iter().take_while(|(at, seen)| at.0 == at_ns && !is_event(seen)).count();

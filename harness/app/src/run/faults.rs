@@ -62,7 +62,8 @@ impl ProcessFaults {
         }
         for mut fault in mem::take(&mut self.active) {
             if let Some(every) = fault.step.action.every.filter(|_| fault.next_cut <= now) {
-                (fault.hits, fault.next_cut) = (fault.hits + cut(&fault.targets), now + nanos(every));
+                fault.hits = fault.hits + cut(&fault.targets);
+                fault.next_cut = now + nanos(every);
             }
             match self.is_over(now, &fault) {
                 true => self.end(fault, scheduler, instances),
@@ -94,7 +95,9 @@ impl ProcessFaults {
 
     fn begin(&self, now: Time, step: ProcessStep, instances: &mut [Instance]) -> ActiveFault {
         use ProcessFault::*;
-        let (kind, name, lasts) = (step.action.fault, step.action.process.as_deref(), step.lasts.is_some());
+        let kind = step.action.fault;
+        let name = step.action.process.as_deref();
+        let lasts = step.lasts.is_some();
         let is_target =
             |it: &&mut Instance| it.owner.is_named(name) && (name.is_some() || it.spec.role != Role::Helper);
         let mut targets = Vec::new();
@@ -144,7 +147,8 @@ impl ProcessFaults {
     fn end(&self, fault: ActiveFault, scheduler: &mut Scheduler, instances: &mut [Instance]) {
         use ProcessFault::*;
         let ActiveFault { step, targets, hits, .. } = fault;
-        let (kind, hits) = (step.action.fault, hits + self.interceptor.hits(step.fault));
+        let kind = step.action.fault;
+        let hits = hits + self.interceptor.hits(step.fault);
         self.interceptor.end_fault(step.fault);
         for instance in instances.iter_mut().filter(|it| targets.iter().any(|owner| Rc::ptr_eq(owner, &it.owner))) {
             match kind {

@@ -50,7 +50,8 @@ impl AppRun<'_> {
         if !self.checks.is_empty() && self.checks.iter().all(CheckRun::holds) {
             conclusion.checks = Checks::Hold;
         }
-        let (recording, exports) = (&*self.recorder.read(), self.interceptor.exports.borrow());
+        let recording = &*self.recorder.read();
+        let exports = self.interceptor.exports.borrow();
         let disturbances = &Disturbances::of(&raw.faults, &raw.history);
         let evidence = Evidence { recording, topology: Topology::of(recording, &exports, disturbances), disturbances };
         let ledger = Ledger::of(&evidence);

@@ -101,7 +101,8 @@ impl<'a> AppRun<'a> {
         attached: Option<Attached<'a>>,
         stop: &'a AtomicBool,
     ) -> Result<Self, H::Error> {
-        let (application, run) = (scenario.application(), host.shared_cluster_run());
+        let application = scenario.application();
+        let run = host.shared_cluster_run();
         let recorder = Recorder::new(host.clock(), run.unwrap_or(1), run.is_none());
         let export = host.definitions().await.or_else(|| Some(scenario.definitions_file().ok()??.0));
         let before = export.map(|export| Rc::new(Definitions::read(export, &mut recorder.write())));
@@ -121,7 +122,8 @@ impl<'a> AppRun<'a> {
         let launcher = Launcher { recorder: Rc::clone(&recorder), folder, variables: shared, secrets };
         let mut services = Services::new(host, &application, launcher, &interceptor).await?;
 
-        let (mut variables, mut served) = (Variables::new(), None);
+        let mut variables = Variables::new();
+        let mut served = None;
         if let Some(Attached { command, aliases, .. }) = &attached {
             let proxy = proxy("command", false);
             variables = host.open_ports(proxy.clone())?;
@@ -136,7 +138,8 @@ impl<'a> AppRun<'a> {
         let mut builtin = None;
         if scenario.has_builtin_clients() && !application.processes.is_empty() {
             // The proxy records these clients like any other, so their own history is not used.
-            let (history, clock) = (ferret_run::empty_history(scenario), host.clock());
+            let history = ferret_run::empty_history(scenario);
+            let clock = host.clock();
             let unused = ferret_history::recorder::Recorder::new(history, move || Nanos(clock()), |_| {});
             let state = builtin.insert(BuiltinClients::initial_state(scenario, &Rc::new(unused)));
             host.start_builtin_clients(proxy("built-in clients", true), state)?;
@@ -235,8 +238,10 @@ impl<'a> AppRun<'a> {
             host.definitions().await.map(|export| Rc::new(Definitions::read(export, &mut self.recorder.write())));
         let exports = Rc::new(Exports { before: self.interceptor.exports.borrow().before.clone(), after });
         self.interceptor.exports.replace(Rc::clone(&exports));
-        let ((of_cluster, faults), (network, node, url)) = (host.snapshot(), host.admin_access());
-        let (disturbances, grace) = (Disturbances::of(&faults, &of_cluster), self.scenario.run.liveness.max(GRACE_MIN));
+        let (of_cluster, faults) = host.snapshot();
+        let (network, node, url) = host.admin_access();
+        let disturbances = Disturbances::of(&faults, &of_cluster);
+        let grace = self.scenario.run.liveness.max(GRACE_MIN);
         let drain = Drain {
             recorder: Rc::clone(&self.recorder),
             node,

@@ -135,13 +135,16 @@ impl Instance {
     fn start(&mut self, host: &mut impl Host, launcher: &Launcher) {
         let mut launch = launcher.prepare(&self.owner.name, &self.spec.command, &self.variables, &self.output);
         if let Some(words) = &self.attached {
-            (launch.words, launch.folder, launch.is_attached) = (words.clone(), ".".into(), true);
+            launch.words = words.clone();
+            launch.folder = ".".into();
+            launch.is_attached = true;
         }
         match spawn(host, launch) {
             Ok(child) => {
                 self.owner.child.replace(Some(child));
                 self.lives.push(ProcessLife { from_ns: launcher.recorder.now(), to_ns: None, end: None });
-                (self.state, self.progress_at_start) = (State::Running, self.owner.progress.get());
+                self.state = State::Running;
+                self.progress_at_start = self.owner.progress.get();
             }
             Err(why) => (self.state, self.failure) = (State::Down, Some(why)),
         }
@@ -184,7 +187,8 @@ impl Instance {
 
     fn exited(&mut self, now: Time, status: ExitStatus, is_calm: bool) {
         self.owner.child.take();
-        let (life, how) = (self.lives.last_mut().expect("the process has started"), describe_exit(status));
+        let life = self.lives.last_mut().expect("the process has started");
+        let how = describe_exit(status);
         life.to_ns = Some(now);
         life.end.get_or_insert(how.clone());
         let has_failed = self.state == State::Running && !status.success();
@@ -222,7 +226,8 @@ impl Instance {
         if signal == Signal::Kill {
             self.owner.for_each_relay(|relay| relay.end(Ending::Crashed).into());
         }
-        (self.state, self.restarts) = (State::Stopping(now + STOP_TIMEOUT), self.restarts.or(restarts));
+        self.state = State::Stopping(now + STOP_TIMEOUT);
+        self.restarts = self.restarts.or(restarts);
         self.lives.last_mut().into_iter().for_each(|life| life.end = Some(description.to_owned()));
         true
     }

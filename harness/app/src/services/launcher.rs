@@ -32,7 +32,8 @@ impl Launcher {
         variables.extend(set);
         // Other variables are left for a shell that the command may start.
         let words = command.words.iter().map(|word| OsString::from(expand(word, |name| variables.get(name).cloned())));
-        let (recorder, output) = (Rc::clone(&self.recorder), Rc::clone(output));
+        let recorder = Rc::clone(&self.recorder);
+        let output = Rc::clone(output);
         Launch {
             name: name.to_owned(),
             words: words.collect(),

@@ -25,7 +25,9 @@ pub fn find_program(program: &OsStr, folder: &Path) -> Option<PathBuf> {
 /// # Errors
 /// A message for the user.
 pub fn check_programs(scenario: &Scenario) -> Result<(), String> {
-    let (application, folder, path) = (scenario.application(), scenario.working_directory(), &scenario.path);
+    let application = scenario.application();
+    let folder = scenario.working_directory();
+    let path = &scenario.path;
     if application.commands().next().is_some() && !folder.is_dir() {
         return Err(match path.starts_with("builtin:") {
             true => format!("{path} needs its programs: write an example with `ferret new shop --template services`"),
@@ -55,7 +57,8 @@ pub fn check_programs(scenario: &Scenario) -> Result<(), String> {
 /// working directory. Libraries in other folders are not covered.
 pub fn programs_hash(scenario: &Scenario) -> String {
     const SOURCES: [&str; 10] = ["py", "js", "mjs", "cjs", "ts", "rb", "php", "sh", "jar", "class"];
-    let (application, folder) = (scenario.application(), scenario.working_directory());
+    let application = scenario.application();
+    let folder = scenario.working_directory();
     let words = application.commands().flat_map(|command| &command.words[1..]);
     let mut files: BTreeSet<PathBuf> = words.map(|word| folder.join(word)).filter(|file| file.is_file()).collect();
     let folders: BTreeSet<&Path> = files.iter().filter_map(|file| file.parent()).chain([&*folder]).collect();

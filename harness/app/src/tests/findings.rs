@@ -177,7 +177,8 @@ fn a_channel_that_the_broker_closes_must_be_replaced() {
 fn a_consumer_must_regain_its_rate_and_its_prefetch() {
     let qos = |prefetch_count| AMQPClass::Basic(Basic::Qos(basic::Qos { prefetch_count, global: false }));
     let run = |prefetch, work: u64| {
-        let (mut script, later) = (start(), (8000 / work) as usize);
+        let mut script = start();
+        let later = (8000 / work) as usize;
         script
             .publish(200)
             .client(qos(20))

@@ -118,7 +118,8 @@ impl Application {
         let dead = format!("{}-dead", self.prefix);
         self.add_queue(&dead, json!({}), None).await?;
         for number in 0..self.random.random_range(1..4) {
-            let (name, wait) = (format!("{}-q{number}", self.prefix), format!("{}-wait{number}", self.prefix));
+            let name = format!("{}-q{number}", self.prefix);
+            let wait = format!("{}-wait{number}", self.prefix);
             let optional = self.random.random_bool(0.5).then_some(dead.as_str());
             let (arguments, dead_letters) = match self.random.random_range(0..5) {
                 0 => (json!({}), optional),
@@ -143,7 +144,8 @@ impl Application {
             let arguments = self.exchanges.first().map_or(Value::Null, |first| json!({"alternate-exchange": first}));
             self.client.call(declare_exchange(&name, kind, &arguments)).await?;
             for _ in 0..self.random.random_range(1..3) {
-                let (key, mut arguments) = (self.pick(&PATTERNS), self.headers());
+                let key = self.pick(&PATTERNS);
+                let mut arguments = self.headers();
                 arguments["x-match"] = json!(self.pick(&["all", "any"]));
                 let binding = match self.exchanges.last().filter(|_| self.random.random_bool(0.3)) {
                     Some(other) => AMQPClass::Exchange(exchange::AMQPMethod::Bind(exchange::Bind {
@@ -185,7 +187,9 @@ impl Application {
     }
 
     async fn step(&mut self) -> Result<(), Failure> {
-        let (queue, mut headers, copy) = (self.any_queue(), self.headers(), self.pick(&["CC", "BCC", "other"]));
+        let queue = self.any_queue();
+        let mut headers = self.headers();
+        let copy = self.pick(&["CC", "BCC", "other"]);
         match self.random.random_range(0..20) {
             0 => {
                 let purge = queue::Purge { queue: queue.into(), nowait: false };
@@ -197,7 +201,8 @@ impl Application {
             }
             5..11 => {
                 headers[copy] = json!([self.pick(&KEYS)]);
-                let (exchange, key) = (self.pick(&self.exchanges.clone()), self.pick(&KEYS));
+                let exchange = self.pick(&self.exchanges.clone());
+                let key = self.pick(&KEYS);
                 self.publish(&exchange, key, &headers).await
             }
             choice => {
@@ -212,7 +217,9 @@ impl Application {
     /// the publish.
     async fn lose_one(&mut self, recorder: &Recorder, address: &str) -> Result<usize, Failure> {
         let lasting: Vec<_> = self.queues.iter().filter(|(_, lasts)| *lasts).map(|(name, _)| name.clone()).collect();
-        let (exchange, key, headers) = (self.pick(&self.exchanges.clone()), self.pick(&KEYS), self.headers());
+        let exchange = self.pick(&self.exchanges.clone());
+        let key = self.pick(&KEYS);
+        let headers = self.headers();
         let mut thief = connect(&Recorder::new(clock(), 0, true), Origin::Drain, address).await?;
         let fallback = self.pick(&lasting);
         for (exchange, key) in [(exchange.as_str(), key), ("", &fallback)] {
@@ -230,7 +237,8 @@ impl Application {
 
 /// Drains and judges until `expected` are the only lost messages. Dead letters may still be under way at first.
 async fn assert_lost(seed: u64, recorder: &Rc<Recorder>, address: &str, expected: &[usize]) -> BTreeMap<Fate, u64> {
-    let (exports, disturbances) = (Exports::default(), &Disturbances::default());
+    let exports = Exports::default();
+    let disturbances = &Disturbances::default();
     let ending = Ending { at: recorder.now(), is_cut_short: false, liveness: 600 * SECOND };
     loop {
         Drain { recorder: Rc::clone(recorder), node: NodeId(1), network: network(address), login: login() }
@@ -248,7 +256,8 @@ async fn assert_lost(seed: u64, recorder: &Rc<Recorder>, address: &str, expected
         if lost.len() > expected.len() && recorder.now() < ending.at + 30 * SECOND {
             continue;
         }
-        let (table, mut found) = (ledger.table(), findings(&ledger, &Conclusion::at(ending)).results);
+        let table = ledger.table();
+        let mut found = findings(&ledger, &Conclusion::at(ending)).results;
         assert_eq!(lost, expected, "seed {seed}: {table:#?}");
         assert_eq!(table.fates.values().sum::<u64>(), recording.publishes.len() as u64);
         // These applications discard and leave messages on purpose, which is a warning.
@@ -293,9 +302,11 @@ async fn run_all(address: String) -> BTreeMap<Fate, u64> {
         assert!(probe.now() < 120 * SECOND, "{failure:?}");
         sleep(Duration::from_millis(50)).await;
     }
-    let (next, mut workers) = (Rc::new(Cell::new(0)), tokio::task::JoinSet::new());
+    let next = Rc::new(Cell::new(0));
+    let mut workers = tokio::task::JoinSet::new();
     for _ in 0..AT_ONCE {
-        let (next, address) = (Rc::clone(&next), address.clone());
+        let next = Rc::clone(&next);
+        let address = address.clone();
         workers.spawn_local(async move {
             let mut fates = Vec::new();
             while let seed @ ..APPLICATIONS = next.replace(next.get() + 1) {
@@ -316,8 +327,8 @@ async fn run_all(address: String) -> BTreeMap<Fate, u64> {
 fn correct_applications_balance_and_one_removed_message_is_reported() {
     let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let [clients, peers] = listeners.map(|listener| listener.local_addr().unwrap().to_string());
-    let (folder, config) =
-        (tempfile::tempdir().unwrap(), Config::new(NodeId(1), &clients, [(NodeId(1), peers)].into()));
+    let folder = tempfile::tempdir().unwrap();
+    let config = Config::new(NodeId(1), &clients, [(NodeId(1), peers)].into());
     let fates = std::thread::scope(|scope| {
         let (_running, ended) = tokio::sync::oneshot::channel::<&'static str>();
         scope.spawn(|| {

@@ -63,7 +63,9 @@ pub fn declare_exchange(name: &str, kind: &str, arguments: &Value) -> AMQPClass 
 }
 
 pub fn bind(queue: &str, exchange: &str, key: &str, arguments: &Value) -> AMQPClass {
-    let (queue, exchange, routing_key) = (queue.into(), exchange.into(), key.into());
+    let queue = queue.into();
+    let exchange = exchange.into();
+    let routing_key = key.into();
     AMQPClass::Queue(queue::AMQPMethod::Bind(queue::Bind {
         queue,
         exchange,

@@ -93,7 +93,8 @@ impl Definitions {
         let arguments = |entry: &Value| entry["arguments"].as_object().cloned().unwrap_or_default();
         let mut changes = Vec::new();
         for entry in entries(&export, "queues") {
-            let (durable, auto_delete) = (entry["durable"] != false, entry["auto_delete"] == true);
+            let durable = entry["durable"] != false;
+            let auto_delete = entry["auto_delete"] == true;
             let mut spec = QueueSpec { durable, exclusive: false, auto_delete, arguments: arguments(entry) };
             spec.arguments.entry("x-queue-type").or_insert_with(|| entry["type"].clone());
             changes.push(Change::DeclareQueue(Some(recording.add_queue(name(entry, "name"))), Some(spec)));

@@ -107,7 +107,8 @@ impl<'a> Replay<'a> {
             Event::Detach(queue, end) => {
                 let left = self.departure(at, end);
                 let usage = &mut self.usage[queue.0 as usize];
-                (usage.consumers, usage.last_used) = (usage.consumers - 1, Some(left.window.0));
+                usage.consumers = usage.consumers - 1;
+                usage.last_used = Some(left.window.0);
                 if usage.consumers == 0 && self.topology.rules(queue, at).auto_delete {
                     self.delete(queue, left);
                 }

@@ -95,7 +95,8 @@ impl Topology<'_> {
         let mut found = Vec::new();
         for (pattern, bound) in candidates {
             found.extend(bound.iter().filter_map(|((to, _), index)| {
-                let (certainty, arguments) = (self.bindings[*index].during(window)?, self.bindings[*index].value(0)?);
+                let certainty = self.bindings[*index].during(window)?;
+                let arguments = self.bindings[*index].value(0)?;
                 // With an equal key and matching headers, every standard type routes the message.
                 let kind = kind.unwrap_or(ExchangeKind::Headers);
                 keys.iter().any(|key| matches(kind, pattern, arguments, key, headers)).then(|| (to.clone(), certainty))

@@ -56,7 +56,8 @@ impl Consuming {
             }
             AMQPClass::Basic(Basic::Cancel(cancel)) => self.cancel(cx, cancel, End::ByClient),
             AMQPClass::Basic(Basic::Get(get)) => {
-                let (queue, no_ack) = (names.queue(cx, get.queue.as_str()), get.no_ack);
+                let queue = names.queue(cx, get.queue.as_str());
+                let no_ack = get.no_ack;
                 self.getting.push_back(cx.recording.gets.len());
                 cx.recording.gets.push(Get { channel, queue, no_ack, asked: cx.now, answered: None, was_empty: false });
                 cx.record(EventKind::Get { channel, queue, no_ack });
@@ -96,8 +97,10 @@ impl Consuming {
             AMQPClass::Basic(reply @ (Basic::GetOk(_) | Basic::GetEmpty(_))) => {
                 let Some(index) = self.getting.pop_front() else { return };
                 let get = &mut cx.recording.gets[index];
-                (get.answered, get.was_empty) = (Some(cx.now), matches!(reply, Basic::GetEmpty(_)));
-                let (queue, no_ack) = (get.queue, get.no_ack);
+                get.answered = Some(cx.now);
+                get.was_empty = matches!(reply, Basic::GetEmpty(_));
+                let queue = get.queue;
+                let no_ack = get.no_ack;
                 match reply {
                     Basic::GetOk(ok) => {
                         self.incoming = Some(Delivery {
@@ -113,9 +116,12 @@ impl Consuming {
     }
 
     fn consume(&mut self, cx: &mut Context<'_>, queue: QueueId, consume: &basic::Consume) {
-        let (index, channel, prefetch, no_ack) =
-            (cx.recording.consumers.len(), cx.channel, self.prefetch, consume.no_ack);
-        let (asked, last_delivery) = (cx.now, cx.now);
+        let index = cx.recording.consumers.len();
+        let channel = cx.channel;
+        let prefetch = self.prefetch;
+        let no_ack = consume.no_ack;
+        let asked = cx.now;
+        let last_delivery = cx.now;
         cx.recording.consumers.push(Consumer {
             channel,
             queue,

@@ -40,7 +40,8 @@ impl Declaring {
         };
         let Some((change, nowait)) = request else { return };
         self.pending.push_back((cx.recording.requests.len(), nowait));
-        let (client, answered) = (cx.recording.channel(cx.channel).client, if nowait { cx.now } else { NEVER });
+        let client = cx.recording.channel(cx.channel).client;
+        let answered = if nowait { cx.now } else { NEVER };
         cx.recording.requests.push(Request { client, change, asked: cx.now, answered, messages: None });
     }
 
@@ -101,7 +102,9 @@ impl Declaring {
                     self.last_queue = name.to_owned();
                     self.queue(cx, name)
                 });
-                let (durable, exclusive, auto_delete) = (declare.durable, declare.exclusive, declare.auto_delete);
+                let durable = declare.durable;
+                let exclusive = declare.exclusive;
+                let auto_delete = declare.auto_delete;
                 let spec = QueueSpec { durable, exclusive, auto_delete, arguments: table(&declare.arguments) };
                 (Change::DeclareQueue(queue, (!declare.passive).then_some(spec)), declare.nowait)
             }

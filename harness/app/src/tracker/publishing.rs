@@ -48,7 +48,9 @@ impl Publishing {
     /// Records the publish, and returns its index.
     pub(super) fn header(&mut self, cx: &mut Context<'_>, properties: &[u8]) -> Option<usize> {
         self.sending = None;
-        let (mandatory, address, index) = (self.begun.take()?, self.address.clone()?, cx.recording.publishes.len());
+        let mandatory = self.begun.take()?;
+        let address = self.address.clone()?;
+        let index = cx.recording.publishes.len();
         if let Some(tag) = &mut self.last_tag {
             *tag += 1;
             self.unconfirmed.insert(*tag, index);

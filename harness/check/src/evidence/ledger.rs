@@ -361,7 +361,9 @@ impl<'h> Ledger<'h> {
             }
             &EventKind::Subscribe { channel, queue, no_ack, .. } => {
                 pass.dispatch_bounds.entry((channel, queue)).or_insert(at);
-                let (attached, cancelled, ended) = (None, None, None);
+                let attached = None;
+                let cancelled = None;
+                let ended = None;
                 self.subscriptions.push(Subscription { at, channel, queue, no_ack, attached, cancelled, ended });
             }
             &EventKind::Subscribed { channel, queue } => {

@@ -41,7 +41,8 @@ impl Ledger<'_> {
     /// Returns whether `fault` is an operator action that affects only queues not mentioned in `explanation`.
     pub(crate) fn targets_other_queues(&self, fault: &FaultWindow, explanation: &str) -> bool {
         let Some(step) = self.history.faults.get(fault.fault as usize) else { return false };
-        let (changed, mentioned) = (self.groups_in(step), self.groups_in(explanation));
+        let changed = self.groups_in(step);
+        let mentioned = self.groups_in(explanation);
         fault.victims.is_empty() && !changed.is_empty() && !mentioned.is_empty() && changed.is_disjoint(&mentioned)
     }
 

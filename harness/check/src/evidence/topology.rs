@@ -100,7 +100,8 @@ impl Topology {
         for (at, event) in history.events.iter().enumerate() {
             match event.kind {
                 EventKind::ChangeAsked { client, change, .. } => {
-                    let (answered, outcome) = (Position::MAX, ChangeOutcome::Unknown);
+                    let answered = Position::MAX;
+                    let outcome = ChangeOutcome::Unknown;
                     topology.changes.push(ChangeRequest { client, change, sent: at, answered, outcome });
                 }
                 EventKind::ChangeAnswered { id, outcome } => {
@@ -128,7 +129,8 @@ impl Topology {
             .filter(|request| matches!(request.change, Change::DeleteQueue { .. } | Change::DeleteExchange { .. }));
         self.first_delete = deletes.map(|request| request.sent).min();
         for request in self.changes.iter().filter(|request| request.outcome != ChangeOutcome::Refused) {
-            let (span, done) = ((request.sent, request.answered), request.outcome == ChangeOutcome::Done);
+            let span = (request.sent, request.answered);
+            let done = request.outcome == ChangeOutcome::Done;
             match request.change {
                 Change::DeclareQueue { queue } => {
                     queues.entry(queue).or_default().creates.push((span, done));
@@ -252,7 +254,8 @@ impl Topology {
     /// Returns the position since which no binding routed `attempt` to its queue. Returns `None` if such a binding may
     /// have existed between the publish and `to`.
     pub(crate) fn unbound_since(&self, attempt: &Attempt, to: Position) -> Option<Position> {
-        let (exchange, queue) = (attempt.exchange?, attempt.queue);
+        let exchange = attempt.exchange?;
+        let queue = attempt.queue;
         let since = |number| enclosing_start(self.unbound.get(&(exchange, queue, number))?, attempt.published, to);
         let Some(taken_by) = self.matching_bindings(attempt.id.publisher) else { return since(0) };
         let each = taken_by.iter().filter(|(of, _)| *of == queue).map(|(_, number)| since(*number));
@@ -331,7 +334,9 @@ fn removed_count(ledger: &Ledger<'_>, queue: QueueId) -> Option<u64> {
         if !log.from_start || log.incomplete.is_some() {
             return None;
         }
-        let (mut assigned, mut settled, mut last) = (BTreeSet::new(), 0, 0);
+        let mut assigned = BTreeSet::new();
+        let mut settled = 0;
+        let mut last = 0;
         for effect in &log.effects {
             match *effect.observation {
                 Observation::Enqueued { last: number, .. } => last = number,
@@ -473,7 +478,8 @@ fn in_use(ledger: &Ledger<'_>, removal: &Removal, queue: QueueId, ended: Positio
     });
     stayed.any(|subscription| {
         let node = ledger.channels.get(&subscription.channel).map(|channel| channel.node);
-        let (from, to) = (subscription.at, removal.answered.min(ledger.history.events.len()));
+        let from = subscription.at;
+        let to = removal.answered.min(ledger.history.events.len());
         !ledger.history.events[from..to].iter().any(|event| match event.kind {
             EventKind::Observed { observation: Observation::ConsumerDetached { owner, .. }, .. } => Some(owner) == node,
             _ => false,

@@ -106,7 +106,8 @@ fn settled(
     entries: &RetainedEntries,
     pairs: &BTreeMap<ChannelId, BrokerChannel>,
 ) -> BTreeSet<MessageNumber> {
-    let (mut settled, mut open) = (BTreeSet::new(), BTreeSet::new());
+    let mut settled = BTreeSet::new();
+    let mut open = BTreeSet::new();
     let holders = AssignmentOutcomes::new(ledger, window, pairs);
     for (&group, log) in &ledger.applied_log().queues {
         let has_dead_letter_target = ledger.rules_of(group).letter_queues().next().is_some();

@@ -177,7 +177,8 @@ impl Counters {
     /// Checks an unfinished history against the invariants that have no verdict yet. Returns the counters and any
     /// violations.
     fn collect(ledger: &Ledger<'_>, config: &CheckConfig) -> (Self, Vec<InvariantResult>) {
-        let (mut checked, mut violated) = (BTreeMap::new(), Vec::new());
+        let mut checked = BTreeMap::new();
+        let mut violated = Vec::new();
         for name in Invariant::ALL.into_iter().filter(|name| super::earlier_violation(ledger.history, *name).is_none())
         {
             let judgement = match name {

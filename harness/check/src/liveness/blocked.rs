@@ -79,7 +79,8 @@ pub(crate) fn find_blocked_while_empty(ledger: &Ledger<'_>, healed: u64) -> Opti
     intervals.into_iter().find_map(|(channel, since, until)| {
         let until = until.map_or(ledger.end().0, time);
         let (from, to) = empty.iter().find_map(|&(from, to)| {
-            let (from, to) = (from.max(time(since)).max(healed), to.min(until));
+            let from = from.max(time(since)).max(healed);
+            let to = to.min(until);
             (to.saturating_sub(from) > BLOCKED_WHILE_EMPTY_MAX_NS).then_some((from, to))
         })?;
         let explanation = format!(
@@ -109,7 +110,9 @@ fn empty_intervals(ledger: &Ledger<'_>) -> Vec<(u64, u64)> {
         }
     }
     changes.sort_by_key(|(at, _)| *at);
-    let (mut queued, mut since, mut empty) = (0, Some(0), Vec::new());
+    let mut queued = 0;
+    let mut since = Some(0);
+    let mut empty = Vec::new();
     for (at, change) in changes {
         queued += change;
         if queued > 0 {

@@ -37,7 +37,8 @@ impl UnackedIntervals {
         let mut unacked: BTreeMap<ChannelId, Vec<(Position, u64, u64)>> = BTreeMap::new();
         for receipt in ledger.receipts.iter().filter(|receipt| !without_acks.contains(&receipt.channel)) {
             let until = settled.get(&(receipt.channel, receipt.delivery.tag)).copied().unwrap_or(u64::MAX);
-            let (at, since) = (receipt.received, ledger.time(receipt.received).0);
+            let at = receipt.received;
+            let since = ledger.time(receipt.received).0;
             unacked.entry(receipt.channel).or_default().push((at, since, until));
         }
         Self(unacked)
@@ -77,7 +78,9 @@ pub(crate) fn check_consumer_timeout(ledger: &Ledger<'_>) -> (u64, Option<Witnes
     }
     let timeout = consumer_timeout_ns(ledger);
     let allowed = timeout + (timeout / 10).min(CHECK_INTERVAL_MAX_NS) + CLOSE_LATENCY_MAX_NS;
-    let (mut checked, stalls, revoked_at) = (0, stalls(ledger), revocation_times(ledger));
+    let mut checked = 0;
+    let stalls = stalls(ledger);
+    let revoked_at = revocation_times(ledger);
     for (channel, unacked) in UnackedIntervals::new(ledger).0 {
         let Some(known) = ledger.channels.get(&channel) else { continue };
         // The broker may restart its timer when the last fault on this client or node ends.
@@ -112,7 +115,8 @@ pub(crate) fn check_consumer_timeout(ledger: &Ledger<'_>) -> (u64, Option<Witnes
 /// Returns the time, in nanoseconds, at which each delivery was revoked because its node was declared lost. The key is
 /// the position of the receipt.
 fn revocation_times(ledger: &Ledger<'_>) -> BTreeMap<Position, u64> {
-    let (pairs, ends) = (pairing::broker_channels(ledger), assignment_ends(ledger));
+    let pairs = pairing::broker_channels(ledger);
+    let ends = assignment_ends(ledger);
     let taken = ledger.receipts.iter().filter_map(|receipt| {
         let assignment = pairs.get(&receipt.channel)?.sent.get(&receipt.delivery.tag)?;
         let end = ends.get(assignment)?.filter(|end| end.revoked)?;

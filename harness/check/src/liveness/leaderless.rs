@@ -70,7 +70,8 @@ pub(super) fn check_leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<
                 checker.up.remove(node);
                 for group in groups.values_mut().filter(|group| group.leader.is_some_and(|(leader, _)| leader == *node))
                 {
-                    (group.leader, group.since) = (None, at);
+                    group.leader = None;
+                    group.since = at;
                 }
             }
             EventKind::Observed { node, observation } => match observation {
@@ -83,8 +84,9 @@ pub(super) fn check_leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<
                         since: at,
                     });
                     if index.0 > group.voters.0 {
-                        (group.voters, group.voters_reported_at, group.voters_uncertain) =
-                            ((index.0, voters.to_vec()), at, false);
+                        group.voters = (index.0, voters.to_vec());
+                        group.voters_reported_at = at;
+                        group.voters_uncertain = false;
                     }
                 }
                 Observation::BecameLeader { group: id, term } => {
@@ -97,7 +99,8 @@ pub(super) fn check_leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<
                         return (checked, Some(witness));
                     }
                     checked += u64::from(group.leader.is_none());
-                    (group.leader, group.voters_uncertain) = (Some((*node, *term)), false);
+                    group.leader = Some((*node, *term));
+                    group.voters_uncertain = false;
                 }
                 Observation::GroupClosed { group } => drop(groups.remove(group)),
                 _ => {}

@@ -30,7 +30,8 @@ pub(crate) fn check_shutdown_time(ledger: &Ledger<'_>) -> (u64, Option<Witness>)
     let mut stopping: BTreeMap<NodeId, Stopping> = BTreeMap::new();
     let mut faults: BTreeSet<u32> = BTreeSet::new();
     let (mut down, mut slow): (BTreeSet<NodeId>, BTreeSet<NodeId>) = Default::default();
-    let (mut checked, mut before) = (0, 0);
+    let mut checked = 0;
+    let mut before = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
         let passed = event.at.0.saturating_sub(before);
         before = event.at.0;

@@ -80,7 +80,8 @@ pub(crate) fn check_stalled_queue(ledger: &Ledger<'_>, bound: u64) -> (u64, Opti
     let answered = answered_by_exchanges(ledger, bound);
     let mut health = Health::default();
     let mut queues: BTreeMap<GroupId, Queue> = BTreeMap::new();
-    let (mut changed, mut checked) = (0, 0);
+    let mut changed = 0;
+    let mut checked = 0;
     // Channels whose node has stayed up since they were opened. A client may keep publishing to a process that has
     // exited.
     let mut connected: BTreeMap<ChannelId, NodeId> = BTreeMap::new();
@@ -108,7 +109,8 @@ pub(crate) fn check_stalled_queue(ledger: &Ledger<'_>, bound: u64) -> (u64, Opti
                     if queue.voters.1.is_empty() || index.0 > queue.voters.0 {
                         queue.voters = (index.0, voters.to_vec());
                         if event.at.0 <= ledger.time(changed).0.saturating_add(FAILURE_DETECTION_NS) {
-                            (queue.baseline_voters, queue.waiting) = (None, None);
+                            queue.baseline_voters = None;
+                            queue.waiting = None;
                         }
                     }
                 }

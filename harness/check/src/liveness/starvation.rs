@@ -112,7 +112,8 @@ pub(crate) fn replay_queues(ledger: &Ledger<'_>) -> ReplayResult {
 }
 
 pub(crate) fn consumer_priority(ledger: &Ledger<'_>) -> Judgement {
-    let (priorities, mut checked) = (Priorities::new(ledger), 0);
+    let priorities = Priorities::new(ledger);
+    let mut checked = 0;
     let queues = ledger.applied_log().queues.iter();
     for (&group, log) in queues.filter(|(group, log)| log.from_start && !ledger.rules_of(**group).single_active) {
         let mut model = QueueModel::default();
@@ -253,7 +254,8 @@ impl QueueModel {
     }
 
     fn starved(&self, ledger: &Ledger<'_>, group: GroupId, at: Position) -> Option<Witness> {
-        let (message, (.., key)) = (self.ready.first()?, self.with_credit.first()?);
+        let message = self.ready.first()?;
+        let (.., key) = self.with_credit.first()?;
         let (node, channel, _) = key;
         let consumer = &self.consumers[key];
         let limit = consumer.prefetch.map_or("no limit".to_owned(), |prefetch| format!("a prefetch of {prefetch}"));

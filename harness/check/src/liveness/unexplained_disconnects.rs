@@ -94,7 +94,8 @@ pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         let any_fault_counts = timed_out || reason.has_cause(ReplyCause::NoLeader);
         // No fault justifies this in a simulation, because simulated clients settle each delivery tag once.
         if reason.has_cause(ReplyCause::UnknownTag) && !ledger.groups.is_empty() {
-            let (client, when) = (ledger.client(*id), ledger.clock(at));
+            let client = ledger.client(*id);
+            let when = ledger.clock(at);
             let explanation = format!(
                 "{client} lost channel {} to {} at {when} ({reason}), although it had settled only valid delivery tags",
                 id.0, channel.node

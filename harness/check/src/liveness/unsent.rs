@@ -42,8 +42,9 @@ struct Assignment {
 /// Returns the number of assignments to consumers on known channels, and a witness for the first that did not reach its
 /// client. `timeout` is in virtual nanoseconds.
 pub(crate) fn check_assignments_sent(ledger: &Ledger<'_>, timeout: u64) -> (u64, Option<Witness>) {
-    let (assignments, ends, restarts) =
-        (assignments_by_channel(ledger), assignment_ends(ledger), restart_times(ledger));
+    let assignments = assignments_by_channel(ledger);
+    let ends = assignment_ends(ledger);
+    let restarts = restart_times(ledger);
     let snapshots: BTreeMap<(NodeId, GroupId), Position> = ledger
         .observations()
         .filter_map(|(at, node, observation)| match *observation {
@@ -143,7 +144,8 @@ fn find_unsent(
     // For each consumer, the next later assignment that was sent.
     let mut served: BTreeMap<(GroupId, u64), &Assignment> = BTreeMap::new();
     for assignment in assignments.iter().rev().filter(|assignment| assignment.attached >= broker_channel.opened) {
-        let (id, key) = (assignment.id, (assignment.id.group, assignment.consumer));
+        let id = assignment.id;
+        let key = (assignment.id.group, assignment.consumer);
         if sent.contains(&id) {
             served.insert(key, assignment);
             continue;
@@ -155,7 +157,9 @@ fn find_unsent(
             continue;
         }
         let name = || {
-            let (message, group, node) = (id.message, ledger.group(id.group), broker_channel.node);
+            let message = id.message;
+            let group = ledger.group(id.group);
+            let node = broker_channel.node;
             format!(
                 "message {message} of {group} was given to {} at {}",
                 ledger.client(channel),

@@ -107,7 +107,9 @@ fn find_ignored_delete_condition(
     log: &QueueLog<'_>,
     checked: &mut u64,
 ) -> Option<Witness> {
-    let (mut last, mut settled, mut consumers) = (0, 0, 0_u64);
+    let mut last = 0;
+    let mut settled = 0;
+    let mut consumers = 0_u64;
     let ended: Position = log.effects.iter().find_map(|effect| {
         match *effect.observation {
             Observation::Enqueued { last: number, .. } => last = number,

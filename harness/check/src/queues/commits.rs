@@ -27,7 +27,8 @@ pub(crate) fn check_tx_commits(
     if commits.peek().is_none() || ledger.applied_log().incomplete(ledger).is_some() {
         return (0, None);
     }
-    let (pairs, mut checked) = (pairing::broker_channels(ledger), 0);
+    let pairs = pairing::broker_channels(ledger);
+    let mut checked = 0;
     let witness = commits.find_map(|(at, channel, tag)| {
         let assignment =
             pairs.get(&channel)?.sent.get(&tag).filter(|assignment| !ledger.is_deleted(assignment.group))?;

@@ -43,8 +43,8 @@ struct DeadLetter {
 
 pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
     let letters = collect_dead_letters(ledger);
-    let ((headers, wrong_header), (refused, lost)) =
-        (check_death_headers(ledger, &letters), check_reject_publish_dlx(ledger));
+    let (headers, wrong_header) = check_death_headers(ledger, &letters);
+    let (refused, lost) = check_reject_publish_dlx(ledger);
     let mut checked = headers + refused;
     let numbered = ledger.message_ids_by_number();
     let (forwards, unforwarded) = check_forwards(ledger, &letters, &numbered);
@@ -140,7 +140,8 @@ fn excuse_removed(
     if removing.is_empty() {
         return 0;
     }
-    let (mut unreceived, before) = (Unreceived::of(ledger, numbered), missing.len());
+    let mut unreceived = Unreceived::of(ledger, numbered);
+    let before = missing.len();
     missing.sort_by_key(|(letter, ..)| letter.forwarded);
     missing.retain(|&(letter, _, to)| match (letter.forwarded, &mut unreceived) {
         _ if !removing.contains(&to) => true,
@@ -278,7 +279,9 @@ const FORWARD_MAX_NS: u64 = 1_000_000_000;
 fn find_cycle(ledger: &Ledger<'_>, group: GroupId) -> Option<Cycle> {
     let from = ledger.history.queues.iter().position(|queue| ledger.groups.get(&group) == Some(queue))?;
     let from = QueueId(u32::try_from(from).ok()?);
-    let (mut queues, mut duration_max_ns, mut last) = (Vec::new(), FORWARD_MAX_NS, from);
+    let mut queues = Vec::new();
+    let mut duration_max_ns = FORWARD_MAX_NS;
+    let mut last = from;
     loop {
         let rules = ledger.rules(last);
         let drops = rules.length_max.is_some() || rules.bytes_max.is_some();

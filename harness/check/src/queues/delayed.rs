@@ -31,7 +31,8 @@ pub(crate) fn pending_delayed_count(ledger: &Ledger<'_>) -> Option<u64> {
     let drained = drained.unwrap_or(events.len());
     let pending =
         queues.iter().filter(|(group, _)| ledger.group(**group).starts_with(DELAY_QUEUE_PREFIX)).map(|(_, log)| {
-            let (mut last, mut forwarded) = (0, 0);
+            let mut last = 0;
+            let mut forwarded = 0;
             for effect in log.effects.iter().take_while(|effect| effect.at < drained) {
                 match *effect.observation {
                     Observation::Enqueued { last: up_to, .. } => last = up_to,

@@ -16,8 +16,10 @@ pub(crate) fn no_phantom(ledger: &Ledger<'_>) -> Judgement {
     if let Some(witness) = ledger.receipts.iter().find_map(|receipt| find_phantom(ledger, receipt)) {
         return Judgement::violated(checked, witness);
     }
-    let (here, before) = (count_unconfirmed_deliveries(ledger), ledger.history.forgotten.allowed);
-    let (refused, unknown) = (here.refused + before.refused, here.unknown + before.unknown);
+    let here = count_unconfirmed_deliveries(ledger);
+    let before = ledger.history.forgotten.allowed;
+    let refused = here.refused + before.refused;
+    let unknown = here.unknown + before.unknown;
     let remark = (refused + unknown > 0).then(|| {
         format!("{unknown} deliveries of publishes with an unknown outcome, {refused} of refused ones: allowed")
     });

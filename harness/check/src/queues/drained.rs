@@ -36,7 +36,8 @@ pub(crate) fn drain_proof(ledger: &Ledger<'_>) -> Result<DrainProof, String> {
     if down.is_empty() {
         return Err(reason);
     }
-    let (up, down): (BTreeSet<NodeId>, BTreeSet<NodeId>) = (up.into_keys().collect(), down.into_keys().collect());
+    let up: BTreeSet<NodeId> = up.into_keys().collect();
+    let down: BTreeSet<NodeId> = down.into_keys().collect();
     let description = describe_down_nodes(ledger, &down);
     let without_quorum =
         ledger.group_without_quorum(|node, group| down.contains(&node) || ledger.is_missing_data(node, group));

@@ -57,7 +57,8 @@ struct TtlRange {
 fn find_expired_delivery(ledger: &Ledger<'_>, receipt: &Receipt, checked: &mut u64) -> Option<Witness> {
     let attempt = &ledger.attempts[receipt.attempt? as usize];
     let ttl = attempt.ttl.filter(|_| receipt.is_direct() && receipt.is_fresh())?;
-    let (confirmed, now) = (attempt.confirmed()?, ledger.time(receipt.received).0);
+    let confirmed = attempt.confirmed()?;
+    let now = ledger.time(receipt.received).0;
     let ends = ledger.time(confirmed).0.saturating_add(ttl.saturating_mul(MS));
     *checked += 1;
     if now <= ends.saturating_add(TOLERANCE_NS)
@@ -142,7 +143,8 @@ fn replay(
             };
             let Some(&since) = enqueued_at.get(&message) else { continue };
             let Some(ttl) = (if expired { Some(ttls.min) } else { ttls.max }) else { continue };
-            let (began, ends) = (ledger.time(since).0, ledger.time(since).0.saturating_add(ttl));
+            let began = ledger.time(since).0;
+            let ends = ledger.time(since).0.saturating_add(ttl);
             *checked += 1;
             let fault_free =
                 |from: u64, to: u64| !ledger.fault_intervals().any_fault(from.saturating_sub(TOLERANCE_NS), to);

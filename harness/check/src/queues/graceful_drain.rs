@@ -40,7 +40,8 @@ pub fn check_drains(history: &History, faults: &[u32]) -> InvariantResult {
         }
         None if judged.len() == faults.len() => Judgement::holds(checked),
         None => {
-            let (excused, all) = (faults.len() - judged.len(), faults.len());
+            let excused = faults.len() - judged.len();
+            let all = faults.len();
             let why = "under 7 s, of several nodes, or near another fault";
             Judgement::holds_with(checked, Some(format!("{excused} of {all} drains were excused: {why}")))
         }
@@ -51,14 +52,16 @@ pub fn check_drains(history: &History, faults: &[u32]) -> InvariantResult {
 impl Drain {
     fn undisturbed(ledger: &Ledger<'_>, fault: u32) -> Option<Self> {
         let own = ledger.faults.iter().find(|it| it.fault == fault)?;
-        let (began, ended) = (own.began, own.ended?);
+        let began = own.began;
+        let ended = own.ended?;
         let between = |from, to| ledger.time(to).since(ledger.time(from)).0;
         let mut others = ledger.faults.iter().filter(|other| other.fault != fault && other.began < ended);
         let mut victims = ledger.history.events[began + 1..].iter().map_while(|event| match event.kind {
             EventKind::FaultHits { victim: Victim::Node(node), .. } => Some(node),
             _ => None,
         });
-        let (node, intervals) = (victims.next()?, ledger.fault_intervals());
+        let node = victims.next()?;
+        let intervals = ledger.fault_intervals();
         let is_affected = |other| intervals.affects_node(other, ledger.time(began).0, ledger.time(ended).0);
         let is_undisturbed = between(began, ended) >= DURATION_MIN_NS
             && ledger.history.nodes.iter().all(|other| *other == node || !is_affected(*other))
@@ -80,8 +83,10 @@ impl Drain {
 
     fn check_replicas(&self, ledger: &Ledger<'_>) -> Option<Witness> {
         let halfway = ledger.time(self.began).0.midpoint(ledger.time(self.ended).0);
-        let (mut led, mut voter_counts, mut due, mut applied) =
-            (BTreeMap::new(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut led = BTreeMap::new();
+        let mut voter_counts = BTreeMap::new();
+        let mut due = BTreeMap::new();
+        let mut applied = BTreeMap::new();
         for (at, event) in ledger.history.events[..self.ended].iter().enumerate() {
             match event.kind {
                 EventKind::NodeDown { node, .. } if node == self.node => led.clear(),
@@ -111,7 +116,8 @@ impl Drain {
     }
 
     fn witness(&self, ledger: &Ledger<'_>, how: &str, events: &[Position]) -> Witness {
-        let (from, to) = (ledger.clock(self.began), ledger.clock(self.ended));
+        let from = ledger.clock(self.began);
+        let to = ledger.clock(self.ended);
         let explanation = format!("{} was drained from {from} to {to}, and {how}", self.node);
         Witness { explanation, events: [&[self.began, self.ended], events].concat() }
     }

@@ -53,9 +53,12 @@ pub(crate) fn graceful_stop(ledger: &Ledger<'_>) -> Judgement {
 
 /// Returns the completed stops, in the order of their exits.
 fn stops(ledger: &Ledger<'_>) -> Vec<Stop> {
-    let (mut stops, mut stopping) = (Vec::new(), BTreeMap::new());
+    let mut stops = Vec::new();
+    let mut stopping = BTreeMap::new();
     let mut led: BTreeMap<NodeId, BTreeMap<GroupId, Position>> = BTreeMap::new();
-    let (mut voter_counts, mut down, mut last_start) = (BTreeMap::new(), BTreeSet::new(), 0);
+    let mut voter_counts = BTreeMap::new();
+    let mut down = BTreeSet::new();
+    let mut last_start = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
         match event.kind {
             EventKind::AskedToStop { node, fault } => _ = stopping.insert(node, (fault, at)),

@@ -78,7 +78,8 @@ pub(crate) fn find_requeue_after_clean_close(
     let (client, closed) = clean_close(ledger, channel)?;
     settles.iter().filter(|settle| settle.is_final).find_map(|settle| {
         let assignment = broker_channel.sent.get(&settle.tag)?;
-        let (from, to) = (ledger.time(settle.at).0, ledger.time(closed).0);
+        let from = ledger.time(settle.at).0;
+        let to = ledger.time(closed).0;
         if ledger.fault_intervals().affects(client, broker_channel.node, from, to) {
             return None;
         }

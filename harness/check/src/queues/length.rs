@@ -64,7 +64,8 @@ pub(crate) fn max_length(ledger: &Ledger<'_>) -> Judgement {
             };
             let declared = [("max-length", rules.length_max), ("max-length-bytes", rules.bytes_max)];
             let declared = declared.iter().filter_map(|(key, limit)| Some(format!("its {key} is {}", (*limit)?)));
-            let (queue, when) = (ledger.group(group), ledger.clock(entry.at));
+            let queue = ledger.group(group);
+            let when = ledger.clock(entry.at);
             let explanation =
                 format!("{queue} {what} at {when}, although {}", declared.collect::<Vec<_>>().join(" and "));
             return Judgement::violated(checked, Witness { explanation, events: vec![entry.at] });
@@ -102,7 +103,9 @@ fn limit(ledger: &Ledger<'_>, group: GroupId) -> Option<Limit> {
 }
 
 fn length_changes(ledger: &Ledger<'_>, log: &QueueLog<'_>) -> impl Iterator<Item = LengthChange> {
-    let (mut ready, mut number_last, mut entry) = (BTreeSet::new(), 0, LengthChange::default());
+    let mut ready = BTreeSet::new();
+    let mut number_last = 0;
+    let mut entry = LengthChange::default();
     log.effects.iter().filter_map(move |effect| {
         match *effect.observation {
             Observation::Enqueued { group, last } => {

@@ -146,7 +146,9 @@ fn build_witness(ledger: &Ledger<'_>, partition: &Partition<'_>, pattern: &Patte
     let clock = |at: u64| ledger.clock(at as Position);
     let explanation = match *pattern {
         Pattern::Overtaken { earlier_add, earlier_remove, later_add, later_remove } => {
-            let (earlier, later, taken) = (span(earlier_add), span(later_add), span(later_remove));
+            let earlier = span(earlier_add);
+            let later = span(later_add);
+            let taken = span(later_remove);
             let then = match earlier_remove.map(&mut span) {
                 Some(removed) if removed.end != u64::MAX => {
                     format!("could not have been taken before {}", clock(removed.start))
@@ -174,7 +176,8 @@ fn build_witness(ledger: &Ledger<'_>, partition: &Partition<'_>, pattern: &Patte
             )
         }
         Pattern::RemovedBeforeAdded { add, remove } => {
-            let (added, removed) = (span(add), span(remove));
+            let added = span(add);
+            let removed = span(remove);
             format!(
                 "{} was taken from {queue} at {}, before it was published at {}",
                 name(added),

@@ -28,7 +28,8 @@ use crate::{
 
 pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
     let mut checked = 0;
-    let (mut dropped, mut taken) = (0, Vec::new());
+    let mut dropped = 0;
+    let mut taken = Vec::new();
     let (mut missing, mut delayed): (Vec<&Attempt>, Vec<&Attempt>) = Default::default();
     for attempt in &ledger.attempts {
         let Some(confirmed) = attempt.confirmed() else { continue };

@@ -225,7 +225,8 @@ impl OwnershipReplay {
     ) {
         let pairs = LazyCell::new(|| pairing::broker_channels(ledger));
         for effect in &ledger.applied_log().deliveries {
-            let (at, node) = (effect.at, effect.node);
+            let at = effect.at;
+            let node = effect.node;
             let Observation::Delivered { group, message, channel, count, .. } = *effect.observation else { continue };
             let judged = |log: &QueueLog<'_>| log.from_start && log.incomplete.is_none();
             let log = ledger.applied_log().queues.get(&group);
@@ -303,7 +304,8 @@ fn pruned_message_violation(
     what: &str,
     at: Position,
 ) -> Violation {
-    let (queue, before) = (ledger.group(group), seconds(ledger.history.forgotten.until.0));
+    let queue = ledger.group(group);
+    let before = seconds(ledger.history.forgotten.until.0);
     let explanation =
         format!("message {message} of {queue} was settled before {before}, and {what} at {}", ledger.clock(at));
     Violation { explanation, events: vec![at] }

@@ -218,7 +218,8 @@ fn sole_consumer<'t>(
         return None;
     }
     let slot = consumers.entry(queue).or_insert_with(|| {
-        let (held, waiting) = (BTreeMap::new(), BTreeMap::new());
+        let held = BTreeMap::new();
+        let waiting = BTreeMap::new();
         Some(SoleConsumer { channel, held, holding: BTreeSet::new(), waiting, requeue_count: 0, get: None })
     });
     if slot.as_ref().is_some_and(|consumer| consumer.channel != channel) {

@@ -99,7 +99,8 @@ impl QueueTracker<'_, '_> {
         match *step {
             Step::Ready => (state.ready, state.waits_since) = (true, at),
             Step::Sent { number } => {
-                (*sent_last, state.waits_since) = (number, at);
+                *sent_last = number;
+                state.waits_since = at;
                 state.sent_first.get_or_insert(number);
                 state.in_flight.insert(number);
             }
@@ -189,7 +190,8 @@ impl QueueTracker<'_, '_> {
     /// Fails if the subscriber has waited for longer than `timeout` while no fault was active.
     fn check_deadline(&self, at: Position, timeout: u64) -> Result<(), Witness> {
         let State { ready, leaving, blocked, waits_since, ref in_flight, .. } = self.state;
-        let (since, now) = (self.ledger.time(waits_since).0, self.ledger.time(at).0);
+        let since = self.ledger.time(waits_since).0;
+        let now = self.ledger.time(at).0;
         let problem = match (ready, leaving, in_flight.last()) {
             _ if now <= self.ledger.fault_intervals().deadline(since, timeout) => return Ok(()),
             (_, Some(_), _) if self.kind.expires() && self.ledger.history.skewed_clocks => return Ok(()),
@@ -218,7 +220,8 @@ impl QueueTracker<'_, '_> {
     /// Returns an error with a witness for `problem`. The last of `events` gives the time of the violation.
     fn fail(&self, events: &[Position], problem: &str) -> Result<(), Witness> {
         let Self { ledger, client, kind, node, began, .. } = *self;
-        let (who, when) = (ledger.client_name(client.0), ledger.clock(events.last().copied().unwrap_or(began)));
+        let who = ledger.client_name(client.0);
+        let when = ledger.clock(events.last().copied().unwrap_or(began));
         let explanation = format!("at {when}, the {} queue of {who} on {node} {problem}", kind.name());
         Err(Witness { explanation, events: [&[began], events].concat() })
     }

@@ -47,11 +47,14 @@ pub(crate) fn applies(history: &History) -> bool {
 
 fn replay(ledger: &Ledger<'_>, group: GroupId, log: &QueueLog<'_>, checked: &mut u64) -> Option<Witness> {
     let mut ready = ReadyMessages::default();
-    let (mut held, mut requeued) = (BTreeSet::new(), BTreeSet::new());
+    let mut held = BTreeSet::new();
+    let mut requeued = BTreeSet::new();
     // The latest consecutive assignments that chose between a high message and an older normal one.
     let mut turns: Vec<(u8, Position)> = Vec::new();
     for effect in &log.effects {
-        let (normal, high, has_requeued) = (ready.oldest(NORMAL), ready.oldest(HIGH), !requeued.is_empty());
+        let normal = ready.oldest(NORMAL);
+        let high = ready.oldest(HIGH);
+        let has_requeued = !requeued.is_empty();
         match *effect.observation {
             Observation::Assigned { message, .. } => {
                 held.insert(message);

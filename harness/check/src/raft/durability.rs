@@ -218,7 +218,8 @@ impl AckedState {
         // The recovered log is longer but ends in an older term, so in an election it is less up to date than the
         // acknowledged log.
         if found.last.0.0 > index && acked_term.is_some_and(|term| found.last.1.0 < term) {
-            let (last, term) = (found.last.0.0, found.last.1.0);
+            let last = found.last.0.0;
+            let term = found.last.1.0;
             return Some((format!("that entry {index} had replaced those of term {term}, which go up to {last}"), at));
         }
         let replaced = found.last.0.0 == index && acked_term.is_some_and(|term| term != found.last.1.0);

@@ -201,7 +201,9 @@ struct Regression {
 
 impl Progress {
     fn restart(&mut self) {
-        (self.term, self.commit, self.applied) = (None, None, None);
+        self.term = None;
+        self.commit = None;
+        self.applied = None;
     }
 }
 

@@ -55,7 +55,8 @@ pub(crate) fn find_rebootstrap(ledger: &Ledger<'_>) -> Option<Judgement> {
                 elections += 1;
                 let Some(empty) = wiped.get(&node).filter(|empty| !empty.filled.contains(&group)) else { continue };
                 // Add 1 ns, because the fault that wiped the disk may end at the instant of the restart.
-                let (from, to) = (ledger.time(empty.since).0 + 1, event.at.0);
+                let from = ledger.time(empty.since).0 + 1;
+                let to = event.at.0;
                 let is_healthy = |node: NodeId| !ledger.fault_intervals().affects_node(node, from, to);
                 let mut others = holders.range((group, NodeId(0))..).take_while(|((of, _), _)| *of == group);
                 if is_healthy(node)

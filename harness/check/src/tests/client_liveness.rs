@@ -304,7 +304,8 @@ fn the_consumer_timeout_ignores_revoked_deliveries() {
 #[test]
 fn waiting_for_a_faulted_queue_does_not_count_toward_the_consumer_timeout() {
     const ANSWER: &str = "406 delivery acknowledgement on channel 1 timed out";
-    let (channel, queue) = (CHANNEL, ORDERS);
+    let channel = CHANNEL;
+    let queue = ORDERS;
     let slow_queue = |story: Story| story.begin_fault(&[Victim::Node(N2), Victim::Node(N3)]).wait(10).end_fault();
     let subscribed = || holding_unacked(0).event(EventKind::Subscribed { channel, queue });
     let cancelled = slow_queue(subscribed().wait(8).event(EventKind::Cancel { channel, queue }));

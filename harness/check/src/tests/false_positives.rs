@@ -91,7 +91,8 @@ impl Model {
     fn subscribe(&mut self, channel: ChannelId) {
         self.event(EventKind::Subscribe { channel, queue: ORDERS, prefetch: PREFETCH as u16, no_ack: false });
         self.link(channel).consumes = true;
-        let (channel, prefetch) = (channel.0.into(), Some(PREFETCH as u32));
+        let channel = channel.0.into();
+        let prefetch = Some(PREFETCH as u32);
         self.observe(Observation::ConsumerAttached { group: GROUP, owner: N1, channel, consumer: 1, prefetch });
         self.applied();
     }

@@ -133,7 +133,8 @@ fn publishers_are_unblocked_once_the_queues_are_empty() {
 
 #[test]
 fn a_blocked_publisher_is_unblocked_in_time() {
-    let (blocked, unblocked) = (EventKind::Blocked { channel: PUB }, EventKind::Unblocked { channel: PUB });
+    let blocked = EventKind::Blocked { channel: PUB };
+    let unblocked = EventKind::Unblocked { channel: PUB };
     let held = || run().event(blocked.clone()).healed();
     let never = "pub-1 was blocked by n1 at 0.018 s and was not unblocked for ";
     held().wait(20).drained().rejected(Liveness, never);

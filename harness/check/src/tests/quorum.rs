@@ -9,7 +9,8 @@ use super::*;
 const N4: NodeId = NodeId(4);
 
 fn members(index: u64, voters: &[NodeId], learners: &[NodeId]) -> Observation {
-    let (voters, learners) = (voters.to_vec(), learners.to_vec());
+    let voters = voters.to_vec();
+    let learners = learners.to_vec();
     Observation::Members { group: GROUP, index: LogIndex(index), voters: voters.into(), learners: learners.into() }
 }
 

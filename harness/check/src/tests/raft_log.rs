@@ -64,7 +64,8 @@ fn durable(term: u64, commit: u64) -> Observation {
 }
 
 fn found(term: u64, commit: u64) -> Observation {
-    let (vote, nothing) = (None, (LogIndex(0), Term(0)));
+    let vote = None;
+    let nothing = (LogIndex(0), Term(0));
     Observation::Recovered(Box::new(RecoveredState {
         group: GROUP,
         term: Term(term),

@@ -337,7 +337,8 @@ fn only_clock_skew_or_a_full_queue_excuses_an_overdue_delayed_message() {
         story.history.rules[0].dead_letters = None;
         story.history.skewed_clocks = skewed;
         let group = GroupId(99);
-        let (index, term) = (LogIndex(1), Term(1));
+        let index = LogIndex(1);
+        let term = Term(1);
         let kept = [
             Observation::GroupOpened { group, queue: "amq.delayed.later".to_owned() },
             Observation::Enqueued { group, last: 1 },
@@ -373,7 +374,8 @@ fn a_queue_is_as_long_as_its_limit_allows_and_no_longer() {
     history(false, &[&[enqueued(3), given_up(1, Reason::Length)]]).accepted(MaxLength);
     history(false, &[&[enqueued(2), given_up(1, Reason::Length)]]).rejected(MaxLength, "overflowed with a length of 2");
     history(true, &[&[enqueued(3)]]).rejected(MaxLength, "had 3 ready messages");
-    let (full, back) = ([enqueued(3), assigned(1, 7, None, 0)], [Observation::Requeued { group: GROUP, message: 1 }]);
+    let full = [enqueued(3), assigned(1, 7, None, 0)];
+    let back = [Observation::Requeued { group: GROUP, message: 1 }];
     history(true, &[&full, &back]).accepted(MaxLength);
     history(false, &[&full, &back]).rejected(MaxLength, "had 3 ready messages");
 }

@@ -119,7 +119,8 @@ impl OperationWriter<'_> {
             Some((PublishOutcome::Unknown, _)) => "unknown",
             None => "no reply before the run ended",
         };
-        let (publisher, value) = (self.ledger.client(attempt.channel), self.ledger.message(attempt.id));
+        let publisher = self.ledger.client(attempt.channel);
+        let value = self.ledger.message(attempt.id);
         // Ignore a delivery that precedes the publish. `ferret judge` then rejects it as the dequeue of a value not yet
         // enqueued.
         let end = known.filter(|end| *end >= attempt.published);

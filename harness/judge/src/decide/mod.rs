@@ -86,7 +86,8 @@ impl Checker<'_> {
                 break;
             }
             if !self.model.verbs().contains(&operation.verb) {
-                let (name, model) = (operation.verb.name(), self.model.name());
+                let name = operation.verb.name();
+                let model = self.model.name();
                 let fitting = ModelKind::ALL.into_iter().find(|model| model.verbs().contains(&operation.verb));
                 let help = match fitting {
                     Some(fitting) => {
@@ -153,7 +154,8 @@ impl Checker<'_> {
 
     fn report_bad_value(&self, index: usize, why: &str, mistakes: &mut Mistakes) {
         let operation = self.operation(index);
-        let (verb, value) = (operation.verb.name(), shortened(&operation.value.to_string()));
+        let verb = operation.verb.name();
+        let value = shortened(&operation.value.to_string());
         let span = self.history.value_span(self.text, index);
         mistakes.add(span, format!("{value} is not a valid value for `{verb}`"), "this value", why);
     }

@@ -24,7 +24,8 @@ impl Checker<'_> {
                 if *verb == Verb::Acquire { mutex::Action::Acquire(process) } else { mutex::Action::Release(process) }
             };
             let operations: Vec<_> = indices.into_iter().map(|index| self.timed_action(index, action(index))).collect();
-            let (object_name, checked) = (name.clone(), operations.len());
+            let object_name = name.clone();
+            let checked = operations.len();
             let free = || Mutex { holder: None, names: &self.history.processes };
             let decide = move |limits: &Limits<'_>| self.search(&object_name, &operations, free, limits);
             ObjectCheck { name, checked, decide: Box::new(decide) }
@@ -51,7 +52,8 @@ impl Checker<'_> {
                     Err(why) => self.report_bad_value(index, why, mistakes),
                 }
             }
-            let (object_name, checked) = (name.clone(), operations.len());
+            let object_name = name.clone();
+            let checked = operations.len();
             let counter = move || Counter { sum: initial.into() };
             let decide = move |limits: &Limits<'_>| self.search(&object_name, &operations, counter, limits);
             parts.push(ObjectCheck { name, checked, decide: Box::new(decide) });

@@ -80,7 +80,8 @@ impl Checker<'_> {
         if let Some(single_access) = operations.iter().map(single_access).collect() {
             return self.cell(name, single_access, initial, values);
         }
-        let (object_name, checked) = (name.clone(), operations.len());
+        let object_name = name.clone();
+        let checked = operations.len();
         let registers = move || Registers { initial, written: BTreeMap::new(), fingerprint: 0, keys: named, values };
         let decide = move |limits: &Limits<'_>| self.search(&object_name, &operations, registers, limits);
         ObjectCheck { name, checked, decide: Box::new(decide) }
@@ -89,7 +90,8 @@ impl Checker<'_> {
     pub(super) fn lists(&self, mistakes: &mut Mistakes) -> Decisions {
         let mut decisions = Decisions::new();
         for (name, indices) in self.by_key() {
-            let (mut lists, mut values) = (Names::default(), Values::default());
+            let mut lists = Names::default();
+            let mut values = Values::default();
             let key = self.operation(indices[0]).key;
             let mut transaction = |index: usize, mistakes: &mut Mistakes| {
                 let Operation { value, outcome, start, end, .. } = self.operation(index);

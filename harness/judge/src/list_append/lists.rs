@@ -74,7 +74,8 @@ impl Lists {
             for step in &transaction.steps {
                 let Step::Append { list, value } = *step else { continue };
                 if let Some(first) = appenders.insert((list, value), number) {
-                    let (first, second) = (transactions[first as usize].source, transaction.source);
+                    let first = transactions[first as usize].source;
+                    let second = transaction.source;
                     return Err(Anomaly::AppendedTwice { list, value, first, second });
                 }
             }
@@ -100,7 +101,8 @@ impl Lists {
                 let Step::Append { list, value } = *step else { continue };
                 let Some(&place) = places.get(&(list, value)) else { continue };
                 if last.insert(list, place).is_some_and(|before| before > place) {
-                    let (reader, appender) = (orders[&list].1, transaction.source);
+                    let reader = orders[&list].1;
+                    let appender = transaction.source;
                     return Err(Anomaly::Reversed { reader, appender, list });
                 }
             }

@@ -85,8 +85,10 @@ pub(super) fn judge(
     let Lists { transactions, orders, appenders, reads } = match Lists::new(transactions) {
         Ok(lists) => lists,
         Err(Anomaly::AppendedTwice { list, value, first, second }) => {
-            let (first, second) = (explainer.operation(first), explainer.operation(second));
-            let (value, list) = (values.value(value), &names[list as usize]);
+            let first = explainer.operation(first);
+            let second = explainer.operation(second);
+            let value = values.value(value);
+            let list = &names[list as usize];
             return ListVerdict::Undecided(format!(
                 "{value} was appended to list {list} twice, by {first} and {second}, so reads of it are ambiguous: \
                  only lists of distinct values can be checked"
@@ -103,8 +105,8 @@ pub(super) fn judge(
     let sources: Vec<usize> = cycle.iter().map(|(node, _)| transactions[*node as usize].source).collect();
     let mut sentence = "these transactions form a dependency cycle: ".to_owned();
     for (place, (_, why)) in cycle.iter().enumerate().take(SHOWN_MAX) {
-        let (one, next) =
-            (explainer.operation(sources[place]), explainer.operation(sources[(place + 1) % sources.len()]));
+        let one = explainer.operation(sources[place]);
+        let next = explainer.operation(sources[(place + 1) % sources.len()]);
         sentence += &format!("{}{one} came before {next}, ", if place == 0 { "" } else { "; " });
         sentence += &why.describe(names);
     }
@@ -131,7 +133,8 @@ fn describe_anomaly(
         Anomaly::NeverAppended { reader, list, value } => {
             let step = Step::Append { list, value };
             let by = failed.iter().find(|transaction| transaction.steps.contains(&step)).map(|failed| failed.source);
-            let (who, what) = (explainer.operation(reader), values.value(value));
+            let who = explainer.operation(reader);
+            let what = values.value(value);
             let why = match by {
                 Some(by) => format!("which was appended only by the failed transaction {}", explainer.operation(by)),
                 None => "which was never appended".to_owned(),
@@ -139,11 +142,13 @@ fn describe_anomaly(
             (format!("{who} saw {what} in list {}, {why}", name(list)), reader, by)
         }
         Anomaly::SeenTwice { reader, list, value } => {
-            let (who, what) = (explainer.operation(reader), values.value(value));
+            let who = explainer.operation(reader);
+            let what = values.value(value);
             (format!("{who} saw {what} twice in list {}, to which it was appended once", name(list)), reader, None)
         }
         Anomaly::IncompatibleOrder { reader, other, list } => {
-            let (who, other_one) = (explainer.operation(reader), explainer.operation(other));
+            let who = explainer.operation(reader);
+            let other_one = explainer.operation(other);
             let sentence = format!(
                 "{who} and {other_one} saw list {} in two orders: neither is a prefix of the other",
                 name(list)
@@ -151,7 +156,8 @@ fn describe_anomaly(
             (sentence, reader, Some(other))
         }
         Anomaly::Reversed { reader, appender, list } => {
-            let (who, by) = (explainer.operation(reader), explainer.operation(appender));
+            let who = explainer.operation(reader);
+            let by = explainer.operation(appender);
             (format!("{who} saw the appends of {by} to list {} out of order", name(list)), reader, Some(appender))
         }
         Anomaly::InternalInconsistency { reader, list } => {

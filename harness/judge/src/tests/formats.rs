@@ -10,11 +10,13 @@ type ClientEvent = (u32, &'static str, Verb, Value);
 /// client completes its operation. After an unknown outcome, the client continues under a new process number. Reads of
 /// nil are marked as failed, so that they are ignored.
 fn build_events(steps: Vec<(u32, (Verb, Value, bool), Outcome)>) -> (Vec<ClientEvent>, Vec<Operation>) {
-    let (mut events, mut operations): (Vec<ClientEvent>, Vec<Operation>) = (Vec::new(), Vec::new());
+    let mut events: Vec<ClientEvent> = Vec::new();
+    let mut operations: Vec<Operation> = Vec::new();
     let mut busy: [Option<usize>; 3] = [None; 3];
     let mut numbers = [0, 1, 2];
     for (client, (verb, value, _), outcome) in steps {
-        let (client, at) = (client as usize, events.len() as u64);
+        let client = client as usize;
+        let at = events.len() as u64;
         let Some(index) = busy[client].take() else {
             busy[client] = Some(operations.len());
             let event_value = if verb.has_result() { Value::Null } else { invocation_value(&value) };
@@ -57,7 +59,8 @@ fn edn(value: &Value) -> String {
 
 fn render_events(events: &[ClientEvent], format: Format) -> String {
     let lines = events.iter().map(|(process, kind, verb, value)| {
-        let (verb, value_edn) = (verb.name(), edn(value));
+        let verb = verb.name();
+        let value_edn = edn(value);
         match format {
             Format::JepsenEdn => format!("{{:process {process}, :type :{kind}, :f :{verb}, :value {value_edn}}}"),
             Format::JepsenText => format!("{process}\t:{kind}\t:{verb}\t{value_edn}"),

@@ -28,7 +28,8 @@ fn operation(process: u32, verb: Verb, value: Value, span: (u64, u64), outcome: 
 
 fn history(operations: Vec<Operation>) -> History {
     let names = |prefix: &str| (0..4).map(|number| format!("{prefix}{number}")).collect();
-    let (processes, keys) = (names("p"), names("k"));
+    let processes = names("p");
+    let keys = names("k");
     // The other formats do not suit generated histories: JSON Lines rejects overlapping operations of one process, and
     // the Jepsen formats ignore reads of nil.
     let format = Format::Porcupine;
@@ -123,7 +124,8 @@ impl Plain {
     }
 
     fn after_in_bag(&self, operation: &Operation) -> Vec<Plain> {
-        let (value, is_empty) = (&operation.value, self.0.len() == 1);
+        let value = &operation.value;
+        let is_empty = self.0.len() == 1;
         let same = |fits: bool| if fits { vec![self.clone()] } else { vec![] };
         match operation.verb {
             Verb::Enqueue => vec![Plain(self.0.iter().chain([value]).cloned().collect())],

@@ -50,12 +50,15 @@ impl Control {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
         let waiting = PendingRequests::default();
-        let (own, host) = (Rc::clone(&waiting), address.clone());
+        let own = Rc::clone(&waiting);
+        let host = address.clone();
         spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (waiting, host) = (Rc::clone(&own), host.clone());
+                let waiting = Rc::clone(&own);
+                let host = host.clone();
                 let serve = service_fn(move |request| {
-                    let (waiting, host) = (Rc::clone(&waiting), host.clone());
+                    let waiting = Rc::clone(&waiting);
+                    let host = host.clone();
                     async move { Ok::<_, Infallible>(respond(request, &host, &waiting).await) }
                 });
                 spawn(async move {
@@ -87,7 +90,8 @@ async fn respond(request: Request<Incoming>, host: &str, waiting: &PendingReques
             &json!({ "error": "requests from browsers or for another host are refused: use FERRET_URL without an Origin header" }),
         );
     }
-    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let method = request.method().clone();
+    let path = request.uri().path().to_owned();
     let body = match Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await {
         Ok(body) => String::from_utf8_lossy(&body.to_bytes()).into_owned(),
         Err(error) => return reply(StatusCode::BAD_REQUEST, &json!({ "error": error.to_string() })),

@@ -99,7 +99,8 @@ impl Host for LiveHost {
     }
 
     fn open_ports(&mut self, proxy: Proxy) -> Result<Variables, LiveError> {
-        let (ports, endpoints) = (self.listen_for_all(&proxy)?, self.backend.endpoints());
+        let ports = self.listen_for_all(&proxy)?;
+        let endpoints = self.backend.endpoints();
         let urls: Vec<String> =
             endpoints.values().zip(&ports).map(|(it, port)| it.url(&format!("127.0.0.1:{port}"))).collect();
         let secure: Vec<String> = urls.iter().map(|url| url.replacen("amqp://", "amqps://", 1)).collect();
@@ -134,7 +135,8 @@ impl Host for LiveHost {
 
     async fn wait_for_nodes(&mut self) -> PhaseResult<LiveError> {
         let backend = &mut self.backend;
-        let (nodes, limit) = (backend.cluster.nodes(), backend.scenario.run.liveness.max(READY_TIMEOUT));
+        let nodes = backend.cluster.nodes();
+        let limit = backend.scenario.run.liveness.max(READY_TIMEOUT);
         // A node may have been exiting when the heal saw it as running. Heal again, at most once for each node.
         for _ in &nodes {
             match backend.cluster.ready(&nodes, limit).await {

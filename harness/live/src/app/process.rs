@@ -6,7 +6,8 @@ use ferret_app::Process;
 
 /// The process that has connected from `client_port` to `server_port`. `None` if it is another user's.
 pub fn connected(client_port: u16, server_port: u16) -> Option<Process> {
-    let (local, remote) = (format!(":{client_port:04X}"), format!(":{server_port:04X}"));
+    let local = format!(":{client_port:04X}");
+    let remote = format!(":{server_port:04X}");
     let socket = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().find_map(|table| {
         fs::read_to_string(table).ok()?.lines().filter(|line| line.contains(&local)).find_map(|line| {
             let [_, from, to, _, _, _, _, _, _, inode, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {

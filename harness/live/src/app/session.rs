@@ -96,7 +96,8 @@ impl Session<'_> {
             Ok(read) => read,
             Err(why) => return Ok(Err(why)),
         };
-        let (details, written) = (scenario.details(&step), scenario.step(&step));
+        let details = scenario.details(&step);
+        let written = scenario.step(&step);
         let waits_for_event = matches!(step.trigger, Some(ferret_scenario::Trigger::Reached(..)));
         let targets_process = details.action.is_some();
         let names_nodes =
@@ -142,7 +143,8 @@ impl Session<'_> {
 
 /// Returns the JSON body of the reply to `GET /verdict`.
 fn summary(judged: &Judged) -> Value {
-    let (record, ledger) = (&judged.output.record, &judged.observations.ledger);
+    let record = &judged.output.record;
+    let ledger = &judged.observations.ledger;
     let violated = record.invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated);
     let violated: Vec<Value> = violated
         .map(|result| json!({ "name": result.name, "lost": result.lost, "explanation": result.explanation }))

@@ -85,7 +85,8 @@ pub(super) fn changes(journal: &[u8], now: u64) -> Vec<Change<'_>> {
         if kind == entry::TRUNCATE || kind == entry::WRITE && allocates() {
             resized.insert(inode, offset);
         }
-        let (extent, backup) = (Extent { at, bytes, length, old }, Backup { inode: at, number: bytes });
+        let extent = Extent { at, bytes, length, old };
+        let backup = Backup { inode: at, number: bytes };
         let flushed_after = if kind == entry::WRITE { WRITEBACK_DELAY_NS } else { COMMIT_INTERVAL_NS };
         let kind = match kind {
             entry::WRITE => Kind::Write(extent),

@@ -201,7 +201,8 @@ mod tests {
 
     fn left_after(script: &str, surviving: usize, seed: u64) -> String {
         run(script, |journal| {
-            let (bytes, backups) = (fs::read(journal)?, journal.with_extension(REMOVED));
+            let bytes = fs::read(journal)?;
+            let backups = journal.with_extension(REMOVED);
             roll_back(&changes(&bytes, 0), surviving, &backups, &mut Pcg64::seed_from_u64(seed))
         })
     }

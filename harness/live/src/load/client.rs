@@ -58,7 +58,9 @@ pub(super) async fn publish(
     let mut body = vec![b'.'; work.body.max(BODY_BYTES_MIN)];
     // The scheduled send time of each unconfirmed publish. The first entry has the delivery tag `settled + 1`.
     let mut unconfirmed: VecDeque<Option<Duration>> = VecDeque::new();
-    let (mut settled, mut waiting, mut sent) = (0, 0, 0_u64);
+    let mut settled = 0;
+    let mut waiting = 0;
+    let mut sent = 0_u64;
     let mut blocked: Option<Duration> = None;
     let mut blocked_for = Duration::ZERO;
     tally.start().await;
@@ -78,7 +80,8 @@ pub(super) async fn publish(
             body[..BODY_BYTES_MIN].copy_from_slice(&stamp.to_le_bytes());
             link.publish(&route, persistent(), &body);
             unconfirmed.push_back(Some(due));
-            (waiting, sent) = (waiting + 1, sent + 1);
+            waiting = waiting + 1;
+            sent = sent + 1;
         }
         let next = due(sent).filter(|_| may_send(waiting, sent)).or(work.until).unwrap_or(Duration::MAX);
         let event = tokio::select! {

@@ -189,7 +189,8 @@ async fn run_clients(
     let tally = Rc::new(LoadStats::new((load.publishers + load.consumers) as usize, WARM_UP));
     let mut clients = publishers(&tally, work);
     clients.extend((0..load.consumers).map(|number| -> Client {
-        let (setup, tally) = (setup(load, queue(number)), Rc::clone(&tally));
+        let setup = setup(load, queue(number));
+        let tally = Rc::clone(&tally);
         Box::pin(consume(platform.clone(), url(number), setup, tally, WARM_UP + load.duration))
     }));
     client::run_all(clients).await?;

@@ -27,10 +27,12 @@ const NODE_DESCRIPTION: [u8; 6] = [77, 0, 0, 6, 0, 5];
 pub async fn open(ports: BTreeMap<String, u16>) -> io::Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let port = listener.local_addr()?.port();
-    let (ports, starts) = (Rc::new(ports), Rc::new(Cell::new(0)));
+    let ports = Rc::new(ports);
+    let starts = Rc::new(Cell::new(0));
     spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
-            let (ports, starts) = (Rc::clone(&ports), Rc::clone(&starts));
+            let ports = Rc::clone(&ports);
+            let starts = Rc::clone(&starts);
             spawn(async move {
                 // An error means that the node has disconnected and needs no reply.
                 let _ = answer(&mut stream, port, &ports, &starts).await;

@@ -119,7 +119,8 @@ fn random_cookie() -> io::Result<String> {
 
 /// Returns the scenario's `rabbitmq.conf` lines. Adds a non-default consumer timeout unless those lines set one.
 fn scenario_settings(scenario: &Scenario) -> String {
-    let (own, timeout) = (scenario.rabbitmq_conf.trim_end(), scenario.cluster.consumer_timeout);
+    let own = scenario.rabbitmq_conf.trim_end();
+    let timeout = scenario.cluster.consumer_timeout;
     // RabbitMQ does not accept 0 for `consumer_timeout`.
     let millis = if timeout.is_zero() { NO_TIMEOUT_MS } else { timeout.as_millis() };
     match timeout == CONSUMER_TIMEOUT || own.contains("consumer_timeout") {

@@ -48,7 +48,8 @@ impl SimBackend<'_> {
     /// Returns a copy of the history and of the fault records so far.
     pub fn snapshot(&self) -> (History, Vec<FaultRecord>) {
         let zero = self.workload_state.load_began.get().unwrap_or_default();
-        let (mut history, mut faults) = (self.recorder.with(History::clone), self.nemesis.scheduler.records());
+        let mut history = self.recorder.with(History::clone);
+        let mut faults = self.nemesis.scheduler.records();
         history.rebase_time(zero);
         faults.iter_mut().for_each(|fault| rebase_fault_times(fault, zero));
         (history, faults)

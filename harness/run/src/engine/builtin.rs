@@ -41,7 +41,8 @@ impl<B: Backend> Workload<B> for BuiltinClients<'_> {
     }
 
     async fn load(&mut self, backend: &mut B) -> PhaseResult<B::Error> {
-        let (began, duration) = (backend.recorder().now(), self.scenario.run.duration);
+        let began = backend.recorder().now();
+        let duration = self.scenario.run.duration;
         let is_over =
             |backend: &B| backend.recorder().now().since(began).0 >= nanos(duration + backend.timeline_delay());
         backend.wait(self.stop, Duration::MAX, Faults::On, is_over).await?;
@@ -52,12 +53,15 @@ impl<B: Backend> Workload<B> for BuiltinClients<'_> {
     async fn settle(&mut self, backend: &mut B) -> PhaseResult<B::Error> {
         // The liveness bound counts from the moment at which the last node serves.
         backend.wait_for_boots(self.stop).await?;
-        let (recorder, run) = (&self.state.recorder, &self.scenario.run);
+        let recorder = &self.state.recorder;
+        let run = &self.scenario.run;
         let healed = recorder.now();
-        let (mut last_progress, mut idle_since) = (0, healed);
+        let mut last_progress = 0;
+        let mut idle_since = healed;
         let is_idle = |_: &B| {
             if recorder.progress() != last_progress {
-                (last_progress, idle_since) = (recorder.progress(), recorder.now());
+                last_progress = recorder.progress();
+                idle_since = recorder.now();
             }
             self.state.busy.get() == 0 && recorder.now().since(idle_since).0 >= nanos(IDLE_TIME)
         };

@@ -179,7 +179,8 @@ impl Scheduler {
 
     /// Resolves the step's targets to nodes, and records that it began and which nodes and clients it may harm.
     pub fn begin_step(&mut self, DueStep { fault, step }: DueStep, roster: &Roster) -> BegunStep {
-        let (began, written) = (self.recorder.now(), &self.scenario.steps[step.step]);
+        let began = self.recorder.now();
+        let written = &self.scenario.steps[step.step];
         let waited = format_duration(self.elapsed().unwrap_or_default().saturating_sub(step.at));
         let mut targets = Vec::new();
         let _ = written.action.map(|target| targets.push(target.clone()));
@@ -222,7 +223,8 @@ impl Scheduler {
         let record = &mut self.records[fault as usize];
         // Both the backend and the workload report the effect of a `heal`.
         if had_effect || !record.bit {
-            (record.bit, record.effect) = (had_effect, description);
+            record.bit = had_effect;
+            record.effect = description;
         }
     }
 
@@ -287,7 +289,8 @@ impl Scheduler {
     }
 
     fn enqueue(&mut self, step: DrawnStep, details: StepDetails) -> u32 {
-        let (fault, written) = (self.records.len() as u32, &self.scenario.steps[step.step]);
+        let fault = self.records.len() as u32;
+        let written = &self.scenario.steps[step.step];
         let kind = details.action.as_ref().map_or(step.action.kind(), |action| action.fault.key());
         self.details.push(details);
         self.records.push(FaultRecord {

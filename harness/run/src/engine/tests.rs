@@ -31,7 +31,8 @@ timeline = {{ steps = [{steps}] }}"#
 
 impl Fixture {
     fn new(leaders: Leaders, seed: u64, steps: &str) -> Self {
-        let (scenario, seconds) = (Rc::new(scenario(steps)), Rc::new(Cell::new(0)));
+        let scenario = Rc::new(scenario(steps));
+        let seconds = Rc::new(Cell::new(0));
         let clock = Rc::clone(&seconds);
         let recorder = Rc::new(Recorder::new(History::default(), move || Nanos(clock.get() * 1_000_000_000), |_| {}));
         let mut scheduler =

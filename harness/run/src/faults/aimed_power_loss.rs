@@ -49,7 +49,8 @@ impl FileWatch {
 
 impl WatchedDisk {
     fn is_due(&mut self, world: &World) -> bool {
-        let (disk, now) = (world.disk(self.machine), world.now().0);
+        let disk = world.disk(self.machine);
+        let now = world.now().0;
         let syncs = disk.counters().syncs;
         let draw = |bound| stable_hash(&(world.config().seed, now, self.node, bound)) % bound;
         let has_changed = std::mem::replace(&mut self.changes, disk.file_changes()) < self.changes;

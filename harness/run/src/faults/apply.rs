@@ -54,9 +54,11 @@ impl Nemesis {
             }
             Action::Pause { node } => self.pause(fault, &node.nodes),
             Action::Heal => {
-                let (active_before, down) = (self.active.len(), self.down_count());
+                let active_before = self.active.len();
+                let down = self.down_count();
                 self.heal();
-                let (active_after, down_after) = (self.active.len(), self.down_count());
+                let active_after = self.active.len();
+                let down_after = self.down_count();
                 let effect = self.impairments.effect(fault);
                 effect.faults_ended = (active_before - active_after) as u64;
                 effect.nodes_started = down.saturating_sub(down_after);

@@ -27,7 +27,8 @@ pub const CATALOGUE: &[CatalogueEntry] = &{
 
 /// Writes an entry for each example of each fault, as far as `entries` has room. Returns the number of examples.
 const fn list_faults(entries: &mut [CatalogueEntry]) -> usize {
-    let (mut groups, mut count) = (GROUPS, 0);
+    let mut groups = GROUPS;
+    let mut count = 0;
     while let [(part, faults), rest @ ..] = groups {
         groups = rest;
         let mut faults = *faults;

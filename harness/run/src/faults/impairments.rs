@@ -344,7 +344,8 @@ impl Impairments {
     }
 
     fn apply_setting(&self, resource: FaultResource, impairment: &Impairment) {
-        let (world, defaults) = (&self.world, self.world.config());
+        let world = &self.world;
+        let defaults = self.world.config();
         let combine = |one: f64, other: f64| 1.0 - (1.0 - one) * (1.0 - other);
         match (resource, impairment) {
             (FaultResource::LinkQuality { from, to, .. }, Impairment::LinkQuality(link_impairment)) => {
@@ -356,7 +357,8 @@ impl Impairments {
                         world.set_reorder(from, to, Some(Reorder { share: *share, delay: delay.min..delay.max }));
                     }
                     LinkFault::Bandwidth { bytes_per_second, queue_bytes } => {
-                        let (bytes_per_second, queue_bytes) = (*bytes_per_second, *queue_bytes);
+                        let bytes_per_second = *bytes_per_second;
+                        let queue_bytes = *queue_bytes;
                         world.set_bandwidth(from, to, Some(Bandwidth { bytes_per_second, queue_bytes }));
                     }
                 }

@@ -78,7 +78,9 @@ impl Shared {
                 self.request_queued.notified().await;
                 continue;
             };
-            let (shared, addresses, platform_) = (Rc::clone(&self), addresses.clone(), platform.clone());
+            let shared = Rc::clone(&self);
+            let addresses = addresses.clone();
+            let platform_ = platform.clone();
             platform.spawn("errand", async move {
                 let reply = send_request(&platform_, &addresses, &request, REQUEST_TIMEOUT).await;
                 shared.replies.borrow_mut().insert(fault, reply);

@@ -38,7 +38,9 @@ pub(super) struct Latencies {
 
 impl Latencies {
     pub(super) fn new(bucket_ns: u64) -> Self {
-        let (buckets, deliveries, latest) = (Vec::new(), Vec::new(), [histogram(), histogram()]);
+        let buckets = Vec::new();
+        let deliveries = Vec::new();
+        let latest = [histogram(), histogram()];
         Self { bucket_ns, buckets, deliveries, latest, confirm: histogram(), end_to_end: histogram() }
     }
 
@@ -88,7 +90,8 @@ impl Latencies {
         let [confirms, deliveries] = self.latest.each_mut().map(|latest| quantiles(latest).inspect(|_| latest.reset()));
         self.deliveries.resize(self.buckets.len(), None);
         if let (Some(bucket), Some(last)) = (self.buckets.last_mut(), self.deliveries.last_mut()) {
-            (bucket.confirm, *last) = (confirms, deliveries);
+            bucket.confirm = confirms;
+            *last = deliveries;
         }
     }
 }

@@ -239,7 +239,8 @@ mod tests {
 
     #[test]
     fn availability_includes_gets_and_is_unknown_without_replies() {
-        let (channel, queue) = (ChannelId(0), QueueId(0));
+        let channel = ChannelId(0);
+        let queue = QueueId(0);
         let get = || EventKind::Get { channel, queue, no_ack: false };
         let nothing = || EventKind::GetReply { channel, queue, delivery: None };
         let stuck = latency(&history(vec![(0, get()), (10, nothing()), (500, get()), (6_500, nothing())]));

@@ -149,7 +149,8 @@ impl ProcessAction {
 
     /// Returns the key and the value as they are written in a step.
     pub fn to_toml(&self) -> String {
-        let (process, queue) = (self.process.as_deref().map(quoted), self.queue.as_deref().map(quoted));
+        let process = self.process.as_deref().map(quoted);
+        let queue = self.queue.as_deref().map(quoted);
         inline_table(self.fault.key(), [("process", process), ("queue", queue), ("every", self.every.map(time))])
     }
 }
@@ -233,7 +234,8 @@ impl StepTable {
 impl StepChecker<'_> {
     pub(crate) fn process_action(&mut self, key: &ProcessKey<'_>, step: &StepTable) -> Option<ProcessAction> {
         if let Some((others, is_set)) = key.other.filter(|(_, is_set)| *is_set == key.process.0.is_some()) {
-            let (what, keys) = (format!("`{}`", key.fault.key()), format!("{others} or `process`"));
+            let what = format!("`{}`", key.fault.key());
+            let keys = format!("{others} or `process`");
             self.report_not_exactly_one_key(is_set, key.span, &what, &keys);
             return None;
         }

@@ -179,7 +179,8 @@ impl Checker<'_> {
     }
 
     fn checks(&mut self, file: &File) -> Vec<Check> {
-        let (mut seen, mut checks) = (BTreeMap::new(), Vec::new());
+        let mut seen = BTreeMap::new();
+        let mut checks = Vec::new();
         for At { value: table, span } in &file.checks {
             let name = self.name(&table.name, "a check");
             self.check_unique(&mut seen, &table.name, "check");
@@ -228,7 +229,8 @@ impl Checker<'_> {
         let numbered: Vec<String> = processes.iter().filter(|it| it.count > 1).flat_map(Process::instances).collect();
         for (Process { name, .. }, table) in processes.iter().zip(tables).filter(|(it, _)| numbered.contains(&it.name))
         {
-            let (message, help) = (format!("two processes are called `{name}`"), "choose another name".to_owned());
+            let message = format!("two processes are called `{name}`");
+            let help = "choose another name".to_owned();
             self.problems.add(&table.span, message, "a group with a `count` has this name too", Some(help));
         }
     }

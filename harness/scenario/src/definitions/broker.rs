@@ -167,7 +167,8 @@ impl VhostDefinitions {
         let mut queues: Vec<&String> = self.queues.keys().filter(|name| mentions.has_queue(name)).collect();
         let mut exchanges: Vec<&String> = mentions.exchange_refs.iter().collect();
         if queues.is_empty() && exchanges.is_empty() {
-            (queues, exchanges) = (self.queues.keys().collect(), self.exchanges.keys().collect());
+            queues = self.queues.keys().collect();
+            exchanges = self.exchanges.keys().collect();
         }
         plan.finish(&queues, &exchanges)
     }

@@ -53,7 +53,8 @@ pub(super) struct Converter<'a> {
 
 impl<'a> Converter<'a> {
     pub(super) fn new(broker: &'a VhostDefinitions, mentions: &'a Mentions, setting: &'a RunSettings) -> Self {
-        let (tables, made) = (Tables::default(), BTreeMap::new());
+        let tables = Tables::default();
+        let made = BTreeMap::new();
         Self { broker, mentions, setting, tables, visited: made, order: Vec::new(), deferred: Vec::new() }
     }
 
@@ -135,8 +136,8 @@ impl<'a> Converter<'a> {
         let mut unhandled: BTreeSet<&str> = arguments.keys().map(String::as_str).collect();
         unhandled.retain(|key| !IGNORED_ARGUMENTS.contains(key) && !key.starts_with("x-ha-"));
         write_limits(&arguments, self.setting, &mut table, &mut unhandled);
-        let (exchange, key) =
-            (text(&arguments, "x-dead-letter-exchange"), text(&arguments, "x-dead-letter-routing-key"));
+        let exchange = text(&arguments, "x-dead-letter-exchange");
+        let key = text(&arguments, "x-dead-letter-routing-key");
         unhandled.remove("x-dead-letter-exchange");
         unhandled.remove("x-dead-letter-routing-key");
         match (exchange, key) {

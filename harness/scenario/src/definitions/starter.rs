@@ -58,7 +58,9 @@ pub fn scenario_for(name: &str, file: &str, json: &str, vhost: Option<&str>) -> 
     let outline =
         StarterBuilder { name, file, vhost, broker: &broker, dead_letter_queues: broker.dead_letter_queues() };
     let candidates: Vec<&str> = broker.queues.keys().take(CANDIDATES_MAX).map(String::as_str).collect();
-    let (mut candidates, mut used, mut left_out) = (candidates.as_slice(), Vec::new(), Vec::new());
+    let mut candidates = candidates.as_slice();
+    let mut used = Vec::new();
+    let mut left_out = Vec::new();
     while used.len() < QUEUES_MAX && !candidates.is_empty() {
         let (next, others) = candidates.split_at((QUEUES_MAX - used.len()).min(candidates.len()));
         outline.partition_supported(next, json, &mut used, &mut left_out);

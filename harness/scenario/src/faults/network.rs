@@ -466,7 +466,8 @@ impl StepChecker<'_> {
     fn one_way(&mut self, at: &At<OneWayTable>) -> Option<Action<Vec<Target>>> {
         let from = self.targets(&at.value.from);
         let to = self.targets(&at.value.to);
-        let (from, to) = (from?, to?);
+        let from = from?;
+        let to = to?;
         if from == to && matches!(from[..], [Target::Node(_) | Target::Leader(_)]) {
             let help = "name two different ends, such as `to = \"all\"`".to_owned();
             self.problems.add(&at.span, "this cuts a node off from itself", "both ends are the same", Some(help));
@@ -492,7 +493,8 @@ impl StepChecker<'_> {
         to: &Field<OneOrMany>,
         fault: Option<LinkFault>,
     ) -> Option<Action<Vec<Target>>> {
-        let (from, to) = (self.targets(from), self.targets(to));
+        let from = self.targets(from);
+        let to = self.targets(to);
         Some(Action::Weather { from: from?, to: to?, weather: fault? })
     }
 }

@@ -215,7 +215,8 @@ impl ClientGenerator {
         let of = |key| ("queues", queue, key);
         let mut required = scenario.expect.invariants.clone();
         required.retain(|invariant| !may_be_vacuous(*invariant));
-        let (publishers, consumers) = (scenario.publishers.iter(), scenario.consumers.iter());
+        let publishers = scenario.publishers.iter();
+        let consumers = scenario.consumers.iter();
         let publishers = || publishers.clone().enumerate().filter(|(_, group)| group.queue == queue).map(|(at, _)| at);
         let consumers = || {
             let acks = |group: &Consumers| group.queue == queue && group.ack == AckMode::Manual;
@@ -290,7 +291,8 @@ impl ClientGenerator {
             if !self.one_in(2) || by_headers && group.properties {
                 continue;
             }
-            let (of, name) = (|key| ("publishers", index, key), scenario.queues[group.queue].name.as_str());
+            let of = |key| ("publishers", index, key);
+            let name = scenario.queues[group.queue].name.as_str();
             self.maybe_set(1, of("exchange"), |_| EXCHANGE.into());
             match by_headers {
                 true => {

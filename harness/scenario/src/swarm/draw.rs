@@ -227,7 +227,8 @@ impl FaultGenerator<'_> {
             steps.extend(self.data_loss(kind, from));
             from - QUIET_BEFORE_MS..from + DATA_LOSS_MS + QUIET_AFTER_MS
         });
-        let (percent, per_minute) = (self.rng.random_range(25..=100u64), self.swarm.intensity);
+        let percent = self.rng.random_range(25..=100u64);
+        let per_minute = self.swarm.intensity;
         let count = per_minute * percent as f64 / 100.0 * load as f64 / 60_000.0;
         let mut kinds: Vec<Kind> =
             (0..(count as u64).clamp(2, 1_000)).map_while(|_| self.rng.one_of(&enabled)).collect();
@@ -319,7 +320,8 @@ impl FaultGenerator<'_> {
                 until(self.link_endpoints([("share", share)]))
             }
             Kind::Reorder => {
-                let (share, delay) = (self.share(20, 500), self.rng.log_uniform(4, 200));
+                let share = self.share(20, 500);
+                let delay = self.rng.log_uniform(4, 200);
                 let delay = format!("{}ms..{}ms", delay / 2, delay);
                 until(self.link_endpoints([("share", share), ("delay", delay.into())]))
             }
@@ -336,7 +338,8 @@ impl FaultGenerator<'_> {
                 until(table([("node", self.any_nodes())]))
             }
             Kind::RollingRestart => {
-                let (down, pause) = (self.rng.log_uniform(100, 2_000), self.rng.log_uniform(100, 3_000));
+                let down = self.rng.log_uniform(100, 2_000);
+                let pause = self.rng.log_uniform(100, 3_000);
                 let target = [("node", "all".into()), ("down", time(down).into()), ("pause", time(pause).into())];
                 // Derived from `down` instead of the RNG, so that existing seeds keep the rest of their timeline.
                 let how = (down % 2 == 0).then_some(("how", "stop".into()));
@@ -359,7 +362,8 @@ impl FaultGenerator<'_> {
             }
             Kind::DiskError => self.disk_error(at, lasts, load),
             Kind::ClockJump => {
-                let (way, by) = (if self.rng.coin() { "forward" } else { "back" }, self.rng.log_uniform(1, 3_600_000));
+                let way = if self.rng.coin() { "forward" } else { "back" };
+                let by = self.rng.log_uniform(1, 3_600_000);
                 until(table([("node", self.any_nodes()), (way, time(by).into())]))
             }
             Kind::ClockDrift => {
@@ -422,7 +426,8 @@ impl FaultGenerator<'_> {
     }
 
     fn removal(&mut self, at: u64) -> DrawnStep {
-        let (named, role) = (self.members.remaining_at(at), self.queue_with_followers());
+        let named = self.members.remaining_at(at);
+        let role = self.queue_with_followers();
         let target = self.rng.one_of(&named);
         let (target, node) = match (self.rng.random_range(0..4), role, target) {
             (0, Some(queue), _) => (None, format!("leader:{queue}")),
@@ -469,7 +474,8 @@ impl FaultGenerator<'_> {
     fn admin_action(&mut self, kind: Kind) -> InlineTable {
         let queues = &self.scenario.queues;
         let queue = &queues[self.rng.random_range(0..queues.len())];
-        let (followers, queue) = (queue.group_size > 1, queue.name.as_str());
+        let followers = queue.group_size > 1;
+        let queue = queue.name.as_str();
         let role = match (kind, self.rng.random_range(0..4)) {
             (_, 0) => self.random_node(),
             (Kind::Shrink, 1) => format!("leader:{queue}"),
@@ -493,7 +499,8 @@ impl FaultGenerator<'_> {
             (6, _) => ("all".into(), self.random_node().into()),
             _ => {
                 let mut names = self.shuffled().into_iter();
-                let (one, other) = (names.next(), names.next());
+                let one = names.next();
+                let other = names.next();
                 (one.expect("two nodes at least").into(), other.expect("two nodes at least").into())
             }
         };

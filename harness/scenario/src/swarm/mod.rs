@@ -165,8 +165,8 @@ impl Checker<'_> {
                 Some(help),
             );
         } else if swarm.combinations && !scenario.expect.thresholds.is_empty() {
-            let (label, help) =
-                ("the generated queues and outages would exceed the thresholds", "take `thresholds` out of `[expect]`");
+            let label = "the generated queues and outages would exceed the thresholds";
+            let help = "take `thresholds` out of `[expect]`";
             self.problems.add(
                 &at.span,
                 "`combinations` cannot be used with `thresholds`",

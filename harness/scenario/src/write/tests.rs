@@ -6,7 +6,8 @@ use super::*;
 fn without_source(mut scenario: Scenario) -> Scenario {
     scenario.text.clear();
     for step in &mut scenario.steps {
-        (step.line, step.span) = (0, 0..0);
+        step.line = 0;
+        step.span = 0..0;
     }
     scenario
 }

@@ -16,7 +16,8 @@ pub fn causes<'a>(
     let mut failed: Vec<_> =
         runs.enumerate().filter(|(_, (_, run))| !matches!(run.verdict, Verdict::Pass | Verdict::Incomplete)).collect();
     failed.sort_by_key(|(_, (point, _))| point.complexity());
-    let (mut causes, mut known) = (Vec::<FailureCause>::new(), BTreeMap::new());
+    let mut causes = Vec::<FailureCause>::new();
+    let mut known = BTreeMap::new();
     for (index, (point, run)) in failed {
         let (invariant, consequence) = consequence(run, application);
         let violated: Vec<&String> = run.violated().map(|result| &result.name).collect();

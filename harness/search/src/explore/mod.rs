@@ -121,7 +121,8 @@ impl Planner<'_> {
     pub fn first_faults(&self, events: &[ProtocolEvent]) -> Vec<Point> {
         let mut points = Vec::new();
         for class in classes(events) {
-            let (last, steady) = (class.events.len() - 1, class.steady_position());
+            let last = class.events.len() - 1;
+            let steady = class.steady_position();
             for position in BTreeSet::from([0, steady, last]) {
                 points.extend(self.points(events, &class, class.events[position], position != steady));
             }
@@ -204,7 +205,8 @@ impl Planner<'_> {
     /// Returns the milliseconds from an event to the start and the end of each fsync in the work that follows it. The
     /// fsyncs of helpers count too, because a database commits for its clients.
     fn fsync_delays(&self, events: &[ProtocolEvent], index: usize) -> BTreeSet<u64> {
-        let (event, work) = (&events[index], working_time(events, index));
+        let event = &events[index];
+        let work = working_time(events, index);
         let helpers = self.application.processes.iter().filter(|process| process.role == Role::Helper);
         let writers: Vec<String> =
             helpers.flat_map(|helper| helper.instances()).chain([event.process.clone()]).collect();
@@ -265,7 +267,8 @@ impl Planner<'_> {
 
 /// Returns the time from an event until its process next publishes or acks, or else until its next event.
 fn working_time(events: &[ProtocolEvent], index: usize) -> Duration {
-    let (event, unknown) = (&events[index], Duration::from_millis(20));
+    let event = &events[index];
+    let unknown = Duration::from_millis(20);
     let mut later =
         events[index + 1..].iter().filter(|later| later.process == event.process && later.at_ns > event.at_ns);
     let sent = later.clone().find(|later| matches!(later.kind, MessageCounter::Published | MessageCounter::Acked));
@@ -291,9 +294,11 @@ fn classes(events: &[ProtocolEvent]) -> Vec<Class> {
         let class = classes.entry((&event.group, event.kind, queue.clone(), address.clone(), event.redelivered));
         let new = || {
             let mut trigger = ProtocolTrigger::after(event.kind, 1);
-            let (filter, is_literal) = (&mut trigger.filter, |name: &String| !name.contains('*'));
+            let filter = &mut trigger.filter;
+            let is_literal = |name: &String| !name.contains('*');
             let (exchange, key) = address.clone().filter(|_| count > 1).unzip();
-            (filter.process, filter.redelivered) = (Some(event.group.clone()), event.redelivered.then_some(true));
+            filter.process = Some(event.group.clone());
+            filter.redelivered = event.redelivered.then_some(true);
             [filter.queue, filter.exchange, filter.key] =
                 [queue.clone(), exchange, key].map(|it| it.filter(is_literal));
             let route = Route { queue: queue.clone(), address: address.clone() };
@@ -312,7 +317,8 @@ fn predicate(
     address: Option<(String, String)>,
     names_key: bool,
 ) -> String {
-    let ((exchange, key), queue) = (address.unwrap_or_default(), queue.unwrap_or("a queue".to_owned()));
+    let (exchange, key) = address.unwrap_or_default();
+    let queue = queue.unwrap_or("a queue".to_owned());
     let detail = if names_key && !exchange.is_empty() && !key.is_empty() { format!(" ({key})") } else { String::new() };
     let target = if exchange.is_empty() { key } else { exchange };
     let message = if event.redelivered { "a redelivered message" } else { "a message" };

@@ -230,7 +230,8 @@ impl Samples<'_> {
             let value = |run: &&BaselineRun| Some((run.seed, *run.metrics.get(metric.name)? as f64));
             runs.iter().filter_map(value).collect()
         };
-        let (was, now) = (values(self.was), values(self.now));
+        let was = values(self.was);
+        let now = values(self.now);
         if was.is_empty() || now.is_empty() {
             return None;
         }
@@ -245,12 +246,14 @@ impl Samples<'_> {
         let tolerated = |value: f64| bad(value) + value * tolerance + metric.slack();
         let limits: Vec<f64> = was.iter().map(|(_, value)| tolerated(*value)).collect();
         let mean = |values: &[(u64, f64)]| values.iter().map(|(_, value)| value).sum::<f64>() / values.len() as f64;
-        let (mean_was, mean_now) = (mean(&was), mean(&now));
+        let mean_was = mean(&was);
+        let mean_now = mean(&now);
         let is_worse = bad(mean_now) > tolerated(mean_was);
         let p_value = if is_worse {
             p_value_greater(&limits, &bad_ones(&now))
         } else {
-            let (was, now) = (bad_ones(&was), bad_ones(&now));
+            let was = bad_ones(&was);
+            let now = bad_ones(&now);
             // Use a two-sided test.
             (2.0 * p_value_greater(&was, &now).min(p_value_greater(&now, &was))).min(1.0)
         };
@@ -389,7 +392,8 @@ mod tests {
 
     #[test]
     fn a_metric_on_only_one_side_is_reported() {
-        let (with, without) = (runs("confirm.p50", [(1, 7), (2, 7)]), runs("confirm.p99", [(1, 7), (2, 7)]));
+        let with = runs("confirm.p50", [(1, 7), (2, 7)]);
+        let without = runs("confirm.p99", [(1, 7), (2, 7)]);
         let both = |one: &[BaselineRun], other: &[BaselineRun]| {
             one_sided("s", &one.iter().collect::<Vec<_>>(), &other.iter().collect::<Vec<_>>())
         };

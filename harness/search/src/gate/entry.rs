@@ -52,7 +52,8 @@ impl Validator<'_> {
     }
 
     fn live(&mut self, table: &LiveTable) -> Option<Entry> {
-        let (repeat, command) = (value(&table.repeat).unwrap_or(1), value(&table.command).unwrap_or_default());
+        let repeat = value(&table.repeat).unwrap_or(1);
+        let command = value(&table.command).unwrap_or_default();
         self.entry(&table.scenarios, &table.broker, &table.jobs, Mode::Live { repeat, command })
     }
 

@@ -87,7 +87,8 @@ impl Policy {
         if entries.is_empty() {
             return Ok(policy);
         }
-        let (mut problems, help) = (Problems::new(path, text), Some("use `ferret gate`".to_owned()));
+        let mut problems = Problems::new(path, text);
+        let help = Some("use `ferret gate`".to_owned());
         problems.add(&(0..0), "this program cannot run `[[live]]` or `[[explore]]`", "in this policy", help);
         Err(problems.into_sorted())
     }

@@ -9,7 +9,8 @@ const VALUES_MAX: usize = 48;
 /// Returns the exact one-sided p-value: the probability that `now` ranks at least this far above `was` if both come
 /// from the same distribution.
 pub(super) fn p_value_greater(was: &[f64], now: &[f64]) -> f64 {
-    let (was, now) = (downsample(was), downsample(now));
+    let was = downsample(was);
+    let now = downsample(now);
     if was.is_empty() || now.is_empty() {
         return 1.0;
     }
@@ -36,7 +37,8 @@ pub(super) fn p_value_greater(was: &[f64], now: &[f64]) -> f64 {
 
 /// Returns the smallest possible result of [`p_value_greater`] for samples of these sizes.
 pub(super) fn min_p_value(was: usize, now: usize) -> f64 {
-    let (was, now) = (was.min(VALUES_MAX), now.min(VALUES_MAX));
+    let was = was.min(VALUES_MAX);
+    let now = now.min(VALUES_MAX);
     // Computes 1 / C(was + now, now).
     (1..=now).map(|place| place as f64 / (was + place) as f64).product()
 }
@@ -74,7 +76,8 @@ mod tests {
     #[test]
     fn disjoint_samples_have_the_minimum_p_value() {
         for (was, now) in [(1, 1), (3, 3), (2, 16), (10, 6), (20, 2)] {
-            let (low, high) = (vec![1.0; was], vec![2.0; now]);
+            let low = vec![1.0; was];
+            let high = vec![2.0; now];
             assert!(near(p_value_greater(&low, &high), min_p_value(was, now)), "{was} {now}");
         }
     }

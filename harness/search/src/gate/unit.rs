@@ -147,7 +147,8 @@ pub fn join<'a>(parts: &[Part], units: &'a [Vec<Unit>]) -> Result<Vec<(usize, &'
             what: "the live runs or explorations",
         });
     }
-    let (mut joined, mut missing) = (Vec::new(), Vec::new());
+    let mut joined = Vec::new();
+    let mut missing = Vec::new();
     for (index, unit) in plan.iter().enumerate() {
         let run = format!("{} seed {}", unit.name, unit.seed);
         let mut made = units.iter().map(|list| &list[index]).enumerate().filter(|(_, unit)| unit.has_started());

@@ -49,7 +49,9 @@ pub(super) fn restore_defaults(_: Goal, best: &Reproduction) -> Vec<Proposal> {
         },
         |scenario| {
             scenario.publishers.iter_mut().for_each(|group| {
-                (group.exchange, group.delay, group.routing) = (None, None, Routing::default());
+                group.exchange = None;
+                group.delay = None;
+                group.routing = Routing::default();
             });
         },
         |scenario| scenario.publishers.iter_mut().for_each(|group| group.expires = None),
@@ -140,6 +142,7 @@ pub(super) fn round_times(_: Goal, best: &Reproduction) -> Vec<Proposal> {
 
 /// Rounds `time` to the nearest multiple of `grain`.
 fn rounded(time: Duration, grain: Duration) -> Duration {
-    let (time, grain) = (time.as_nanos(), grain.as_nanos());
+    let time = time.as_nanos();
+    let grain = grain.as_nanos();
     Duration::from_nanos(u64::try_from((time + grain / 2) / grain * grain).unwrap_or(u64::MAX))
 }

@@ -92,7 +92,8 @@ pub(super) fn only_queue(scenario: &Scenario, queue: usize) -> Scenario {
         rules.dead_letters = rules.dead_letters.filter(is_same_queue).map(|_| QueueId(0));
         rules.letters_also.clear();
         if rules.dead_letters.is_none() {
-            (rules.letter_exchange, rules.letter_key) = (None, None);
+            rules.letter_exchange = None;
+            rules.letter_key = None;
         }
         scenario.publishers.retain(|group| is_kept(group.queue));
         scenario.consumers.retain(|group| is_kept(group.queue));

@@ -96,7 +96,8 @@ impl Contents {
         if data.is_empty() {
             return;
         }
-        let (start, end) = (offset as usize, offset as usize + data.len());
+        let start = offset as usize;
+        let end = offset as usize + data.len();
         let old_len = self.bytes.len();
         self.version += 1;
         // The zero-filled gap before `start` is unsynced too.
@@ -180,7 +181,8 @@ impl Contents {
 
     /// Truncates the file, or extends it with zeros.
     pub fn set_len(&mut self, len: u64) {
-        let (old, new) = (self.bytes.len(), len as usize);
+        let old = self.bytes.len();
+        let new = len as usize;
         if old == new {
             return;
         }
@@ -269,7 +271,8 @@ impl Contents {
         }
         let unsynced = std::mem::take(&mut self.unsynced);
         for (sector, extent) in unsynced.extents().flat_map(|it| it.sectors().map(move |sector| (sector, it))) {
-            let (start, end) = (sector * SECTOR_BYTES as u64, (sector + 1) * SECTOR_BYTES as u64);
+            let start = sector * SECTOR_BYTES as u64;
+            let end = (sector + 1) * SECTOR_BYTES as u64;
             if start >= seen_len && shrunk {
                 continue;
             }

@@ -379,7 +379,8 @@ impl Connection {
         let unread = self.received.has_unread();
         self.owner = Owner::Orphan;
         self.give_up_at = now + self.timeouts.map_or(nanos(config.user_timeout), |it| it.retransmission());
-        (self.read_waker, self.write_waker) = (None, None);
+        self.read_waker = None;
+        self.write_waker = None;
         self.received.discard();
         match self.phase {
             Phase::Established if !unread => self.finish(),

@@ -138,7 +138,8 @@ impl Wire {
     }
 
     fn send(&mut self, now: u64, segment: Segment, captured: Option<CaptureIndex>) -> Departure {
-        let (from, to) = (segment.from, segment.to);
+        let from = segment.from;
+        let to = segment.to;
         let link = &mut self.links[from.0 as usize][to.0 as usize];
         link.counters.sent += 1;
         if link.is_cut {

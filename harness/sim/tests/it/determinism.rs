@@ -187,7 +187,8 @@ fn recording_changes_nothing_and_shows_the_first_event_that_differs() {
 #[test]
 fn dropping_a_world_leaks_nothing() {
     let seen = std::rc::Rc::new(());
-    let (by_sink, by_process) = (seen.clone(), seen.clone());
+    let by_sink = seen.clone();
+    let by_process = seen.clone();
     let world = World::new(WorldConfig::default(), std::rc::Rc::new(move |_, _, _| drop(by_sink.clone())));
     let server = machine(&world, "server", echo);
     machine(&world, "c1", move |platform| {

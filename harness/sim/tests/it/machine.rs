@@ -47,7 +47,8 @@ fn a_pause_holds_every_poll_and_lets_timers_fire_late() {
 #[test]
 fn a_paused_process_receives_tcp_data_until_its_window_is_full() {
     let world = world(WorldConfig::default());
-    let (written, received) = (Recorded::new(), Recorded::new());
+    let written = Recorded::new();
+    let received = Recorded::new();
     let seen = received.clone();
     let b = machine(&world, "b", move |platform| {
         let seen = seen.clone();
@@ -248,7 +249,8 @@ fn a_panic_in_a_kernel_fails_the_run() {
     // The kernel's own task delivers loopback packets, and so wakes the listener.
     machine(&world, "n1", |platform| async move {
         let mut listener = platform.listen("n1:1").await.unwrap();
-        let (mut accept, waker) = (pin!(listener.accept()), Waker::from(Arc::new(PanicsOnWake)));
+        let mut accept = pin!(listener.accept());
+        let waker = Waker::from(Arc::new(PanicsOnWake));
         assert!(accept.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         let _stream = platform.connect("n1:1").await;
         platform.sleep(millis(100)).await;
@@ -300,10 +302,13 @@ fn observations_reach_the_sink_with_time_and_node() {
 
 /// Starts a process with two tasks: one yields ten times per work item, and the other ticks every 10 ms.
 fn worker_and_ticker(world: &World) -> (MachineId, Recorded<Duration>, Recorded<Duration>) {
-    let (worked, ticked) = (Recorded::new(), Recorded::new());
-    let (work, ticks) = (worked.clone(), ticked.clone());
+    let worked = Recorded::new();
+    let ticked = Recorded::new();
+    let work = worked.clone();
+    let ticks = ticked.clone();
     let id = machine(world, "a", move |platform| {
-        let (work, ticks) = (work.clone(), ticks.clone());
+        let work = work.clone();
+        let ticks = ticks.clone();
         async move {
             let worker = platform.clone();
             platform.spawn("worker", async move {

@@ -38,12 +38,17 @@ struct Ticker {
 /// Starts a [`Ticker`]. If `interval` is zero, a sends one number and then blocks on a read.
 fn ticker(config: WorldConfig, interval: Duration) -> Ticker {
     let world = world(config);
-    let (received, failed_at_a, failed_at_b) = (Recorded::new(), Recorded::new(), Recorded::new());
-    let (seen, failed) = (received.clone(), failed_at_b.clone());
+    let received = Recorded::new();
+    let failed_at_a = Recorded::new();
+    let failed_at_b = Recorded::new();
+    let seen = received.clone();
+    let failed = failed_at_b.clone();
     let b = machine(&world, "b", move |platform| {
-        let (seen, failed) = (seen.clone(), failed.clone());
+        let seen = seen.clone();
+        let failed = failed.clone();
         accept_all(platform, move |platform, mut stream| {
-            let (seen, failed) = (seen.clone(), failed.clone());
+            let seen = seen.clone();
+            let failed = failed.clone();
             async move {
                 loop {
                     match stream.read_u64().await {
@@ -118,7 +123,8 @@ fn a_partition_of_30_s_ends_a_stream_if_the_user_timeout_is_shorter() {
     run(&ticker.world, seconds(1));
     partition(&ticker.world, ticker.a, ticker.b);
     run(&ticker.world, seconds(30));
-    let (a, b) = (ticker.failed_at_a.last().unwrap(), ticker.failed_at_b.last().unwrap());
+    let a = ticker.failed_at_a.last().unwrap();
+    let b = ticker.failed_at_b.last().unwrap();
     assert_eq!((a.0, b.0), (ErrorKind::TimedOut, ErrorKind::TimedOut));
     assert!((seconds(20)..seconds(30)).contains(&a.1), "{a:?}");
     assert!((seconds(20)..seconds(22)).contains(&b.1), "{b:?}");
@@ -152,7 +158,8 @@ fn with_acks_cut_data_arrives_until_both_sides_time_out() {
     run(&ticker.world, millis(500));
     assert!(ticker.received.len() > before + 40, "data still arrives");
     run(&ticker.world, seconds(50));
-    let (a, b) = (ticker.failed_at_a.last().unwrap(), ticker.failed_at_b.last().unwrap());
+    let a = ticker.failed_at_a.last().unwrap();
+    let b = ticker.failed_at_b.last().unwrap();
     assert_eq!((a.0, b.0), (ErrorKind::TimedOut, ErrorKind::TimedOut));
     assert!((seconds(20)..seconds(30)).contains(&a.1), "{a:?}");
     assert!(b.1 > a.1, "b receives retransmissions until a times out");
@@ -175,7 +182,8 @@ fn a_cut_drops_and_counts_packets_in_flight() {
     let config = WorldConfig { latency: millis(100)..millis(100), ..WorldConfig::default() };
     let ticker = ticker(config, millis(10));
     run(&ticker.world, seconds(2));
-    let (before, link) = (ticker.received.len(), ticker.world.link(ticker.a, ticker.b));
+    let before = ticker.received.len();
+    let link = ticker.world.link(ticker.a, ticker.b);
     ticker.world.cut(ticker.a, ticker.b);
     run(&ticker.world, millis(150));
     assert_eq!(ticker.received.len(), before);
@@ -195,7 +203,8 @@ fn loss_works_in_one_direction_and_is_counted_apart_from_cuts() {
     ticker.world.set_loss(ticker.a, ticker.b, 0.2);
     ticker.world.set_duplicate(ticker.b, ticker.a, 0.5);
     run(&ticker.world, seconds(5));
-    let (there, back) = (ticker.world.link(ticker.a, ticker.b), ticker.world.link(ticker.b, ticker.a));
+    let there = ticker.world.link(ticker.a, ticker.b);
+    let back = ticker.world.link(ticker.b, ticker.a);
     assert!(there.lost > 20 && there.cut == 0 && there.duplicated == 0, "{there:?}");
     assert!(back.lost == 0 && back.duplicated > 20, "{back:?}");
     ticker.world.set_loss(ticker.a, ticker.b, 0.0);
@@ -238,9 +247,11 @@ fn exchange(config: WorldConfig, length: usize, disturb: impl Fn(&World, Machine
     let pattern = Rc::new((0..length).map(|at| (at * 31 + at / 251) as u8).collect::<Vec<u8>>());
     let intact = Recorded::new();
     let both = {
-        let (pattern, intact) = (Rc::clone(&pattern), intact.clone());
+        let pattern = Rc::clone(&pattern);
+        let intact = intact.clone();
         move |platform: SimPlatform, stream: SimStream| {
-            let (pattern, intact) = (Rc::clone(&pattern), intact.clone());
+            let pattern = Rc::clone(&pattern);
+            let intact = intact.clone();
             async move {
                 let (mut read, mut write) = tokio::io::split(stream);
                 let sent = Rc::clone(&pattern);
@@ -386,13 +397,17 @@ fn a_dial_to_a_dead_or_cut_machine_hangs_until_the_connect_timeout() {
 #[ignore = "second tier: slow"]
 fn a_slow_reader_stops_its_writer_with_bounded_memory_and_loses_nothing() {
     let world = world(WorldConfig::default());
-    let (written, read) = (Recorded::new(), Recorded::new());
+    let written = Recorded::new();
+    let read = Recorded::new();
     let go = Rc::new(tokio::sync::Notify::new());
-    let (seen, wait) = (read.clone(), Rc::clone(&go));
+    let seen = read.clone();
+    let wait = Rc::clone(&go);
     machine(&world, "b", move |platform| {
-        let (seen, wait) = (seen.clone(), Rc::clone(&wait));
+        let seen = seen.clone();
+        let wait = Rc::clone(&wait);
         accept_all(platform, move |_, mut stream| {
-            let (seen, wait) = (seen.clone(), Rc::clone(&wait));
+            let seen = seen.clone();
+            let wait = Rc::clone(&wait);
             async move {
                 wait.notified().await;
                 let mut buffer = vec![0; 50_000];

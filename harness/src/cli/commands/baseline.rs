@@ -148,7 +148,8 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> io::Re
 /// without samples is omitted.
 fn describe_size(saved: &Baseline) -> String {
     let counts = || saved.runs.iter().map(|run| run.metrics.len());
-    let (least, most) = (counts().min().unwrap_or(0), counts().max().unwrap_or(0));
+    let least = counts().min().unwrap_or(0);
+    let most = counts().max().unwrap_or(0);
     let each = if least == most { most.to_string() } else { format!("{least} to {most}") };
     format!("{}, {each} metrics each", pluralize(saved.runs.len() as u64, "run"))
 }

@@ -126,7 +126,8 @@ fn describe_application(scenario: &Scenario) -> String {
 /// Returns a paragraph for each setting that can lose messages, and whether any such setting would fail every run.
 fn describe_risks(scenario: &Scenario, width: usize) -> (String, bool) {
     let severities = scenario.severities();
-    let (mut text, mut any_fails) = (String::new(), false);
+    let mut text = String::new();
+    let mut any_fails = false;
     for risk in scenario.risks() {
         let is_strict = severities.get(risk.finding) == Some(&Severity::Fail);
         let fails = is_strict && risk.is_certain;

@@ -221,14 +221,16 @@ fn changed_metrics(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
         record.sometimes.iter().find(|result| result.name == name).map_or(0, |result| result.count)
     };
     for name in union_of_names(first, second, |record| &record.sometimes, |result| &result.name) {
-        let (one, other) = (reached(first, name), reached(second, name));
+        let one = reached(first, name);
+        let other = reached(second, name);
         row(name, grouped(one), format_with_change(one, other, grouped));
     }
     let fired = |record: &RunRecord, point: &str| {
         record.chaos.iter().find(|result| result.point == point).map_or(0, |result| result.fired)
     };
     for point in union_of_names(first, second, |record| &record.chaos, |result| &result.point) {
-        let (one, other) = (fired(first, point), fired(second, point));
+        let one = fired(first, point);
+        let other = fired(second, point);
         row(&format!("chaos {point}"), grouped(one), format_with_change(one, other, grouped));
     }
     for (number, (one, other)) in first.faults.iter().zip(&second.faults).enumerate() {
@@ -262,7 +264,8 @@ fn format_changes(rows: &[[String; 3]]) -> String {
         return "no metric changed\n".to_owned();
     }
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let (name_width, one_width) = (width(0), width(1).min(44));
+    let name_width = width(0);
+    let one_width = width(1).min(44);
     let mut text = String::from("\nchanged metrics\n");
     for [name, one, other] in rows {
         text += &format!("  {name:<name_width$}  {one:>one_width$}  →  {other}\n");

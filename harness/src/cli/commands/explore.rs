@@ -121,7 +121,8 @@ pub(crate) fn explore(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> io::Result<u8> {
-    let (format, began) = (args.message_format, now());
+    let format = args.message_format;
+    let began = now();
     let selection = Selection::read_for_any_clients(slice::from_ref(&args.path));
     if !selection.is_valid() {
         return report_invalid_as(&selection, format, streams).map(|_| exit::INVALID_SCENARIO);
@@ -137,7 +138,8 @@ pub(crate) fn explore(
         Ok(artifacts) => artifacts,
         Err(why) => return refuse(&why, exit::USAGE, format, streams),
     };
-    let (simulator, mut backend) = (trials::simulator(simulate, interrupt), Backend::Live(&broker));
+    let simulator = trials::simulator(simulate, interrupt);
+    let mut backend = Backend::Live(&broker);
     if !args.live && args.broker.is_none() {
         match simulation::refusal(scenario) {
             Some(why) => writeln!(streams.err, "ferret: {why}\nferret: this exploration uses real time")?,
@@ -151,7 +153,10 @@ pub(crate) fn explore(
     };
     let trials =
         &Trials { app: None, workers: backend.workers(args.jobs), keep: Keep::Failed, artifacts, interrupt, is_spent };
-    let (name, seed, depth, broker_options) = (&scenario.name, args.seed, args.depth, &args.broker_options());
+    let name = &scenario.name;
+    let seed = args.seed;
+    let depth = args.depth;
+    let broker_options = &args.broker_options();
     let explorer = Explorer { scenario, name, seed, depth, backend, broker_options, trials };
 
     let mut progress = Progress { format, finished: 0, failed, ticker: Ticker::every(PROGRESS_INTERVAL) };
@@ -203,7 +208,8 @@ impl ExploreArgs {
     }
 
     fn broker_options(&self) -> String {
-        let (broker, api) = (self.broker.as_ref().map(ToString::to_string), self.api.as_ref().map(ToString::to_string));
+        let broker = self.broker.as_ref().map(ToString::to_string);
+        let api = self.api.as_ref().map(ToString::to_string);
         let options = [("broker", &broker), ("api", &api), ("kill", &self.kill), ("start", &self.start)].into_iter();
         let words: String =
             options.filter_map(|(flag, value)| Some(format!(" --{flag} {}", quoted(value.as_ref()?)))).collect();
@@ -230,8 +236,8 @@ impl Progress<'_> {
             writeln!(streams.out, "{}", run_object(run, &folder.join(REPORT_FILE).to_string_lossy()))?;
         } else if self.finished == 0 {
             let place = run.broker.as_ref().map_or("in virtual time".to_owned(), |broker| format!("on {broker}"));
-            let (verdict, messages) =
-                (outcome::verdict_name(run.verdict), pluralize(run.messages.published, "message"));
+            let verdict = outcome::verdict_name(run.verdict);
+            let messages = pluralize(run.messages.published, "message");
             writeln!(streams.out, "{} without faults, {place}: {verdict}, {messages}", run.scenario.name)?;
             write!(streams.out, "{}{}", outcome::failure(run, style), outcome::warnings([run], false, style))?;
         }

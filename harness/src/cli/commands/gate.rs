@@ -325,7 +325,8 @@ pub(crate) fn gate<S: Simulate>(
             // If Ferret is killed during the units, the folder must show that they are missing.
             unit_files::write(&result.record, &units, &result.records, &artifacts);
             let failed = result.records.iter().filter(|record| sweep.limits.is_failure(record)).count().into();
-            let (sweep, artifacts) = (&sweep, &artifacts);
+            let sweep = &sweep;
+            let artifacts = &artifacts;
             let runner = UnitRunner { simulate, sweep, interrupt, artifacts, format, jobs_max: args.jobs, failed };
             tasks.iter().zip(&brokers).try_for_each(|task| runner.run(task, &mut units, streams))?;
             result
@@ -395,7 +396,8 @@ fn combine<'a>(
 ) -> (Cow<'a, [RunRecord]>, SweepRecord, SkippedRuns) {
     let mut records = Cow::from(&simulated.records);
     unit_files::runs(units).for_each(|run| records.to_mut().push(run.clone()));
-    let (mut record, mut skipped) = (simulated.record.clone(), simulated.skipped_runs.clone());
+    let mut record = simulated.record.clone();
+    let mut skipped = simulated.skipped_runs.clone();
     let unfinished = unit_files::skipped(&record, units);
     if skipped.runs.is_empty() && !unfinished.is_empty() {
         record.stopped = sweep.limits.stop_reason.get().copied().or(interrupt.asked().then_some(Stopped::Interrupt));

@@ -215,7 +215,8 @@ impl<S: Simulate> HuntState<'_, S> {
         let (sender, receiver) = mpsc::channel();
         thread::scope(|scope| {
             for _ in 0..workers.min(tasks.len()) {
-                let (sender, next) = (sender.clone(), &next);
+                let sender = sender.clone();
+                let next = &next;
                 scope.spawn(move || {
                     while let Some(task) = tasks.get(next.fetch_add(1, Ordering::Relaxed))
                         && let Some(hunted) = self.run_task(*task)

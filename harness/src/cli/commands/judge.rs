@@ -322,7 +322,9 @@ fn print_judgement(
     for &index in &judgement.witness {
         let mark = if judgement.offending.contains(&index) { ">" } else { " " };
         let process = &history.processes[history.operations[index].process as usize];
-        let (when, what, lines) = (history.when(index), history.describe(index), history.lines(index));
+        let when = history.when(index);
+        let what = history.describe(index);
+        let lines = history.lines(index);
         let line = format!("  {mark} {when:<24}  process {process:<4}  {what}  ({lines})");
         writeln!(out, "{}", if mark == ">" { style.bad(&line) } else { style.faint(&line) })?;
     }
@@ -403,7 +405,8 @@ fn report_record(path: &str, history: &History, judgement: &Judgement) -> Histor
         shown.extend(0..history.operations.len().min(SHOWN_MAX));
     } else {
         let starts = shown.iter().map(|&index| history.operations[index].start);
-        let (from, key) = (starts.min().unwrap_or(0), history.operations[shown[0]].key);
+        let from = starts.min().unwrap_or(0);
+        let key = history.operations[shown[0]].key;
         let ends = judgement.offending.iter().map(|&index| history.operations[index].end.unwrap_or(u64::MAX));
         let until = ends.max().unwrap_or(u64::MAX);
         let near = history.operations.iter().enumerate().filter(|(_, operation)| {

@@ -103,14 +103,15 @@ pub(crate) fn live(
     let app = App { command: &args.command, variables: &args.variables, lasts: args.lasts };
     let app = for_application.then_some(&app);
     let names: Vec<&str> = trials.iter().map(|trial| trial.scenario.name.as_str()).collect();
-    let (folders, width) = (folder_names(&names), names.iter().map(|name| name.len()).max().unwrap_or(0));
+    let folders = folder_names(&names);
+    let width = names.iter().map(|name| name.len()).max().unwrap_or(0);
     let seeds = args.seed..args.seed.saturating_add(u64::from(args.repeat.get()));
     let planned: Vec<PlannedRun> =
         seeds.flat_map(|seed| (0..).zip(&trials).map(move |(scenario, _)| PlannedRun { scenario, seed })).collect();
     let run_of = |&PlannedRun { scenario: index, seed }: &PlannedRun| {
         let Trial { scenario, broker, rerun_command, .. } = &trials[index as usize];
-        let (folder, command) =
-            (artifacts.run_folder(&folders[index as usize], seed), brokers::with_seed(rerun_command, seed));
+        let folder = artifacts.run_folder(&folders[index as usize], seed);
+        let command = brokers::with_seed(rerun_command, seed);
         trials::Trial { scenario, seed, backend: Backend::Live(broker), folder, command }
     };
     let runs: Vec<_> = planned.iter().map(run_of).collect();

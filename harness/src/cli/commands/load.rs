@@ -156,10 +156,13 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
     make_folder(&args.out)?;
     // The folder is new, so removing it cannot hit the user's files or the nodes of another invocation.
     let nodes = tempfile::Builder::new().prefix("nodes-").tempdir_in(&args.out)?.keep();
-    let (size, width) = ((args.nodes, args.rounds), subjects.iter().map(|it| it.name.len()).max().unwrap_or(0));
+    let size = (args.nodes, args.rounds);
+    let width = subjects.iter().map(|it| it.name.len()).max().unwrap_or(0);
     let measured = thread::scope(|scope| {
         let (sender, turns) = std::sync::mpsc::channel();
-        let (subjects, load, nodes) = (&subjects, &load, &nodes);
+        let subjects = &subjects;
+        let load = &load;
+        let nodes = &nodes;
         let measuring = scope.spawn(move || {
             load::measure(subjects, load, size, (nodes, interrupt.flag()), |subject, round, turn| {
                 // The receiver normally outlives this thread.

@@ -77,7 +77,8 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
         Ok(exit::INCOMPLETE)
     };
     let mut parts = Vec::new();
-    let (mut all, mut all_units) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut all_units = Vec::new();
     let mut all_applications = Vec::new();
     for folder in &args.runs {
         match read_complete(folder) {

@@ -212,7 +212,8 @@ mod tests {
 
     fn new_services(folder: &Path) -> io::Result<u8> {
         let args = NewArgs { name: folder.join("shop"), template: Template::Services, definitions: None, vhost: None };
-        let (out, err) = (&mut Vec::<u8>::new(), &mut Vec::<u8>::new());
+        let out = &mut Vec::<u8>::new();
+        let err = &mut Vec::<u8>::new();
         new(&args, &mut Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false })
     }
 
@@ -222,7 +223,8 @@ mod tests {
         assert_eq!(new_services(folder.path()).unwrap(), exit::PASS);
         let path = folder.path().join("shop.toml");
         let scenario = Scenario::parse(&path.to_string_lossy(), &fs::read_to_string(&path).unwrap()).unwrap();
-        let (application, programs) = (scenario.application(), scenario.working_directory());
+        let application = scenario.application();
+        let programs = scenario.working_directory();
         assert_eq!(application.commands().filter(|command| programs.join(&command.words[1]).is_file()).count(), 4);
     }
 

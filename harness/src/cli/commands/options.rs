@@ -29,7 +29,9 @@ pub(crate) fn unsupported_step_error(client: ClientKind, scenario: &Scenario, sw
     let own_steps = scenario.swarm.as_ref().map_or(!swarm, |swarm| swarm.keeps());
     let step = scenario.steps.iter().find(|step| step.action.is_native_only())?;
     (client != ClientKind::Native && own_steps).then(|| {
-        let (path, line, kind) = (&scenario.path, step.line, step.action.kind());
+        let path = &scenario.path;
+        let line = step.line;
+        let kind = step.action.kind();
         format!("{path}:{line}: only the native client can do `{kind}`: leave out --client, or the step")
     })
 }

@@ -430,9 +430,11 @@ fn shrink_failures<S: Simulate>(
         if interrupt.asked() {
             break;
         }
-        let (run, record) = (&sweep_result.record.runs[index], &sweep_result.records[index]);
+        let run = &sweep_result.record.runs[index];
+        let record = &sweep_result.records[index];
         if !shrink::is_shrinkable(record) {
-            let (name, why) = (&record.scenario.name, shrink::unshrinkable_reason(record.verdict));
+            let name = &record.scenario.name;
+            let why = shrink::unshrinkable_reason(record.verdict);
             let line = format!("not shrunk        {name}  seed {}: {why}", run.seed);
             let Streams { out, err, .. } = streams;
             match args.message_format {

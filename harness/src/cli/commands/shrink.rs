@@ -169,7 +169,8 @@ pub(crate) fn shrink<S: Simulate>(
     changed.sabotage = args.sabotage.or(scenario.sabotage);
     changed.run.client = args.client.unwrap_or(scenario.run.client);
     let passes = |scenario| {
-        let (request, progress) = (RunOptions::default(), Progress::default());
+        let request = RunOptions::default();
+        let progress = Progress::default();
         simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &progress).0.record.verdict
             == Verdict::Pass
     };
@@ -212,7 +213,8 @@ impl Search<'_> {
         let (first, _) =
             simulate_on_new_thread(simulate, self.scenario, self.seed, &request, interrupt, &Progress::default());
         if interrupt.asked() {
-            let (name, seed) = (&self.scenario.name, self.seed);
+            let name = &self.scenario.name;
+            let seed = self.seed;
             writeln!(streams.out, "{name} with seed {seed}: interrupted before it was known to fail")?;
             return Ok(Err(Verdict::Incomplete));
         }
@@ -243,7 +245,8 @@ impl Search<'_> {
         let before = start.size();
         let best = shrink::shrink(goal, start, &mut runner);
         runner.clear_progress();
-        let (runs, spent) = (runner.runs, runner.elapsed());
+        let runs = runner.runs;
+        let spent = runner.elapsed();
         let removed = best.size().less_than(&before);
         let repro = self.write(goal, &best, &removed, out)?;
         let style = streams.out_style;

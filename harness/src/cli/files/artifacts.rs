@@ -107,7 +107,8 @@ impl Artifacts {
         if let Some(out) = out {
             let previous = PreviousOutput::find(out).map_err(io_context("list", out))?;
             if let Some(needed) = previous.find_input(inputs) {
-                let (needed, out) = (needed.shown(), out.shown());
+                let needed = needed.shown();
+                let out = out.shown();
                 return Ok(Err(format!(
                     "{needed} is still needed, and --out {out} would replace it: name another folder"
                 )));

@@ -181,7 +181,8 @@ mod tests {
 
     #[test]
     fn unrelated_files_are_kept_and_symlinks_are_not_followed() {
-        let (folder, other) = (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("another"));
+        let folder = tempfile::tempdir().expect("a folder");
+        let other = tempfile::tempdir().expect("another");
         write(folder.path(), &[("junit.xml", "another program's"), ("sweep.json", "{}")]);
         write(other.path(), &[("seed-1/run.json", RUN)]);
         std::os::unix::fs::symlink(other.path(), folder.path().join("first")).expect("a link is made");

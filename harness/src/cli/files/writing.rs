@@ -120,7 +120,8 @@ mod tests {
     fn overwriting_keeps_the_mode_and_leaves_no_temporary_file() {
         use std::os::unix::fs::PermissionsExt;
         let folder = tempfile::tempdir().expect("a folder for the test");
-        let (file, link) = (folder.path().join("file"), folder.path().join("link"));
+        let file = folder.path().join("file");
+        let link = folder.path().join("link");
         write_file(&file, "old").expect("it can be written");
         fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).expect("it is ours");
         std::os::unix::fs::symlink(&file, &link).expect("a link is made");
@@ -135,7 +136,8 @@ mod tests {
     #[test]
     fn ensure_writable_neither_changes_nor_creates_the_file() {
         let folder = tempfile::tempdir().expect("a folder for the test");
-        let (old, new) = (folder.path().join("old"), folder.path().join("deep/new"));
+        let old = folder.path().join("old");
+        let new = folder.path().join("deep/new");
         write_file(&old, "text").expect("it can be written");
         ensure_writable(&old).and_then(|()| ensure_writable(&new)).expect("both can be written");
         assert_eq!(fs::read_to_string(&old).expect("it is there"), "text");

@@ -35,7 +35,9 @@ impl Interrupt {
         };
         thread::Builder::new().name("signals".to_owned()).spawn(move || {
             runtime.block_on(async {
-                let (interrupt, terminate, hangup) = (&mut signals.0, &mut signals.1, &mut signals.2);
+                let interrupt = &mut signals.0;
+                let terminate = &mut signals.1;
+                let hangup = &mut signals.2;
                 while tokio::select! {
                     received = interrupt.recv() => received,
                     received = terminate.recv() => received,

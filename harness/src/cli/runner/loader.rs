@@ -147,7 +147,8 @@ impl<S: Simulate> Loader<'_, S> {
         let options =
             RunOptions { sabotage: sabotage.transpose()?, client: client.transpose()?, ..RunOptions::default() };
         let run = self.run(&scenario, record.seed, options)?;
-        let (new, old) = (&run.record.trace_hash, &record.trace_hash);
+        let new = &run.record.trace_hash;
+        let old = &record.trace_hash;
         if new != old {
             return Err(mismatch(&format!("this build does not reproduce the recorded run (trace {new}, not {old})")));
         }

@@ -99,7 +99,8 @@ impl<S: Simulate> Pool<'_, S> {
         let mut running: Vec<Running> = Vec::new();
         let mut out_of_order = BTreeMap::new();
         let mut records = Vec::new();
-        let (mut next, mut failed) = (0, 0);
+        let mut next = 0;
+        let mut failed = 0;
         let mut ticker = Ticker::every(TICK);
         thread::scope(|scope| {
             loop {
@@ -111,7 +112,9 @@ impl<S: Simulate> Pool<'_, S> {
                 {
                     let progress = Arc::new(Progress::default());
                     running.push(Running { job: next, progress: progress.clone() });
-                    let (sender, job, index) = (sender.clone(), &jobs[next], next);
+                    let sender = sender.clone();
+                    let job = &jobs[next];
+                    let index = next;
                     scope.spawn(move || {
                         let result = self.run_job(job, &progress);
                         // The results are no longer read if reporting an earlier result failed.
@@ -166,7 +169,8 @@ impl<S: Simulate> Pool<'_, S> {
     }
 
     fn run_job(&self, job: &Job<'_>, progress: &Progress) -> RunRecord {
-        let (sabotage, spool) = (job.sabotage.or(self.request.sabotage), Some(self.artifacts.folder()));
+        let sabotage = job.sabotage.or(self.request.sabotage);
+        let spool = Some(self.artifacts.folder());
         let options = RunOptions { sabotage, spool, ..self.request };
         let run = (job.scenario, job.seed, options);
         let (mut first, observations) = simulate_and_verify(self.simulate, run, job.verify, self.interrupt, progress);

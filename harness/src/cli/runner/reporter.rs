@@ -46,7 +46,8 @@ pub(crate) fn run_with_text_output<S: Simulate>(
     streams: &mut Streams<'_>,
 ) -> io::Result<Vec<RunRecord>> {
     let Streams { out, err, out_style, err_style, progress } = streams;
-    let (out_style, width) = (*out_style, err_style.width);
+    let out_style = *out_style;
+    let width = err_style.width;
     let name_width = jobs.iter().map(|job| job.scenario.name.len()).max().unwrap_or(0);
     let quiet = jobs.len() > LINES_MAX;
     // If the runs of several scenarios are interleaved, each summary must name its scenario.
@@ -210,10 +211,12 @@ impl Tally {
     fn line(&self, done: usize, wall: Duration) -> String {
         let of = self.planned.map_or(" runs".to_owned(), |planned| format!("/{planned}"));
         let seconds = wall.as_secs_f64().max(0.001);
-        let (rate, ratio) = (done as f64 / seconds, self.virtual_seconds / seconds);
+        let rate = done as f64 / seconds;
+        let ratio = self.virtual_seconds / seconds;
         let missing: Vec<&str> = self.required.difference(&self.reached).map(String::as_str).collect();
         let missing = if missing.is_empty() { String::new() } else { format!(", missing {}", missing.join(", ")) };
-        let (reached, all) = (self.reached.len(), Sometimes::ALL.len());
+        let reached = self.reached.len();
+        let all = Sometimes::ALL.len();
         let failed = self.failed;
         format!("{done}{of} | {rate:.1} runs/s | {ratio:.1}x | sometimes {reached}/{all}{missing} | {failed} failed")
     }

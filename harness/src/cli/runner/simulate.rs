@@ -35,7 +35,10 @@ pub struct Simulated<E> {
 impl<E> Simulated<E> {
     /// Creates a result with only a record and a history, without trace, packets or logs.
     pub fn of(record: RunRecord, history: History) -> Self {
-        let (trace, packets, machines, log) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let trace = Vec::new();
+        let packets = Vec::new();
+        let machines = Vec::new();
+        let log = Vec::new();
         Self { record, trace, packets, machines, history, spool: None, log, cpu: None }
     }
 }

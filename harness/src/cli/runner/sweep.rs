@@ -123,7 +123,8 @@ impl Sweep<'_> {
         let job = |run: &PlannedRun| {
             let group = run.scenario as usize;
             let folder = artifacts.run_folder(&folders[group], run.seed);
-            let (scenario, sabotage) = (&self.scenarios[group], self.sabotage[group]);
+            let scenario = &self.scenarios[group];
+            let sabotage = self.sabotage[group];
             Job {
                 scenario,
                 group,
@@ -354,7 +355,8 @@ pub(crate) fn slice(text: &str) -> Result<Slice, String> {
 /// Fails if the plan exceeds the maximum number of runs.
 pub(crate) fn build_plan(seeds: &[Seeds], limited: bool) -> Result<Vec<PlannedRun>, String> {
     if let Some(runs) = plan::too_many(seeds) {
-        let (runs, most) = (grouped(runs), grouped(plan::RUNS_MAX as u64));
+        let runs = grouped(runs);
+        let most = grouped(plan::RUNS_MAX as u64);
         return Err(format!("{runs} runs were requested, but the limit is {most}: use fewer seeds at a time"));
     }
     let order = if limited { Order::BySeed } else { Order::ByScenario };

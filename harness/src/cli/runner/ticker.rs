@@ -21,7 +21,8 @@ impl Ticker {
 
     /// Returns whether a tick is due. If so, schedules the next tick one interval from now.
     pub(crate) fn poll_tick(&mut self) -> bool {
-        let (now, due) = (now(), self.remaining().is_zero());
+        let now = now();
+        let due = self.remaining().is_zero();
         if due {
             self.next = now + self.every;
         }

@@ -113,18 +113,24 @@ impl<S: Simulate> Trials for TrialRunner<'_, '_, S> {
         });
         let proposals: Vec<Scenario> = fresh.collect();
         let (sender, receiver) = mpsc::channel();
-        let (simulate, goal, requires_planted_bug) = (self.simulate, self.goal, self.requires_planted_bug);
+        let simulate = self.simulate;
+        let goal = self.goal;
+        let requires_planted_bug = self.requires_planted_bug;
         let than = *than;
         let stops: Vec<Interrupt> = proposals.iter().map(|_| Interrupt::default()).collect();
         let mut found: Option<(usize, Reproduction)> = None;
-        let (mut next, mut running) = (0, 0);
+        let mut next = 0;
+        let mut running = 0;
         thread::scope(|scope| {
             loop {
                 let wanted = |index: usize, found: &Option<(usize, Reproduction)>| {
                     found.as_ref().is_none_or(|(first, _)| index < *first)
                 };
                 while next < proposals.len() && running < self.workers && wanted(next, &found) && !self.over() {
-                    let (sender, proposal, stop, index) = (sender.clone(), &proposals[next], &stops[next], next);
+                    let sender = sender.clone();
+                    let proposal = &proposals[next];
+                    let stop = &stops[next];
+                    let index = next;
                     scope.spawn(move || {
                         let result = run_trial(simulate, proposal, goal, stop).filter(|found| found.size() < than);
                         let result = result.filter(|_| {

@@ -97,7 +97,9 @@ impl Trials<'_> {
         trials: &[Trial<'_>],
         mut finished: impl FnMut(usize, &mut Outcome),
     ) -> Result<Vec<Outcome>, LiveError> {
-        let (next, has_failed, (sender, receiver)) = (AtomicUsize::new(0), AtomicBool::new(false), mpsc::channel());
+        let next = AtomicUsize::new(0);
+        let has_failed = AtomicBool::new(false);
+        let (sender, receiver) = mpsc::channel();
         let take = || {
             let must_stop = self.interrupt.asked() || self.artifacts.write_error().is_some() || (self.is_spent)();
             let may_start = !must_stop && !has_failed.load(Ordering::Relaxed);
@@ -143,8 +145,8 @@ impl Trials<'_> {
                     Some(kept) => kept,
                     None => kept.insert((broker, Runner::new(broker)?)),
                 };
-                let (scenario, nodes) =
-                    (live::supported_scenario(trial.scenario, broker, self.app.is_some()), trial.folder.join("nodes"));
+                let scenario = live::supported_scenario(trial.scenario, broker, self.app.is_some());
+                let nodes = trial.folder.join("nodes");
                 let (live, observations) =
                     runner.run_and_clean_up((&scenario, trial.seed), &nodes, self.app, self.interrupt.flag())?;
                 (live.record, live.history, observations)

@@ -21,7 +21,8 @@ pub(crate) fn application_summary(
         let _ = writeln!(text, "{}", wrapped("  ", line, style.width));
     };
     if let Some(longest) = record.timeline.standstills.first() {
-        let (lasted, from) = (took(longest.lasted_ns()), longest.from_ns as f64 / 1e9);
+        let lasted = took(longest.lasted_ns());
+        let from = longest.from_ns as f64 / 1e9;
         let rest = if longest.went_on { "" } else { " until the end" };
         add_line(&format!("longest standstill of a client: {lasted} ({}, from {from:.1} s{rest})", longest.client));
     }

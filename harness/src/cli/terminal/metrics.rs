@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn several_runs_show_the_worst_value_of_each_metric() {
-        let (quick, slow) = (record(10), record(20));
+        let quick = record(10);
+        let slow = record(20);
         assert_eq!(
             format_metrics(&[&quick], Style::PLAIN),
             "  confirm p50 10.0ms, p99 20.0ms, longest time without service 30.0ms\n  \

@@ -106,7 +106,8 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
         });
         entry.2 += result.checked;
         if weight > entry.0 {
-            (entry.0, entry.1) = (weight, result);
+            entry.0 = weight;
+            entry.1 = result;
         }
     }
     let mut groups: BTreeMap<u8, (&str, Vec<String>)> = BTreeMap::new();
@@ -256,7 +257,8 @@ mod tests {
     #[test]
     fn unknown_outcomes_are_in_the_line_of_a_run_and_in_the_summary() {
         let mut simulated = sample_record();
-        (simulated.messages.published, simulated.messages.unknown) = (100, 27);
+        simulated.messages.published = 100;
+        simulated.messages.unknown = 27;
         let live = RunRecord { broker: Some("Warren".to_owned()), ..simulated.clone() };
         let records = [simulated, live];
         for record in &records {

@@ -45,7 +45,8 @@ pub struct Driver {
 
 impl Driver {
     pub fn new(seed: u64) -> Self {
-        let (data, stop) = (tempfile::tempdir().unwrap(), Arc::<AtomicBool>::default());
+        let data = tempfile::tempdir().unwrap();
+        let stop = Arc::<AtomicBool>::default();
         let epoch = Duration::from_secs(1_767_225_600);
         let config = Config { seed, epoch, data: data.path().into(), stop: Arc::clone(&stop) };
         let mut supervisor = Supervisor::new(config).unwrap();

@@ -36,7 +36,8 @@ fn assert_fails(script: &str, expected: &str) {
 
 /// Returns the command line that runs only the current test.
 fn this_test() -> [String; 5] {
-    let (program, thread) = (env::current_exe().unwrap(), std::thread::current());
+    let program = env::current_exe().unwrap();
+    let thread = std::thread::current();
     [program.to_str().unwrap(), thread.name().unwrap(), "--exact", "--ignored", "--nocapture"].map(String::from)
 }
 
@@ -93,7 +94,8 @@ fn unsupported_calls_are_named() {
 fn the_stop_flag_interrupts_a_busy_program() {
     let mut driver = Driver::new(1);
     driver.spawn(&["sh", "-c", ": >started; while :; do :; done"]);
-    let (stop, started) = (driver.stop.clone(), driver.data.path().join("started"));
+    let stop = driver.stop.clone();
+    let started = driver.data.path().join("started");
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while !started.exists() {
@@ -119,7 +121,8 @@ fn a_step_returns_a_bounded_amount_of_output() {
 #[test]
 #[ignore = "second tier: real processes"]
 fn only_changes_outside_the_data_folder_are_caveats() {
-    let (mut driver, other) = (Driver::new(1), tempfile::tempdir().unwrap());
+    let mut driver = Driver::new(1);
+    let other = tempfile::tempdir().unwrap();
     let other = other.path().display();
     let process = driver.spawn(&["sh", "-c", &format!(": >a >/dev/null >$TMPDIR/b >{other}/c")]);
     driver.finish(process);
@@ -151,7 +154,8 @@ fn killing_the_supervisor_leaves_no_process() {
         io::stdin().lines().next();
         return;
     }
-    let (folder, [program, args @ ..]) = (tempfile::tempdir().unwrap(), this_test());
+    let folder = tempfile::tempdir().unwrap();
+    let [program, args @ ..] = this_test();
     let path = folder.path().join("lock");
     let mut command = Command::new(program);
     command.args(args).env(CHILD, &path).env("TMPDIR", folder.path()).stdin(Stdio::piped()).stdout(Stdio::piped());

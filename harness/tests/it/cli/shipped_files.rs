@@ -11,10 +11,12 @@ fn the_schemas_in_the_tree_are_those_that_this_program_prints() {
         ("sweep", "reports/schema/sweep.schema.json"),
         ("verdict", "reports/schema/gate.schema.json"),
     ] {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let args: [OsString; 3] = ["ferret".into(), "schema".into(), what.into()];
         let code = {
-            let (out, err) = (&mut out, &mut err);
+            let out = &mut out;
+            let err = &mut err;
             let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
             cli::main(args, &FakeSimulator::default(), &Interrupt::default(), &mut streams)
         };
@@ -28,10 +30,12 @@ fn the_schemas_in_the_tree_are_those_that_this_program_prints() {
 #[ignore = "second tier: slow"]
 fn every_scenario_in_the_tree_is_valid() {
     let scenarios = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     let args: [OsString; 3] = ["ferret".into(), "check".into(), scenarios.into()];
     let code = {
-        let (out, err) = (&mut out, &mut err);
+        let out = &mut out;
+        let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         cli::main(args, &FakeSimulator::default(), &Interrupt::default(), &mut streams)
     };

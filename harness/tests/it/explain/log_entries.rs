@@ -15,7 +15,8 @@ fn a_message_is_not_matched_to_another_messages_entry() {
             builder.at(1_016, EventKind::Deliver { channel: ChannelId(1), queue: QueueId(0), delivery });
         }
         if !agreed {
-            let (index, term) = (LogIndex(1), Term(1));
+            let index = LogIndex(1);
+            let term = Term(1);
             builder.node(1_017, 3, Observation::Applied { group: GROUP, index, term, hash: 8, state_hash: 9 });
         }
         let runs = SavedRuns::of(vec![builder.end()]);

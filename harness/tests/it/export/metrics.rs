@@ -12,8 +12,11 @@ type Samples = BTreeMap<String, f64>;
 /// Parses OpenMetrics text into samples, or returns the first format error.
 fn parse_samples(text: &str) -> Result<Samples, String> {
     let body = text.strip_suffix("# EOF\n").ok_or("it does not end with # EOF")?;
-    let (mut samples, mut families) = (Samples::new(), BTreeSet::new());
-    let (mut family, mut kind, mut unit) = (String::new(), String::new(), String::new());
+    let mut samples = Samples::new();
+    let mut families = BTreeSet::new();
+    let mut family = String::new();
+    let mut kind = String::new();
+    let mut unit = String::new();
     for line in body.lines() {
         if let Some(meta) = line.strip_prefix("# ") {
             let (what, rest) = meta.split_once(' ').ok_or(format!("half a comment: {line}"))?;
@@ -22,7 +25,9 @@ fn parse_samples(text: &str) -> Result<Samples, String> {
                 if !families.insert(name.to_owned()) {
                     return Err(format!("a family comes twice: {name}"));
                 }
-                (family, kind, unit) = (name.to_owned(), rest.to_owned(), String::new());
+                family = name.to_owned();
+                kind = rest.to_owned();
+                unit = String::new();
             } else if name != family {
                 return Err(format!("a comment on another family: {line}"));
             } else if what == "UNIT" {
@@ -98,7 +103,8 @@ fn the_parser_rejects_invalid_openmetrics() {
 #[ignore = "second tier: slow"]
 fn an_unmeasured_metric_is_omitted() {
     let quiet = FAULTY_SCENARIO.split("[timeline]").next().expect("it begins without a fault");
-    let (measured, without) = (RunFixture::run(FAULTY_SCENARIO, &[]), RunFixture::run(quiet, &[]));
+    let measured = RunFixture::run(FAULTY_SCENARIO, &[]);
+    let without = RunFixture::run(quiet, &[]);
     for (run, wanted) in [(measured, true), (without, false)] {
         assert_eq!(run.read_record().latency.recovery_measured, wanted);
         let text = String::from_utf8(run.export("openmetrics", &[])).expect("it is text");

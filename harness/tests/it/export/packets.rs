@@ -48,7 +48,8 @@ fn le_u32(bytes: &[u8], at: usize) -> u32 {
 
 /// Returns the type and body of each block in a pcapng file.
 fn blocks(file: &[u8]) -> Vec<(u32, &[u8])> {
-    let (mut at, mut found) = (0, Vec::new());
+    let mut at = 0;
+    let mut found = Vec::new();
     while at < file.len() {
         let length = le_u32(file, at + 4) as usize;
         assert_eq!(length % 4, 0);
@@ -117,7 +118,8 @@ fn reassemble(segments: &[Segment]) -> Result<BTreeMap<Endpoints, Vec<u8>>, Stri
         if number > 0 && segments[number - 1].at > segment.at {
             return refuse("time goes backwards");
         }
-        let (there, back) = ((segment.from, segment.to), (segment.to, segment.from));
+        let there = (segment.from, segment.to);
+        let back = (segment.to, segment.from);
         if segment.ack {
             let other = directions.get(&back).filter(|it| it.initial.is_some());
             let Some(other) = other else { return refuse("it acknowledges a stream that was never opened") };
@@ -205,7 +207,8 @@ fn capturing_changes_nothing_and_matches_the_trace() {
         let options = RunOptions { packets, record_trace: true, ..RunOptions::default() };
         run::run(&scenario, 3, &options, &AtomicBool::new(false), &Progress::default())
     };
-    let (without, with) = (play(false), play(true));
+    let without = play(false);
+    let with = play(true);
     assert!(without.packets.is_empty());
     assert_eq!(without.record.trace_hash, with.record.trace_hash);
     assert_eq!(without.history, with.history);

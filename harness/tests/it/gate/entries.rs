@@ -88,7 +88,8 @@ fn the_schema_of_a_sweep_describes_its_entries() {
     assert!(output.out.contains("gate main: incomplete (1 of 7 checks failed)"), "{}", output.out);
     let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
     let schema = parse(&workspace.ferret(&["schema", "sweep"], &good()).out);
-    let (sweep, types) = (parse(&workspace.read("out/sweep.json")), &schema["$defs"]);
+    let sweep = parse(&workspace.read("out/sweep.json"));
+    let types = &schema["$defs"];
     let entries = &sweep["entries"];
     for (value, schema) in [(&sweep, &schema), (entries, &types["StoredUnits"]), (&entries["units"][0], &types["Unit"])]
     {

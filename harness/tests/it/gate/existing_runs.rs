@@ -6,14 +6,16 @@ use super::*;
 fn a_gate_judges_runs_that_were_made_elsewhere() {
     let workspace = workspace();
     for part in ["1", "2"] {
-        let (out, slice) = (format!("@part-{part}"), format!("slice:{part}/2"));
+        let out = format!("@part-{part}");
+        let slice = format!("slice:{part}/2");
         let output = workspace.ferret(&["gate", "@gate.toml", "--partition", &slice, "--out", &out], &good());
         assert_eq!(output.code, exit::PASS, "{}", output.err);
     }
     let merged = workspace.ferret(&["merge", "@part-1", "@part-2", "--out", "@whole"], &good());
     assert_eq!(merged.code, exit::PASS, "{}", merged.err);
     let script = good();
-    let (from, here) = (gate(&workspace, &["--from", "@whole"], &script), gate(&workspace, &[], &good()));
+    let from = gate(&workspace, &["--from", "@whole"], &script);
+    let here = gate(&workspace, &[], &good());
     assert_eq!((from.code, verdict(&from)), (here.code, verdict(&here)));
     assert_eq!(script.ran.into_inner().expect("no run panicked"), [1, 2, 3], "only the planted bug was run");
     let short = gate(&workspace, &["--from", "@part-1"], &good());
@@ -27,7 +29,8 @@ fn a_sweep_with_missing_runs_is_incomplete() {
     for (seeds, expected) in [("1..2", "2 of 3 runs pass, 1 skipped"), ("1..1", "1 of 3 runs pass, 2 skipped")] {
         workspace.ferret(&["run", "@s", "--seeds", seeds, "--out", "@w"], &good());
         assert_eq!(gate(&workspace, &["--from", "@w"], &good()).code, exit::INCOMPLETE);
-        let (summary, report) = (workspace.read("out/summary.md"), workspace.read("out/report.html"));
+        let summary = workspace.read("out/summary.md");
+        let report = workspace.read("out/report.html");
         assert!(summary.contains(&format!("## ⚠️ Incomplete: {expected}\n")), "{summary}");
         assert!(report.contains(expected) && report.contains("hero warn"), "{seeds}: the page says it, too");
     }
@@ -40,7 +43,8 @@ fn runs_of_an_edited_scenario_are_reported_as_outdated() {
     workspace.write("s/a.toml", &named("first").replace("10s", "11s"));
     let output = gate(&workspace, &["--from", "@w"], &good());
     assert_eq!(output.code, exit::INCOMPLETE, "{}", output.out);
-    let (record, summary) = (workspace.read("out/gate.json"), workspace.read("out/summary.md"));
+    let record = workspace.read("out/gate.json");
+    let summary = workspace.read("out/summary.md");
     let edited = "s/a.toml was edited since these runs were made";
     assert!(record.contains("0 of 3 runs pass, 3 were not made: ") && record.contains(edited), "{record}");
     assert!(summary.contains(edited) && !summary.contains("no results were found for them"), "{summary}");

@@ -162,7 +162,8 @@ fn ten_thousand_additions_are_judged_within_the_budget() {
         (0..10_000).map(|at| line(at as u32, "add", value(at), at * 10, Some(at * 10 + 300))).collect()
     };
     let read = |seen: Value| line(99_999, "read", seen, 200_000, Some(200_001));
-    let (counter, set) = (adds(&|_| json!(1)), adds(&|at| json!(at)));
+    let counter = adds(&|_| json!(1));
+    let set = adds(&|at| json!(at));
     let all = |until: u64| json!((0..until).collect::<Vec<_>>());
     assert_eq!(default_verdict(&(counter.clone() + &read(json!(10_000)))), Verdict::Holds);
     assert_eq!(default_verdict(&(counter + &read(json!(9_999)))), Verdict::Violated);

@@ -67,7 +67,8 @@ fn a_byte_order_mark_is_skipped() {
 /// Returns a register history and a queue history that each store `written` and read back `seen`. `42` is a placeholder
 /// for these raw JSON values.
 fn write_then_read(written: &str, seen: &str) -> [String; 2] {
-    let (begin, end) = ((0, Some(1)), (2, Some(3)));
+    let begin = (0, Some(1));
+    let end = (2, Some(3));
     let history = |write: &str, read: &str| {
         line(0, write, json!(42), begin.0, begin.1).replace(":42", &format!(":{written}"))
             + &line(1, read, json!(42), end.0, end.1).replace(":42", &format!(":{seen}"))
@@ -227,7 +228,8 @@ fn a_model_without_an_initial_value_refuses_one() {
 #[test]
 fn an_unrelated_report_file_is_not_overwritten() {
     let folder = TempDir::new().expect("a folder");
-    let (history, page) = (folder.path().join("history"), folder.path().join("report.html"));
+    let history = folder.path().join("history");
+    let page = folder.path().join("report.html");
     fs::write(&history, line(0, "enqueue", json!(5), 0, Some(1))).expect("a history file");
     let judge = || run_cli(&["judge".into(), history.clone().into(), "--out".into(), folder.path().into()]);
     assert_eq!((judge().0, judge().0), (0, 0), "Ferret's own report is overwritten");

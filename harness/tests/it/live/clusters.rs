@@ -67,7 +67,8 @@ fn definitions_are_loaded_before_the_application_starts() {
     let mut running = command.stdout(Stdio::piped()).spawn().map(ChildGuard).expect("it runs");
     let mut lines = BufReader::new(running.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
     let mut next = |name: &str| lines.find_map(|line| line.strip_prefix(name).map(str::to_owned)).expect("a variable");
-    let (url, ferret) = (next("AMQP_URL=") + "/shop", next("FERRET_URL=http://"));
+    let url = next("AMQP_URL=") + "/shop";
+    let ferret = next("FERRET_URL=http://");
     publish(&url, folder.path());
     publish(&url.replace("guest:guest", "app:s3cret"), folder.path());
     let (status, body) = http_request(&ferret, "POST /faults", r#"{"kill": {"node": "leader:orders"}}"#, "");

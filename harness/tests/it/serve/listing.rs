@@ -49,8 +49,8 @@ fn every_page_shows_the_broker_and_the_masked_command_of_a_live_run() {
     record["replay"] = "ferret live calm.toml -- billing amqp://u:hunter2@h --password hunter2".into();
     fs::write(file, record.to_string()).expect("it is written");
     let server = Server::of(folder);
-    let (sweeps, runs) =
-        (format!("/compare?a={OLD}&b={NEW}"), format!("/compare?a={OLD}/calm/seed-1&b={NEW}/calm/seed-1"));
+    let sweeps = format!("/compare?a={OLD}&b={NEW}");
+    let runs = format!("/compare?a={OLD}/calm/seed-1&b={NEW}/calm/seed-1");
     for path in ["/", "/?text=rabbitmq+billing", "/scenario?name=calm", &sweeps, &runs] {
         let page = server.get(path).body;
         assert_has(&page, &["RabbitMQ &lt;4&gt;", "ferret live calm.toml -- billing"]);
@@ -74,7 +74,8 @@ fn a_vacuous_run_is_a_failure_in_counts_filters_and_charts() {
 #[test]
 fn a_failed_gate_whose_runs_pass_never_appears_to_pass() {
     let folder = store();
-    let (policy, out) = (folder.path().join("gate.toml"), folder.path().join("store/gated"));
+    let policy = folder.path().join("gate.toml");
+    let out = folder.path().join("store/gated");
     let text = "version = 1\nname = 'main'\nscenarios = ['calm.toml']\nseeds = '1..1'\nexpect.sometimes = ['returned']";
     fs::write(&policy, text).expect("it is written");
     let args = vec!["ferret".into(), "gate".into(), policy.into(), "--out".into(), out.clone().into()];

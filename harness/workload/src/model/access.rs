@@ -30,7 +30,8 @@ const PATTERNS: [&str; 14] = [
 ];
 
 pub(super) async fn run(context: &Context) -> Result {
-    let (mut admins, user) = (context.connect_all().await?, context.vhost.as_str());
+    let mut admins = context.connect_all().await?;
+    let user = context.vhost.as_str();
     for name in NAMES {
         admins[0].declare(name, Kind::Classic, &json!({})).await?;
         admins[0].call(method!(Exchange exchange::Declare { exchange: name.into(), kind: "topic".into() })).await?;

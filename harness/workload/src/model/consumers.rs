@@ -87,7 +87,8 @@ impl Queue {
 
     async fn consume(&mut self, connection: &mut Connection<'_>, node: usize) -> Result {
         let context = connection.context;
-        let (prefetch, is_exclusive) = (1 + context.below(3), context.one_in(6));
+        let prefetch = 1 + context.below(3);
+        let is_exclusive = context.one_in(6);
         let priority = if self.is_single_active { 0 } else { context.pick(&[0, 0, -1, 5]) };
         connection.call(method!(Basic basic::Qos { prefetch_count: prefetch as u16 })).await?;
         let consume = method!(Basic basic::Consume {

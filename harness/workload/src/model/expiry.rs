@@ -46,9 +46,11 @@ pub(super) async fn run(context: &Context) -> Result {
         context.any(&mut all).expect_publish(&message, Confirmed).await?;
     }
     context.sleep_ms(3 * SHORT_MS).await;
-    let (connection, expired) = (context.any(&mut all), if is_short { 4 } else { 2 });
+    let connection = context.any(&mut all);
+    let expired = if is_short { 4 } else { 2 };
     for (id, letter) in connection.take_all("dead", expired).await?.into_iter().enumerate() {
-        let (headers, original) = (letter.headers(), &expirations[id]);
+        let headers = letter.headers();
+        let original = &expirations[id];
         let death = ["queue", "reason", "count", "original-expiration"].map(|key| headers["x-death"][0][key].clone());
         expect("the next dead letter", letter.id, id as u64)?;
         expect("`x-death`", json!(death), json!(["work", "expired", 1, original]))?;

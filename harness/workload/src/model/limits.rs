@@ -40,7 +40,8 @@ struct Queue {
 pub(super) async fn run(context: &Context) -> Result {
     let mut all = context.connect_all().await?;
     let mut declared = draw_limits(context);
-    (declared["dead-letter-exchange"], declared["dead-letter-routing-key"]) = ("".into(), DEAD.into());
+    declared["dead-letter-exchange"] = "".into();
+    declared["dead-letter-routing-key"] = DEAD.into();
     if context.one_in(3) {
         declared["max-priority"] = 3.into();
     }
@@ -92,7 +93,8 @@ fn draw_limits(context: &Context) -> Json {
 impl Queue {
     async fn set_policies(&mut self, context: &Context) -> Result {
         let own_type = if self.kind == Kind::Quorum { "quorum_queues" } else { "classic_queues" };
-        let (mut winners, first) = ([Json::Null, Json::Null], context.pick(&[["a", "b"], ["b", "a"]]));
+        let mut winners = [Json::Null, Json::Null];
+        let first = context.pick(&[["a", "b"], ["b", "a"]]);
         for (priority, name) in [first[0], first[1], "limits"].into_iter().enumerate() {
             let is_operator = priority == 2;
             let path = format!("{}policies/{{}}/{name}", if is_operator { "operator-" } else { "" });
@@ -190,8 +192,9 @@ impl Queue {
 
     async fn publish(&mut self, connection: &mut Connection<'_>) -> Result {
         self.published += 1;
-        let (id, bytes, priority) =
-            (self.published, connection.context.pick(&[10, 10, 20, 31]), connection.context.below(5));
+        let id = self.published;
+        let bytes = connection.context.pick(&[10, 10, 20, 31]);
+        let priority = connection.context.below(5);
         let message = Message { bytes: bytes as usize, priority: priority as u8, ..Message::to(QUEUE, id) };
         // A replicated queue accepts the message that crosses its limit in bytes.
         if self.overflow() != "drop-head" && self.would_exceed(1, if self.kind == Kind::Transient { bytes } else { 1 })
@@ -208,7 +211,8 @@ impl Queue {
 
     async fn get(&mut self, connection: &mut Connection<'_>, node: usize) -> Result {
         let no_ack = connection.context.one_in(6);
-        let (got, first) = (connection.get(QUEUE, no_ack).await?, self.ready.pop_first());
+        let got = connection.get(QUEUE, no_ack).await?;
+        let first = self.ready.pop_first();
         expect("the first message", got.as_ref().map(|it| it.id), first.map(|(_, it)| it.id))?;
         let (Some(got), Some((_, item))) = (got, first) else { return Ok(()) };
         self.held.extend((!no_ack).then_some(((node, got.tag), item)));
@@ -219,7 +223,8 @@ impl Queue {
     async fn settle(&mut self, connection: &mut Connection<'_>, node: usize, tag: u64) -> Result {
         let context = connection.context;
         let name = context.pick(&["ack", "nack", "nack", "reject", "reject", "recover"]);
-        let (multiple, requeue) = (name != "reject" && context.one_in(2), name == "recover" || !context.one_in(3));
+        let multiple = name != "reject" && context.one_in(2);
+        let requeue = name == "recover" || !context.one_in(3);
         let request = match name {
             "ack" => method!(Basic basic::Ack { delivery_tag: tag, multiple: multiple }),
             "nack" => method!(Basic basic::Nack { delivery_tag: tag, multiple: multiple, requeue: requeue }),

@@ -89,7 +89,8 @@ pub fn run(platform: SimPlatform, model: Rc<Model>) -> LocalBoxFuture<'static, (
             platform.sleep(PHASE_POLL).await;
         }
         for exercise in LONG {
-            let (own, model) = (platform.clone(), Rc::clone(&model));
+            let own = platform.clone();
+            let model = Rc::clone(&model);
             platform.spawn("long exercise", async move { _ = model.perform(&own, exercise, own.random(), true).await });
         }
         for exercises in SHORT {
@@ -101,7 +102,8 @@ pub fn run(platform: SimPlatform, model: Rc<Model>) -> LocalBoxFuture<'static, (
 
 impl Model {
     async fn repeat(self: Rc<Self>, platform: SimPlatform, exercises: &[Exercise]) {
-        let (_busy, mut suspect) = (BusyGuard::new(&self.workload), None);
+        let _busy = BusyGuard::new(&self.workload);
+        let mut suspect = None;
         for &exercise in exercises.iter().cycle().take_while(|_| self.workload.phase.get() == Phase::Load) {
             let seed = platform.random();
             if !self.disturbances.borrow().has_down_node()
@@ -125,7 +127,8 @@ impl Model {
         seed: u64,
         is_long: bool,
     ) -> Result {
-        let (_busy, context) = (BusyGuard::new(&self.workload), Context::new(platform, self, seed, is_long));
+        let _busy = BusyGuard::new(&self.workload);
+        let context = Context::new(platform, self, seed, is_long);
         let result = tokio::select! {
             biased;
             () = context.wait_for(Phase::Drain) => Err(Error::Abandoned),

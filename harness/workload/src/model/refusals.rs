@@ -13,7 +13,8 @@ use super::{
 pub(super) async fn run(context: &Context) -> Result {
     let node = || context.below(context.model.nodes.len());
     let connect = || Connection::open(context, node(), Login::GUEST);
-    let (mut owner, mut connection) = (connect().await?, connect().await?);
+    let mut owner = connect().await?;
+    let mut connection = connect().await?;
     owner.declare("q", Kind::Classic, &json!({ "max-length": 5 })).await?;
     owner.call(method!(Queue queue::Declare { queue: "own".into(), exclusive: true })).await?;
     owner

@@ -48,7 +48,8 @@ impl Connection<'_> {
     pub(super) async fn declare(&mut self, name: &str, kind: Kind, rules: &Json) -> Result {
         let prefixed = rules.as_object().into_iter().flatten().map(|(key, it)| (format!("x-{key}"), it.clone()));
         let arguments = prefixed.chain((kind == Kind::Quorum).then(|| ("x-queue-type".to_owned(), "quorum".into())));
-        let (durable, arguments) = (kind != Kind::Transient, table(&arguments.collect()));
+        let durable = kind != Kind::Transient;
+        let arguments = table(&arguments.collect());
         let declare = method!(Queue queue::Declare { queue: name.into(), durable: durable, arguments: arguments });
         self.log(&format!("declare {kind:?} queue {name} {rules}")).call(declare).await.map(drop)
     }
@@ -73,13 +74,16 @@ impl Connection<'_> {
             text += &format!(", {bytes} bytes, priority {priority}");
         }
         if !headers.is_null() {
-            (properties, text) = (properties.with_headers(table(headers)), format!("{text}, headers {headers}"));
+            properties = properties.with_headers(table(headers));
+            text = format!("{text}, headers {headers}");
         }
         if let Some(time) = expiration {
-            (properties, text) = (properties.with_expiration(time.into()), format!("{text}, expiration {time}"));
+            properties = properties.with_expiration(time.into());
+            text = format!("{text}, expiration {time}");
         }
         if let Some(user) = user {
-            (properties, text) = (properties.with_user_id(user.into()), format!("{text}, user-id {user}"));
+            properties = properties.with_user_id(user.into());
+            text = format!("{text}, user-id {user}");
         }
         let publish =
             method!(Basic basic::Publish { exchange: exchange.into(), routing_key: key.into(), mandatory: true });

@@ -41,7 +41,8 @@ struct Graph {
 }
 
 pub(super) async fn run(context: &Context) -> Result {
-    let (mut all, mut graph) = (context.connect_all().await?, Graph::default());
+    let mut all = context.connect_all().await?;
+    let mut graph = Graph::default();
     for queue in QUEUES {
         context.any(&mut all).declare(queue, context.queue_kind(), &json!({})).await?;
     }
@@ -120,7 +121,8 @@ impl Graph {
     async fn declare(&mut self, connection: &mut Connection<'_>, name: Name) -> Result {
         let context = connection.context;
         let kind = context.pick(&["direct", "fanout", "topic", "topic", "headers"]);
-        let (alternate, auto_delete) = (context.one_in(4).then(|| context.pick(&EXCHANGES)), context.one_in(4));
+        let alternate = context.one_in(4).then(|| context.pick(&EXCHANGES));
+        let auto_delete = context.one_in(4);
         self.exchanges.insert(name, Exchange { kind, alternate, auto_delete });
         let arguments = alternate.map_or(json!({}), |it| json!({ "alternate-exchange": it }));
         let declare = method!(Exchange exchange::Declare {
@@ -214,7 +216,10 @@ impl Binding {
     async fn request(&self, connection: &mut Connection<'_>, binds: bool) -> Result {
         let Self { from, to, key, arguments } = self;
         connection.log(&format!("{} {from} → {to} with key {key} {arguments}", if binds { "bind" } else { "unbind" }));
-        let (from, to, key, table) = ((*from).into(), (*to).into(), key.as_str().into(), table(arguments));
+        let from = (*from).into();
+        let to = (*to).into();
+        let key = key.as_str().into();
+        let table = table(arguments);
         let request = match (QUEUES.contains(&self.to), binds) {
             (true, true) => {
                 method!(Queue queue::Bind { exchange: from, queue: to, routing_key: key, arguments: table })

@@ -16,7 +16,8 @@ const QUEUE: &str = "work";
 const REQUEUE_TIME: Nanos = Nanos(8_000_000_000);
 
 pub(super) async fn run(context: &Context) -> Result {
-    let (mut all, model) = (context.connect_all().await?, &context.model);
+    let mut all = context.connect_all().await?;
+    let model = &context.model;
     let home = context.number % all.len();
     all[home].declare(QUEUE, Kind::Transient, &json!({})).await?;
     for (id, holder) in (0..).zip(&mut all) {

@@ -60,7 +60,8 @@ impl Connection {
         frames: FrameReader,
         heartbeat: Duration,
     ) -> Rc<Self> {
-        let (wire, channels) = (Rc::<SendBuffer>::default(), Channels::default());
+        let wire = Rc::<SendBuffer>::default();
+        let channels = Channels::default();
         let (reader, writer) = tokio::io::split(stream);
         let reading = read(platform.clone(), reader, frames, (wire.clone(), channels.clone()), heartbeat);
         let writing = write(platform.clone(), writer, (wire.clone(), channels.clone()), heartbeat);

@@ -106,7 +106,8 @@ impl NativeLink {
     fn with_connection(connection: &Rc<Connection>, setup: &LinkSetup) -> Self {
         let number = connection.next_number();
         let (sink, events) = mpsc::unbounded_channel();
-        let (tag_last, channel) = (Rc::new(Cell::new(0)), ChannelState::default());
+        let tag_last = Rc::new(Cell::new(0));
+        let channel = ChannelState::default();
         let outgoing = || Outgoing { number, wire: connection.wire() };
         let mut reader = ChannelReader::new(outgoing(), (Rc::clone(&tag_last), Rc::clone(&channel)), sink);
         reader.reports_consume_ok = setup.tells_attached;
@@ -415,7 +416,8 @@ impl ChannelReader {
                 }));
             }
             basic::AMQPMethod::GetOk(got) => {
-                let (tag, redelivered) = (got.delivery_tag, got.redelivered);
+                let tag = got.delivery_tag;
+                let redelivered = got.redelivered;
                 let got = Incoming { consumer: 0, tag, redelivered, delivery_count, properties, body };
                 self.emit(LinkEvent::Got(Some(got)));
             }

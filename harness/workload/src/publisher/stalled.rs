@@ -26,7 +26,8 @@ impl StalledChannel {
     /// Records outcomes in a separate task, until all have arrived, the channel closes or the final drain begins.
     pub(super) fn watch<P: Platform>(self, platform: &P, mut link: Link) {
         let Self { mut outstanding, channel, reason } = self;
-        let (clock, workload) = (platform.clone(), Rc::clone(&outstanding.workload));
+        let clock = platform.clone();
+        let workload = Rc::clone(&outstanding.workload);
         platform.spawn("stalled channel", async move {
             while outstanding.oldest().is_some() && workload.phase.get() < Phase::Drain {
                 let event = tokio::select! {

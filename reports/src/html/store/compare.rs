@@ -60,7 +60,8 @@ impl StoreDetails {
 }
 
 fn calls_page(first: &StoredInvocation, second: &StoredInvocation, details: &StoreDetails) -> String {
-    let (one, other) = (index_runs(first), index_runs(second));
+    let one = index_runs(first);
+    let other = index_runs(second);
     let mut both: Vec<_> = one.iter().filter_map(|(key, run)| Some((*run, *other.get(key)?))).collect();
     both.sort_by_key(|(one, other)| Reverse(one.verdict.max(other.verdict)));
     let same = both.iter().filter(|(one, other)| details.have_same_trace(one, other) == Some(true)).count();
@@ -147,7 +148,8 @@ fn difference_page(
 ) -> String {
     let live = |run: &StoredRun| details.live_run(run).map(live_line).unwrap_or_default();
     let title = |run: &StoredRun| format!("{} seed {}", run.scenario.name, run.seed);
-    let (one, other) = (title(first), title(second));
+    let one = title(first);
+    let other = title(second);
     let heading = if one == other { one } else { format!("{one} and {other}") };
     let note = |run: &StoredRun| run.sabotage.as_ref().map(|bug| format!("planted: {bug}")).unwrap_or_default();
     let body = html! {

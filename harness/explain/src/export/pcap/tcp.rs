@@ -55,7 +55,8 @@ impl Conversations {
             self.dial(packet, port);
         }
         let mut segment = self.segment(packet);
-        let (from, to) = (address(packet.from).octets(), address(packet.to).octets());
+        let from = address(packet.from).octets();
+        let to = address(packet.to).octets();
         let length = segment.len() as u16;
         let pseudo = [&from[..], &to, &[0, PROTOCOL_TCP], &length.to_be_bytes()].concat();
         let checksum = checksum(&[&pseudo, &segment]);
@@ -81,7 +82,8 @@ impl Conversations {
             (None, Some(ports)) => (ports.server, ports.client),
             (None, None) => unreachable!("the first packet of a connection is its SYN"),
         };
-        let (sequence, acknowledged) = (sequence(packet), acknowledged(packet));
+        let sequence = sequence(packet);
+        let acknowledged = acknowledged(packet);
         let window = packet.window_end.saturating_sub(packet.acknowledged);
         let opening = matches!(packet.word, PacketKind::Syn { .. } | PacketKind::SynAck);
         let shift = if opening { 0 } else { WINDOW_SHIFT };
@@ -249,8 +251,11 @@ mod tests {
         assert_eq!((answer.flags, answer.acknowledged), (SYN | ACK, syn.sequence + 1));
         assert_eq!(answer.ports, (syn.ports.1, syn.ports.0));
         let mut data = packet(CLIENT, NODE, PacketKind::Data);
-        (data.position, data.acknowledged, data.window_end) = (3, 5, 5 + 801);
-        (data.payload, data.fin) = (Bytes::from_static(b"odd"), true);
+        data.position = 3;
+        data.acknowledged = 5;
+        data.window_end = 5 + 801;
+        data.payload = Bytes::from_static(b"odd");
+        data.fin = true;
         let data = read(&conversations.datagram(&data));
         assert_eq!((data.sequence, data.acknowledged), (syn.sequence + 4, answer.sequence + 6));
         assert_eq!((data.flags, &data.payload[..]), (ACK | PSH | FIN, &b"odd"[..]));
@@ -274,7 +279,8 @@ mod tests {
         let syn = read(&conversations.datagram(&packet(CLIENT, (NODE.0, 0), PacketKind::Syn { port: 5672 })));
         // The simulated stack refuses a connection by acknowledging the SYN's position field, which holds the port.
         let mut reset = packet((NODE.0, 0), CLIENT, PacketKind::Reset);
-        (reset.acknowledged, reset.window_end) = (5672, 0);
+        reset.acknowledged = 5672;
+        reset.window_end = 0;
         let reset = read(&conversations.datagram(&reset));
         assert_eq!((reset.flags, reset.sequence, reset.acknowledged), (RST | ACK, 0, syn.sequence + 1));
     }
@@ -283,7 +289,8 @@ mod tests {
     fn a_probe_repeats_the_position_before_the_next() {
         let (mut conversations, syn, _) = opened();
         let mut probe = packet(CLIENT, NODE, PacketKind::Data);
-        (probe.position, probe.probe) = (10, true);
+        probe.position = 10;
+        probe.probe = true;
         assert_eq!(read(&conversations.datagram(&probe)).sequence, syn.sequence + 10);
     }
 }

@@ -92,7 +92,8 @@ mod tests {
         let number = |value: &serde_json::Value| value.as_u64().unwrap_or(0);
         slices
             .map(|slice| {
-                let (from, length) = (number(&slice["ts"]) / 1_000, number(&slice["dur"]) / 1_000);
+                let from = number(&slice["ts"]) / 1_000;
+                let length = number(&slice["dur"]) / 1_000;
                 let name = slice["name"].as_str().expect("a name").to_owned();
                 (name, from, from + length, number(&slice["args"]["entries"]["orders"]))
             })

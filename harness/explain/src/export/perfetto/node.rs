@@ -77,7 +77,8 @@ impl Node {
         while let Some(end) = self.ends.pop_front_if(|end| *end <= event.at_ns) {
             self.on_exit(trace, end);
         }
-        let (process, at) = (self.process, event.at_ns);
+        let process = self.process;
+        let at = event.at_ns;
         let replica = &mut self.replicas[event.group as usize];
         let track = replica.track;
         match event.kind {
@@ -174,7 +175,8 @@ mod tests {
             let Some(id) = event["id2"]["local"].as_u64() else { continue };
             let span = spans.entry(id).or_default();
             if event["ph"] == "b" {
-                (span.0, span.2) = (time, event["args"]["entries"].as_u64().expect("a count"));
+                span.0 = time;
+                span.2 = event["args"]["entries"].as_u64().expect("a count");
             } else {
                 span.1 = time;
             }

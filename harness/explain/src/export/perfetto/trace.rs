@@ -134,10 +134,12 @@ impl Trace {
         args: Value,
     ) {
         self.spans += 1;
-        let (id2, track) = (Local { local: self.spans }, Track { process, thread: ANY_THREAD });
+        let id2 = Local { local: self.spans };
+        let track = Track { process, thread: ANY_THREAD };
         for (ph, at_ns, args) in [('b', from_ns, args), ('e', to_ns, Value::Null)] {
             let event = self.add(ph, track, name, at_ns, args);
-            (event.cat, event.id2) = (Some(category), Some(id2));
+            event.cat = Some(category);
+            event.id2 = Some(id2);
         }
     }
 

@@ -39,7 +39,8 @@ impl Scheduler {
                 Trigger::Reached(kind, nth) => details.trigger.unwrap_or(ProtocolTrigger::after(*kind, *nth)),
                 Trigger::Happened(TriggerEvent::Redelivered(queue)) => {
                     let mut trigger = ProtocolTrigger::after(MessageCounter::Delivered, 1);
-                    (trigger.filter.queue, trigger.filter.redelivered) = (Some(self.queue_name(*queue)), Some(true));
+                    trigger.filter.queue = Some(self.queue_name(*queue));
+                    trigger.filter.redelivered = Some(true);
                     trigger
                 }
                 Trigger::Happened(_) => return None,
@@ -64,12 +65,14 @@ impl Scheduler {
     pub fn begin_process_steps(&mut self) -> Vec<ProcessStep> {
         let due = mem::take(&mut self.due_for_processes);
         let begin = |(fault, step): (u32, DrawnStep)| {
-            let (now, action) = (self.recorder.now(), self.details[fault as usize].action.clone()?);
+            let now = self.recorder.now();
+            let action = self.details[fault as usize].action.clone()?;
             let description = action.describe(step.lasts) + &self.trigger_clause(fault, &step);
             let held = self.elapsed().filter(|_| self.details[fault as usize].trigger.is_some());
             let held = nanos(held.unwrap_or_default().saturating_sub(step.at));
             let record = &mut self.records[fault as usize];
-            (record.description, record.began_ns) = (description, Some(now.0.saturating_sub(held)));
+            record.description = description;
+            record.began_ns = Some(now.0.saturating_sub(held));
             self.recorder.record(EventKind::FaultBegan { fault });
             self.active.insert(fault, step.lasts.is_some());
             Some(ProcessStep { fault, action, lasts: step.lasts })

@@ -38,11 +38,13 @@ impl Workloads<'_> {
             let (mut keys, count) = self.group("pub", queue);
             keys.extend(route.iter().map(|(key, value)| (key, value.clone())));
             let mut rate = self.rng.log_uniform(6, 48);
-            let (moment, soon) = (self.plan.random_episode_start(&mut self.rng), self.rng.log_uniform(150, 600));
+            let moment = self.plan.random_episode_start(&mut self.rng);
+            let soon = self.rng.log_uniform(150, 600);
             let mut until = self.plan.publish_until;
             if bursts {
                 keys.insert("start", time(moment).into());
-                (rate, until) = (BURST_RATE, Some(moment + soon));
+                rate = BURST_RATE;
+                until = Some(moment + soon);
             } else if self.rng.one_in(4) {
                 until = Some(until.unwrap_or(u64::MAX).min(moment + soon));
             }

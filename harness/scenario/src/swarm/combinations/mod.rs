@@ -30,7 +30,8 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> (Scenario, 
     let mut extended = Scenario::parse(&scenario.path, &text)
         .unwrap_or_else(|problems| panic!("the swarm drew invalid workloads: {problems:?}\n{text}"));
     // Preserve command-line overrides, which are not in the scenario text.
-    (extended.sabotage, extended.run.client) = (scenario.sabotage, scenario.run.client);
+    extended.sabotage = scenario.sabotage;
+    extended.run.client = scenario.run.client;
     let weather = swarm.weather.then(|| settings::baseline(seed));
     let (steps, spares) = sequences::draw(&extended, swarm, &plan, seed);
     (extended, GeneratedTimeline { initial_nodes: None, steps, baseline: weather, spares })

@@ -90,7 +90,8 @@ impl Plan {
 
 pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> Plan {
     let mut rng = Pcg64::new(u128::from(seed), STREAM);
-    let (load, own) = (millis(scenario.run.duration), scenario.cluster.nodes);
+    let load = millis(scenario.run.duration);
+    let own = scenario.cluster.nodes;
     // The file's steps and spares use fixed node ids, and do not expect membership changes or data loss.
     let may_change_cluster = !has_own_steps(scenario, swarm) && scenario.cluster.spares == 0;
     let nodes = if may_change_cluster && own < NODES_MAX && rng.one_in(4) {
@@ -125,8 +126,9 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> Plan {
         at += duration + rng.random_range(1_000..2_200) + if kind == EpisodeKind::DataLoss { 2_500 } else { 0 };
     }
     episodes.extend(absence.map(|at| Episode { kind: EpisodeKind::Absence, at, duration: ABSENCE_MS }));
-    let (victim, small_disks, short_consumer_timeout) =
-        (NodeId(rng.random_range(1..=nodes)), rng.one_in(12), rng.one_in(8));
+    let victim = NodeId(rng.random_range(1..=nodes));
+    let small_disks = rng.one_in(12);
+    let short_consumer_timeout = rng.one_in(8);
     let mut plan = Plan { nodes, victim, episodes, publish_until: None, load, small_disks, short_consumer_timeout };
     plan.publish_until = rng.one_in(3).then(|| plan.random_episode_start(&mut rng) + rng.log_uniform(10, 600));
     plan

@@ -39,7 +39,8 @@ impl Workloads<'_> {
     /// Adds a topic or headers workload with two queues. Messages always match the first queue's binding and may match
     /// the second.
     pub(super) fn routed(&mut self) {
-        let (first, second) = (self.queue(false), self.plain_queue());
+        let first = self.queue(false);
+        let second = self.plain_queue();
         let kind = self.rng.pick(["topic", "headers"]);
         let (mut route, bindings) = if kind == "topic" { by_key(&mut self.rng) } else { by_headers(&mut self.rng) };
         let of_queue = |(mut binding, queue): (InlineTable, &Queue)| {
@@ -78,7 +79,8 @@ type Route = (InlineTable, [InlineTable; 2]);
 
 fn by_key(rng: &mut Pcg64) -> Route {
     let words = |rng: &mut Pcg64| (0..rng.random_range(1..=3)).map(|_| rng.pick(WORDS)).collect::<Vec<_>>();
-    let (key, other) = (words(rng), words(rng));
+    let key = words(rng);
+    let other = words(rng);
     let bindings = [&key, &other].map(|key| {
         let mut pattern: Vec<&str> = key.iter().map(|word| rng.pick([*word, *word, "*", "#"])).collect();
         if rng.coin() {

@@ -28,7 +28,8 @@ const MARGIN_MS: u64 = 100;
 
 /// Returns the steps sorted by time, and the number of spare nodes that they need.
 pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, plan: &Plan, seed: u64) -> (Vec<DrawnStep>, u64) {
-    let (rng, single) = (Pcg64::new(u128::from(seed), STREAM), SingleFaults::new(scenario, swarm, seed));
+    let rng = Pcg64::new(u128::from(seed), STREAM);
+    let single = SingleFaults::new(scenario, swarm, seed);
     let mut sequences = Sequences { scenario, swarm, plan, rng, single, steps: Vec::new() };
     plan.episodes.iter().for_each(|episode| sequences.episode(*episode));
     for _ in 0..sequences.rng.pick([0, 0, 1, 3]) {
@@ -88,7 +89,8 @@ impl Sequences<'_> {
         if self.rng.one_in(3) {
             self.any_fault(at, duration);
         }
-        let (end, target) = (at + duration, self.node_or_all(node));
+        let end = at + duration;
+        let target = self.node_or_all(node);
         match self.rng.random_range(0..6) {
             // Crash the node just before the outage ends, while it has pending work, or just after it has caught up.
             0 => {
@@ -101,7 +103,8 @@ impl Sequences<'_> {
             }
             // Impair a second node, so that the quorum needs the first node while it still lags.
             3 => {
-                let (other, overlap) = (self.plan.random_node(&mut self.rng), self.rng.log_uniform(1, 200));
+                let other = self.plan.random_node(&mut self.rng);
+                let overlap = self.rng.log_uniform(1, 200);
                 let duration = self.rng.log_uniform(500, 1_500);
                 self.impair(other, end - overlap, duration);
             }
@@ -142,7 +145,8 @@ impl Sequences<'_> {
     fn reconfiguration(&mut self, node: NodeId, at: u64, duration: u64) {
         let queue = self.queue();
         if self.rng.coin() {
-            let (followers, sync) = (self.others(node), self.rng.duration_range(100, 400));
+            let followers = self.others(node);
+            let sync = self.rng.duration_range(100, 400);
             self.add(Kind::DiskSlow, at, Some(duration), [("node", followers), ("sync", sync.into())]);
         } else if self.rng.coin() {
             self.impair(node, at, duration);
@@ -161,7 +165,8 @@ impl Sequences<'_> {
         let new = NodeId(self.plan.nodes + 1);
         self.add(Kind::AddMember, at, None, [node_key(new)]);
         if self.rng.coin() {
-            let (target, soon) = (self.rng.pick([new, node]), at + self.rng.log_uniform(20, 1_500));
+            let target = self.rng.pick([new, node]);
+            let soon = at + self.rng.log_uniform(20, 1_500);
             self.crash(target.to_string().into(), soon);
         }
         if self.plan.nodes >= MEMBERS_MIN && self.rng.coin() {
@@ -182,7 +187,8 @@ impl Sequences<'_> {
         let behind: Vec<NodeId> =
             (0..(self.plan.nodes - 1) / 2).map(|_| current.remove(self.rng.random_range(0..current.len()))).collect();
         let lags = self.rng.log_uniform(1_500, 2_500);
-        let (lost, down) = (at + lags - MARGIN_MS, self.rng.log_uniform(100, 900));
+        let lost = at + lags - MARGIN_MS;
+        let down = self.rng.log_uniform(100, 900);
         if self.rng.coin() {
             self.move_leaders_to(behind[0], at);
         }
@@ -214,16 +220,21 @@ impl Sequences<'_> {
 
     /// Adds a crash that is triggered by a rare event: a snapshot install, a compaction or a leader change.
     fn crash_on_event(&mut self) {
-        let (queue, victim) = (self.queue(), self.plan.victim);
+        let queue = self.queue();
+        let victim = self.plan.victim;
         let event = self.rng.pick(["snapshot-installed", "snapshot-installed", "compacted", "leader-changed"]);
-        let (target, delay, before) = (self.node_or_all(victim), self.rng.log_uniform(1, 200), self.steps.len());
+        let target = self.node_or_all(victim);
+        let delay = self.rng.log_uniform(1, 200);
+        let before = self.steps.len();
         self.crash(target, delay);
         self.steps[before..].iter_mut().for_each(|step| step.when = Some(format!("{event}:{queue}")));
     }
 
     /// Adds a random fault that makes `node` unavailable or slow.
     fn impair(&mut self, node: NodeId, at: u64, duration: u64) {
-        let (one, others, lasting) = (Value::from(node.to_string()), self.others(node), Some(duration));
+        let one = Value::from(node.to_string());
+        let others = self.others(node);
+        let lasting = Some(duration);
         match self.rng.random_range(0..if duration < LONG_OUTAGE_MS { 13 } else { 9 }) {
             0..4 => self.add(Kind::Partition, at, lasting, [("isolate", one)]),
             4 => self.crash_for(one, at, duration),
@@ -237,7 +248,8 @@ impl Sequences<'_> {
                 self.add(Kind::Partition, at, lasting, [("halves", apart.into())]);
             }
             8 | 9 => {
-                let (target, what) = (if self.rng.one_in(3) { others } else { one }, self.rng.pick(["sync", "all"]));
+                let target = if self.rng.one_in(3) { others } else { one };
+                let what = self.rng.pick(["sync", "all"]);
                 self.add(Kind::DiskStall, at, lasting, [("node", target), ("what", what.into())]);
             }
             10 | 11 => {
@@ -245,7 +257,8 @@ impl Sequences<'_> {
                 self.add(Kind::Latency, at, lasting, [("from", others), ("to", one), ("add", add.into())]);
             }
             _ => {
-                let (target, sync) = (self.node_or_all(node), self.rng.duration_range(60, 400));
+                let target = self.node_or_all(node);
+                let sync = self.rng.duration_range(60, 400);
                 self.add(Kind::DiskSlow, at, lasting, [("node", target), ("sync", sync.into())]);
             }
         }
@@ -279,7 +292,8 @@ impl Sequences<'_> {
     }
 
     fn any_fault(&mut self, at: u64, within: u64) {
-        let (begins, duration) = (at + self.rng.random_range(0..within), self.rng.log_uniform(100, 3_000));
+        let begins = at + self.rng.random_range(0..within);
+        let duration = self.rng.log_uniform(100, 3_000);
         self.steps.extend(self.single.any(begins, duration));
     }
 

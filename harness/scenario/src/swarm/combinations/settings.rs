@@ -12,7 +12,8 @@ const BASELINE_STREAM: u128 = 0x7765_6174_6865_7221;
 pub(super) fn draw(file: &mut DocumentMut, plan: &Plan, seed: u64) {
     let mut rng = Pcg64::new(u128::from(seed), STREAM);
     file["cluster"]["nodes"] = value(plan.nodes.cast_signed());
-    let (cluster, run) = ("cluster", "run");
+    let cluster = "cluster";
+    let run = "run";
     let drawn: [(&str, &str, Option<Value>); 5] = [
         (cluster, "compact-after", Some(rng.pick([16, 16, 64, 300, 4_096]).into())),
         (cluster, "backlog", (rng.one_in(6) && !plan.small_disks).then(|| "4KiB".into())),

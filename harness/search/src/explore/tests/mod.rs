@@ -43,7 +43,8 @@ fn the_number_of_points_follows_the_code_paths_and_not_the_messages() {
 
 #[test]
 fn every_planned_timeline_is_valid() {
-    let (scenario, events) = (scenario("always"), events(20, |number| ["a.x", "b.x"][number as usize % 2].to_owned()));
+    let scenario = scenario("always");
+    let events = events(20, |number| ["a.x", "b.x"][number as usize % 2].to_owned());
     let planner = Planner { application: &scenario.application(), can_kill_nodes: true, fsyncs: &[] };
     let points = planner.first_faults(&events);
     let pairs = planner.second_faults(&points[0], &events, events[50].at_ns);

@@ -74,17 +74,22 @@ impl Connection {
         let count = fits.count();
         if count > 1 {
             let mut payload = BytesMut::with_capacity(SEGMENT_BYTES_MAX - room);
-            let (sequence, mut fin, mut sent_at) = (self.in_flight[0].sequence, false, 0);
+            let sequence = self.in_flight[0].sequence;
+            let mut fin = false;
+            let mut sent_at = 0;
             for sent in self.in_flight.drain(..count) {
                 payload.extend_from_slice(&sent.payload);
-                (fin, sent_at) = (sent.fin, sent.sent_at);
+                fin = sent.fin;
+                sent_at = sent.sent_at;
             }
             let payload = payload.freeze();
             self.in_flight.push_front(InFlight { sequence, payload, fin, sent_at, retransmitted: true });
         }
         let Some(first) = self.in_flight.front_mut() else { return };
         first.retransmitted = true;
-        let (sequence, payload, fin) = (first.sequence, first.payload.clone(), first.fin);
+        let sequence = first.sequence;
+        let payload = first.payload.clone();
+        let fin = first.fin;
         out.push(Segment { sequence, payload, fin, ..self.segment(SegmentKind::Data, config) });
         self.timeout_at = Some(now + self.current_timeout(config));
     }

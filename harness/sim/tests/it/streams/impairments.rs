@@ -11,7 +11,8 @@ fn added_latency_delays_one_direction_only_and_goes_away() {
     run(&ticker.world, millis(290));
     assert!(ticker.received.len() <= before + 1, "what was sent since is still under way");
     run(&ticker.world, seconds(2));
-    let (there, back) = (ticker.world.link(ticker.a, ticker.b), ticker.world.link(ticker.b, ticker.a));
+    let there = ticker.world.link(ticker.a, ticker.b);
+    let back = ticker.world.link(ticker.b, ticker.a);
     assert!(there.delayed > 100 && back.delayed == 0, "{there:?}");
     let mean = there.delayed_for / there.delayed as u32;
     assert!((millis(330)..millis(370)).contains(&mean), "{mean:?}");

@@ -162,7 +162,8 @@ pub(crate) fn two_jobs<S: Simulate>(seed: u64, simulate: &S, interrupt: &Interru
             sample.run(seed, false, simulate, interrupt);
         }
     };
-    let (half, end) = (seed + RUNS / 2, seed + RUNS);
+    let half = seed + RUNS / 2;
+    let end = seed + RUNS;
     let began = Instant::now();
     runs(seed..end);
     let one = began.elapsed();
@@ -181,7 +182,8 @@ impl TwoJobs {
 
     pub(crate) fn row(&self) -> String {
         let Self { runs, one, two } = self;
-        let (one, two) = (one.as_secs_f64(), two.as_secs_f64());
+        let one = one.as_secs_f64();
+        let two = two.as_secs_f64();
         format!(
             "two jobs: {runs} runs of the sample take {one:.2} s one at a time and {two:.2} s two at a time ({:.2}x)",
             self.speedup()

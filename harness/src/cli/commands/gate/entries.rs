@@ -81,7 +81,8 @@ pub(crate) fn brokers(
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
 ) -> io::Result<Result<Vec<Broker>, u8>> {
-    let (mut brokers, mut errors) = (Vec::new(), Vec::new());
+    let mut brokers = Vec::new();
+    let mut errors = Vec::new();
     for task in tasks {
         let broker = broker_arg(task.entry).broker(Commands::default(), None)?;
         let obstacles = broker.as_ref().map_or_else(|why| vec![why.clone()], |broker| task.obstacles(broker));
@@ -136,7 +137,8 @@ impl Task<'_> {
 
     /// Lists the reasons why the task cannot run. A gate skips nothing, because it would pass with less than it names.
     fn obstacles(&self, broker: &Broker) -> Vec<String> {
-        let (scenario, path) = (&self.scenario, &self.scenario.path);
+        let scenario = &self.scenario;
+        let path = &self.scenario.path;
         let mut found = Vec::from_iter(ferret_app::check_programs(scenario).err());
         let mut has_app = scenario.has_processes();
         match &self.entry.mode {
@@ -169,7 +171,8 @@ impl Task<'_> {
 }
 
 fn live_obstacles(scenario: &Scenario, command: &[String], broker: &Broker) -> Vec<String> {
-    let (path, mut found) = (&scenario.path, Vec::new());
+    let path = &scenario.path;
+    let mut found = Vec::new();
     match command.first() {
         None if scenario.needs_application() => {
             found.push(format!("{path} needs an application: add `command = [\"PROGRAM\", …]` to the entry"));

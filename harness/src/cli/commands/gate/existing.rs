@@ -42,7 +42,8 @@ pub(crate) fn check_no_overrides(folder: &Path, sweep: &SweepRecord) -> Result<(
     if NEUTRAL_OPTIONS.contains(&sweep.request.as_str()) {
         return Ok(());
     }
-    let (folder, options) = (folder.shown(), &sweep.request);
+    let folder = folder.shown();
+    let options = &sweep.request;
     Err(format!(
         "the runs in {folder} were made with {options}, but gates and baselines need simulated runs of the \
          unmodified scenarios: repeat them with plain `ferret run`"
@@ -52,7 +53,8 @@ pub(crate) fn check_no_overrides(folder: &Path, sweep: &SweepRecord) -> Result<(
 /// Loads the runs for `--from`. Returns an error if they cannot be evaluated against `policy`.
 pub(super) fn load_existing_runs(from: &Path, policy: &Policy) -> Result<StoredRuns, String> {
     let stored = merge::read_complete(from)?;
-    let (sweep, folder) = (&stored.sweep, from.shown());
+    let sweep = &stored.sweep;
+    let folder = from.shown();
     check_no_overrides(from, sweep)?;
     // The planted bugs run on this build, so catching them proves nothing about runs from another build.
     let current_build = build_id::build_label();
@@ -97,7 +99,10 @@ pub(super) fn import_runs(sweep: &Sweep<'_>, stored: StoredRuns, from: &Path, ar
     let code: Vec<_> = sweep.scenarios.iter().map(|scenario| CodeVersion::of(scenario, &[])).collect();
     let names: Vec<&str> = sweep.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
     let folders = folder_names(&names);
-    let (mut records, mut present, mut missing, mut edited) = (Vec::new(), Vec::new(), Vec::new(), BTreeSet::new());
+    let mut records = Vec::new();
+    let mut present = Vec::new();
+    let mut missing = Vec::new();
+    let mut edited = BTreeSet::new();
     for planned in &sweep.plan {
         let scenario = planned.scenario as usize;
         let path = &sweep.scenarios[scenario].path;
@@ -149,7 +154,8 @@ pub(super) fn import_units(tasks: &[Task<'_>], units: &mut [Unit], stored: &Stor
             match stored.units.iter().find(|made| made.name == unit.name && made.seed == unit.seed) {
                 Some(made) if made.input_hash == unit.input_hash && has_same_code => {
                     to.code().insert(&task.name, stored.applications.get(&task.name).cloned());
-                    (unit.state, unit.runs) = (made.state.clone(), made.runs.clone());
+                    unit.state = made.state.clone();
+                    unit.runs = made.runs.clone();
                     unit_files::copy(unit, from, to);
                     to.record_write(relocate_reproducers(task, unit, to));
                 }

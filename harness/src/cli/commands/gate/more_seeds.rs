@@ -99,7 +99,8 @@ impl<S: Simulate> MoreSeeds<'_, S> {
                     while !self.interrupt.asked() && !self.limits.is_past_deadline() {
                         let index = next.fetch_add(1, Ordering::Relaxed);
                         let Some((scenario, seed)) = jobs.get(index) else { break };
-                        let (request, progress) = (RunOptions::default(), Progress::default());
+                        let request = RunOptions::default();
+                        let progress = Progress::default();
                         let (simulated, _) =
                             simulate_on_new_thread(self.simulate, scenario, *seed, &request, self.interrupt, &progress);
                         if !self.interrupt.asked() {

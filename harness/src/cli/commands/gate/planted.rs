@@ -63,7 +63,9 @@ pub(crate) fn hunt_all<S: Simulate>(
     thread::scope(|scope| {
         let (sender, receiver) = mpsc::channel();
         for _ in 0..workers.min(bugs.len()) {
-            let (sender, context, next) = (sender.clone(), &context, &next);
+            let sender = sender.clone();
+            let context = &context;
+            let next = &next;
             scope.spawn(move || {
                 loop {
                     let index = next.fetch_add(1, Ordering::Relaxed);

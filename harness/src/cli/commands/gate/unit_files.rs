@@ -75,7 +75,8 @@ pub(crate) fn write(simulated: &SweepRecord, units: &[Unit], records: &[RunRecor
         return sweep;
     }
     for run in runs(units) {
-        let (name, path) = (run.scenario.name.clone(), run.scenario.path.clone());
+        let name = run.scenario.name.clone();
+        let path = run.scenario.path.clone();
         let scenario = SweptScenario { name, path, text_hash: text_hash(&run.scenario.text) };
         if sweep.scenarios.last() != Some(&scenario) {
             sweep.scenarios.push(scenario);

@@ -102,12 +102,14 @@ impl<S: Simulate> UnitRunner<'_, S> {
         let runs: Vec<Trial<'_>> = units.iter().map(|unit| trial(unit.seed)).collect();
         let words: Vec<OsString> = command.iter().map(OsString::from).collect();
         let app = App { command: &words, variables: &[], lasts: None };
-        let (workers, is_spent) = (task.entry.jobs.map_or(1, NonZeroUsize::get), || self.is_spent());
+        let workers = task.entry.jobs.map_or(1, NonZeroUsize::get);
+        let is_spent = || self.is_spent();
         let trials = Trials { app: (!words.is_empty()).then_some(&app), ..self.trials(workers, &is_spent) };
         let result = trials.run(&runs, |index, (run, _)| {
             self.count(self.sweep.limits.is_failure(run));
             self.print_run(run, &runs[index].folder, streams);
-            (units[index].state, units[index].runs) = (UnitState::Ran, vec![run.clone()]);
+            units[index].state = UnitState::Ran;
+            units[index].runs = vec![run.clone()];
         });
         if let Err(error) = result {
             for unit in units.iter_mut().filter(|unit| !unit.has_started()) {
@@ -126,7 +128,8 @@ impl<S: Simulate> UnitRunner<'_, S> {
         let own_limits = Limits::new(budget, None);
         let is_spent = || self.is_spent() || own_limits.is_past_deadline();
         let trials = &self.trials(backend.workers(task.entry.jobs), &is_spent);
-        let (Task { scenario, name, .. }, broker_options) = (task, task.broker_options());
+        let Task { scenario, name, .. } = task;
+        let broker_options = task.broker_options();
         let explorer = Explorer { scenario, name, seed: unit.seed, depth, backend, broker_options, trials };
         let mut heartbeat = Ticker::every(HEARTBEAT);
         let result = explorer.run(|run, folder, planned| {
@@ -146,7 +149,8 @@ impl<S: Simulate> UnitRunner<'_, S> {
         match result {
             Ok(Exploration { record, runs, verdict }) => {
                 self.artifacts.record_write(self.artifacts.add_remedies(&record, &runs));
-                (unit.state, unit.runs) = (UnitState::Explored { verdict, exploration: record }, runs);
+                unit.state = UnitState::Explored { verdict, exploration: record };
+                unit.runs = runs;
             }
             Err(error) => unit.state = self.state_after(&error),
         }
@@ -191,7 +195,8 @@ impl<S: Simulate> UnitRunner<'_, S> {
         let text = match self.format {
             MessageFormat::Json => format!("{}\n", run_object(run, &folder.join(REPORT_FILE).to_string_lossy())),
             MessageFormat::Human => {
-                let (line, failure) = (outcome::run_line(run, 0, style), outcome::failure(run, style));
+                let line = outcome::run_line(run, 0, style);
+                let failure = outcome::failure(run, style);
                 format!("{line}\n{failure}{}", outcome::invariants(&[run], false, style))
             }
         };

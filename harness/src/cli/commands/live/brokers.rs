@@ -72,7 +72,8 @@ pub(super) struct Trial {
 /// # Errors
 /// The inner error describes the unsupported options or steps.
 pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Result<Vec<Trial>, String>> {
-    let (mut trials, mut impossible) = (Vec::new(), Vec::new());
+    let mut trials = Vec::new();
+    let mut impossible = Vec::new();
     let brokers = match &args.brokers[..] {
         [] => &[BrokerArg::Warren][..],
         some => some,
@@ -95,7 +96,8 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
         }
     }
     if let (None, Some(scenario)) = (&args.from, scenarios.iter().find(|scenario| scenario.from.is_some())) {
-        let (path, from) = (&scenario.path, scenario.from.as_deref().unwrap_or_default());
+        let path = &scenario.path;
+        let from = scenario.from.as_deref().unwrap_or_default();
         return Ok(Err(format!("{path} begins with Warren {from}: name a `ferret` of that build by --from PROGRAM")));
     }
     if let Some(api) = &args.api {

@@ -46,7 +46,8 @@ fn parse_peer(text: &str) -> Result<(NodeId, String), String> {
 
 pub(crate) fn node(args: NodeArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
     let NodeArgs { node, clients, cluster, peers, data, definitions, consumer_timeout, memory } = args;
-    let (peers, consumer_timeout) = (peers.into_iter().collect(), consumer_timeout.map(Duration::from_millis));
+    let peers = peers.into_iter().collect();
+    let consumer_timeout = consumer_timeout.map(Duration::from_millis);
     let plan = NodePlan { node: NodeId(node), clients, cluster, peers, data, definitions, consumer_timeout, memory };
     match live::run_node(plan) {
         Ok(()) => Ok(exit::PASS),

@@ -32,7 +32,8 @@ pub(super) fn summarize_repeats(records: &[RunRecord], folder: impl Fn(&RunRecor
             let mut amounts: Vec<u64> =
                 records.iter().filter_map(|record| metric_time(metric, &record.latency)).collect();
             amounts.sort_unstable();
-            let (worst, median) = (*amounts.last()?, amounts[amounts.len() / 2]);
+            let worst = *amounts.last()?;
+            let median = amounts[amounts.len() / 2];
             let [median, worst] = [median, worst].map(Duration::from_nanos);
             Some(format!("{what}: median {median:.1?}, worst {worst:.1?}"))
         }));

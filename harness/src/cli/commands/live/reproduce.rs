@@ -28,7 +28,8 @@ pub(crate) fn find_reproducing_seed<S: Simulate>(
     let seeds = (1..=SEEDS).take_while(|_| !violated.is_empty() && began.elapsed() < BUDGET);
     let mut seeds = seeds.take_while(|_| !interrupt.asked());
     seeds.find(|seed| {
-        let (request, progress) = (RunOptions::default(), Progress::default());
+        let request = RunOptions::default();
+        let progress = Progress::default();
         let record = simulate_on_new_thread(simulate, scenario, *seed, &request, interrupt, &progress).0.record;
         record.violated().any(|result| violated.contains(&result.name.as_str()))
     })

@@ -105,7 +105,8 @@ pub(crate) fn serve(args: &ServeArgs, interrupt: &Interrupt, streams: &mut Strea
         let listener = match TcpListener::bind(args.listen).await {
             Ok(listener) => listener,
             Err(error) => {
-                let (listen, ip) = (args.listen, args.listen.ip());
+                let listen = args.listen;
+                let ip = args.listen.ip();
                 let any = SocketAddr::new(ip, 0);
                 writeln!(
                     streams.err,

@@ -50,7 +50,9 @@ impl Search {
     fn read(&mut self, folder: &Path) -> io::Result<()> {
         for entry in fs::read_dir(folder)? {
             let entry = entry?;
-            let (path, name, kind) = (entry.path(), entry.file_name(), entry.file_type()?);
+            let path = entry.path();
+            let name = entry.file_name();
+            let kind = entry.file_type()?;
             self.entries += usize::from(!is_seed_folder(&path));
             if kind.is_dir() {
                 match name.to_str() {

@@ -106,7 +106,8 @@ impl Store {
     }
 
     fn read_sweep(&self, folder: &Path, details: &mut StoreDetails) -> StoredInvocation {
-        let (mut call, file) = (self.empty_invocation(folder), folder.join(SWEEP_FILE));
+        let mut call = self.empty_invocation(folder);
+        let file = folder.join(SWEEP_FILE);
         let sweep: SweepRecord = match self.read_json(&file) {
             Ok(sweep) => sweep,
             Err(error) => {
@@ -119,7 +120,8 @@ impl Store {
         let gate_file = folder.join("gate.json");
         match gate_file.symlink_metadata().is_ok().then(|| self.read_json::<GateRecord>(&gate_file)) {
             Some(Ok(gate)) => {
-                (call.verdict, call.gate) = (gate.verdict, Some(gate.name));
+                call.verdict = gate.verdict;
+                call.gate = Some(gate.name);
                 details.checks.insert(call.id.clone(), gate.checks);
             }
             Some(Err(error)) => call.unreadable.push(error),

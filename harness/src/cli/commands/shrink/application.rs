@@ -33,7 +33,9 @@ impl Search<'_> {
         streams: &mut Streams<'_>,
         out: &Path,
     ) -> io::Result<Result<PathBuf, Verdict>> {
-        let (name, seed, began) = (&self.scenario.name, self.seed, now());
+        let name = &self.scenario.name;
+        let seed = self.seed;
+        let began = now();
         let Some(goal) = first.violated().map(|it| it.name.clone()).find(|it| self.goal.is_none_or(|goal| goal == it))
         else {
             let why = match first.violated().next() {
@@ -46,7 +48,8 @@ impl Search<'_> {
         };
         let reproduce = &|steps: &[String]| {
             let scenario = self.scenario.with_steps(steps, seed).ok()?;
-            let (options, progress) = (RunOptions::default(), Progress::default());
+            let options = RunOptions::default();
+            let progress = Progress::default();
             let record = simulate_on_new_thread(simulate, &scenario, seed, &options, interrupt, &progress).0.record;
             let fails = record.violated().any(|result| result.name == goal);
             (fails && !interrupt.asked()).then_some(record)
@@ -57,7 +60,9 @@ impl Search<'_> {
         let all: Vec<String> = self.scenario.steps.iter().map(write).collect();
         let effective: Vec<String> = self.scenario.steps.iter().filter(has_effect).map(write).collect();
 
-        let (mut best, mut tried, before) = (first.clone(), BTreeSet::new(), all.len());
+        let mut best = first.clone();
+        let mut tried = BTreeSet::new();
+        let before = all.len();
         let mut first_failing = |candidates: Vec<Vec<String>>| {
             let mut fresh = candidates.into_iter().filter(|steps| tried.insert(steps.clone())).peekable();
             while !interrupt.asked() && began.elapsed() < self.budget && fresh.peek().is_some() {
@@ -82,14 +87,16 @@ impl Search<'_> {
         let is_exact = reproduce(&steps).is_some_and(|again| again.trace_hash == best.trace_hash);
         self.write_reproducer(&steps, (&goal, &best), out)?;
 
-        let (faults, runs, seconds) =
-            (pluralize(before as u64, "fault"), tried.len() + 1, began.elapsed().as_secs_f64());
+        let faults = pluralize(before as u64, "fault");
+        let runs = tried.len() + 1;
+        let seconds = began.elapsed().as_secs_f64();
         writeln!(
             streams.out,
             "shrunk            {name}  seed {seed}: {faults} → {} ({runs} runs in {seconds:.0} s)",
             steps.len()
         )?;
-        let (style, reason) = (streams.out_style, best.violated().find(|it| it.name == goal).map(|it| it.reason()));
+        let style = streams.out_style;
+        let reason = best.violated().find(|it| it.name == goal).map(|it| it.reason());
         writeln!(
             streams.out,
             "{}",
