@@ -10,7 +10,7 @@ use amq_protocol::protocol::{
     basic::{self, AMQPMethod as Basic},
     queue,
 };
-use ferret_history::{EventKind, QueueId};
+use ferret_events::{EventKind, QueueId};
 use warren_platform::NodeId;
 
 use super::{

@@ -1,6 +1,6 @@
 //! Summarizes the connections and the messages of the scenario's processes, for an exploration.
 
-use ferret_history::ChannelId;
+use ferret_events::ChannelId;
 use ferret_reports::traffic::{ConnectionTraffic, DeliveryTraffic, MessageTraffic, Subscription, Traffic};
 
 use crate::{

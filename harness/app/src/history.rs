@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{ClientId, Delivery, Event, EventKind, History, MessageId, PublishOutcome, QueueId};
+use ferret_events::{ClientId, Delivery, Event, EventKind, History, MessageId, PublishOutcome, QueueId};
 
 use super::{ledger::Ledger, recording::Seen};
 

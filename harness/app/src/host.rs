@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::History;
+use ferret_events::History;
 use ferret_reports::FaultRecord;
 use ferret_run::engine::{Backend, PhaseResult, Scheduler};
 use ferret_sim::LocalBoxFuture;

@@ -1,6 +1,6 @@
 //! Sets of time intervals, and the times at which faults disturbed the cluster.
 
-use ferret_history::{EventKind, History};
+use ferret_events::{EventKind, History};
 use ferret_reports::FaultRecord;
 use warren_platform::NodeId;
 

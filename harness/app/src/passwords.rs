@@ -9,7 +9,7 @@ mod secrets;
 
 use std::ops::Range;
 
-use ferret_scenario::application::{Application, MASK, is_secret_name};
+use ferret_model::application::{Application, MASK, is_secret_name};
 
 pub use self::{
     copies::{UnmaskError, mask_copy, unmask_copy},

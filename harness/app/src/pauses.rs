@@ -9,7 +9,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
 };
 
-use ferret_history::{ChannelId, ClientId, CloseReason, EventKind, Nanos, PublishOutcome, QueueId};
+use ferret_events::{ChannelId, ClientId, CloseReason, EventKind, Nanos, PublishOutcome, QueueId};
 use ferret_reports::Standstill;
 
 use super::{
@@ -230,7 +230,7 @@ fn link_successors<'a, K: Ord>(
 
 #[cfg(test)]
 mod tests {
-    use ferret_history::Connection;
+    use ferret_events::Connection;
 
     use super::*;
     use crate::recording::Name;

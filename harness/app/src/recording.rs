@@ -6,7 +6,7 @@ use std::{
     rc::Rc,
 };
 
-use ferret_history::{ChannelId, ClientId, EventKind, Nanos, PublishOutcome, QueueId};
+use ferret_events::{ChannelId, ClientId, EventKind, Nanos, PublishOutcome, QueueId};
 use warren_platform::NodeId;
 
 use super::{

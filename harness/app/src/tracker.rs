@@ -12,7 +12,7 @@ mod publishing;
 use std::{collections::BTreeMap, ops::RangeInclusive, rc::Rc};
 
 use amq_protocol::protocol::{AMQPClass, channel, connection};
-use ferret_history::{ChannelId, ClientId, CloseReason, CloseScope, EventKind, Settle};
+use ferret_events::{ChannelId, ClientId, CloseReason, CloseScope, EventKind, Settle};
 use warren::amqp::codec::{self, FrequentMethod};
 use warren_platform::NodeId;
 
@@ -321,7 +321,7 @@ impl Tracker {
         let id = ChannelId(recording.channels.len() as u32);
         recording.channels.push(Channel { client, opened: now, end: None, shared_prefetch: Vec::new() });
         let is_kept = std::mem::replace(&mut self.has_had_channel, true);
-        let connection = if is_kept { ferret_history::Connection::Kept } else { ferret_history::Connection::New };
+        let connection = if is_kept { ferret_events::Connection::Kept } else { ferret_events::Connection::New };
         recording.record(now, EventKind::ChannelOpened { client, channel: id, node: self.node, connection });
         let (publishing, consuming, declaring) = Default::default();
         self.channels.insert(number, OpenChannel { id, publishing, consuming, declaring });

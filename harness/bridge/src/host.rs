@@ -13,13 +13,13 @@ use std::{
 };
 
 use ferret_app::{Child, Host, Launch, Network, Variables, amqp_variables, definitions, proxy::Proxy};
-use ferret_history::{History, Nanos, recorder::Recorder};
+use ferret_events::{History, Nanos, recorder::Recorder};
+use ferret_model::Scenario;
 use ferret_reports::FaultRecord;
 use ferret_run::{
     SimBackend, client_address, cluster_address,
     engine::{Backend, Faults, Halt, PhaseResult, Scheduler},
 };
-use ferret_scenario::Scenario;
 use ferret_sim::SimPlatform;
 use ferret_supervisor::{Config, Supervisor};
 use ferret_workload::WorkloadState;

@@ -18,14 +18,14 @@ use std::{
 
 use ferret_app::{AppRun, Judged, Observations};
 use ferret_check::{CheckConfig, Invariant};
-use ferret_history::{EventKind, Victim};
+use ferret_events::{EventKind, Victim};
+use ferret_model::Scenario;
 use ferret_reports::{InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Verdict};
 use ferret_run::{
     RawRun, RunOptions, RunOutput, SimBackend,
     engine::{Halt, run_phases},
     progress::{Phase, Progress},
 };
-use ferret_scenario::Scenario;
 use ferret_sim::SimError;
 use ferret_supervisor::Config;
 

@@ -1,6 +1,6 @@
 //! `amqp-model`: turns the results of the model client into a verdict.
 
-use ferret_history::{
+use ferret_events::{
     History,
     exercise::{Exercises, Failure},
 };

@@ -29,7 +29,7 @@ use evidence::{
     verdict::{Judgement, seconds},
 };
 pub use exercises::check_exercises;
-use ferret_history::History;
+use ferret_events::History;
 use ferret_reports::InvariantResult;
 pub use incremental::{IncrementalChecker, pruned_history};
 use invariant::DataLoss;

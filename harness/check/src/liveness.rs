@@ -26,7 +26,7 @@ mod unsent;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::nanos;
+use ferret_events::nanos;
 pub(crate) use starvation::consumer_priority;
 use warren_platform::{GroupId, NodeId};
 

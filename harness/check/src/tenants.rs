@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{
+use ferret_events::{
     History,
     tenant::{Call, Operation, Reply},
 };
@@ -96,7 +96,7 @@ fn find_violation(calls: &[Call], may_lose_data: bool) -> Option<(&'static str, 
 
 #[cfg(test)]
 mod tests {
-    use ferret_history::{
+    use ferret_events::{
         Nanos,
         tenant::{Operation::*, Reply::*, Request, User},
     };

@@ -1,7 +1,7 @@
 //! Finds the causes of witness events in the history: why a consumer was detached, and why a message was requeued.
 
 use ferret_check::evidence::{ledger::Position, pairing};
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 use ferret_reports::{InvariantResult, WitnessEvent};
 use warren_platform::{GroupId, NodeId, Observation};
 

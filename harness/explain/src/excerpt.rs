@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use ferret_check::{CheckConfig, IncrementalChecker};
-use ferret_history::{ClientId, Event, EventKind, History};
+use ferret_events::{ClientId, Event, EventKind, History};
+use ferret_model::Scenario;
 use ferret_reports::RunRecord;
-use ferret_scenario::Scenario;
 use warren_platform::Observation;
 
 /// Maximum number of events passed to the incremental checker in one batch.

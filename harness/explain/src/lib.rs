@@ -24,7 +24,7 @@ use ferret_check::evidence::{
     ledger::{Ledger, Position},
     pairing::BrokerChannel,
 };
-use ferret_history::{ChannelId, ClientId, History, MessageId};
+use ferret_events::{ChannelId, ClientId, History, MessageId};
 use ferret_reports::WitnessEvent;
 use warren_platform::{GroupId, Observation};
 

@@ -10,7 +10,7 @@ use ferret_check::evidence::{
     ledger::{Attempt, Position, Receipt},
     pairing::{self, AssignmentId},
 };
-use ferret_history::{EventKind, MessageId, Nanos, PublishOutcome, Settle};
+use ferret_events::{EventKind, MessageId, Nanos, PublishOutcome, Settle};
 use ferret_reports::WitnessEvent;
 use warren_platform::{GroupId, LogIndex, NodeId, Observation, Reason, Term};
 

@@ -4,7 +4,7 @@
 use std::{cmp::Ordering, collections::BTreeMap};
 
 use ferret_check::evidence::verdict::describe_exit;
-use ferret_history::{EventKind, Nanos};
+use ferret_events::{EventKind, Nanos};
 use warren_platform::{NodeId, Observation};
 
 use crate::{Narrator, life::Entry};

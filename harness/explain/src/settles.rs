@@ -4,7 +4,7 @@
 //! does not link a delivery to the queue's log. So a settle that is not found in the log may still have been committed.
 
 use ferret_check::evidence::ledger::{Position, Receipt};
-use ferret_history::{EventKind, Settle};
+use ferret_events::{EventKind, Settle};
 use warren_platform::Observation;
 
 use crate::{MessageName, Narrator};

@@ -10,7 +10,7 @@ use ferret_check::{
         verdict::seconds,
     },
 };
-use ferret_history::{ClientId, Nanos, PublishOutcome, QueueId, Victim};
+use ferret_events::{ClientId, Nanos, PublishOutcome, QueueId, Victim};
 use ferret_reports::{FaultRecord, InvariantResult, RunRecord};
 
 use crate::{

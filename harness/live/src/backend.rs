@@ -8,13 +8,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret_history::{Event, EventKind, History, Nanos, nanos, recorder::Recorder};
+use ferret_events::{Event, EventKind, History, Nanos, nanos, recorder::Recorder};
+use ferret_model::{Action, QueueKind, Scenario};
 use ferret_reports::FaultRecord;
 use ferret_run::{
     engine::{Backend, Faults, PhaseResult},
     rebase_fault_times,
 };
-use ferret_scenario::{Action, QueueKind, Scenario};
 use serde_json::Value;
 use warren_platform::NodeId;
 use warren_types::ROOT;

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, path::Path, rc::Rc, sync::atomic::AtomicBool, time::Duration};
 
+use ferret_model::{ClientKind, QueueKind, Scenario};
 use ferret_reports::Verdict;
 use ferret_run::{
     engine::{BuiltinClients, run_phases},
     progress::Progress,
 };
-use ferret_scenario::{ClientKind, QueueKind, Scenario};
 use ferret_workload::{WorkloadState, link::Link};
 use warren::platform::real::RealPlatform;
 use warren_platform::NodeId;

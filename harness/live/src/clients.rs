@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
+use ferret_model::ClientFault;
 use ferret_run::{ClientHost, faults::PublisherControls};
-use ferret_scenario::ClientFault;
 use ferret_sim::{LocalBoxFuture, MachineId};
 use tokio::task::AbortHandle;
 use warren::platform::real::RealPlatform;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use ferret_model::{Action, ClientFault, LinkFault, MachineFault, Partition, Reset, faults::ResolvedTargets};
 use ferret_run::faults::targets;
-use ferret_scenario::{Action, ClientFault, LinkFault, MachineFault, Partition, Reset, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
 use super::{

@@ -11,13 +11,13 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::{ClusterView, EventKind, Nanos, NodeDown, Victim, nanos, recorder::Recorder};
+use ferret_events::{ClusterView, EventKind, Nanos, NodeDown, Victim, nanos, recorder::Recorder};
+use ferret_model::{Action, Scenario, faults::ResolvedTargets};
 use ferret_reports::FaultRecord;
 use ferret_run::{
     engine::{BegunStep, Leaders, Roster, Scheduler},
     faults::targets,
 };
-use ferret_scenario::{Action, Scenario, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
 use super::{

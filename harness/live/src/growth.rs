@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
-use ferret_history::{Nanos, Samples};
+use ferret_events::{Nanos, Samples};
 use ferret_reports::DiskSample;
 
 use super::cluster::Cluster;

@@ -5,7 +5,7 @@
 
 use std::{cell::RefCell, path::Path, rc::Rc, time::Duration};
 
-use ferret_history::{Nanos, recorder::Recorder};
+use ferret_events::{Nanos, recorder::Recorder};
 use ferret_reports::{RunRecord, Verdict};
 
 use super::{

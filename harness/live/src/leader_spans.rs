@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{ClusterView, Nanos};
+use ferret_events::{ClusterView, Nanos};
 use ferret_reports::LeaderSpan;
 use warren_platform::NodeId;
 

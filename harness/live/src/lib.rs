@@ -56,9 +56,9 @@ pub use capabilities::{describe_unsupported, explain_unsupported, refusal, unsup
 pub use cluster::Cluster;
 pub use existing::{Commands, NodeEndpoint};
 pub use ferret_app::{REPEATS, UNCONFIRMED, mask_passwords, mask_urls_in, were};
-use ferret_history::{ClusterView, History};
+use ferret_events::{ClusterView, History};
+use ferret_model::{ClientKind, Scenario};
 use ferret_reports::{MessageLedger, RunRecord};
-use ferret_scenario::{ClientKind, Scenario};
 pub use http_api::HttpApi;
 pub use management::check_api;
 pub use rabbitmq::{installed as rabbitmq_installed, unsupported};

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_scenario::{DiskError, MachineFault, Spread, StallScope};
+use ferret_model::{DiskError, MachineFault, Spread, StallScope};
 use rustix::{
     fs::{MemfdFlags, memfd_create},
     time::{ClockId, clock_gettime},

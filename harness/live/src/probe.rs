@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_scenario::MachineFault;
+use ferret_model::MachineFault;
 
 pub use crate::rabbitmq::installation::{in_home as rabbitmq_in, version as rabbitmq_version};
 use crate::{

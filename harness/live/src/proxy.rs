@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret_scenario::LinkFault;
+use ferret_model::LinkFault;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 use tokio::{
@@ -356,7 +356,7 @@ impl Drop for ConnectionGuard<'_> {
 
 #[cfg(test)]
 mod tests {
-    use ferret_scenario::Spread;
+    use ferret_model::Spread;
 
     use super::*;
 

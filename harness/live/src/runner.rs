@@ -7,9 +7,9 @@ use std::{
 };
 
 use ferret_app::{Observations, Secrets};
-use ferret_history::History;
+use ferret_events::History;
+use ferret_model::{Action, Scenario};
 use ferret_reports::Verdict;
-use ferret_scenario::{Action, Scenario};
 use tokio::{runtime::Runtime, task::LocalSet};
 
 use crate::{App, Broker, LiveError, LiveOutput, app, backend::LiveBackend, builtin, full_disk, real};

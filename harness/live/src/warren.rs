@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_scenario::{CONSUMER_TIMEOUT, Scenario};
+use ferret_model::{CONSUMER_TIMEOUT, Scenario};
 use ferret_workload::policies;
 use warren::{
     node::{Config, Definitions},

@@ -14,9 +14,9 @@ use std::{
 };
 
 use ferret_check::Invariant;
-use ferret_history::{ClusterView, Event, EventKind, History, Nanos, recorder::Recorder};
+use ferret_events::{ClusterView, Event, EventKind, History, Nanos, recorder::Recorder};
+use ferret_model::Scenario;
 use ferret_reports::{ChaosRecord, FaultRecord, InvariantResult, InvariantVerdict};
-use ferret_scenario::Scenario;
 use ferret_sim::{
     ChaosCount, LogLine, MachineId, Packet, SimError, StreamConfig, TraceEvent, TraceMode, World, WorldConfig,
     stable_hash,

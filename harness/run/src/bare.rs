@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ferret_scenario::Scenario;
+use ferret_model::Scenario;
 use ferret_sim::{BareTraffic, SimError, TraceEvent};
 
 /// The result of replaying a run's packets without brokers or clients.

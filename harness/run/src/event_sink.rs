@@ -9,8 +9,8 @@ use std::{
 };
 
 use ferret_check::{CheckConfig, IncrementalChecker};
-use ferret_history::{History, Nanos, Spool, nanos, spool::SpoolWriter};
-use ferret_scenario::Scenario;
+use ferret_events::{History, Nanos, Spool, nanos, spool::SpoolWriter};
+use ferret_model::Scenario;
 
 use super::{
     machines,

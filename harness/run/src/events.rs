@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{
+use ferret_events::{
     ChannelId, Delivery, Event, EventKind, History, MessageId, Nanos, Overview, PrunedEvents, QueueId, Settle,
 };
 use ferret_reports::{Channel, EventLog, Outcome, PrunedSummary, Publish, Receipt, ReplicaEvent, ReplicaKind, Settled};
@@ -341,7 +341,7 @@ fn row_index(count: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use ferret_history::ClientId;
+    use ferret_events::ClientId;
 
     use super::*;
 
@@ -357,7 +357,7 @@ mod tests {
             client: ClientId(client),
             channel: ChannelId(channel),
             node: N1,
-            connection: ferret_history::Connection::New,
+            connection: ferret_events::Connection::New,
         }
     }
 

@@ -1,11 +1,11 @@
 //! Findings about the clients of a run: their severity, and the findings about built-in clients.
 
-use ferret_history::{History, QueueId};
-use ferret_reports::{InvariantResult, InvariantVerdict, grouped};
-use ferret_scenario::{
+use ferret_events::{History, QueueId};
+use ferret_model::{
     Scenario,
     findings::{ACKS, DROPS, DURABILITY, POISON, Severity, is_finding},
 };
+use ferret_reports::{InvariantResult, InvariantVerdict, grouped};
 
 use super::measure::{Cause, Discards};
 
@@ -137,7 +137,7 @@ pub(super) fn holding(name: &str, promise: &str, checked: u64, unit: &str) -> In
 
 #[cfg(test)]
 mod tests {
-    use ferret_history::{ChannelId, Delivery, Event, EventKind, Nanos};
+    use ferret_events::{ChannelId, Delivery, Event, EventKind, Nanos};
     use ferret_reports::{RunRecord, Standstill, Verdict};
 
     use super::*;

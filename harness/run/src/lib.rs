@@ -35,12 +35,12 @@ use std::{
 };
 
 use ferret_check::{CheckConfig, Invariant};
-use ferret_history::{History, Spool};
+use ferret_events::{History, Spool};
+use ferret_model::{ClientKind, Scenario};
 use ferret_reports::{
     FaultRecord, InvariantResult, InvariantVerdict, Latency, MessageCounts, PANIC, RECORD_VERSION, RunRecord,
     ScenarioInfo, Standstill, Timeline, Verdict, WitnessEvent, WitnessKind,
 };
-use ferret_scenario::{ClientKind, Scenario};
 use ferret_sim::{LogLine, Packet, SimError, TraceEvent};
 use warren_platform::Sabotage;
 pub(crate) use warren_types::text::quoted;

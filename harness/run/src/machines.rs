@@ -8,8 +8,8 @@ use std::{
 };
 
 use ferret_check::Invariant;
-use ferret_history::{ClientId, ClusterView, History, QueueRules};
-use ferret_scenario::{
+use ferret_events::{ClientId, ClusterView, History, QueueRules};
+use ferret_model::{
     AckMode, Action, CONSUMER_TIMEOUT, ClientKind, ConsumerBehavior, MachineFault, Placement, Queue, QueueKind,
     Request, Scenario, Target, skews_clocks,
 };

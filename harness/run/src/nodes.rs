@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, rc::Rc, sync::OnceLock, time::Duration};
 
-use ferret_scenario::{Cluster, DISK_UNLIMITED, Scenario};
+use ferret_model::{Cluster, DISK_UNLIMITED, Scenario};
 use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use ferret_workload::policies::definitions;
 use serde_json::{Value as Json, json};

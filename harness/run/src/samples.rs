@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{Nanos, Samples, Stored};
+use ferret_events::{Nanos, Samples, Stored};
 use ferret_reports::{DiskSample, LinkSample};
 use ferret_sim::{DiskCounters, LinkCounters, MachineId, World};
 use warren::storage::{PAGE_FILE_PREFIX, RESERVE_FILE};

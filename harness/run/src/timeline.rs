@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{ChannelId, ClientId, Event, EventKind, History, MessageId, Nanos, NodeDown, PublishOutcome};
+use ferret_events::{ChannelId, ClientId, Event, EventKind, History, MessageId, Nanos, NodeDown, PublishOutcome};
 use ferret_reports::{ClientLane, ConnectionSpan, DownSpan, LeaderSpan, OperationBucket, Timeline};
 use warren_platform::{GroupId, NodeId, Observation};
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use amq_protocol::types::{AMQPValue, FieldTable};
-use ferret_history::{Change, ClientId, ExchangeId, Publishing, QueueId};
-use ferret_scenario::{Admins, Binding, BindingPath, Exchange, ExchangeKind, Publishers, Request, Scenario};
+use ferret_events::{Change, ClientId, ExchangeId, Publishing, QueueId};
+use ferret_model::{Admins, Binding, BindingPath, Exchange, ExchangeKind, Publishers, Request, Scenario};
 use ferret_workload::admin::{BindingSetup, BindingTarget, ExchangeSetup};
 use warren::routing::ALTERNATE_EXCHANGE;
 

@@ -2,8 +2,8 @@
 //! invariants about the built-in clients do not apply to an application.
 
 use ferret_check::Invariant;
+use ferret_model::Scenario;
 use ferret_reports::{InvariantResult, InvariantVerdict};
-use ferret_scenario::Scenario;
 
 use crate::findings::holding;
 

@@ -4,12 +4,12 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use ferret_check::LivenessCheck;
+use ferret_model::{
+    Comparison, Expect, Invariant, Limit, Metric, Quantile, Scenario, Sometimes, findings::STANDSTILL_MAX,
+};
 use ferret_reports::{
     FaultRecord, Growth, InvariantResult, InvariantVerdict, Latency, Quantiles, RunRecord, SometimesResult, Standstill,
     ThresholdResult, Verdict, grouped, size, violated,
-};
-use ferret_scenario::{
-    Comparison, Expect, Invariant, Limit, Metric, Quantile, Scenario, Sometimes, findings::STANDSTILL_MAX,
 };
 
 use super::measure::RunMetrics;
@@ -97,7 +97,7 @@ pub(super) fn sometimes(figures: &RunMetrics, required: &BTreeSet<Sometimes>) ->
 /// Compares each of the scenario's thresholds with the measured value.
 pub(super) fn thresholds(expect: &Expect, record: &RunRecord, figures: &RunMetrics) -> Vec<ThresholdResult> {
     let unwatched = &figures.unwatched;
-    let judge = |threshold: &ferret_scenario::Threshold| {
+    let judge = |threshold: &ferret_model::Threshold| {
         let (measured, held) = match (threshold.metric, threshold.limit) {
             (Metric::ThroughputMin, Limit::PerSecond(limit)) => {
                 let measured = figures.throughput_min;

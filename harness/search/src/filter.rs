@@ -11,7 +11,7 @@
 
 use std::ops::Range;
 
-use ferret_scenario::Scenario;
+use ferret_model::Scenario;
 use ferret_text::problem::{Problem, Problems, suggestion};
 
 #[doc(hidden)]

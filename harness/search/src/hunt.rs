@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use ferret_model::{Scenario, findings::is_finding};
 use ferret_reports::{RunRecord, Verdict};
-use ferret_scenario::{Scenario, findings::is_finding};
 use serde::Serialize;
 use warren_platform::Sabotage;
 

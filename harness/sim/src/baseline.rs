@@ -156,7 +156,7 @@ async fn send_all(
 
 #[cfg(test)]
 mod tests {
-    use ferret_history::Nanos;
+    use ferret_events::Nanos;
 
     use super::*;
     use crate::{MachineId, run_isolated};

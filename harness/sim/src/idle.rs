@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::nanos;
+use ferret_events::nanos;
 use tokio::runtime::Handle;
 
 /// The runtime rounds each deadline up to a multiple of this.

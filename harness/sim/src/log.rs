@@ -11,7 +11,7 @@ use std::{
     },
 };
 
-use ferret_history::Nanos;
+use ferret_events::Nanos;
 use tracing::{Event, Metadata, Subscriber, dispatcher, field, span};
 
 use super::MachineId;

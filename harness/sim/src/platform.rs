@@ -9,7 +9,7 @@
 
 use std::{future::Future, io, rc::Rc, time::Duration};
 
-use ferret_history::Nanos;
+use ferret_events::Nanos;
 use tokio::task::AbortHandle;
 use warren_platform::{Chaos, NodeId, Observation, Platform, Sabotage};
 

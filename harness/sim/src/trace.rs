@@ -8,7 +8,7 @@ use std::{
     fmt::{self, Write},
 };
 
-use ferret_history::Nanos;
+use ferret_events::Nanos;
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::MachineId;

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use ferret_history::{Nanos, nanos};
+use ferret_events::{Nanos, nanos};
 use warren_platform::{Chaos, NodeId, Observation, Sabotage};
 
 use super::{

@@ -7,7 +7,7 @@
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 
 use amq_protocol::types::FieldTable;
-use ferret_history::{Change, ChangeOutcome, CloseReason, EventKind, ExchangeId, QueueId};
+use ferret_events::{Change, ChangeOutcome, CloseReason, EventKind, ExchangeId, QueueId};
 use warren_platform::Platform;
 
 use super::{

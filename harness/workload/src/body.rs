@@ -10,8 +10,8 @@ use amq_protocol::{
     protocol::BasicProperties,
     types::{AMQPValue, FieldTable, LongString},
 };
-use ferret_history::{ClientId, MessageId};
-pub use ferret_scenario::BODY_BYTES_MIN;
+use ferret_events::{ClientId, MessageId};
+pub use ferret_model::BODY_BYTES_MIN;
 use xxhash_rust::xxh3::xxh3_64;
 
 #[doc(hidden)]

@@ -13,8 +13,8 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::{ChannelId, CloseReason, EventKind, MessageId, PublishOutcome, QueueId, Settle};
-use ferret_scenario::{ConsumerBehavior, DisconnectMode, OnCancel, Spread};
+use ferret_events::{ChannelId, CloseReason, EventKind, MessageId, PublishOutcome, QueueId, Settle};
+use ferret_model::{ConsumerBehavior, DisconnectMode, OnCancel, Spread};
 use rand::RngExt;
 use rand_pcg::Pcg64;
 use warren_platform::Platform;

@@ -4,7 +4,7 @@ use amq_protocol::{
     protocol::BasicProperties,
     types::{AMQPValue, FieldTable},
 };
-use ferret_history::{ChannelId, EventKind, MessageId, QueueId, QueueRules};
+use ferret_events::{ChannelId, EventKind, MessageId, QueueId, QueueRules};
 use warren_platform::Reason;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -92,7 +92,7 @@ fn latest_death(properties: &BasicProperties) -> Option<(String, Reason, u32)> {
 
 #[cfg(test)]
 mod tests {
-    use ferret_history::ClientId;
+    use ferret_events::ClientId;
 
     use super::*;
 

@@ -7,8 +7,8 @@
 
 use std::{rc::Rc, time::Duration};
 
-use ferret_history::{ChannelId, CloseReason, EventKind, QueueId, Settle};
-use ferret_scenario::{QueueKind, Scenario};
+use ferret_events::{ChannelId, CloseReason, EventKind, QueueId, Settle};
+use ferret_model::{QueueKind, Scenario};
 use warren_platform::{NodeId, Platform};
 
 use super::{

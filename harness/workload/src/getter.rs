@@ -2,7 +2,7 @@
 
 use std::{rc::Rc, time::Duration};
 
-use ferret_history::{ChannelId, CloseReason, EventKind, Settle};
+use ferret_events::{ChannelId, CloseReason, EventKind, Settle};
 use warren_platform::Platform;
 
 use super::{

@@ -15,7 +15,7 @@ use ::lapin::{
     types::FieldTable,
 };
 use amq_protocol::protocol::BasicProperties;
-use ferret_history::{CloseReason, PublishOutcome, Settle};
+use ferret_events::{CloseReason, PublishOutcome, Settle};
 use tokio::{sync::mpsc, task::AbortHandle};
 use warren_platform::Platform;
 

@@ -24,11 +24,11 @@ pub mod tenant;
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-use ferret_history::{
+use ferret_events::{
     Change, ChangeId, ChangeOutcome, ChannelId, ClientId, CloseReason, Delivery, EventKind, Nanos, QueueId,
     recorder::Recorder,
 };
-use ferret_scenario::ClientKind;
+use ferret_model::ClientKind;
 use tokio::sync::oneshot;
 use warren_platform::{NodeId, Platform};
 

@@ -2,8 +2,8 @@
 //! clients.
 
 use amq_protocol::{protocol::BasicProperties, types::FieldTable};
-use ferret_history::{PublishOutcome, Settle};
-use ferret_scenario::{ChannelEnd, ClientKind, QueueKind};
+use ferret_events::{PublishOutcome, Settle};
+use ferret_model::{ChannelEnd, ClientKind, QueueKind};
 use warren_platform::Platform;
 
 use super::{

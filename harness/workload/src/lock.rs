@@ -7,8 +7,8 @@
 
 use std::{rc::Rc, time::Duration};
 
-use ferret_history::{ChannelId, CloseReason, EventKind, MessageId, PublishOutcome, Settle};
-use ferret_scenario::{AcquireMode, Spread};
+use ferret_events::{ChannelId, CloseReason, EventKind, MessageId, PublishOutcome, Settle};
+use ferret_model::{AcquireMode, Spread};
 use rand::RngExt;
 use rand_pcg::Pcg64;
 use warren_platform::Platform;

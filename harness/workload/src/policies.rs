@@ -1,7 +1,7 @@
 //! Builds broker policies for the queues that set `by-policy` in the scenario.
 
 use amq_protocol::types::AMQPValue;
-use ferret_scenario::{QueueKind, Scenario};
+use ferret_model::{QueueKind, Scenario};
 use serde_json::{Map, Value as Json, json};
 use warren_platform::NodeId;
 

@@ -15,8 +15,8 @@ use amq_protocol::{
     protocol::BasicProperties,
     types::{AMQPValue, FieldTable},
 };
-use ferret_history::{ChannelId, CloseReason, EventKind, ExchangeId, MessageId, PublishOutcome, Stray};
-use ferret_scenario::Spread;
+use ferret_events::{ChannelId, CloseReason, EventKind, ExchangeId, MessageId, PublishOutcome, Stray};
+use ferret_model::Spread;
 use rand_pcg::Pcg64;
 use warren_platform::{NodeId, Platform};
 

@@ -7,7 +7,7 @@
 
 use std::{cell::Cell, time::Duration};
 
-use ferret_scenario::ChannelEnd;
+use ferret_model::ChannelEnd;
 
 #[doc(hidden)]
 pub use crate::compat::publisher_faults::*;

@@ -16,11 +16,11 @@ use amq_protocol::{
     protocol::queue::Declare,
     types::{AMQPValue, FieldTable},
 };
-use ferret_history::{
+use ferret_events::{
     CloseReason, CloseScope, EventKind, MessageId, PublishOutcome, Settle,
     temporary::{EXPIRES, Found, Kind, Step},
 };
-use ferret_scenario::Spread;
+use ferret_model::Spread;
 use rand::RngExt;
 use rand_pcg::Pcg64;
 use warren_platform::Platform;

@@ -8,11 +8,11 @@ use amq_protocol::{
     protocol::{AMQPClass, BasicProperties, basic, queue},
     types::{AMQPValue, FieldTable},
 };
-use ferret_history::{
+use ferret_events::{
     CloseReason,
     tenant::{Call, Operation, Reply, Request, User},
 };
-use ferret_scenario::QueueKind;
+use ferret_model::QueueKind;
 use serde_json::{Value as Json, json};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use warren_platform::Platform;
@@ -134,11 +134,9 @@ async fn perform(
     mut wire: FramedStream<'_, impl AsyncRead + AsyncWrite + Unpin>,
     request: Request,
 ) -> Result<Reply, String> {
-    use {
-        AMQPClass::{Basic, Queue},
-        basic::AMQPMethod::{Get, GetEmpty, GetOk, Nack, Return},
-        queue::AMQPMethod::{Bind, Declare, Delete, Purge},
-    };
+    use AMQPClass::{Basic, Queue};
+    use basic::AMQPMethod::{Get, GetEmpty, GetOk, Nack, Return};
+    use queue::AMQPMethod::{Bind, Declare, Delete, Purge};
     let name = || request.queue.into();
     let mut bytes = Vec::new();
     let mut put = |method| frames::encode(&AMQPFrame::Method(CHANNEL, method), &mut bytes);

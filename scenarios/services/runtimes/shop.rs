@@ -12,8 +12,8 @@ type Outcome = Result<(), Box<dyn Error>>;
 
 #[tokio::main(worker_threads = 2)]
 async fn main() {
-let mut confirmed = 0;
-let mut consumed = HashSet::new();
+    let mut confirmed = 0;
+    let mut consumed = HashSet::new();
     tokio::join!(
         with_retries(async |channel| publish(channel, &mut confirmed).await),
         with_retries(async |channel| consume(channel, &mut consumed).await),
@@ -23,8 +23,8 @@ let mut consumed = HashSet::new();
 async fn publish(channel: &Channel, confirmed: &mut usize) -> Outcome {
     channel.confirm_select(Default::default()).await?;
     while *confirmed < ORDERS {
-let body = confirmed.to_string();
-let persistent = BasicProperties::default().with_delivery_mode(2);
+        let body = confirmed.to_string();
+        let persistent = BasicProperties::default().with_delivery_mode(2);
         let sent = channel.basic_publish("".into(), "shop".into(), Default::default(), body.as_bytes(), persistent);
         if timeout(Duration::from_secs(10), sent.await?).await??.is_ack() {
             *confirmed += 1;

@@ -13,9 +13,9 @@ mod throughput;
 
 use std::collections::BTreeMap;
 
-use ferret_history::ChannelId;
+use ferret_events::ChannelId;
+use ferret_model::{fates::ExpectedFates, findings::Severity};
 use ferret_reports::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind, grouped};
-use ferret_scenario::{fates::ExpectedFates, findings::Severity};
 
 use self::fates::{Copies, Verdicts};
 pub use self::{

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ChannelId, ClientId, QueueId};
+use ferret_events::{ChannelId, ClientId, QueueId};
 use ferret_reports::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind};
 
 use super::{

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{ChannelId, QueueId};
+use ferret_events::{ChannelId, QueueId};
 use ferret_reports::InvariantResult;
 
 use super::{Case, counted, duration, holds, violated_by};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 use ferret_reports::InvariantResult;
 
 use super::{Case, counted, holds, seconds, violated_by};

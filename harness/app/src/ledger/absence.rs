@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{ChannelId, QueueId};
+use ferret_events::{ChannelId, QueueId};
 
 use super::Evidence;
 use crate::{

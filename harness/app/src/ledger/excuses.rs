@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 
 use super::{Account, Discard, Entry, Evidence, Outcome, absence::Absence};
 use crate::{

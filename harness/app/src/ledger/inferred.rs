@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 use serde_json::json;
 
 use super::{Evidence, Routed};

@@ -9,7 +9,7 @@ mod follow;
 mod inferred;
 mod table;
 
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 use ferret_reports::Fate;
 
 use self::{absence::Absence, excuses::Excuses, follow::MessageTracer, inferred::InferredRoutes};

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_scenario::{
+use ferret_model::{
     Scenario,
     application::{is_secret_name, relative_path},
 };

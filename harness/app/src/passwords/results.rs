@@ -3,7 +3,7 @@
 
 use std::{fs, io, mem, path::Path};
 
-use ferret_history::{EventKind, History};
+use ferret_events::{EventKind, History};
 use ferret_reports::traffic::Traffic;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, env, ops::Range};
 
-use ferret_scenario::application::{Application, is_secret_name};
+use ferret_model::application::{Application, is_secret_name};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use super::{MASK, argument_values, mask_arguments, mask_urls_in};
@@ -160,7 +160,7 @@ fn python_encodings(value: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use ferret_scenario::Scenario;
+    use ferret_model::Scenario;
 
     use super::*;
 

@@ -11,8 +11,8 @@ use std::{
     rc::{Rc, Weak},
 };
 
+use ferret_model::application::{Moment, ProcessFault, ProtocolEvent};
 use ferret_run::engine::ArmedStep;
-use ferret_scenario::application::{Moment, ProcessFault, ProtocolEvent};
 use warren_platform::NodeId;
 
 use super::relay::Relay;

@@ -13,8 +13,8 @@ use amq_protocol::protocol::{
     basic::{self, AMQPMethod as Basic},
     connection::{self, AMQPMethod as Connection},
 };
-use ferret_history::ChannelId;
-use ferret_scenario::{MessageCounter, application::ProcessFault};
+use ferret_events::ChannelId;
+use ferret_model::{MessageCounter, application::ProcessFault};
 use warren::amqp::codec;
 
 use super::{

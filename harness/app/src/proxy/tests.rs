@@ -8,11 +8,11 @@ use amq_protocol::protocol::{
     channel,
     connection::{self, AMQPMethod as Connection},
 };
-use ferret_run::engine::ArmedStep;
-use ferret_scenario::{
+use ferret_model::{
     MessageCounter,
     application::{Moment, ProcessFault, ProtocolTrigger},
 };
+use ferret_run::engine::ArmedStep;
 use ferret_sim::LocalBoxFuture;
 use proptest::prelude::*;
 use serde_json::json;

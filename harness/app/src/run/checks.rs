@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, process::ExitStatus};
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
+use ferret_model::application::Check;
 use ferret_reports::{
     CheckRecord, FaultRecord, InvariantResult, InvariantVerdict, LinkedMessage, WitnessEvent, WitnessKind,
 };
-use ferret_scenario::application::Check;
 
 use super::quiet::Activity;
 use crate::{

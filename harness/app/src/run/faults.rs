@@ -2,9 +2,9 @@
 
 use std::{mem, rc::Rc, time::Duration};
 
-use ferret_history::nanos;
+use ferret_events::nanos;
+use ferret_model::application::{ProcessFault, Role};
 use ferret_run::engine::{ProcessStep, Scheduler};
-use ferret_scenario::application::{ProcessFault, Role};
 
 use crate::{
     Signal,

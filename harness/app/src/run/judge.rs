@@ -1,9 +1,9 @@
 //! Computes the verdict of an application's run from its recording, its processes and its checks.
 
-use ferret_history::{History, Nanos};
+use ferret_events::{History, Nanos};
+use ferret_model::application::ProtocolEvent;
 use ferret_reports::{ApplicationRecord, InvariantResult, InvariantVerdict, MessageLedger};
 use ferret_run::{RawRun, RunOptions, RunOutput};
-use ferret_scenario::application::ProtocolEvent;
 
 use super::{AppRun, checks::CheckRun, traffic::Stream};
 use crate::{

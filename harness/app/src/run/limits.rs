@@ -1,7 +1,7 @@
 //! How long Ferret waits for an application. Virtual time is cheap, so the limits are far longer there.
 
-use ferret_history::nanos;
-use ferret_scenario::{Scenario, application::Application};
+use ferret_events::nanos;
+use ferret_model::{Scenario, application::Application};
 
 use crate::recording::{NEVER, SECOND, Time};
 

@@ -21,9 +21,9 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::{Nanos, nanos};
+use ferret_events::{Nanos, nanos};
+use ferret_model::{Scenario, application::Application};
 use ferret_run::engine::{BuiltinClients, Faults, PhaseResult};
-use ferret_scenario::{Scenario, application::Application};
 use ferret_workload::WorkloadState;
 
 pub use self::judge::{Judged, Observations};
@@ -140,7 +140,7 @@ impl<'a> AppRun<'a> {
             // The proxy records these clients like any other, so their own history is not used.
             let history = ferret_run::empty_history(scenario);
             let clock = host.clock();
-            let unused = ferret_history::recorder::Recorder::new(history, move || Nanos(clock()), |_| {});
+            let unused = ferret_events::recorder::Recorder::new(history, move || Nanos(clock()), |_| {});
             let state = builtin.insert(BuiltinClients::initial_state(scenario, &Rc::new(unused)));
             host.start_builtin_clients(proxy("built-in clients", true), state)?;
         }

@@ -5,9 +5,9 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use ferret_history::{Nanos, nanos};
+use ferret_events::{Nanos, nanos};
+use ferret_model::application::{Check, Role};
 use ferret_run::engine::{Faults, Halt, PhaseResult, Workload};
-use ferret_scenario::application::{Check, Role};
 use ferret_workload::Phase;
 
 use super::{AppRun, checks::CheckRun, limits::LATE_PUBLISHES_MAX, quiet::Activity};

@@ -1,7 +1,7 @@
 //! The findings about the application's processes: whether they start, crash and finish.
 
+use ferret_model::findings::Severity;
 use ferret_reports::{InvariantResult, InvariantVerdict};
-use ferret_scenario::findings::Severity;
 
 use super::{AppRun, checks::CheckRun, quiet::Activity, traffic::Endless};
 use crate::{

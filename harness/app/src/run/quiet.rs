@@ -4,7 +4,7 @@
 //! the application makes progress, and then for as long as its `unfinished` or `unseen` work can take.
 //! It stops earlier if the same message keeps coming back, or if a source of messages never ends.
 
-use ferret_scenario::fates::ExpectedFates;
+use ferret_model::fates::ExpectedFates;
 
 use super::{
     limits::{Limits, Patience},

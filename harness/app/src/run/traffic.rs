@@ -10,8 +10,8 @@ use std::{
     rc::Rc,
 };
 
-use ferret_history::{ChannelId, EventKind, QueueId, Settle};
-use ferret_scenario::application::Role;
+use ferret_events::{ChannelId, EventKind, QueueId, Settle};
+use ferret_model::application::Role;
 
 use super::limits::Limits;
 use crate::{

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::QueueId;
-use ferret_scenario::{application::Role, fates::ExpectedFates};
+use ferret_events::QueueId;
+use ferret_model::{application::Role, fates::ExpectedFates};
 
 use super::{
     limits::{Limits, Patience},

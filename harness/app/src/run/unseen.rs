@@ -70,7 +70,7 @@ impl Lull<'_> {
     fn wake_up(&self, instance: &Instance) -> Option<Time> {
         let longest = self.limits.wait_for(if self.is_stalled { Patience::Long } else { Patience::Recovery });
         let sleeps = instance.sleeps().into_iter().filter(|sleep| !sleep.waits_for_io);
-        let remaining = sleeps.map(|sleep| ferret_history::nanos(sleep.remaining)).filter(|it| *it <= longest).max()?;
+        let remaining = sleeps.map(|sleep| ferret_events::nanos(sleep.remaining)).filter(|it| *it <= longest).max()?;
         Some(self.now + remaining + self.limits.quiet)
     }
 

@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_scenario::{Scenario, application::relative_path};
+use ferret_model::{Scenario, application::relative_path};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;

@@ -2,9 +2,9 @@
 
 use std::{ffi::OsString, process::ExitStatus, rc::Rc};
 
-use ferret_history::nanos;
+use ferret_events::nanos;
+use ferret_model::application::{Process, Ready, Restart, Role};
 use ferret_reports::{ProcessLife, ProcessRecord};
-use ferret_scenario::application::{Process, Ready, Restart, Role};
 
 use super::launcher::{Launcher, SharedOutput, describe_exit, spawn};
 use crate::{

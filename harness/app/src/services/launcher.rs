@@ -4,7 +4,7 @@ use std::{
     cell::RefCell, env, ffi::OsString, os::unix::process::ExitStatusExt, path::PathBuf, process::ExitStatus, rc::Rc,
 };
 
-use ferret_scenario::application::Command;
+use ferret_model::application::Command;
 
 use super::output::Output;
 use crate::{Child, Host, Launch, Variables, passwords::Secrets, recording::Recorder};

@@ -11,8 +11,8 @@ pub mod programs;
 
 use std::{ffi::OsString, ops::Range, rc::Rc};
 
+use ferret_model::application::{Application, Command, Process, Ready, Role};
 use ferret_reports::ProcessRecord;
-use ferret_scenario::application::{Application, Command, Process, Ready, Role};
 
 use self::{
     instance::{Instance, State},

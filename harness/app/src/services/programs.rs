@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret_scenario::Scenario;
+use ferret_model::Scenario;
 use xxhash_rust::xxh3::Xxh3;
 
 /// Returns the file that a command in `folder` would run.

@@ -2,7 +2,7 @@
 //! other the message is lost.
 
 use amq_protocol::protocol::{AMQPClass, queue, tx::AMQPMethod as Tx};
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 use ferret_reports::Fate::*;
 use proptest::prelude::*;
 use serde_json::{Value, json};

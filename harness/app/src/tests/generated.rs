@@ -64,7 +64,7 @@ fn network(address: &str) -> Rc<dyn Network> {
 #[expect(clippy::disallowed_methods, reason = "the node is real")]
 fn clock() -> Box<dyn Fn() -> u64> {
     let began = std::time::Instant::now();
-    Box::new(move || ferret_history::nanos(began.elapsed()))
+    Box::new(move || ferret_events::nanos(began.elapsed()))
 }
 
 fn login() -> Login {

@@ -10,7 +10,7 @@ use amq_protocol::{
     },
     types::{AMQPValue, FieldTable},
 };
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 use ferret_reports::{Fate, InvariantResult, InvariantVerdict};
 use serde_json::{Value, json};
 use warren::amqp::codec;

@@ -6,8 +6,8 @@ use amq_protocol::protocol::{
     connection, queue,
     tx::AMQPMethod as Tx,
 };
+use ferret_model::{Scenario, findings::Severity};
 use ferret_reports::Fate;
-use ferret_scenario::{Scenario, findings::Severity};
 use serde_json::{Value, json};
 
 use super::script::{Script, ack, declare_queue};

@@ -6,7 +6,7 @@
 
 use std::rc::Rc;
 
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 use serde_json::{Value, json};
 
 use super::{QueueRules, Topology, Window};

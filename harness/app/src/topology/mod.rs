@@ -11,7 +11,7 @@ use std::{
     rc::Rc,
 };
 
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 use serde_json::Value;
 
 pub use self::{

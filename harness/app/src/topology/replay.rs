@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ClientId, QueueId};
+use ferret_events::{ClientId, QueueId};
 use serde_json::Value;
 
 use super::{

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::QueueId;
-use ferret_scenario::{ExchangeKind, binding_matches};
+use ferret_events::QueueId;
+use ferret_model::{ExchangeKind, binding_matches};
 use serde_json::Value;
 
 use super::{Certainty, Destination, ExchangeRules, ExchangeSpec, Topology, Window};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use fancy_regex::Regex;
-use ferret_scenario::ExchangeKind;
+use ferret_model::ExchangeKind;
 use serde_json::Value;
 use warren_types::compile_pattern;
 

@@ -10,7 +10,7 @@ use amq_protocol::protocol::{
     basic::{self, AMQPMethod as Basic},
     tx::AMQPMethod as Tx,
 };
-use ferret_history::{EventKind, Nanos, QueueId, Settle};
+use ferret_events::{EventKind, Nanos, QueueId, Settle};
 
 use super::{Context, declaring::Declaring, take_tags};
 use crate::{

@@ -6,7 +6,7 @@ use amq_protocol::{
     protocol::{AMQPClass, exchange::AMQPMethod as Exchange, queue::AMQPMethod as Queue},
     types::{FieldTable, ShortString},
 };
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 
 use super::Context;
 use crate::{

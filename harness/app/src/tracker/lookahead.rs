@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, rc::Rc};
 
 use amq_protocol::protocol::{AMQPClass, basic::AMQPMethod as Basic, tx::AMQPMethod as Tx};
 use bytes::Bytes;
-use ferret_history::{ChannelId, QueueId};
-use ferret_scenario::MessageCounter::{self, Acked, Confirmed, Delivered, Published};
+use ferret_events::{ChannelId, QueueId};
+use ferret_model::MessageCounter::{self, Acked, Confirmed, Delivered, Published};
 use warren::amqp::codec::{self, FrequentMethod};
 
 use super::{FIXED_BYTES, METHOD, Tracker, covered_tags, parts};

@@ -7,7 +7,7 @@ use std::{
 };
 
 use amq_protocol::protocol::{AMQPClass, basic, confirm, tx};
-use ferret_history::{Nanos, PublishOutcome};
+use ferret_events::{Nanos, PublishOutcome};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Context, take_tags};

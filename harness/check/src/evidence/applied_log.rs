@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{ClientId, EventKind, History, Victim};
+use ferret_events::{ClientId, EventKind, History, Victim};
 use warren_platform::NodeId;
 
 /// The intervals in which a fault was active or a node was down, in virtual nanoseconds.
@@ -125,7 +125,7 @@ impl FaultIntervals {
 
 #[cfg(test)]
 mod tests {
-    use ferret_history::{Event, Nanos, NodeDown};
+    use ferret_events::{Event, Nanos, NodeDown};
 
     use super::*;
 

@@ -12,7 +12,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use ferret_history::{
+use ferret_events::{
     ChannelId, ClientId, Delivery, Event, EventKind, ExchangeId, History, MessageId, Nanos, NodeDown, PublishOutcome,
     QueueId, Victim,
 };

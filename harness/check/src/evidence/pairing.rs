@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use ferret_history::{ChannelId, EventKind};
+use ferret_events::{ChannelId, EventKind};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::evidence::ledger::{Ledger, Position};

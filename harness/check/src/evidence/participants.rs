@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_history::{ChannelId, ClientId, EventKind, Victim, temporary::Step};
+use ferret_events::{ChannelId, ClientId, EventKind, Victim, temporary::Step};
 use warren_platform::{NodeId, Observation};
 
 use crate::evidence::ledger::{FaultWindow, Ledger, Position};

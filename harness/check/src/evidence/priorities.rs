@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ChannelId, EventKind};
+use ferret_events::{ChannelId, EventKind};
 use warren_platform::NodeId;
 
 use crate::evidence::{ledger::Ledger, pairing::broker_channels};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{History, MessageId, QueueId, QueueRules};
+use ferret_events::{History, MessageId, QueueId, QueueRules};
 use warren_platform::{GroupId, Reason};
 
 use crate::evidence::{ledger::Ledger, pairing};

@@ -26,7 +26,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use ferret_history::{
+use ferret_events::{
     Change, ChangeOutcome, ClientId, CloseReason, EventKind, ExchangeId, History, Publishing, QueueId,
 };
 use warren_platform::{Observation, Reason};

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{MessageId, QueueId};
+use ferret_events::{MessageId, QueueId};
 use warren_platform::{GroupId, Observation};
 
 use super::ledger::{Ledger, Position};

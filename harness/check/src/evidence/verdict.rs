@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use ferret_history::{
+use ferret_events::{
     Change, ChangeOutcome, ChannelId, Connection, Delivery, EventKind, ExchangeId, MessageId, NodeDown, PublishOutcome,
     QueueId, Settle, Stray, Victim,
 };

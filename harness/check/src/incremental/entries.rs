@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{EventKind, PrunedEvents};
+use ferret_events::{EventKind, PrunedEvents};
 use rangemap::RangeSet;
 use warren_platform::{GroupId, NodeId, Observation};
 

@@ -9,7 +9,7 @@ use std::{
     rc::Rc,
 };
 
-use ferret_history::{ChannelId, EventKind, MessageId, Nanos, PrunedEvents, PublishOutcome};
+use ferret_events::{ChannelId, EventKind, MessageId, Nanos, PrunedEvents, PublishOutcome};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use super::{PruneWindow, entries::RetainedEntries};

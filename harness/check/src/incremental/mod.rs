@@ -16,7 +16,7 @@ mod messages;
 
 use std::collections::BTreeMap;
 
-use ferret_history::{Event, EventKind, History, Nanos, PrunedEvents, ToleratedCounts, nanos};
+use ferret_events::{Event, EventKind, History, Nanos, PrunedEvents, ToleratedCounts, nanos};
 use ferret_reports::{InvariantResult, WitnessEvent, WitnessKind};
 use rangemap::RangeSet;
 

@@ -4,7 +4,7 @@
 mod manual;
 mod table;
 
-use ferret_history::History;
+use ferret_events::History;
 use table::DESCRIPTORS;
 pub use table::Invariant;
 

@@ -3,7 +3,7 @@
 //! To add one, append a variant and a descriptor here, and write its checker. `invariants = ["all"]` does not require
 //! it to be exercised unless `required.rs` of `ferret-scenario` has a rule for it.
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 use serde::{Deserialize, Serialize};
 
 use super::{DataLoss, Descriptor, FromOutside};

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 use warren_platform::NodeId;
 
 use crate::evidence::{

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{ChannelId, EventKind};
+use ferret_events::{ChannelId, EventKind};
 use warren_platform::Observation;
 
 use crate::evidence::{

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{ChannelId, CloseReason, EventKind, nanos};
+use ferret_events::{ChannelId, CloseReason, EventKind, nanos};
 use warren_platform::{defaults::CONSUMER_TIMEOUT, reply::ReplyCause};
 
 use crate::{

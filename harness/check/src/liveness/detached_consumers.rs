@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{ChannelId, EventKind, QueueId};
+use ferret_events::{ChannelId, EventKind, QueueId};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{

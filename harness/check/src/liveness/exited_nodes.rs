@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{EventKind, NodeDown};
+use ferret_events::{EventKind, NodeDown};
 use warren_platform::{NodeId, Observation};
 
 use crate::evidence::ledger::{Ledger, Position};

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 use warren_platform::{GroupId, NodeId, Observation, Term};
 
 use super::stalled_queue::{FAILURE_DETECTION_NS, Health};

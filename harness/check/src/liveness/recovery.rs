@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{EventKind, PublishOutcome};
+use ferret_events::{EventKind, PublishOutcome};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use super::{

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 use warren_platform::NodeId;
 
 use crate::evidence::{

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ChannelId, EventKind, PublishOutcome, QueueId, Victim};
+use ferret_events::{ChannelId, EventKind, PublishOutcome, QueueId, Victim};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::evidence::{

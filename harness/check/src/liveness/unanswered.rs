@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ChannelId, EventKind};
+use ferret_events::{ChannelId, EventKind};
 
 use crate::evidence::{
     ledger::{Attempt, Ledger},

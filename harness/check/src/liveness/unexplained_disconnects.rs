@@ -10,7 +10,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use ferret_history::{ChannelId, CloseReason, Event, EventKind, PublishOutcome};
+use ferret_events::{ChannelId, CloseReason, Event, EventKind, PublishOutcome};
 use warren_platform::{NodeId, Observation, reply::ReplyCause};
 
 use crate::{

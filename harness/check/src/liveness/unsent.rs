@@ -14,7 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ChannelId, EventKind};
+use ferret_events::{ChannelId, EventKind};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{Change, ChangeOutcome, PublishOutcome, QueueId};
+use ferret_events::{Change, ChangeOutcome, PublishOutcome, QueueId};
 use warren_platform::{GroupId, Observation};
 
 use crate::evidence::{

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ChannelId, EventKind};
+use ferret_events::{ChannelId, EventKind};
 use warren_platform::{GroupId, LogIndex, NodeId, Observation};
 
 use crate::{

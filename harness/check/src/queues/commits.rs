@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 
 use crate::{
     evidence::{

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
-use ferret_history::{EventKind, PublishOutcome, Stray};
+use ferret_events::{EventKind, PublishOutcome, Stray};
 
 use crate::{
     evidence::{

@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{EventKind, MessageId, PublishOutcome, QueueId};
+use ferret_events::{EventKind, MessageId, PublishOutcome, QueueId};
 use warren_platform::{GroupId, Observation, Reason};
 
 use crate::{

@@ -4,7 +4,7 @@
 //! leader's clock, so a message published while that clock was an hour ahead arrives an hour late. Also, a
 //! `reject-publish` queue with a length limit accepts only a few of the due messages at a time.
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 use warren_platform::Observation;
 
 use crate::evidence::ledger::{Attempt, Ledger};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{ClientId, PublishOutcome, QueueId, ToleratedCounts};
+use ferret_events::{ClientId, PublishOutcome, QueueId, ToleratedCounts};
 
 use crate::evidence::{
     ledger::{Ledger, Receipt},

@@ -9,7 +9,7 @@ use std::{
     fmt::Write as _,
 };
 
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 use warren_platform::{NodeId, Observation};
 
 use crate::evidence::{

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{EventKind, History, Victim};
+use ferret_events::{EventKind, History, Victim};
 use ferret_reports::InvariantResult;
 use warren_platform::{NodeId, Observation};
 

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{CloseReason, CloseScope, EventKind, History, NodeDown, PublishOutcome};
+use ferret_events::{CloseReason, CloseScope, EventKind, History, NodeDown, PublishOutcome};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::evidence::{

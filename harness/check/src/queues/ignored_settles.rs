@@ -12,7 +12,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use ferret_history::{ChannelId, ClientId, CloseReason, EventKind};
+use ferret_events::{ChannelId, ClientId, CloseReason, EventKind};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{

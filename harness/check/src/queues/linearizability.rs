@@ -12,7 +12,7 @@
 //! - A `basic.get` answered with `get-empty` is an empty removal. A message counts as present only from the end of its
 //!   publish to the start of its first removal, because another consumer may hold it after a requeue.
 
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 
 use crate::{
     evidence::{

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ChannelId, EventKind, History, Nanos, QueueId};
+use ferret_events::{ChannelId, EventKind, History, Nanos, QueueId};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ChannelId, ClientId, EventKind, QueueId, Settle};
+use ferret_events::{ChannelId, ClientId, EventKind, QueueId, Settle};
 use warren_platform::{NodeId, Observation};
 
 use crate::{

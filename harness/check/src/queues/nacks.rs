@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::PublishOutcome;
+use ferret_events::PublishOutcome;
 use warren_platform::{NodeId, Observation};
 
 use crate::{

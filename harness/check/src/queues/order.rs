@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
-use ferret_history::{ChannelId, QueueId};
+use ferret_events::{ChannelId, QueueId};
 
 use crate::evidence::{
     declined::Decliner,

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ChannelId, EventKind, QueueId, Settle};
+use ferret_events::{ChannelId, EventKind, QueueId, Settle};
 
 use crate::evidence::{
     ledger::{Ledger, Position, Receipt},

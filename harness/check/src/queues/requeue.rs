@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{Change, ChannelId, Delivery, EventKind, QueueId, Settle};
+use ferret_events::{Change, ChannelId, Delivery, EventKind, QueueId, Settle};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{

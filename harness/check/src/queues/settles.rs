@@ -15,7 +15,7 @@ use std::{
     rc::Rc,
 };
 
-use ferret_history::{ChannelId, EventKind, Settle};
+use ferret_events::{ChannelId, EventKind, Settle};
 use warren_platform::{GroupId, NodeId, Observation, Reason};
 
 use crate::{

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{
+use ferret_events::{
     ClientId, EventKind, PublishOutcome, nanos,
     temporary::{EXPIRES, Found, Kind, Step},
 };

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_history::{EventKind, History, QueueId};
+use ferret_events::{EventKind, History, QueueId};
 use warren_platform::{GroupId, Observation};
 
 use super::dispatch_order::ReadyMessages;

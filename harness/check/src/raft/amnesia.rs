@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 use warren_platform::{GroupId, NodeId, Observation, RecoveredState, Term};
 
 use crate::evidence::ledger::{Ledger, Position};

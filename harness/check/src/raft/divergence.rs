@@ -1,6 +1,6 @@
 //! Explains a difference between two replicas' states by the effects that each reported for the same entry.
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 use warren_platform::{GroupId, Observation};
 
 use crate::evidence::{

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 use warren_platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState, Term};
 
 use crate::{

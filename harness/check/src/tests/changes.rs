@@ -1,7 +1,7 @@
 //! Tests that changes to queues and bindings (unbind, purge, delete) must take effect.
 
 use Invariant::{ChangeApplied, DeadLetter, NoConfirmedLoss};
-use ferret_history::{Change, ChangeOutcome, QueueRules};
+use ferret_events::{Change, ChangeOutcome, QueueRules};
 use warren_platform::Reason;
 
 use super::{topology::*, *};

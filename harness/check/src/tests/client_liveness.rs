@@ -1,7 +1,7 @@
 //! Tests that, without faults, nodes must accept connections, keep them open and deliver messages.
 
 use Invariant::Liveness;
-use ferret_history::{Change, ChangeId, ChangeOutcome};
+use ferret_events::{Change, ChangeId, ChangeOutcome};
 use ferret_reports::InvariantVerdict;
 use warren_platform::Observation;
 
@@ -153,7 +153,7 @@ fn a_single_active_consumer_queue_must_deliver_if_all_consumers_have_credit() {
     let waiting = |prefetch| {
         let other = Observation::ConsumerAttached { group: GROUP, owner: N2, channel: 8, consumer: 1, prefetch };
         let mut story = consuming(&[&[other], &[enqueued(1)], &[Observation::QueueEnded { group: GROUP }]]);
-        story.history.rules = vec![ferret_history::QueueRules { single_active: true, ..Default::default() }];
+        story.history.rules = vec![ferret_events::QueueRules { single_active: true, ..Default::default() }];
         end(story.lost(CHANNEL))
     };
     waiting(Some(1)).rejected(Liveness, "but the message was not assigned");

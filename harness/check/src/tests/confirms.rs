@@ -1,7 +1,7 @@
 //! Tests for the publisher confirm protocol: each publish gets exactly one outcome.
 
 use Invariant::ConfirmProtocol;
-use ferret_history::Stray;
+use ferret_events::Stray;
 
 use super::*;
 

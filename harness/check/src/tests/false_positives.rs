@@ -269,7 +269,7 @@ impl Model {
             client: ClientId(client),
             channel: again,
             node: N1,
-            connection: ferret_history::Connection::New,
+            connection: ferret_events::Connection::New,
         });
         if consumes {
             self.subscribe(again);

@@ -30,7 +30,7 @@ mod voter_data_loss;
 
 use std::collections::BTreeMap;
 
-use ferret_history::{
+use ferret_events::{
     ChannelId, ClientId, Connection, Delivery, Event, EventKind, History, MessageId, Nanos, NodeDown, PublishOutcome,
     QueueId, Settle, Victim,
 };

@@ -1,7 +1,7 @@
 //! Tests for queue arguments: dead-lettering, TTL, length limits, priorities and single active consumer.
 
 use Invariant::*;
-use ferret_history::{Publishing, QueueRules};
+use ferret_events::{Publishing, QueueRules};
 use ferret_reports::InvariantVerdict;
 use warren_platform::{Observation, Reason};
 
@@ -133,7 +133,7 @@ fn a_rejected_message_returns_from_its_retry_queue() {
 fn a_poison_message_enters_the_cycle_that_will_drop_it() {
     let retry = GroupId(3);
     let poisoned = |is_forwarded: bool| {
-        let mut story = rejected_by_client().changed(0, ferret_history::Change::DeclareQueue { queue: OTHER });
+        let mut story = rejected_by_client().changed(0, ferret_events::Change::DeclareQueue { queue: OTHER });
         story = story.observe(N1, given_up(1, Reason::DeliveryLimit));
         let waits = QueueRules { dead_letters: Some(ORDERS), ttl_ms: Some(1_000), ..QueueRules::default() };
         story.history.rules = vec![dead_letter_rules(), waits];

@@ -1,7 +1,7 @@
 //! Tests that a queue must forward its dead letters without any client activity.
 
 use Invariant::Liveness;
-use ferret_history::QueueRules;
+use ferret_events::QueueRules;
 use warren_platform::Reason;
 
 use super::*;

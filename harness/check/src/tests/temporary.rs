@@ -2,7 +2,7 @@
 
 use Invariant::TemporaryQueue;
 use PublishOutcome::{Confirmed, Nacked, Returned};
-use ferret_history::temporary::{Found, Kind, Step};
+use ferret_events::temporary::{Found, Kind, Step};
 
 use super::*;
 

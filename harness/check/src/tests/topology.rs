@@ -1,6 +1,6 @@
 //! Tests which missing messages are explained by changes to queues and bindings.
 
-use ferret_history::{Change, ChangeId, ChangeOutcome, ExchangeId, Publishing};
+use ferret_events::{Change, ChangeId, ChangeOutcome, ExchangeId, Publishing};
 
 use super::*;
 

@@ -56,6 +56,6 @@ fn the_invariant_applies_only_to_high_messages_in_a_queue_without_strict_priorit
     let applies = |story: &Story| crate::applicable_invariants(&story.history, &[].into()).contains(&QuorumPriority);
     let mut story = queue(HIGH, &[]);
     assert!(applies(&story) && !applies(&queue(&[], &[])));
-    story.history.rules = vec![ferret_history::QueueRules { priorities: 5, ..Default::default() }];
+    story.history.rules = vec![ferret_events::QueueRules { priorities: 5, ..Default::default() }];
     assert!(!applies(&story));
 }

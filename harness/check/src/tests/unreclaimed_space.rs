@@ -1,7 +1,7 @@
 //! Tests that the disk space of acked messages must be reclaimed.
 
 use Invariant::Liveness;
-use ferret_history::Stored;
+use ferret_events::Stored;
 
 use super::*;
 

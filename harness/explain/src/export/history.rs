@@ -16,7 +16,7 @@ use ferret_check::{
     evidence::ledger::{Attempt, Ledger, Position, Receipt},
     queues::{linearizability, loss},
 };
-use ferret_history::{History, PublishOutcome, QueueId};
+use ferret_events::{History, PublishOutcome, QueueId};
 use serde_json::{Value, json};
 
 use crate::Narrator;

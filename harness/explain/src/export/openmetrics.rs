@@ -8,7 +8,7 @@ use std::{
     io::{self, Write},
 };
 
-use ferret_history::History;
+use ferret_events::History;
 use ferret_reports::{EventLog, InvariantVerdict, Outcome, RunRecord};
 use ferret_run::event_log;
 use ferret_text::visible;

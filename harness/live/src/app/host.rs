@@ -10,7 +10,7 @@ use std::{
 };
 
 use ferret_app::{Child, Host, Launch, Network, PolicyWatch, Stream, Variables, amqp_variables, proxy::Proxy};
-use ferret_history::{History, nanos, recorder::Recorder};
+use ferret_events::{History, nanos, recorder::Recorder};
 use ferret_reports::FaultRecord;
 use ferret_run::engine::{Backend, Faults, PhaseResult, Scheduler};
 use ferret_sim::LocalBoxFuture;

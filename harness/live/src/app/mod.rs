@@ -20,8 +20,8 @@ use std::{
 };
 
 use ferret_app::{AppRun, Attached, Judged, check_programs, find_program, mask_urls_in};
+use ferret_model::Scenario;
 use ferret_run::{engine::run_phases, progress::Progress};
-use ferret_scenario::Scenario;
 
 use self::{control::Control, host::LiveHost, session::Session, tls::Tls};
 use super::{Broker, LiveError, backend::LiveBackend};

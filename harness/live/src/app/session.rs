@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use ferret_app::{AppRun, Ending, Host, Judged};
+use ferret_model::{Action, Partition, Scenario};
 use ferret_reports::InvariantVerdict;
 use ferret_run::{
     RawRun, RunOptions,
     engine::{Backend, Faults, Halt, PhaseResult, Workload},
 };
-use ferret_scenario::{Action, Partition, Scenario};
 use serde_json::{Value, json};
 
 use super::{
@@ -98,7 +98,7 @@ impl Session<'_> {
         };
         let details = scenario.details(&step);
         let written = scenario.step(&step);
-        let waits_for_event = matches!(step.trigger, Some(ferret_scenario::Trigger::Reached(..)));
+        let waits_for_event = matches!(step.trigger, Some(ferret_model::Trigger::Reached(..)));
         let targets_process = details.action.is_some();
         let names_nodes =
             !matches!(step.action, Action::Heal | Action::Partition(Partition::Ring) | Action::Client { .. });

@@ -1,6 +1,6 @@
 //! Parses a fault request from the control API: a timeline step in JSON.
 
-use ferret_scenario::{Expect, Scenario, Step};
+use ferret_model::{Expect, Scenario, Step};
 
 use crate::{Broker, refusal};
 
@@ -38,7 +38,7 @@ pub fn read(scenario: &Scenario, broker: &Broker, json: &str) -> Result<(Scenari
 
 #[cfg(test)]
 mod tests {
-    use ferret_scenario::Action;
+    use ferret_model::Action;
 
     use super::*;
     use crate::Program;

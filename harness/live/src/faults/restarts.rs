@@ -2,8 +2,8 @@
 
 use std::{rc::Rc, time::Duration};
 
-use ferret_history::{EventKind, Nanos, NodeDown};
-use ferret_scenario::Action;
+use ferret_events::{EventKind, Nanos, NodeDown};
+use ferret_model::Action;
 use warren_platform::NodeId;
 
 use super::FaultInjector;

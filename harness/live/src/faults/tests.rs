@@ -2,7 +2,7 @@
 
 use std::{fs, net::TcpListener};
 
-use ferret_history::History;
+use ferret_events::History;
 use tokio::task::LocalSet;
 
 use super::*;

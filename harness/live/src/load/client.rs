@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, future::Future, pin::Pin, rc::Rc, time::Duration};
 
-use ferret_history::{PublishOutcome, Settle};
+use ferret_events::{PublishOutcome, Settle};
 use ferret_workload::{
     body::persistent,
     link::{LinkEvent, LinkSetup, Route},

@@ -19,8 +19,8 @@ use std::{
 
 use amq_protocol::types::FieldTable;
 pub use client::BODY_BYTES_MIN;
+use ferret_model::QueueKind;
 use ferret_reports::{LoadRound, LoadedBroker};
-use ferret_scenario::QueueKind;
 use ferret_workload::{
     link::{LinkEvent, LinkSetup},
     native::{NativeLink, Request},

@@ -1,6 +1,6 @@
 //! Features of scenarios that a RabbitMQ version lacks.
 
-use ferret_scenario::{QueueKind, Scenario};
+use ferret_model::{QueueKind, Scenario};
 
 use super::installation;
 use crate::Broker;

@@ -17,7 +17,7 @@ use std::{
     path::{Path, absolute},
 };
 
-use ferret_scenario::{CONSUMER_TIMEOUT, Scenario};
+use ferret_model::{CONSUMER_TIMEOUT, Scenario};
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use warren_platform::NodeId;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{EventKind, History};
-use ferret_scenario::{Queue, QueueKind, Scenario};
+use ferret_events::{EventKind, History};
+use ferret_model::{Queue, QueueKind, Scenario};
 use ferret_workload::policies::{MIRRORED, policies};
 use serde_json::{Value, json};
 use warren_platform::NodeId;

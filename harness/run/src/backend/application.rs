@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use ferret_history::{History, Nanos};
+use ferret_events::{History, Nanos};
 use ferret_reports::FaultRecord;
 use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use ferret_workload::WorkloadState;

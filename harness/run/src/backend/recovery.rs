@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_check::{CheckConfig, Invariant};
-use ferret_history::{Event, EventKind, History, Nanos, nanos};
+use ferret_events::{Event, EventKind, History, Nanos, nanos};
 use ferret_reports::InvariantVerdict;
 use warren_platform::{GroupId, LogIndex, NodeId, Observation};
 

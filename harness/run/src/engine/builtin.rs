@@ -2,8 +2,8 @@
 
 use std::{cell::Cell, rc::Rc, sync::atomic::AtomicBool, time::Duration};
 
-use ferret_history::{nanos, recorder::Recorder};
-use ferret_scenario::Scenario;
+use ferret_events::{nanos, recorder::Recorder};
+use ferret_model::Scenario;
 use ferret_workload::{Phase, WorkloadState, drain};
 
 use super::{Backend, Faults, PhaseResult, Workload};

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::{EventKind, nanos, recorder::Recorder};
+use ferret_events::{EventKind, nanos, recorder::Recorder};
 
 pub use self::{
     builtin::BuiltinClients,

@@ -11,14 +11,14 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::{ClusterView, EventKind, History, Nanos, nanos, recorder::Recorder};
-use ferret_reports::FaultRecord;
-use ferret_scenario::{
+use ferret_events::{ClusterView, EventKind, History, Nanos, nanos, recorder::Recorder};
+use ferret_model::{
     Action, DrawnStep, DrawnTarget, Scenario, Step, Target, Trigger, TriggerEvent,
     application::StepDetails,
     faults::{ResolvedTargets, format_duration},
     resolve,
 };
+use ferret_reports::FaultRecord;
 use warren_platform::NodeId;
 
 use crate::faults::{

@@ -1,6 +1,6 @@
 //! A backend's declaration of its capabilities, which decides the faults, triggers and targets that it supports.
 
-use ferret_scenario::faults::Capability;
+use ferret_model::faults::Capability;
 
 /// The capabilities of a backend, and the reasons why it lacks the others. Error messages and the manual's tables are
 /// generated from it.

@@ -2,8 +2,8 @@
 
 use std::{cell::Cell, iter, rc::Rc};
 
-use ferret_history::{EventKind, History, Nanos, NodeDown, recorder::Recorder};
-use ferret_scenario::Scenario;
+use ferret_events::{EventKind, History, Nanos, NodeDown, recorder::Recorder};
+use ferret_model::Scenario;
 use warren_platform::NodeId;
 
 use super::{Leaders, Roster, Scheduler};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use ferret_history::{EventKind, NodeDown};
-use ferret_scenario::{Action, ClientFault, MachineFault, Partition, Reset, StallScope, faults::ResolvedTargets};
+use ferret_events::{EventKind, NodeDown};
+use ferret_model::{Action, ClientFault, MachineFault, Partition, Reset, StallScope, faults::ResolvedTargets};
 use ferret_sim::MachineId;
 use warren_platform::NodeId;
 

@@ -1,6 +1,6 @@
 //! The catalogue of fault kinds and step triggers, with one example each.
 
-use ferret_scenario::faults::GROUPS;
+use ferret_model::faults::GROUPS;
 
 /// One entry in the output of `ferret faults`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

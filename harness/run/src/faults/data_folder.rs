@@ -1,6 +1,6 @@
 //! Faults that change a node's data folder from outside: bit rot, a deleted file, a backup and a restore.
 
-use ferret_history::{EventKind, NodeDown};
+use ferret_events::{EventKind, NodeDown};
 use warren_platform::{NodeId, Observation};
 
 use super::{impairments::FaultResource, nemesis::Nemesis};

@@ -12,8 +12,8 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::Nanos;
-use ferret_scenario::{ChannelEnd, DiskError, LinkFault, MachineFault};
+use ferret_events::Nanos;
+use ferret_model::{ChannelEnd, DiskError, LinkFault, MachineFault};
 use ferret_sim::{Bandwidth, ClockRate, DiskFault, MachineId, Reorder, World};
 use ferret_workload::publisher_faults::PublisherFaults;
 use warren_platform::NodeId;

@@ -20,7 +20,7 @@ pub(crate) mod triggers;
 mod victims;
 
 pub use catalogue::{CATALOGUE, CatalogueEntry, TRIGGERS};
-pub use ferret_history::ClusterView;
+pub use ferret_events::ClusterView;
 pub use impairments::PublisherControls;
 pub use nemesis::Nemesis;
 pub use operator::Operator;

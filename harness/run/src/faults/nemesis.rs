@@ -7,9 +7,9 @@ use std::{
     rc::Rc,
 };
 
-use ferret_history::{EventKind, Nanos, NodeDown, recorder::Recorder};
+use ferret_events::{EventKind, Nanos, NodeDown, recorder::Recorder};
+use ferret_model::{AdminAction, DrawnStep, Scenario};
 use ferret_reports::FaultRecord;
-use ferret_scenario::{AdminAction, DrawnStep, Scenario};
 use ferret_sim::{FolderCopy, MachineId, World};
 use warren_platform::NodeId;
 

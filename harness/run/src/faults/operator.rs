@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::{EventKind, QueueId};
-use ferret_scenario::{AdminAction, faults::ResolvedTargets};
+use ferret_events::{EventKind, QueueId};
+use ferret_model::{AdminAction, faults::ResolvedTargets};
 use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use tokio::sync::Notify;
 use warren::operator::{Change, Reply, Request, RequestError, send_request};

@@ -3,8 +3,8 @@
 
 use std::{collections::VecDeque, mem, time::Duration};
 
-use ferret_history::{EventKind, Nanos, NodeDown, nanos};
-use ferret_scenario::{Action, AdminAction, ClientFault, MachineFault, faults::ResolvedTargets};
+use ferret_events::{EventKind, Nanos, NodeDown, nanos};
+use ferret_model::{Action, AdminAction, ClientFault, MachineFault, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
 use super::{

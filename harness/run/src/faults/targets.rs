@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_scenario::{
+use ferret_model::{
     Action, DrawnTarget, Target,
     faults::{ResolvedTargets, format_nodes},
 };
@@ -113,7 +113,7 @@ pub fn target_nodes(action: &Action<ResolvedTargets>) -> Vec<NodeId> {
 mod tests {
     use std::time::Duration;
 
-    use ferret_scenario::Partition;
+    use ferret_model::Partition;
 
     use super::*;
 

@@ -5,8 +5,8 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::{ClientId, Connection, EventKind, History, Settle};
-use ferret_scenario::{DrawnStep, MessageCounter, Scenario, Trigger, TriggerEvent};
+use ferret_events::{ClientId, Connection, EventKind, History, Settle};
+use ferret_model::{DrawnStep, MessageCounter, Scenario, Trigger, TriggerEvent};
 use warren_platform::{GroupId, NodeId, Observation};
 
 /// A timeline step with its fault index.
@@ -90,7 +90,7 @@ impl TriggerTracker {
     fn on_event(&mut self, kind: &EventKind, history: &History) {
         match kind {
             EventKind::Publish { .. } => self.increment(MessageCounter::Published),
-            EventKind::PublishOutcome { outcome: ferret_history::PublishOutcome::Confirmed, .. } => {
+            EventKind::PublishOutcome { outcome: ferret_events::PublishOutcome::Confirmed, .. } => {
                 self.increment(MessageCounter::Confirmed);
             }
             EventKind::Deliver { queue, delivery, .. }

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use ferret_history::{ClientId, History, Victim};
-use ferret_scenario::{Action, AdminAction, MachineFault, Partition, Reset, faults::ResolvedTargets};
+use ferret_events::{ClientId, History, Victim};
+use ferret_model::{Action, AdminAction, MachineFault, Partition, Reset, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
 use super::targets::target_nodes;
@@ -35,7 +35,7 @@ fn clients(group: &str, history: &History) -> BTreeSet<Victim> {
 
 #[cfg(test)]
 mod tests {
-    use ferret_scenario::ClientFault;
+    use ferret_model::ClientFault;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ChannelId, Event, EventKind, MessageId, Nanos, PublishOutcome, QueueId};
+use ferret_events::{ChannelId, Event, EventKind, MessageId, Nanos, PublishOutcome, QueueId};
 use ferret_reports::{AvailabilityByQueue, AvailabilityTracker, Latency, Outcome, Recovery};
 
 use super::{PendingRequest, report_outcome};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_check::evidence::queue_rules::dead_letter_targets;
-use ferret_history::{
+use ferret_events::{
     Change, ChannelId, Delivery, EventKind, ExchangeId, History, MessageId, PublishOutcome, Publishing, QueueId, Settle,
 };
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{History, Nanos};
+use ferret_events::{History, Nanos};
 use ferret_reports::{DiskSample, Growth};
 use warren_platform::{GroupId, Observation};
 

@@ -1,6 +1,6 @@
 //! Measures the latency and count of confirms and deliveries, in buckets of virtual time.
 
-use ferret_history::Nanos;
+use ferret_events::Nanos;
 use ferret_reports::{Latency, LatencyBucket, Quantiles};
 use hdrhistogram::Histogram;
 

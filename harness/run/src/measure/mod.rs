@@ -8,9 +8,9 @@ mod sometimes;
 
 use std::collections::BTreeMap;
 
-use ferret_history::{Event, EventKind, History, MessageId, Nanos, Overview, PublishOutcome, QueueId};
+use ferret_events::{Event, EventKind, History, MessageId, Nanos, Overview, PublishOutcome, QueueId};
+use ferret_model::Sometimes;
 use ferret_reports::{Growth, Latency, MessageCounts, Outcome, Timeline};
-use ferret_scenario::Sometimes;
 
 pub(super) use self::discards::{Cause, Discards};
 use self::{
@@ -157,7 +157,7 @@ pub(super) fn report_outcome(outcome: PublishOutcome) -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    use ferret_history::{ChannelId, ClientId, Connection};
+    use ferret_events::{ChannelId, ClientId, Connection};
     use warren_platform::NodeId;
 
     use super::*;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ClientId, CloseReason, Connection, EventKind, History, PublishOutcome};
-use ferret_scenario::Sometimes;
+use ferret_events::{ClientId, CloseReason, Connection, EventKind, History, PublishOutcome};
+use ferret_model::Sometimes;
 use warren_platform::{GroupId, Observation, reply::ReplyCause};
 
 #[derive(Default)]

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeSet;
 
+use ferret_model::application::{Application, ProcessFault, ProtocolEvent};
 use ferret_reports::{
     InvariantResult, RunRecord,
     traffic::{DeliveryTraffic, MessageTraffic, Traffic},
 };
-use ferret_scenario::application::{Application, ProcessFault, ProtocolEvent};
 
 use super::{
     Point,

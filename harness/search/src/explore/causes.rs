@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ferret_model::application::Application;
 use ferret_reports::{FailureCause, InvariantResult, RunRecord, Verdict};
-use ferret_scenario::application::Application;
 
 use super::Point;
 

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ferret_model::application::{Application, Process, ProtocolEvent, Role};
 use ferret_reports::{
     RunRecord, Verdict,
     traffic::{ConnectionTraffic, Traffic},
 };
-use ferret_scenario::application::{Application, Process, ProtocolEvent, Role};
 
 use super::{Point, Route, pattern};
 

@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_scenario::{
+use ferret_model::{
     MessageCounter,
     application::{Application, ProcessAction, ProcessFault, ProtocolEvent, ProtocolTrigger, Restart, Role},
 };

@@ -1,6 +1,6 @@
 //! The faults that an exploration tries at each kind of event.
 
-use ferret_scenario::{
+use ferret_model::{
     MessageCounter::{self, Acked, Confirmed, Delivered, Published},
     application::{
         Moment::{self, After, Before},

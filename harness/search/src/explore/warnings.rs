@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ferret_model::application::Application;
 use ferret_reports::{ExplorationRecord, ExplorationWarning, InvariantResult, RunRecord, Verdict};
-use ferret_scenario::application::Application;
 
 use super::{
     Point,

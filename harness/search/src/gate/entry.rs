@@ -2,7 +2,7 @@
 
 use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
 
-use ferret_scenario::{At, Field};
+use ferret_model::{At, Field};
 
 use super::{
     file::{ExploreTable, File, LiveTable},

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_scenario::{At, Field, Metric, Name, names};
+use ferret_model::{At, Field, Metric, Name, names};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use ferret_model::{Limit, Metric, Sometimes, Threshold};
 use ferret_reports::{GATE_VERSION, GateCheck, GateRecord, RunRecord, Stopped, Verdict};
 use ferret_run::{Measured, measured};
-use ferret_scenario::{Limit, Metric, Sometimes, Threshold};
 use warren_platform::Sabotage;
 
 use super::{

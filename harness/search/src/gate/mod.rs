@@ -4,7 +4,7 @@
 //! evaluates them against the policy, and [`comparison`] against the [`baseline`] of an earlier build. This module does
 //! not depend on terminals, threads or how runs are executed.
 
-pub use ferret_scenario::is_policy;
+pub use ferret_model::is_policy;
 
 pub mod baseline;
 pub mod comparison;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use ferret_check::Invariant;
-use ferret_scenario::{At, Field, Metric, Sometimes, Threshold, budget, limit, line_of, shape};
+use ferret_model::{At, Field, Metric, Sometimes, Threshold, budget, limit, line_of, shape};
 use ferret_text::problem::{Problem, Problems};
 use warren_platform::Sabotage;
 

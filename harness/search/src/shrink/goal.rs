@@ -1,8 +1,8 @@
 //! The failure that a shrunk scenario must reproduce.
 
 use ferret_check::Invariant;
+use ferret_model::PANIC;
 use ferret_reports::RunRecord;
-use ferret_scenario::PANIC;
 
 /// The failure to preserve while a scenario is shrunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -21,9 +21,9 @@ mod topology;
 
 use std::time::Duration;
 
-use ferret_history::{EventKind, History, Nanos};
+use ferret_events::{EventKind, History, Nanos};
+use ferret_model::Scenario;
 use ferret_reports::{InvariantResult, RunRecord};
-use ferret_scenario::Scenario;
 
 pub use self::{goal::Goal, size::Size, steps::shrink_steps};
 #[doc(hidden)]
@@ -32,7 +32,7 @@ pub use crate::compat::shrink::*;
 /// A scenario that reproduces the goal, with the results of its run.
 #[derive(Clone, Debug)]
 pub struct Reproduction {
-    /// The scenario. Its `ferret_scenario::Run::seeds` contains only the failing seed.
+    /// The scenario. Its `ferret_model::Run::seeds` contains only the failing seed.
     pub scenario: Scenario,
     pub record: RunRecord,
     pub sights: ShrinkHints,

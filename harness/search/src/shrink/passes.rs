@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use ferret_scenario::{Consumers, Invariant, Publishers, Scenario, Spread};
+use ferret_model::{Consumers, Invariant, Publishers, Scenario, Spread};
 
 use super::{
     Goal, Proposal, Reproduction,

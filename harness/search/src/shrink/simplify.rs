@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ferret_scenario::{CONSUMER_TIMEOUT, ConsumerBehavior, DiskSpeed, Net, Placement, Routing, Scenario, Spread, Step};
+use ferret_model::{CONSUMER_TIMEOUT, ConsumerBehavior, DiskSpeed, Net, Placement, Routing, Scenario, Spread, Step};
 
 use super::{
     Goal, Proposal, Reproduction,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use ferret_model::{Action, Scenario};
 use ferret_reports::{RunRecord, grouped};
-use ferret_scenario::{Action, Scenario};
 
 /// The size of a scenario. Sizes are compared field by field, in declaration order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,9 +1,9 @@
 //! Tests of the shrinker, with a predicate in place of the simulation.
 
 use ferret_check::Invariant;
+use ferret_model::{Action, ClientFault, Target};
 use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Verdict};
 use ferret_run::blank_record;
-use ferret_scenario::{Action, ClientFault, Target};
 
 use super::*;
 
@@ -63,7 +63,7 @@ impl<F: Fn(&Scenario, u64) -> bool> FakeTrials<F> {
     fn run(&mut self, scenario: &Scenario) -> Option<Reproduction> {
         self.runs += 1;
         let seconds = scenario.run.duration.as_secs_f64();
-        let each = |group: &ferret_scenario::Publishers| {
+        let each = |group: &ferret_model::Publishers| {
             let sent = (group.rate * seconds).ceil() as u64;
             u64::from(group.count) * group.messages.map_or(sent, |messages| messages.min(sent))
         };

@@ -1,7 +1,7 @@
 //! Shrink passes that remove queues, clients and nodes.
 
-use ferret_history::QueueId;
-use ferret_scenario::{Action, AdminAction, Cluster, Partition, Placement, Reset, Scenario, Target};
+use ferret_events::QueueId;
+use ferret_model::{Action, AdminAction, Cluster, Partition, Placement, Reset, Scenario, Target};
 use warren_platform::NodeId;
 
 use super::{

@@ -5,7 +5,7 @@
 //! events, so it does not affect the run.
 
 use bytes::Bytes;
-use ferret_history::Nanos;
+use ferret_events::Nanos;
 
 use super::{Segment, segment::SegmentKind};
 use crate::MachineId;

@@ -19,7 +19,7 @@ mod timers;
 use std::{collections::VecDeque, io, task::Waker};
 
 use bytes::{Bytes, BytesMut};
-use ferret_history::nanos;
+use ferret_events::nanos;
 
 use super::{
     ConnectionId, SocketTimeouts, StreamConfig,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
-use ferret_history::nanos;
+use ferret_events::nanos;
 use tokio::io::ReadBuf;
 
 use super::{StreamConfig, segment::Segment};

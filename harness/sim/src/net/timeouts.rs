@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ferret_history::nanos;
+use ferret_events::nanos;
 
 /// The effect of `tcp_syn_retries = 6`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(127);

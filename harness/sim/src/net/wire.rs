@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use ferret_history::Nanos;
+use ferret_events::Nanos;
 
 use super::{
     Packet as Captured, PacketOutcome, Segment,

@@ -6,6 +6,7 @@ use std::{
 };
 
 use clap::Args;
+use ferret_model::{Scenario, findings::Severity};
 use ferret_reports::Verdict;
 use warren_types::text::quoted;
 
@@ -25,9 +26,7 @@ use crate::{
             style::wrapped,
         },
     },
-    gate,
-    scenario::{Scenario, findings::Severity},
-    visible,
+    gate, visible,
 };
 
 const EXAMPLES: &str = "\

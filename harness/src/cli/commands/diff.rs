@@ -3,6 +3,7 @@
 use std::{io, path::PathBuf};
 
 use clap::Args;
+use ferret_events::History;
 use ferret_reports::{Difference, Divergence, Quantiles, RunRecord, ThresholdResult, WitnessEvent, grouped};
 
 use crate::{
@@ -17,7 +18,6 @@ use crate::{
         terminal::{outcome::verdict_name, streams::Streams},
     },
     explain::Narrator,
-    history::History,
 };
 
 const EXAMPLES: &str = "\

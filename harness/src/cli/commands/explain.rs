@@ -3,6 +3,7 @@
 use std::{io, path::PathBuf};
 
 use clap::Args;
+use ferret_events::Nanos;
 
 use crate::{
     cli::{
@@ -15,7 +16,6 @@ use crate::{
         },
     },
     explain::{Lifecycle, Narrator, Replica, Story},
-    history::Nanos,
 };
 
 const EXAMPLES: &str = "\

@@ -10,6 +10,7 @@ use std::{
 };
 
 use clap::{Args, ValueHint, value_parser};
+use ferret_model::Scenario;
 use ferret_reports::{PlannedRun, RunRecord, SWEEP_VERSION, SkippedRuns, SweepRecord, SweptScenario, Verdict};
 use warren_types::text::quoted;
 
@@ -48,7 +49,6 @@ use crate::{
         },
     },
     live::{self, Broker, Commands, HttpApi},
-    scenario::Scenario,
     search::results,
 };
 

@@ -4,6 +4,7 @@
 use std::io;
 
 use clap::Args;
+use ferret_model::{TRIGGER_EVENTS, application::ProcessFault, schema};
 use serde_json::Value;
 
 use crate::{
@@ -12,7 +13,6 @@ use crate::{
         terminal::{streams::Streams, style::wrapped},
     },
     faults::{CATALOGUE, CatalogueEntry, TRIGGERS},
-    scenario::{TRIGGER_EVENTS, application::ProcessFault, schema},
 };
 
 const EXAMPLES: &str = "\

@@ -18,56 +18,55 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
+use ferret_model::Scenario;
 use ferret_reports::{RunRecord, SkippedRuns, Slice, Stopped, SweepRecord, Verdict};
 use warren::platform::Sabotage;
 
-use crate::cli::commands::gate::existing::import_runs;
-use crate::cli::commands::gate::existing::import_units;
-use crate::cli::commands::gate::existing::load_existing_runs;
-use crate::cli::commands::gate::inputs::ErrorOutput;
-use crate::cli::commands::gate::inputs::read_baseline;
-use crate::cli::commands::gate::inputs::read_policy;
-use crate::cli::commands::gate::inputs::select;
-use crate::cli::commands::gate::inputs::select_all;
-use crate::cli::commands::gate::more_seeds::FinalComparison;
-use crate::cli::commands::gate::more_seeds::MoreSeeds;
-use crate::cli::commands::gate::planted::HuntTarget;
-use crate::cli::commands::gate::unit_runner::UnitRunner;
-use crate::cli::commands::options::sabotage_parser;
-use crate::cli::exit;
-use crate::cli::files::artifacts::Artifacts;
-use crate::cli::files::artifacts::Keep;
-use crate::cli::files::artifacts::Summary;
-use crate::cli::files::build_id;
-use crate::cli::runner::detection;
-use crate::cli::runner::detection::ExpectedDetection;
-use crate::cli::runner::hold::HoldArg;
-use crate::cli::runner::interrupt::Interrupt;
-use crate::cli::runner::limits::Limits;
-use crate::cli::runner::pool;
-use crate::cli::runner::simulate::Simulate;
-use crate::cli::runner::simulation;
-use crate::cli::runner::sweep;
-use crate::cli::runner::sweep::Sweep;
-use crate::cli::runner::sweep::SweepResult;
-use crate::cli::terminal::escape::Shown;
-use crate::cli::terminal::refusal::refuse;
-use crate::cli::terminal::streams::MessageFormat;
-use crate::cli::terminal::streams::Streams;
-use crate::gate::Baseline;
-use crate::gate::Policy;
-use crate::gate::comparison;
-use crate::gate::comparison::Comparison;
-use crate::gate::edits::Edits;
-use crate::gate::judge;
-use crate::gate::judge::Evidence;
-use crate::gate::judge::PlantedBugResult;
-use crate::gate::unit::Unit;
-use crate::run::RunOptions;
-use crate::scenario::Scenario;
-use crate::search::plan::SeedRange;
-use crate::search::plan::Seeds;
-use crate::search::plan::seed_range;
+use crate::{
+    cli::{
+        commands::{
+            gate::{
+                existing::{import_runs, import_units, load_existing_runs},
+                inputs::{ErrorOutput, read_baseline, read_policy, select, select_all},
+                more_seeds::{FinalComparison, MoreSeeds},
+                planted::HuntTarget,
+                unit_runner::UnitRunner,
+            },
+            options::sabotage_parser,
+        },
+        exit,
+        files::{
+            artifacts::{Artifacts, Keep, Summary},
+            build_id,
+        },
+        runner::{
+            detection,
+            detection::ExpectedDetection,
+            hold::HoldArg,
+            interrupt::Interrupt,
+            limits::Limits,
+            pool,
+            simulate::Simulate,
+            simulation, sweep,
+            sweep::{Sweep, SweepResult},
+        },
+        terminal::{
+            escape::Shown,
+            refusal::refuse,
+            streams::{MessageFormat, Streams},
+        },
+    },
+    gate::{
+        Baseline, Policy, comparison,
+        comparison::Comparison,
+        edits::Edits,
+        judge,
+        judge::{Evidence, PlantedBugResult},
+        unit::Unit,
+    },
+    run::RunOptions,
+    search::plan::{SeedRange, Seeds, seed_range},
+};
 
 const EXAMPLES: &str = "\
 A policy:
@@ -441,7 +440,7 @@ fn evidence<'a>(
 }
 
 fn seeds_of(policy: &Policy, scenario: &Scenario, stored: &[u64]) -> Seeds {
-    let crate::scenario::Seeds { from, count } = scenario.run.seeds;
+    let ferret_model::Seeds { from, count } = scenario.run.seeds;
     match policy.seeds {
         Some(range) => range.seeds(stored),
         None => Seeds { stored: stored.to_vec(), first: from, count: Some(count) },

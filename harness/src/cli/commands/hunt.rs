@@ -16,6 +16,7 @@ use std::{
 };
 
 use clap::Args;
+use ferret_model::Scenario;
 use ferret_reports::Verdict;
 use serde_json::json;
 use warren::platform::Sabotage;
@@ -37,7 +38,6 @@ use crate::{
         },
     },
     run::RunOptions,
-    scenario::Scenario,
     search::hunt::{self, ControlSummary, HuntResult, Limits, Run},
 };
 

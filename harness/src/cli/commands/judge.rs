@@ -10,6 +10,7 @@ use clap::{
     Args, ValueEnum,
     builder::{PossibleValuesParser, TypedValueParser},
 };
+use ferret_model::Problem;
 use ferret_reports::{
     HistoryOperation, HistoryRecord, InvariantVerdict, grouped, is_history_html, render_history_html,
 };
@@ -26,7 +27,6 @@ use crate::{
         },
     },
     judge::{self, BUDGET, Format, History, Judgement, ModelKind, Options, Verdict},
-    scenario::Problem,
 };
 
 /// The display name of a history read from standard input.

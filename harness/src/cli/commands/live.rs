@@ -8,17 +8,10 @@ mod node;
 mod repeated;
 mod reproduce;
 
-use std::collections::BTreeSet;
-use std::io;
-use std::path::Path;
+use std::{collections::BTreeSet, io, path::Path};
 
-use ferret_reports::PlannedRun;
-use ferret_reports::RunRecord;
-use ferret_reports::SWEEP_VERSION;
-use ferret_reports::SkippedRun;
-use ferret_reports::SkippedRuns;
-use ferret_reports::SweepRecord;
-use ferret_reports::Verdict;
+use ferret_model::Scenario;
+use ferret_reports::{PlannedRun, RunRecord, SWEEP_VERSION, SkippedRun, SkippedRuns, SweepRecord, Verdict};
 use warren_types::text::quoted;
 
 pub(crate) use self::{
@@ -30,31 +23,33 @@ use self::{
     brokers::{Trial, trials},
     repeated::summarize_repeats,
 };
-use crate::cli::exit;
-use crate::cli::files::artifacts::Artifacts;
-use crate::cli::files::artifacts::Keep;
-use crate::cli::files::artifacts::Summary;
-use crate::cli::files::build_id;
-use crate::cli::files::layout::folder_names;
-use crate::cli::files::paths::Selection;
-use crate::cli::runner::interrupt::Interrupt;
-use crate::cli::runner::sweep;
-use crate::cli::runner::trials;
-use crate::cli::runner::trials::Backend;
-use crate::cli::runner::trials::Outcome;
-use crate::cli::runner::trials::Trials;
-use crate::cli::terminal::application::application_summary;
-use crate::cli::terminal::invalid::NOTHING_FOUND;
-use crate::cli::terminal::invalid::report_invalid_as;
-use crate::cli::terminal::metrics::format_metrics;
-use crate::cli::terminal::outcome;
-use crate::cli::terminal::refusal::refuse;
-use crate::cli::terminal::streams::MessageFormat;
-use crate::cli::terminal::streams::Streams;
-use crate::cli::terminal::style::Style;
-use crate::live::App;
-use crate::scenario::Scenario;
-use crate::search::results;
+use crate::{
+    cli::{
+        exit,
+        files::{
+            artifacts::{Artifacts, Keep, Summary},
+            build_id,
+            layout::folder_names,
+            paths::Selection,
+        },
+        runner::{
+            interrupt::Interrupt,
+            sweep, trials,
+            trials::{Backend, Outcome, Trials},
+        },
+        terminal::{
+            application::application_summary,
+            invalid::{NOTHING_FOUND, report_invalid_as},
+            metrics::format_metrics,
+            outcome,
+            refusal::refuse,
+            streams::{MessageFormat, Streams},
+            style::Style,
+        },
+    },
+    live::App,
+    search::results,
+};
 
 /// Runs `ferret live`. `find_seed` searches for a seed that reproduces a live run's violation in the simulator.
 pub(crate) fn live(

@@ -3,6 +3,7 @@
 use std::{fmt::Write as _, io, path::PathBuf, thread, time::Duration};
 
 use clap::{Args, ValueEnum};
+use ferret_model::{QueueKind, parse_size};
 use ferret_reports::{LOAD_VERSION, LoadRecord, LoadRound, LoadedBroker, grouped, load_comparison, render_load_html};
 use warren_types::table::align;
 
@@ -23,7 +24,6 @@ use crate::{
     },
     live::Commands,
     load::{self, BODY_BYTES_MIN, Load, Subject},
-    scenario::{QueueKind, parse_size},
 };
 
 const EXAMPLES: &str = "\

@@ -7,6 +7,7 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
+use ferret_model::Scenario;
 use warren_types::text::quoted;
 
 use crate::{
@@ -23,7 +24,6 @@ use crate::{
         },
     },
     gate,
-    scenario::{self, Scenario},
 };
 
 const EXAMPLES: &str = "\
@@ -137,7 +137,7 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
         Some(file) => {
             let definitions_path = path_from_folder(path.parent().unwrap_or(Path::new("")), file);
             let json = read_text(file).map_err(io_context("read", file))?;
-            match scenario::scenario_for(&name, &definitions_path.to_string_lossy(), &json, args.vhost.as_deref()) {
+            match ferret_model::scenario_for(&name, &definitions_path.to_string_lossy(), &json, args.vhost.as_deref()) {
                 Ok(sketch) => (sketch.text, sketch.notes),
                 Err((why, help)) => {
                     let help = help.map(|help| format!("; {help}")).unwrap_or_default();
@@ -147,7 +147,7 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
         }
     };
     let whole =
-        scenario::expand_definitions("", text.clone(), |_| read_text(args.definitions.as_deref().unwrap_or(&path)));
+        ferret_model::expand_definitions("", text.clone(), |_| read_text(args.definitions.as_deref().unwrap_or(&path)));
     if let Err(problems) = whole.and_then(|text| Scenario::parse(&path.to_string_lossy(), &text)) {
         let why: Vec<String> = problems.iter().map(|problem| problem.message.clone()).collect();
         let why = format!("{}; write letters, digits, `-`, `_` and `.`, but no node's name such as n1", why.join("; "));

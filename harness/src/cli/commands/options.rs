@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use ferret_model::{ClientKind, Scenario, budget};
 use warren::platform::Sabotage;
-
-use crate::scenario::{ClientKind, Scenario, budget};
 
 /// Parses a wall-clock time limit such as `90s`, `10m` or `2h`. A number without a unit means seconds.
 pub(crate) fn budget_parser(text: &str) -> Result<Duration, String> {

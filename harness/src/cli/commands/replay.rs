@@ -3,27 +3,26 @@
 use std::{io, path::PathBuf, time::Duration};
 
 use clap::Args;
+use ferret_events::Nanos;
+use ferret_model::{Repro, duration};
 use ferret_reports::Verdict;
 
-use crate::cli::exit;
-use crate::cli::files::build_id::build_id;
-use crate::cli::files::paths::Selection;
-use crate::cli::runner::interrupt::Interrupt;
-use crate::cli::runner::run_thread::simulate_on_new_thread;
-use crate::cli::runner::simulate::Simulate;
-use crate::cli::runner::simulate::Simulated;
-use crate::cli::runner::simulation;
-use crate::cli::terminal::escape::Shown;
-use crate::cli::terminal::invalid::report_invalid;
-use crate::cli::terminal::outcome;
-use crate::cli::terminal::outcome::verdict_name;
-use crate::cli::terminal::streams::Streams;
-use crate::explain::Narrator;
-use crate::history::Nanos;
-use crate::progress::Progress;
-use crate::run::RunOptions;
-use crate::scenario::Repro;
-use crate::scenario::duration;
+use crate::{
+    cli::{
+        exit,
+        files::{build_id::build_id, paths::Selection},
+        runner::{
+            interrupt::Interrupt,
+            run_thread::simulate_on_new_thread,
+            simulate::{Simulate, Simulated},
+            simulation,
+        },
+        terminal::{escape::Shown, invalid::report_invalid, outcome, outcome::verdict_name, streams::Streams},
+    },
+    explain::Narrator,
+    progress::Progress,
+    run::RunOptions,
+};
 
 const EXAMPLES: &str = "\
 Examples:

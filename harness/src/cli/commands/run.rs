@@ -12,48 +12,46 @@ use clap::{
     Args,
     builder::{PossibleValuesParser, TypedValueParser},
 };
+use ferret_model::{ClientKind, Scenario};
 use ferret_reports::Slice;
 use warren::platform::Sabotage;
 
-use crate::cli::commands::options::budget_parser;
-use crate::cli::commands::options::client_parser;
-use crate::cli::commands::options::unsupported_step_error;
-use crate::cli::commands::shrink;
-use crate::cli::exit;
-use crate::cli::files::artifacts::Artifacts;
-use crate::cli::files::artifacts::Keep;
-use crate::cli::files::artifacts::Summary;
-use crate::cli::files::builtin;
-use crate::cli::files::failing_seeds;
-use crate::cli::files::paths::Selection;
-use crate::cli::files::paths::no_match_message;
-use crate::cli::runner::detection::ExpectedDetection;
-use crate::cli::runner::detection::MATCHING;
-use crate::cli::runner::hold::HoldArg;
-use crate::cli::runner::interrupt::Interrupt;
-use crate::cli::runner::limits::Limits;
-use crate::cli::runner::pool;
-use crate::cli::runner::simulate::Simulate;
-use crate::cli::runner::simulation;
-use crate::cli::runner::sweep;
-use crate::cli::runner::sweep::Sweep;
-use crate::cli::runner::sweep::SweepResult;
-use crate::cli::terminal::invalid::NOTHING_FOUND;
-use crate::cli::terminal::invalid::report_invalid_as;
-use crate::cli::terminal::outcome;
-use crate::cli::terminal::problem::render_problem;
-use crate::cli::terminal::refusal::print_json_error;
-use crate::cli::terminal::refusal::refuse;
-use crate::cli::terminal::streams::MessageFormat;
-use crate::cli::terminal::streams::Streams;
-use crate::run::RunOptions;
-use crate::scenario::ClientKind;
-use crate::scenario::Scenario;
-use crate::search::filter::Filter;
-use crate::search::plan::SeedRange;
-use crate::search::plan::Seeds;
-use crate::search::plan::parse_seed;
-use crate::search::plan::seed_range;
+use crate::{
+    cli::{
+        commands::{
+            options::{budget_parser, client_parser, unsupported_step_error},
+            shrink,
+        },
+        exit,
+        files::{
+            artifacts::{Artifacts, Keep, Summary},
+            builtin, failing_seeds,
+            paths::{Selection, no_match_message},
+        },
+        runner::{
+            detection::{ExpectedDetection, MATCHING},
+            hold::HoldArg,
+            interrupt::Interrupt,
+            limits::Limits,
+            pool,
+            simulate::Simulate,
+            simulation, sweep,
+            sweep::{Sweep, SweepResult},
+        },
+        terminal::{
+            invalid::{NOTHING_FOUND, report_invalid_as},
+            outcome,
+            problem::render_problem,
+            refusal::{print_json_error, refuse},
+            streams::{MessageFormat, Streams},
+        },
+    },
+    run::RunOptions,
+    search::{
+        filter::Filter,
+        plan::{SeedRange, Seeds, parse_seed, seed_range},
+    },
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -262,7 +260,7 @@ impl RunArgs {
             (Some(seed), _) => Seeds { stored: Vec::new(), first: seed, count: Some(1) },
             (None, Some(range)) => range.seeds(stored),
             (None, None) => {
-                let crate::scenario::Seeds { from, count } = scenario.run.seeds;
+                let ferret_model::Seeds { from, count } = scenario.run.seeds;
                 Seeds { stored: stored.to_vec(), first: from, count: Some(count) }
             }
         }

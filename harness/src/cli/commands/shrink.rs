@@ -10,48 +10,41 @@ use std::{
 };
 
 use clap::Args;
+use ferret_model::{
+    ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds, findings::is_finding,
+};
 use ferret_reports::{RunRecord, Verdict};
 use ferret_text::problem::suggestion;
 use warren::platform::Sabotage;
 
-use crate::cli::commands::options::budget_parser;
-use crate::cli::commands::options::client_parser;
-use crate::cli::commands::options::sabotage_parser;
-use crate::cli::commands::options::unsupported_step_error;
-use crate::cli::exit;
-use crate::cli::files::artifacts::overwrite_error;
-use crate::cli::files::build_id::build_id;
-use crate::cli::files::paths::Selection;
-use crate::cli::files::writing::ensure_writable;
-use crate::cli::files::writing::write_file;
-use crate::cli::runner::interrupt::Interrupt;
-use crate::cli::runner::pool;
-use crate::cli::runner::run_thread::simulate_on_new_thread;
-use crate::cli::runner::simulate::Simulate;
-use crate::cli::runner::simulation;
-use crate::cli::runner::trial_runner::PanicSilencer;
-use crate::cli::runner::trial_runner::TrialRunner;
-use crate::cli::terminal::escape::Shown;
-use crate::cli::terminal::invalid::report_invalid;
-use crate::cli::terminal::outcome::verdict_name;
-use crate::cli::terminal::streams::Streams;
-use crate::cli::terminal::style::wrapped;
-use crate::progress::Progress;
-use crate::run;
-use crate::run::RunOptions;
-use crate::scenario::ClientKind;
-use crate::scenario::Expect;
-use crate::scenario::Invariant;
-use crate::scenario::NAME_BYTES_MAX;
-use crate::scenario::PANIC;
-use crate::scenario::Repro;
-use crate::scenario::Scenario;
-use crate::scenario::Seeds;
-use crate::scenario::findings::is_finding;
-use crate::search::shrink;
-use crate::search::shrink::Goal;
-use crate::search::shrink::Reproduction;
-use crate::search::shrink::ShrinkHints;
+use crate::{
+    cli::{
+        commands::options::{budget_parser, client_parser, sabotage_parser, unsupported_step_error},
+        exit,
+        files::{
+            artifacts::overwrite_error,
+            build_id::build_id,
+            paths::Selection,
+            writing::{ensure_writable, write_file},
+        },
+        runner::{
+            interrupt::Interrupt,
+            pool,
+            run_thread::simulate_on_new_thread,
+            simulate::Simulate,
+            simulation,
+            trial_runner::{PanicSilencer, TrialRunner},
+        },
+        terminal::{escape::Shown, invalid::report_invalid, outcome::verdict_name, streams::Streams, style::wrapped},
+    },
+    progress::Progress,
+    run,
+    run::RunOptions,
+    search::{
+        shrink,
+        shrink::{Goal, Reproduction, ShrinkHints},
+    },
+};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -21,6 +21,7 @@ use std::{
 
 use clap::ValueEnum;
 use ferret_app::Observations;
+use ferret_events::{History, Spool, spool::GzipJsonLines};
 use ferret_reports::{
     ApplicationRecord, ExplorationRecord, GateRecord, LinkedRun, MessageLedger, RunFile, RunRecord, SkippedRuns,
     SweepRecord, SweptRun, Verdict, add_remedy_html, rejudge_run_html, render_application_html,
@@ -47,7 +48,6 @@ use crate::{
             streams::{MessageFormat, Streams},
         },
     },
-    history::{History, Spool, spool::GzipJsonLines},
     run::event_log,
 };
 

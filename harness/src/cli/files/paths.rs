@@ -6,10 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ferret_model::{Problem, Scenario};
+
 use crate::{
     cli::files::{builtin, reading::read_text},
     gate,
-    scenario::{self, Problem, Scenario},
     search::{filter::Filter, regressions},
 };
 
@@ -50,7 +51,7 @@ impl Selection {
         Self::read_with(paths, |path, text| {
             // Errors must refer to the lines of the file.
             Scenario::parse_for_application(path, text)?;
-            Scenario::parse(path, &scenario::application::with_command(text, command, folder))
+            Scenario::parse(path, &ferret_model::application::with_command(text, command, folder))
         })
     }
 
@@ -85,10 +86,12 @@ impl Selection {
                 continue;
             }
             match builtin::text(&file).map_or_else(|| read_with_secrets(&file), |text| Ok(text.to_owned())) {
-                Ok(text) => match scenario::parse_with_definitions(&file.to_string_lossy(), text, read_text, &parse) {
-                    Ok(scenario) => selection.add(scenario, &file),
-                    Err(problems) => selection.invalid.push((file, problems)),
-                },
+                Ok(text) => {
+                    match ferret_model::parse_with_definitions(&file.to_string_lossy(), text, read_text, &parse) {
+                        Ok(scenario) => selection.add(scenario, &file),
+                        Err(problems) => selection.invalid.push((file, problems)),
+                    }
+                }
                 Err(error) => selection.unreadable.push((file, error)),
             }
         }

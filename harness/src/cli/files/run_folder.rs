@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ferret_events::{Event, History, Publishing, QueueId, QueueRules};
 use ferret_reports::{RunRecord, Verdict};
 use flate2::read::MultiGzDecoder;
 use serde::{Deserialize, de::DeserializeOwned};
@@ -19,7 +20,6 @@ use crate::{
         terminal::escape::Shown,
     },
     explain::Excerpt,
-    history::{Event, History, Publishing, QueueId, QueueRules},
 };
 
 /// The path and record of a stored run.
@@ -183,7 +183,7 @@ struct HistoryHeader {
     #[serde(default)]
     bodies: Vec<[u64; 2]>,
     #[serde(default)]
-    stored_at_end: Vec<crate::history::Stored>,
+    stored_at_end: Vec<ferret_events::Stored>,
     /// The run's trace hash. Files from older versions lack this field and the event count.
     trace_hash: Option<String>,
     events: Option<usize>,

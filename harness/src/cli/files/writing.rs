@@ -8,7 +8,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{cli::terminal::escape::Shown, scenario::Scenario};
+use ferret_model::Scenario;
+
+use crate::cli::terminal::escape::Shown;
 
 /// An I/O error with the operation and the path that caused it.
 #[derive(Debug)]

@@ -1,12 +1,10 @@
 //! Checks that a bug planted with `--sabotage` was detected. A sweep that misses the bug is vacuous.
 
+use ferret_model::findings::is_finding;
 use ferret_reports::{RunRecord, Verdict};
 use warren::platform::Sabotage;
 
-use crate::{
-    cli::files::artifacts::{self, Artifacts},
-    scenario::findings::is_finding,
-};
+use crate::cli::files::artifacts::{self, Artifacts};
 
 /// The `--sabotage` value that plants the bug named by each scenario.
 pub(crate) const MATCHING: &str = "matching";

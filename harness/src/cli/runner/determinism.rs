@@ -2,6 +2,8 @@
 
 use std::{fmt::Display, time::Duration};
 
+use ferret_events::{Event, History};
+use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
 
 use crate::{
@@ -12,10 +14,8 @@ use crate::{
         run_thread::{observe_on_new_thread, simulate_on_new_thread},
         simulate::{Simulate, Simulated},
     },
-    history::{Event, History},
     progress::Progress,
     run::RunOptions,
-    scenario::Scenario,
     search::hunt,
 };
 

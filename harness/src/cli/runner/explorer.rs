@@ -3,6 +3,7 @@
 use std::{io, path::Path};
 
 use ferret_app::Observations;
+use ferret_model::{Scenario, application::Application, faults::Capability};
 use ferret_reports::{ExplorationRecord, FailurePoint, RunRecord, SkippedPoint, Verdict, traffic::Traffic};
 use warren_types::text::quoted;
 
@@ -15,7 +16,6 @@ use crate::{
         runner::trials::{Backend, Trial, Trials},
     },
     live::{LiveError, unsupported_thresholds},
-    scenario::{Scenario, application::Application, faults::Capability},
     search::explore::{Coverage, FailedRun, Planner, Point, causes, warnings},
 };
 

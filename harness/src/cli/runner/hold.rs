@@ -3,13 +3,13 @@
 use std::sync::atomic::AtomicBool;
 
 use clap::Args;
+use ferret_model::Scenario;
 
 use crate::{
     app::Observations,
     cli::runner::simulate::{Simulate, Simulated},
     progress::Progress,
     run::{Bare, RunOptions},
-    scenario::Scenario,
 };
 
 /// The minimum value of `--hold`. With a lower limit, the checkers would process the same events repeatedly.

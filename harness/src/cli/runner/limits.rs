@@ -5,9 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ferret_model::Threshold;
 use ferret_reports::{RunRecord, Stopped, Verdict};
 
-use crate::{gate::judge::crosses_threshold, scenario::Threshold};
+use crate::gate::judge::crosses_threshold;
 
 /// The limits that stop a sweep early. Runs already in progress still finish and count.
 #[derive(Debug, Default)]

@@ -3,6 +3,8 @@
 use std::{io, path::Path};
 
 use ferret_app::Observations;
+use ferret_events::History;
+use ferret_model::{ClientKind, Scenario};
 use ferret_reports::{RunRecord, Verdict};
 use warren::platform::Sabotage;
 
@@ -22,10 +24,8 @@ use crate::{
         },
         terminal::{escape::Shown, invalid::report_invalid, streams::Streams},
     },
-    history::History,
     progress::Progress,
     run::RunOptions,
-    scenario::{ClientKind, Scenario},
     sim::Packet,
 };
 

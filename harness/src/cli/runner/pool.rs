@@ -13,26 +13,31 @@ use std::{
     time::Duration,
 };
 
+use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
 use warren::platform::Sabotage;
 
-use crate::cli::files::artifacts;
-use crate::cli::files::artifacts::Artifacts;
-use crate::cli::files::artifacts::Keep;
-use crate::cli::files::writing::copy_for_folder;
-use crate::cli::files::writing::write_file;
-use crate::cli::runner::detection::ExpectedDetection;
-use crate::cli::runner::determinism::Verify;
-use crate::cli::runner::determinism::simulate_and_verify;
-use crate::cli::runner::interrupt::Interrupt;
-use crate::cli::runner::limits::Limits;
-use crate::cli::runner::simulate::Simulate;
-use crate::cli::runner::sometimes;
-use crate::cli::runner::ticker::Ticker;
-use crate::progress::Progress;
-use crate::run::RunOptions;
-use crate::scenario::Scenario;
-use crate::search::results::slim;
+use crate::{
+    cli::{
+        files::{
+            artifacts,
+            artifacts::{Artifacts, Keep},
+            writing::{copy_for_folder, write_file},
+        },
+        runner::{
+            detection::ExpectedDetection,
+            determinism::{Verify, simulate_and_verify},
+            interrupt::Interrupt,
+            limits::Limits,
+            simulate::Simulate,
+            sometimes,
+            ticker::Ticker,
+        },
+    },
+    progress::Progress,
+    run::RunOptions,
+    search::results::slim,
+};
 
 /// How often progress is shown.
 pub(crate) const TICK: Duration = Duration::from_millis(200);

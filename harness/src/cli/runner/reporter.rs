@@ -8,27 +8,25 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ferret_model::Sometimes;
 use ferret_reports::{RunRecord, Verdict, lock_overlaps};
 
-use crate::{
-    cli::{
-        files::artifacts::read_observations,
-        runner::{
-            pool::{Job, Pool, Running},
-            simulate::Simulate,
-            ticker::{Ticker, now},
-        },
-        terminal::{
-            application::{application_summary, fates_line},
-            escape::{CLEAR_LINE, Shown},
-            metrics::format_metrics,
-            outcome,
-            run_object::run_object,
-            streams::Streams,
-            style::Style,
-        },
+use crate::cli::{
+    files::artifacts::read_observations,
+    runner::{
+        pool::{Job, Pool, Running},
+        simulate::Simulate,
+        ticker::{Ticker, now},
     },
-    scenario::Sometimes,
+    terminal::{
+        application::{application_summary, fates_line},
+        escape::{CLEAR_LINE, Shown},
+        metrics::format_metrics,
+        outcome,
+        run_object::run_object,
+        streams::Streams,
+        style::Style,
+    },
 };
 
 /// In a sweep with more runs than this, passing runs are not printed individually.

@@ -3,6 +3,8 @@
 
 use std::{any::Any, thread, time::Duration};
 
+use ferret_events::History;
+use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
 
 use crate::{
@@ -11,10 +13,8 @@ use crate::{
         interrupt::Interrupt,
         simulate::{Simulate, Simulated},
     },
-    history::History,
     progress::Progress,
     run::{self, RunOptions},
-    scenario::Scenario,
     search::thread_cpu,
 };
 

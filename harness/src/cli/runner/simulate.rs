@@ -2,14 +2,14 @@
 
 use std::{sync::atomic::AtomicBool, time::Duration};
 
+use ferret_events::{History, Spool};
+use ferret_model::Scenario;
 use ferret_reports::RunRecord;
 
 use crate::{
     app::Observations,
-    history::{History, Spool},
     progress::Progress,
     run::{Bare, RunOptions},
-    scenario::Scenario,
     sim::{LogLine, Packet},
 };
 

@@ -2,13 +2,14 @@
 
 use std::sync::atomic::AtomicBool;
 
+use ferret_model::Scenario;
+
 use crate::{
     app::{Judged, Observations},
     bridge,
     cli::runner::simulate::{Simulate, Simulated},
     progress::Progress,
     run::{self, Bare, RunOptions, RunOutput},
-    scenario::Scenario,
     sim::TraceEvent,
 };
 

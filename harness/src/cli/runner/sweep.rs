@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, io, path::Path};
 
 use ferret_app::CodeVersion;
+use ferret_model::Scenario;
 use ferret_reports::{
     PlannedRun, RunRecord, SWEEP_VERSION, SkippedRun, SkippedRuns, Slice, Stopped, SweepRecord, SweptRun,
     SweptScenario, Verdict, grouped,
@@ -34,7 +35,6 @@ use crate::{
         },
     },
     run::RunOptions,
-    scenario::Scenario,
     search::{
         plan::{self, Order, Seeds},
         results,

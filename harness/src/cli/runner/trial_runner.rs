@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ferret_model::Scenario;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
@@ -17,7 +18,6 @@ use crate::{
     },
     progress::Progress,
     run::RunOptions,
-    scenario::Scenario,
     search::shrink::{Goal, Reproduction, ShrinkHints, Size, Trials},
 };
 

@@ -10,6 +10,8 @@ use std::{
 };
 
 use ferret_app::Observations;
+use ferret_events::History;
+use ferret_model::Scenario;
 use ferret_reports::RunRecord;
 
 use crate::{
@@ -22,11 +24,9 @@ use crate::{
             simulate::Simulate,
         },
     },
-    history::History,
     live::{self, App, Broker, LiveError, Runner},
     progress::Progress,
     run::RunOptions,
-    scenario::Scenario,
 };
 
 /// The stack size of a run's thread. Client futures are large, and the checkers recurse deeply.

@@ -2,6 +2,7 @@
 
 use std::{io, path::PathBuf};
 
+use ferret_model::{Problem, is_unrelated_file};
 use serde_json::{Value, json};
 
 use crate::{
@@ -14,7 +15,6 @@ use crate::{
         },
     },
     gate,
-    scenario::{Problem, is_unrelated_file},
     search::regressions,
 };
 

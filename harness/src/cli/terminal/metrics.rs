@@ -1,12 +1,12 @@
 //! Summarises a scenario's metrics over its seeds: confirm latency, queue downtime, and measured values against
 //! thresholds.
 
+use ferret_model::{Metric, Quantile};
 use ferret_reports::{RunRecord, ThresholdResult};
 
 use crate::{
     cli::terminal::style::{Style, wrapped},
     run::{Measured, measured},
-    scenario::{Metric, Quantile},
 };
 
 /// Formats the worst value of each metric over `records`. Returns an empty string if nothing was measured.
@@ -58,13 +58,11 @@ fn format_met_threshold(threshold: &ThresholdResult, records: &[&RunRecord]) -> 
 
 #[cfg(test)]
 mod tests {
+    use ferret_model::Scenario;
     use ferret_reports::{Quantiles, Verdict};
 
     use super::*;
-    use crate::{
-        run::{RunOptions, blank_record},
-        scenario::Scenario,
-    };
+    use crate::run::{RunOptions, blank_record};
 
     fn record(ms: u64) -> RunRecord {
         let text = "version = 1\nname = \"a\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 1 }\n\

@@ -1,8 +1,9 @@
 //! Renders an error in an input file with its source line.
 
+use ferret_model::Problem;
 use miette::{GraphicalReportHandler, GraphicalTheme};
 
-use crate::{cli::terminal::style::Style, scenario::Problem};
+use crate::cli::terminal::style::Style;
 
 /// Renders an error in a scenario file with its source line, a caret and a suggested fix.
 pub fn render_problem(problem: &Problem, style: Style) -> String {

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::{Nanos, nanos};
+use ferret_events::{Nanos, nanos};
 use ferret_sim::SimPlatform;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{EventKind, Nanos, Victim};
+use ferret_events::{EventKind, Nanos, Victim};
 use warren_platform::{NodeId, Observation};
 
 #[derive(Default)]

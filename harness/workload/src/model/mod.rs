@@ -24,7 +24,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_history::exercise::{Exercises, Failure};
+use ferret_events::exercise::{Exercises, Failure};
 use ferret_sim::{LocalBoxFuture, SimPlatform};
 use warren_platform::{NodeId, Platform};
 

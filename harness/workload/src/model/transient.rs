@@ -1,6 +1,6 @@
 //! Clients of other nodes hold the messages of a transient queue. The queue must get them back when those nodes fail.
 
-use ferret_history::Nanos;
+use ferret_events::Nanos;
 use serde_json::json;
 
 use super::{

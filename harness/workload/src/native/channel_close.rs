@@ -6,8 +6,8 @@ use amq_protocol::{
     frame::{AMQPContentHeader, AMQPFrame},
     protocol::{AMQPClass, BasicProperties, basic, channel, queue},
 };
-use ferret_history::{CloseReason, CloseScope};
-use ferret_scenario::{ChannelEnd, NAME_BYTES_MAX};
+use ferret_events::{CloseReason, CloseScope};
+use ferret_model::{ChannelEnd, NAME_BYTES_MAX};
 
 use super::{ChannelReader, NativeLink, handshake};
 use crate::link::{LinkEvent, LinkSetup};

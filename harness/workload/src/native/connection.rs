@@ -11,7 +11,7 @@ use amq_protocol::{
     frame::AMQPFrame,
     protocol::{AMQPClass, connection},
 };
-use ferret_history::{CloseReason, CloseScope};
+use ferret_events::{CloseReason, CloseScope};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf},
     sync::Notify,

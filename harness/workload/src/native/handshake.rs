@@ -8,8 +8,8 @@ use amq_protocol::{
     types::{AMQPValue, FieldTable, LongString},
     uri::AMQPUri,
 };
-use ferret_history::CloseScope;
-use ferret_scenario::QueueKind;
+use ferret_events::CloseScope;
+use ferret_model::QueueKind;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::{

@@ -17,7 +17,7 @@ use amq_protocol::{
     protocol::{AMQPClass, BasicProperties, basic, connection as amqp_connection, tx},
     types::{AMQPValue, FieldTable},
 };
-use ferret_history::{CloseReason, PublishOutcome, Settle};
+use ferret_events::{CloseReason, PublishOutcome, Settle};
 use handshake::Login;
 pub(super) use handshake::queue_arguments;
 pub use handshake::url_host;

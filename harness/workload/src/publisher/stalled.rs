@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 use warren_platform::Platform;
 
 use super::Outstanding;

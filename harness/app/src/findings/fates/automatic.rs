@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::ChannelId;
+use ferret_events::ChannelId;
 
 use super::table::Exposure;
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{ChannelId, QueueId};
+use ferret_events::{ChannelId, QueueId};
 
 use super::table::{Consumer, Holding, NoConsumer, Situation};
 use crate::{

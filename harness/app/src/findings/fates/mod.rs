@@ -12,9 +12,9 @@ mod wording;
 
 use std::collections::BTreeSet;
 
-use ferret_history::QueueId;
+use ferret_events::QueueId;
+use ferret_model::findings::Severity;
 use ferret_reports::{InvariantResult, InvariantVerdict};
-use ferret_scenario::findings::Severity;
 
 pub(super) use self::{
     automatic::automatic_deliveries,

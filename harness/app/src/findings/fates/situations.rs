@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 use ferret_reports::Fate;
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::{ChannelId, EventKind, Settle};
+use ferret_events::{ChannelId, EventKind, Settle};
 
 use super::{
     Subject,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_history::EventKind;
+use ferret_events::EventKind;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use super::Ledger;

@@ -179,7 +179,7 @@ fn checksum(parts: &[&[u8]]) -> u16 {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use ferret_history::Nanos;
+    use ferret_events::Nanos;
     use ferret_sim::PacketOutcome;
 
     use super::*;

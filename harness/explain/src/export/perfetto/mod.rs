@@ -16,7 +16,7 @@ use std::{
     io::{self, Write},
 };
 
-use ferret_history::{ChannelId, EventKind, History};
+use ferret_events::{ChannelId, EventKind, History};
 use ferret_reports::{Outcome, RunRecord, Settled};
 use ferret_run::event_log;
 use serde_json::json;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ferret_history::{EventKind, History};
+use ferret_events::{EventKind, History};
 use ferret_reports::{EventLog, ReplicaEvent, ReplicaKind, RunRecord};
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 
 use std::{mem, time::Duration};
 
-use ferret_history::{EventKind, nanos};
-use ferret_scenario::{
+use ferret_events::{EventKind, nanos};
+use ferret_model::{
     DrawnStep, MessageCounter, Trigger, TriggerEvent,
     application::{ProcessAction, ProtocolTrigger},
     faults::format_duration,

@@ -2,8 +2,8 @@
 
 mod results;
 
+use ferret_model::Scenario;
 use ferret_reports::Verdict;
-use ferret_scenario::Scenario;
 use warren_platform::NodeId;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::{io, task::Waker};
 
-use ferret_history::nanos;
+use ferret_events::nanos;
 
 use super::{
     super::{SocketTimeouts, StreamConfig},

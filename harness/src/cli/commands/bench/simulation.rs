@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ferret_model::{ClientKind, Scenario};
 use ferret_reports::{RunRecord, Verdict, grouped};
 use serde_json::{Value, json};
 
@@ -20,7 +21,6 @@ use crate::{
     },
     progress::Progress,
     run::{Bare, RunOptions},
-    scenario::{ClientKind, Scenario},
 };
 
 const SAMPLE: (&str, &str) = ("scenarios/bench/sample.toml", include_str!("../../../../scenarios/bench/sample.toml"));

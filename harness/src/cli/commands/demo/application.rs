@@ -1,12 +1,10 @@
 //! `ferret demo --application`: finds, shrinks and replays a mistake in a Python application.
 
+use ferret_model::Scenario;
 use ferret_reports::Verdict;
 
 use super::{Demo, DemoError, Show, path_to_string};
-use crate::{
-    cli::{files::writing::write_file, runner::simulation},
-    scenario::Scenario,
-};
+use crate::cli::{files::writing::write_file, runner::simulation};
 
 const SCENARIO: &str = include_str!("../../../../scenarios/services/demo/shop.toml");
 const SHOP: &str = include_str!("../../../../scenarios/services/demo/shop.py");

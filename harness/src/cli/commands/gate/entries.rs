@@ -3,6 +3,7 @@
 use std::{io, path::Path};
 
 use ferret_app::CodeVersion;
+use ferret_model::Scenario;
 use ferret_reports::FileError;
 use serde_json::json;
 
@@ -22,7 +23,6 @@ use crate::{
         unit::{Unit, UnitState},
     },
     live::{self, Broker, Commands},
-    scenario::Scenario,
     search::results::text_hash,
     visible::escape_line,
 };

@@ -7,6 +7,7 @@ use std::{
 };
 
 use ferret_app::CodeVersion;
+use ferret_model::Scenario;
 use ferret_reports::{SweepRecord, SweptScenario};
 use warren_types::text::quoted;
 
@@ -30,7 +31,6 @@ use crate::{
         Policy,
         unit::{Unit, UnitState},
     },
-    scenario::Scenario,
     search::results,
 };
 

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ferret_model::Problem;
 use ferret_reports::{FileError, render_file_errors};
 use ferret_text::workflow::write_own_commands;
 use serde_json::json;
@@ -26,7 +27,6 @@ use crate::{
         },
     },
     gate::{Baseline, Policy, entry::Entry},
-    scenario::Problem,
 };
 
 /// Selects the machine-readable formats in which input errors are reported, in addition to standard error.

@@ -12,6 +12,7 @@ use std::{
     thread,
 };
 
+use ferret_model::Scenario;
 use ferret_reports::RunRecord;
 
 use crate::{
@@ -25,7 +26,6 @@ use crate::{
     },
     progress::Progress,
     run::RunOptions,
-    scenario::Scenario,
     search::results::slim,
 };
 

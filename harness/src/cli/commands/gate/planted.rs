@@ -8,6 +8,7 @@ use std::{
     thread,
 };
 
+use ferret_model::Scenario;
 use ferret_reports::Stopped;
 
 use crate::{
@@ -23,7 +24,6 @@ use crate::{
         policy::Planted,
     },
     run::RunOptions,
-    scenario::Scenario,
     search::hunt,
 };
 

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
 use warren_types::text::quoted;
 
@@ -43,7 +44,6 @@ use crate::{
         unit::{Unit, UnitState},
     },
     live::{self, App, Broker, LiveError},
-    scenario::Scenario,
 };
 
 pub(super) struct UnitRunner<'a, S> {

@@ -2,13 +2,13 @@
 
 use std::{io, path::PathBuf};
 
+use ferret_model::{Action, Scenario, Step};
 use warren_types::text::quoted;
 
 use super::{arguments::LiveArgs, broker_arg::BrokerArg};
 use crate::{
     cli::terminal::escape::Shown,
     live::{self, Broker, Commands, Program},
-    scenario::{Action, Scenario, Step},
 };
 
 impl BrokerArg {

@@ -2,14 +2,11 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
+use ferret_model::{Metric, Quantile};
 use ferret_reports::{RunRecord, Verdict};
 use warren_types::text::quoted;
 
-use crate::{
-    cli::terminal::escape::Shown,
-    run::metric_time,
-    scenario::{Metric, Quantile},
-};
+use crate::{cli::terminal::escape::Shown, run::metric_time};
 
 /// Formats a line for each scenario that ran more than once: the failure count, the violated invariants, and the median
 /// and worst metrics. `folder` returns a run's output folder.

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use ferret_model::Scenario;
 use ferret_reports::RunRecord;
 
 use crate::{
     cli::runner::{interrupt::Interrupt, run_thread::simulate_on_new_thread, simulate::Simulate},
     progress::Progress,
     run::RunOptions,
-    scenario::Scenario,
 };
 
 /// The maximum number of seeds to try. `BUDGET` also limits the wall time of the search.
@@ -39,12 +39,12 @@ pub(crate) fn find_reproducing_seed<S: Simulate>(
 mod tests {
     use std::sync::atomic::AtomicBool;
 
+    use ferret_events::History;
     use ferret_reports::{InvariantResult, InvariantVerdict};
 
     use super::*;
     use crate::{
         cli::runner::simulate::Simulated,
-        history::History,
         run::{Bare, blank_record},
     };
 

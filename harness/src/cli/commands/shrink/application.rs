@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use ferret_model::{Repro, Scenario, Spread, Step, Trigger};
 use ferret_reports::{RunRecord, Verdict};
 use warren_types::text::quoted;
 
@@ -20,7 +21,6 @@ use crate::{
     },
     progress::Progress,
     run::RunOptions,
-    scenario::{Repro, Scenario, Spread, Step, Trigger},
     search::shrink::shrink_steps,
 };
 

@@ -4,7 +4,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use ferret_history::QueueRules;
+use ferret_events::QueueRules;
 use warren_platform::{NodeId, Sabotage};
 
 use super::{Action, ConsumerBehavior, Exchange, Expect, Repeat, Repro, Routing, Swarm, Target, Trigger};

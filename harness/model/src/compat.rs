@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 
 use crate::{Action, Exchange, Scenario};
 

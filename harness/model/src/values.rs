@@ -233,7 +233,7 @@ pub mod names {
     //! The allowed values of each enum-like key in a scenario file.
 
     use ferret_check::LivenessCheck;
-    use ferret_history::temporary;
+    use ferret_events::temporary;
     use warren_platform::Sabotage;
 
     use super::{

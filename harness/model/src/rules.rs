@@ -2,7 +2,7 @@
 
 use std::{fmt::Write, ops::Range, time::Duration};
 
-use ferret_history::QueueRules;
+use ferret_events::QueueRules;
 
 use super::{
     Scenario, Spread,

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use amq_protocol::types::{AMQPValue, FieldTable};
-use ferret_history::QueueId;
+use ferret_events::QueueId;
 pub use warren_types::ExchangeKind;
 
 use super::{Queue, Scenario};

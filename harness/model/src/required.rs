@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ferret_history::QueueRules;
+use ferret_events::QueueRules;
 
 use super::{AckMode, AcquireMode, Action, Invariant, MachineFault, Publishers, Scenario};
 

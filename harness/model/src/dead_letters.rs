@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_history::{QueueId, QueueRules};
+use ferret_events::{QueueId, QueueRules};
 
 use super::{
     Scenario,

@@ -2,61 +2,27 @@
 
 mod fields;
 
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use ferret_text::problem::{Problem, Problems};
 use warren_platform::Sabotage;
 
-use super::AckMode;
-use super::BACKLOG;
-use super::CONSUMER_TIMEOUT;
-use super::ClientKind;
-use super::Cluster;
-use super::Consumers;
-use super::DISK_MIN;
-use super::DISK_UNLIMITED;
-use super::DiskSpeed;
-use super::Exchange;
-use super::Expect;
-use super::Getters;
-use super::Invariant;
-use super::Metric;
-use super::Net;
-use super::Publishers;
-use super::Queue;
-use super::QueueKind;
-use super::Repro;
-use super::Run;
-use super::SECTOR;
-use super::SPARES_MAX;
-use super::Scenario;
-use super::Seeds;
-use super::Sometimes;
-use super::Spread;
-use super::Threshold;
-use super::application::Application;
-use super::file::ConsumersTable;
-use super::file::ExpectTable;
-use super::file::File;
-use super::file::GettersTable;
-use super::file::PublishersTable;
-use super::file::QueueTable;
-use super::file::ReproTable;
-use super::file::RunTable;
-use super::findings::LIKE_STANDSTILL;
-use super::findings::STANDSTILL_MAX;
-use super::required;
-use super::schema;
-use super::shape;
-use super::steps::StepChecker;
-use super::target::TargetScope;
-use super::text;
-use super::values::At;
-use super::values::Field;
-use super::values::Name;
-use super::values::SizeText;
+use super::{
+    AckMode, BACKLOG, CONSUMER_TIMEOUT, ClientKind, Cluster, Consumers, DISK_MIN, DISK_UNLIMITED, DiskSpeed, Exchange,
+    Expect, Getters, Invariant, Metric, Net, Publishers, Queue, QueueKind, Repro, Run, SECTOR, SPARES_MAX, Scenario,
+    Seeds, Sometimes, Spread, Threshold,
+    application::Application,
+    file::{ConsumersTable, ExpectTable, File, GettersTable, PublishersTable, QueueTable, ReproTable, RunTable},
+    findings::{LIKE_STANDSTILL, STANDSTILL_MAX},
+    required, schema, shape,
+    steps::StepChecker,
+    target::TargetScope,
+    text,
+    values::{At, Field, Name, SizeText},
+};
 
 pub(super) const NO_CLIENTS: &str = "the scenario has no clients";
 

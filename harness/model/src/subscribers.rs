@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ferret_history::temporary::Kind;
+use ferret_events::temporary::Kind;
 use schemars::JsonSchema;
 use serde::Deserialize;
 

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ferret_history::{ClusterView, Event, EventKind, History, Nanos};
+use ferret_events::{ClusterView, Event, EventKind, History, Nanos};
 use warren_platform::NodeId;
 
 use super::{Scenario, Seeds, Spread, Step, Target, resolve};

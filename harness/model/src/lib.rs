@@ -1,0 +1,98 @@
+//! Scenario files: parsing, validation, the JSON schema and timeline generation.
+//!
+//! A file passes through these stages:
+//! 1. [`shape`] validates it against the JSON schema.
+//! 2. [`file`] and [`step_table`] deserialize it into [`values`] with source spans.
+//! 3. [`check`], [`steps`] and [`faults`] produce a [`Scenario`] or a list of [`Problem`]s.
+//! 4. If the scenario has a [`swarm`], the seed's random faults are added.
+//! 5. [`Scenario::draw`] produces the concrete timeline for the seed.
+
+mod action;
+pub mod application;
+mod check;
+mod compat;
+mod concrete;
+mod consumer_behavior;
+mod dead_letters;
+mod definitions;
+mod draw;
+mod expect;
+#[doc(hidden)]
+pub mod fates;
+pub mod faults;
+mod file;
+pub mod findings;
+mod lockers;
+mod model;
+mod repro;
+mod required;
+mod risks;
+mod routes;
+mod rules;
+pub mod shape;
+mod step_table;
+mod steps;
+mod subscribers;
+mod swarm;
+mod target;
+mod text;
+mod topology;
+mod trigger;
+mod values;
+mod write;
+
+use std::path::Path;
+
+pub use action::{
+    Action, AdminAction, ChannelEnd, ClientFault, DiskError, LinkFault, MachineFault, Partition, Reset, StallScope,
+};
+pub use check::line_of;
+pub use consumer_behavior::{ConsumerBehavior, DisconnectMode, OnCancel};
+pub use definitions::{expand_definitions, parse_with_definitions, scenario_for};
+pub use draw::{DrawnStep, DrawnTarget, resolve};
+pub use expect::{Comparison, Expect, Limit, Metric, Quantile, Sometimes, Threshold};
+pub use ferret_check::Invariant;
+pub use ferret_text::problem::{Problem, is_unrelated_file};
+pub(crate) use ferret_text::problem::{Problems, suggestion};
+pub use model::{
+    AckMode, AcquireMode, Admins, BACKLOG, CONSUMER_TIMEOUT, ClientKind, Cluster, Consumers, DISK_MIN, DISK_UNLIMITED,
+    DiskSpeed, Getters, Lockers, NAME_BYTES_MAX, Net, Placement, Publishers, Queue, QueueKind, Request, Run, SECTOR,
+    SPARES_MAX, Scenario, Seeds, Spread, Step,
+};
+pub use repro::{PANIC, Repro};
+pub use required::skews_clocks;
+pub use routes::{Binding, BindingPath, Exchange, ExchangeKind, Routing, binding_matches};
+pub use subscribers::Subscribers;
+pub use swarm::{Kind as SwarmKind, Swarm};
+pub use target::Target;
+pub use text::{budget, limit, parse_size};
+pub use trigger::{MessageCounter, Repeat, TRIGGER_EVENTS, Trigger, TriggerEvent};
+pub use values::{At, Field, Name, names};
+
+#[doc(hidden)]
+pub use crate::compat::root::*;
+
+/// Parses a duration in scenario syntax, such as `5s` or `1.5ms`.
+///
+/// # Errors
+/// Returns an error message and a help text.
+pub fn duration(text: &str) -> Result<std::time::Duration, (String, String)> {
+    text::duration(text).map_err(|error| (error.label, error.help))
+}
+
+/// The JSON schema of scenario files.
+pub fn schema() -> schemars::Schema {
+    let mut schema = schemars::schema_for!(file::File);
+    schema.insert("title".to_owned(), "Ferret scenario".into());
+    schema
+}
+
+/// The minimum body size in a scenario, in bytes. Any message id of a run fits in it.
+pub const BODY_BYTES_MIN: usize = 64;
+
+/// Returns whether `file` is named like a policy: `gate.toml` or `NAME.gate.toml`. This lets policies share a folder
+/// with scenarios.
+pub fn is_policy(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    name == "gate.toml" || name.ends_with(".gate.toml")
+}
