@@ -43,9 +43,9 @@ them out. The tables below use two conditions:
 const GROUP_INTRO: &str = "[Faults](faults.md) lists all faults, and the backends that support them. Durations, sizes \
                            and ranges are strings [with a unit](scenario-keys.md#value-types).\n";
 
-const APPLICATION_INTRO: &str = r#"These faults target one of the scenario's [processes](processes.md), on every backend. `process` names a group, or one
-process of it such as `billing-2`. `stop` and the last five faults can omit `process`, and then target the whole
-application, including a command after `--`.
+const APPLICATION_INTRO: &str = r#"These faults target one of the scenario's [processes](applications.md#processes),
+on every backend. `process` names a group, or one process of it such as `billing-2`. `stop` and the last five faults can
+omit `process`, and then target the whole application, including a command after `--`.
 
 After `kill` or `stop` with `for`, the process is started when the step ends. Without `for`, its `restart` policy applies.
 
@@ -82,14 +82,19 @@ const TARGETS: [(&str, &str); 10] = [
 #[test]
 #[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "the page assumes the preload library")]
 fn the_page_of_faults_is_current() {
-    assert_current("faults.md", "Faults", &faults_page());
     let schema = Schema::new();
+    let mut overview = faults_page();
     for (group, faults) in GROUPS {
-        let mut page = GROUP_INTRO.to_owned();
-        page.extend(faults.iter().map(|fault| fault_section(&schema, fault)));
-        let title = format!("{}{} faults", group[..1].to_uppercase(), &group[1..]);
-        assert_current(&format!("faults-{group}.md"), &title, &page);
+        let sections: String = faults.iter().map(|fault| fault_section(&schema, fault)).collect();
+        match page_of_group(group) {
+            Some(file) => {
+                let title = format!("{}{} faults", group[..1].to_uppercase(), &group[1..]);
+                assert_current(&file, &title, &(GROUP_INTRO.to_owned() + &sections));
+            }
+            None => overview += &sections,
+        }
     }
+    assert_current("faults.md", "Faults", &overview);
 }
 
 #[test]
@@ -118,6 +123,11 @@ fn assert_current(file: &str, title: &str, body: &str) {
     assert!(fs::read_to_string(&path).is_ok_and(|found| found == page), "{file} is out of date: run `{UPDATE}`");
 }
 
+/// Returns the file that describes a group's faults. The group `timeline` has only `heal`, which `faults.md` describes.
+fn page_of_group(group: &str) -> Option<String> {
+    (group != "timeline").then(|| format!("faults-{group}.md"))
+}
+
 fn faults_page() -> String {
     let head = |title: &str, columns: &str| {
         let names = backends(true, false).map(|(name, _)| name).join(" | ");
@@ -125,9 +135,10 @@ fn faults_page() -> String {
     };
     let mut page = FAULTS_INTRO.to_owned() + &head("Faults", "fault | group");
     for (group, faults) in GROUPS {
+        let file = page_of_group(group).unwrap_or_default();
         for Fault { key, needs, option, .. } in *faults {
             let mut needs = Vec::from_iter(*needs);
-            page += &support_row(&format!("[`{key}`](faults-{group}.md#{key})"), group, &needs);
+            page += &support_row(&format!("[`{key}`]({file}#{key})"), group, &needs);
             if let Some(option) = option {
                 needs.push(option.needs);
                 page += &support_row(&format!("`{key}` with `{}`", option.text), group, &needs);
