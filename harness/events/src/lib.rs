@@ -9,6 +9,7 @@ mod compat;
 pub mod exercise;
 mod pruned;
 pub mod recorder;
+pub mod simulation;
 pub mod spool;
 pub mod temporary;
 pub mod tenant;

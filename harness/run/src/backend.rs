@@ -14,13 +14,14 @@ use std::{
 };
 
 use ferret_check::Invariant;
+use ferret_engine::{
+    Backend, BuiltinClients, ClientRole, Faults, Halt, PhaseResult, RawRun, RunOptions, client_roles, empty_history,
+    progress::Progress, rebase_fault_times, run_phases,
+};
 use ferret_events::{ClusterView, Event, EventKind, History, Nanos, recorder::Recorder};
 use ferret_model::Scenario;
-use ferret_reports::{ChaosRecord, FaultRecord, InvariantResult, InvariantVerdict};
-use ferret_sim::{
-    ChaosCount, LogLine, MachineId, Packet, SimError, StreamConfig, TraceEvent, TraceMode, World, WorldConfig,
-    stable_hash,
-};
+use ferret_reports::{ChaosRecord, InvariantVerdict};
+use ferret_sim::{ChaosCount, LogLine, MachineId, SimError, StreamConfig, TraceMode, World, WorldConfig, stable_hash};
 use ferret_workload::{
     Phase, WorkloadState,
     model::{Disturbances, Model},
@@ -28,12 +29,10 @@ use ferret_workload::{
 use warren_platform::{Chaos, NodeId, Observation};
 
 use self::recovery::{EVENTS_MAX, Replicas};
-use super::{RunOptions, event_sink::BatchSender, machines, nodes, samples::Sampler, timeline::ClientRole};
+use super::{event_sink::BatchSender, machines, nodes, samples::Sampler};
 use crate::{
-    engine::{Backend, BuiltinClients, Faults, Halt, PhaseResult, run_phases},
     faults::Nemesis,
     model::{self, ModelGroups},
-    progress::Progress,
     tenants::{Tenants, has_client_for},
 };
 
@@ -44,37 +43,6 @@ const CONVERGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After the replicas converge, the run continues for the liveness bound divided by this value.
 const COOLDOWN_DIVISOR: u32 = 4;
-
-/// The raw results of a run, before the invariants are checked.
-#[derive(Default)]
-pub struct RawRun {
-    pub history: History,
-    pub roles: Vec<ClientRole>,
-    pub faults: Vec<FaultRecord>,
-    /// The counts for each chaos point. Empty if chaos is disabled.
-    pub chaos: Vec<ChaosRecord>,
-    pub trace_hash: u64,
-    pub trace_events: u64,
-    pub trace: Vec<TraceEvent>,
-    /// The captured packets. Empty unless packet capture is enabled.
-    pub packets: Vec<Packet>,
-    /// Machine names, indexed by the machine ids in `trace` and `packets`.
-    pub machines: Vec<String>,
-    /// The brokers' log lines. Empty unless log capture is enabled.
-    pub log: Vec<LogLine>,
-    /// The start of the load phase, in simulation time. All other times in this struct are relative to it.
-    pub load_began: Nanos,
-    /// The invariants to check. `None` selects all that apply.
-    pub owed: Option<&'static [Invariant]>,
-    /// The results of checks made by the caller. They count towards the verdict.
-    pub found: Vec<InvariantResult>,
-    /// Whether this is a live run, whose history has no events from inside the nodes.
-    pub from_outside: bool,
-    /// Whether the run was interrupted.
-    pub stopped: bool,
-    /// The error that aborted the simulation, such as a task panic. The other fields cover the run up to that error.
-    pub failure: Option<SimError>,
-}
 
 /// Simulates `scenario` on the current thread, which `ferret_sim::run_isolated` must have created.
 pub(super) fn execute(
@@ -98,15 +66,6 @@ pub fn drive<T>(options: &RunOptions, phases: impl Future<Output = T>) -> (T, Ve
         Poll::Pending => unreachable!("a simulated tick never suspends"),
     };
     if options.log { ferret_sim::capture_logs(complete) } else { (complete(), Vec::new()) }
-}
-
-impl RawRun {
-    /// Adds the log, whose times count from the start of the simulation.
-    #[must_use]
-    pub fn with_log(self, mut log: Vec<LogLine>) -> Self {
-        log.iter_mut().for_each(|line| line.at = line.at.since(self.load_began));
-        Self { log, ..self }
-    }
 }
 
 /// The simulated cluster of a scenario, with its built-in clients unless the scenario has processes.
@@ -142,7 +101,8 @@ pub struct SimBackend<'a> {
 impl<'a> SimBackend<'a> {
     pub fn new(scenario: &Scenario, seed: u64, options: &RunOptions, progress: &'a Progress) -> Self {
         let scenario = Rc::new(scenario.clone());
-        let (mut history, roles) = machines::initial_history(&scenario);
+        let mut history = empty_history(&scenario);
+        let roles = client_roles(&scenario);
         let has_processes = scenario.has_processes();
         if has_processes {
             let History { nodes, queues, skewed_clocks, .. } = history;
@@ -336,13 +296,6 @@ impl<'a> SimBackend<'a> {
             machines: self.world.machine_names(),
             ..RawRun::default()
         }
-    }
-}
-
-/// Makes a fault's start and end times relative to `zero`, the start of the load phase.
-pub fn rebase_fault_times(fault: &mut FaultRecord, zero: Nanos) {
-    for time in [&mut fault.began_ns, &mut fault.ended_ns].into_iter().flatten() {
-        *time = time.saturating_sub(zero.0);
     }
 }
 

@@ -9,13 +9,9 @@ use std::{
 };
 
 use ferret_check::{CheckConfig, IncrementalChecker};
+use ferret_engine::{Meter, RunMetrics, client_roles};
 use ferret_events::{History, Nanos, Spool, nanos, spool::SpoolWriter};
 use ferret_model::Scenario;
-
-use super::{
-    machines,
-    measure::{Meter, RunMetrics},
-};
 
 /// The maximum number of events that triggers a batch, after the first batch.
 const BATCH_EVENTS: usize = 1 << 16;
@@ -71,7 +67,7 @@ impl EventSink {
         let planned = Nanos(nanos(scenario.run.duration.saturating_add(scenario.run.liveness)));
         let mut sink = Self {
             checker: IncrementalChecker::new(first.without_events(), config, first.events.len()),
-            meter: Meter::new(&first, &machines::initial_history(scenario).1, planned),
+            meter: Meter::new(&first, &client_roles(scenario), planned),
             spool: spool.map(SpoolWriter::new),
         };
         for batch in [first].into_iter().chain(batches) {

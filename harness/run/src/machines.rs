@@ -8,10 +8,10 @@ use std::{
 };
 
 use ferret_check::Invariant;
-use ferret_events::{ClientId, ClusterView, History, QueueRules};
+use ferret_engine::{SETUP_CLIENT, millis, queue_id};
+use ferret_events::{ClientId, ClusterView};
 use ferret_model::{
-    AckMode, Action, CONSUMER_TIMEOUT, ClientKind, ConsumerBehavior, MachineFault, Placement, Queue, QueueKind,
-    Request, Scenario, Target, skews_clocks,
+    AckMode, Action, ClientKind, ConsumerBehavior, MachineFault, Placement, Queue, QueueKind, Request, Scenario, Target,
 };
 use ferret_sim::{MachineId, World};
 use ferret_workload::{
@@ -32,97 +32,16 @@ use warren_platform::NodeId;
 use super::{
     addresses::cluster_address,
     client_host::ClientHost,
-    timeline::ClientRole,
-    topology::{changes, exchange_id, exchange_setup, headers, initial_topology, millis, publishing, queue_id},
+    topology::{changes, exchange_id, exchange_setup, headers, initial_topology},
 };
 use crate::faults::{Operator, PublisherControls};
 
 /// The prefetch of the final drain. It is large so that queues empty quickly.
 const DRAIN_PREFETCH: u16 = 500;
-/// The name of the client that declares queues, exchanges and bindings before the load.
-const SETUP: &str = "setup";
 /// Within this time, a broker detects a client that vanished without closing its connection, and requeues its messages.
 const DEAD_CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The outcome of a `basic.get` is recorded as unknown after this time without a reply.
 const GET_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Returns a history with the scenario's names and rules but no events, and the clients' roles. Names are ordered by
-/// id.
-pub fn initial_history(scenario: &Scenario) -> (History, Vec<ClientRole>) {
-    let mut roles = Vec::new();
-    let mut group = |name: &str, count: u32, role: &'static str| {
-        roles.extend((1..=count).map(|number| ClientRole { name: format!("{name}-{number}"), role }));
-    };
-    for publishers in &scenario.publishers {
-        group(&publishers.name, publishers.count, "publisher");
-    }
-    for consumers in &scenario.consumers {
-        group(&consumers.name, consumers.count, "consumer");
-    }
-    for getters in &scenario.getters {
-        group(&getters.name, getters.count, "getter");
-    }
-    for lockers in &scenario.lockers {
-        group(&lockers.name, lockers.count, "locker");
-    }
-    for subscribers in &scenario.subscribers {
-        group(&subscribers.name, subscribers.count, "subscriber");
-    }
-    let locks = scenario.locks();
-    for queue in &locks {
-        roles.push(ClientRole { name: format!("{}-seeder", scenario.queues[*queue].name), role: "seeder" });
-    }
-    roles.push(ClientRole { name: "drain".into(), role: "drain" });
-    for admins in &scenario.admins {
-        roles.extend(
-            (1..=admins.count).map(|number| ClientRole { name: format!("{}-{number}", admins.name), role: "admin" }),
-        );
-    }
-    if scenario.needs_setup() {
-        roles.push(ClientRole { name: SETUP.into(), role: "setup" });
-    }
-    let history = History {
-        clients: roles.iter().map(|role| role.name.clone()).collect(),
-        queues: scenario.queues.iter().map(|queue| queue.name.clone()).collect(),
-        nodes: scenario.cluster.node_ids().chain(scenario.cluster.spare_ids()).collect(),
-        locks: locks.into_iter().map(queue_id).collect(),
-        exchanges: scenario.exchanges.iter().map(|exchange| exchange.name.clone()).collect(),
-        rules: rules(scenario),
-        publishing: publishing(scenario),
-        skewed_clocks: skews_clocks(scenario),
-        consumer_timeout_ms: Some(scenario.cluster.consumer_timeout)
-            .filter(|timeout| *timeout != CONSUMER_TIMEOUT)
-            .map(millis),
-        body_max: scenario.publishers.iter().map(|group| group.body.max).max().filter(|_| scenario.from.is_none()),
-        bodies: body_size_ranges(scenario),
-        ..History::default()
-    };
-    (history, roles)
-}
-
-/// Returns the minimum and maximum body size for each queue. Empty if no queue has a limit in bytes.
-fn body_size_ranges(scenario: &Scenario) -> Vec<[u64; 2]> {
-    if scenario.queues.iter().all(|queue| queue.rules.bytes_max.is_none()) {
-        return Vec::new();
-    }
-    let of_queue = |queue: usize| {
-        let gets_dead_letters =
-            scenario.queues.iter().flat_map(|from| from.rules.letter_queues()).any(|to| to == queue_id(queue));
-        let gets_any = gets_dead_letters || scenario.consumers.iter().any(|group| group.habits.forward == Some(queue));
-        let senders =
-            scenario.publishers.iter().filter(|group| gets_any || group.exchange.is_some() || group.queue == queue);
-        let least = senders.clone().map(|group| group.body.min).min();
-        let most = senders.map(|group| group.body.max).max();
-        [least.unwrap_or(1), most.unwrap_or(u64::MAX)]
-    };
-    (0..scenario.queues.len()).map(of_queue).collect()
-}
-
-/// Returns the rules of each queue. Empty if all queues have the default rules.
-fn rules(scenario: &Scenario) -> Vec<QueueRules> {
-    let rules: Vec<QueueRules> = scenario.queues.iter().map(|queue| queue.rules.clone()).collect();
-    if rules.iter().all(|rules| *rules == QueueRules::default()) { Vec::new() } else { rules }
-}
 
 /// Adds the operator's machine to the world, if a step needs one.
 pub fn add_operator(world: &World, scenario: &Scenario) -> (Operator, Option<MachineId>) {
@@ -399,7 +318,7 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
         }
         let mut plan = plan(self, 0, Placement::Spread, 0);
         plan.last = initial_topology(&scenario, None);
-        self.add(SETUP, move |platform, workload| admin::prepare(platform, plan.clone(), workload));
+        self.add(SETUP_CLIENT, move |platform, workload| admin::prepare(platform, plan.clone(), workload));
     }
 
     fn node_selector(&self, placement: Placement, member: u32) -> Rc<dyn Fn(usize) -> (NodeId, String)> {

@@ -1,36 +1,11 @@
-//! Translates a scenario's exchanges and bindings into client requests, and into routing information for the checkers.
-
-use std::time::Duration;
+//! Translates a scenario's exchanges and bindings into client requests.
 
 use amq_protocol::types::{AMQPValue, FieldTable};
-use ferret_events::{Change, ClientId, ExchangeId, Publishing, QueueId};
+use ferret_engine::{millis, queue_id};
+use ferret_events::{Change, ExchangeId, QueueId};
 use ferret_model::{Admins, Binding, BindingPath, Exchange, ExchangeKind, Publishers, Request, Scenario};
 use ferret_workload::admin::{BindingSetup, BindingTarget, ExchangeSetup};
 use warren::routing::ALTERNATE_EXCHANGE;
-
-/// Returns the routing, TTL and delay of each publisher. Omits publishers that just address a queue by name.
-pub(super) fn publishing(scenario: &Scenario) -> Vec<Publishing> {
-    let mut publishing = Vec::new();
-    let mut first = 0;
-    for Publishers { count, queue, exchange, routing, expires, delay, .. } in &scenario.publishers {
-        let by_more = |exchange: &usize| scenario.exchanges[*exchange].has_custom_routing() || routing.key.is_some();
-        let taken_by = exchange.filter(by_more).map(|exchange| {
-            scenario.matching_bindings(exchange, &scenario.routing_key(routing, *queue), &routing.headers)
-        });
-        let ttl_ms = expires.map(millis);
-        let delay_ms = delay.map(millis);
-        if taken_by.is_some() || ttl_ms.is_some() || delay_ms.is_some() {
-            let how = |client| Publishing { client: ClientId(client), taken_by: taken_by.clone(), ttl_ms, delay_ms };
-            publishing.extend((first..first + count).map(how));
-        }
-        first += count;
-    }
-    publishing
-}
-
-pub(super) fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
 
 /// Returns the changes that create the initial queues, exchanges and bindings. `only` restricts the queues and bindings
 /// to one queue.
@@ -115,8 +90,4 @@ pub(super) fn changes(scenario: &Scenario, group: &Admins, request: Request) -> 
 
 pub(super) fn exchange_id(exchange: usize) -> ExchangeId {
     ExchangeId(u32::try_from(exchange).expect("few exchanges"))
-}
-
-pub(super) fn queue_id(queue: usize) -> QueueId {
-    QueueId(u32::try_from(queue).expect("few queues"))
 }

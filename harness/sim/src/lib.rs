@@ -33,14 +33,15 @@ mod trace;
 mod watchdog;
 mod world;
 
-use std::{future::Future, pin::Pin, time::Duration};
+use std::{future::Future, pin::Pin};
 
 pub use baseline::BareTraffic;
 pub use chaos::ChaosCount;
 pub use clock::{ClockCounters, ClockRate};
 pub use disk::{DiskCounters, DiskFault, FolderCopy, PowerLoss, SimDisk, SimDiskControl, SimFile};
+pub use ferret_events::simulation::{LogLine, MachineId, SimError};
 pub use isolate::{run_isolated, spawn_error};
-pub use log::{LogLine, capture_logs};
+pub use log::capture_logs;
 pub use machine::MachineCounters;
 pub use net::{
     Bandwidth, LinkCounters, Packet, PacketKind, PacketOutcome, Reorder, SimListener, SimStream, StreamConfig,
@@ -59,27 +60,3 @@ pub use crate::compat::root::*;
 
 /// A boxed future that need not be `Send`, as run by a simulated process.
 pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
-
-/// Identifies a simulated machine. Machines are numbered in the order in which they were added.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct MachineId(pub u32);
-
-/// A fatal simulation error. It always indicates a bug in the simulated program or in the simulator.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SimError {
-    /// A task panicked.
-    #[error("{} panicked in task `{task}`: {message}", machine.as_deref().unwrap_or("the simulation"))]
-    Panic { machine: Option<String>, task: &'static str, message: String },
-    /// A tick did not finish within the real-time limit.
-    #[error("virtual time has stood still for {waited:?} of real time, probably in an endless loop; {last} ran last")]
-    Stuck { waited: Duration, last: String },
-    /// The simulation engine failed.
-    #[error("the simulation engine failed: {0}")]
-    Engine(String),
-    /// A node is configured to run a broker release that is not built into this executable.
-    #[error("{0}")]
-    Release(String),
-    /// The executable reads the real clock, so its runs would not be deterministic.
-    #[error("this executable does not use Ferret's clock and entropy functions; link it dynamically, on Linux")]
-    EntropyNotLinked,
-}

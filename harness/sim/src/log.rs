@@ -14,7 +14,7 @@ use std::{
 use ferret_events::Nanos;
 use tracing::{Event, Metadata, Subscriber, dispatcher, field, span};
 
-use super::MachineId;
+use super::{LogLine, MachineId};
 
 thread_local! {
     /// The machine that is being polled on this thread, and the time.
@@ -24,17 +24,6 @@ thread_local! {
 /// Attributes subsequent log events on this thread to `machine` at time `now`.
 pub(super) fn set_current_machine(machine: MachineId, now: u64) {
     CURRENT_MACHINE.set(Some((machine, Nanos(now))));
-}
-
-/// One line of a broker's log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogLine {
-    pub at: Nanos,
-    pub machine: MachineId,
-    /// The log level, such as `INFO`.
-    pub level: &'static str,
-    /// The message, then its fields.
-    pub text: String,
 }
 
 /// Runs `f`, and returns its result with the lines that brokers logged on this thread, in order.

@@ -21,7 +21,7 @@ use warren_platform::Platform;
 
 use super::{
     ClientConfig, OpenChannel, PHASE_POLL, Phase, RECONNECT_DELAY, WorkloadState, body,
-    dead_letters::is_poison,
+    dead_letters::{self, is_poison},
     delivery,
     link::{Incoming, Link, LinkEvent, Route},
     publisher::{Outstanding, PendingPublish},
@@ -190,7 +190,7 @@ impl<P: Platform> Consumer<P> {
             let queue = self.queue_of(incoming.consumer);
             let delivery = delivery(&incoming);
                                     workload.recorder.record(EventKind::Deliver { channel, queue, delivery });
-                                    workload.record_dead_letter(channel, &incoming);
+                                    dead_letters::record_origin(&workload, channel, &incoming);
                                     match &plan.forward {
                                         Some((queue, route)) => self.forward(link, *queue, route, &incoming, now),
                                         None if !plan.no_ack => self.schedule_settle(&incoming, delivery.message, now),

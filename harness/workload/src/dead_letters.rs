@@ -57,14 +57,12 @@ pub fn is_poison(message: MessageId, share: f64) -> bool {
     share > 0.0 && (bucket as f64) < share * PARTS as f64
 }
 
-impl WorkloadState {
-    /// Records the source queue and reason of a message that was just received, if it was dead-lettered.
-    pub(super) fn record_dead_letter(&self, channel: ChannelId, incoming: &Incoming) {
-        let Some((queue, reason, count)) = latest_death(&incoming.properties) else { return };
-        let known = self.recorder.with(|history| history.queues.iter().position(|name| *name == queue));
-        if let Some(from) = known {
-            self.recorder.record(EventKind::CameDead { channel, from: QueueId(from as u32), reason, count });
-        }
+/// Records the source queue and reason of a message that was just received, if it was dead-lettered.
+pub(super) fn record_origin(workload: &WorkloadState, channel: ChannelId, incoming: &Incoming) {
+    let Some((queue, reason, count)) = latest_death(&incoming.properties) else { return };
+    let known = workload.recorder.with(|history| history.queues.iter().position(|name| *name == queue));
+    if let Some(from) = known {
+        workload.recorder.record(EventKind::CameDead { channel, from: QueueId(from as u32), reason, count });
     }
 }
 

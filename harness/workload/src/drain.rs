@@ -7,12 +7,14 @@
 
 use std::{rc::Rc, time::Duration};
 
+use ferret_engine::clients::DRAIN_LIMIT_FACTOR_MAX;
+pub use ferret_engine::clients::drain_duration_max as max_duration;
 use ferret_events::{ChannelId, CloseReason, EventKind, QueueId, Settle};
-use ferret_model::{QueueKind, Scenario};
+use ferret_model::QueueKind;
 use warren_platform::{NodeId, Platform};
 
 use super::{
-    ClientConfig, PHASE_POLL, Phase, RECONNECT_DELAY, WorkloadState, delivery,
+    ClientConfig, PHASE_POLL, Phase, RECONNECT_DELAY, WorkloadState, dead_letters, delivery,
     link::{Incoming, Link, LinkEvent},
 };
 #[doc(hidden)]
@@ -21,14 +23,6 @@ pub use crate::compat::drain::*;
 /// If a queue delivers nothing for this long, the drain stops consuming and checks it with `basic.get`.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The factor by which the drain may extend its time limit. It does so while messages still arrive (late, because a
-/// clock was ahead) or nodes are unreachable.
-const LIMIT_FACTOR_MAX: u32 = 2;
-/// The time budget for draining one queue through one node. It bounds the last round, which may start just before the
-/// deadline.
-const TIME_PER_QUEUE_AND_NODE: Duration = Duration::from_secs(5);
-const ROUND_MIN: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub struct DrainPlan {
@@ -40,13 +34,6 @@ pub struct DrainPlan {
     pub limit: Duration,
     /// Whether to run at least two rounds, because a queue may dead-letter into one that was already found empty.
     pub twice: bool,
-}
-
-/// Returns an upper bound on the duration of the scenario's drain.
-pub fn max_duration(scenario: &Scenario) -> Duration {
-    let visits = scenario.queues.len() as u64 * (scenario.cluster.nodes + scenario.cluster.spares);
-    let round = TIME_PER_QUEUE_AND_NODE * u32::try_from(visits).unwrap_or(u32::MAX);
-    scenario.run.drain * LIMIT_FACTOR_MAX + round.max(ROUND_MIN)
 }
 
 /// Waits for the drain phase, empties all queues and records whether that succeeded.
@@ -82,7 +69,7 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, workload: Rc<Workloa
         if errors.is_empty() && (all_seen || last_round) {
             break true;
         }
-        if elapsed >= plan.limit * LIMIT_FACTOR_MAX {
+        if elapsed >= plan.limit * DRAIN_LIMIT_FACTOR_MAX {
             break false;
         }
         platform.sleep(RECONNECT_DELAY).await;
@@ -176,7 +163,7 @@ async fn empty_queue<P: Platform>(
         Some(LinkEvent::Got(Some(incoming))) => {
             let delivery = Some(delivery(&incoming));
             workload.recorder.record(EventKind::GetReply { channel, queue, delivery });
-            workload.record_dead_letter(channel, &incoming);
+            dead_letters::record_origin(workload, channel, &incoming);
             ack(workload, link, channel, &incoming);
         }
         Some(LinkEvent::Closed(reason)) => return Err(reason),
@@ -206,7 +193,7 @@ async fn next_event<P: Platform>(platform: &P, link: &mut Link, limit: Duration)
 
 fn record_and_ack(workload: &WorkloadState, link: &mut Link, channel: ChannelId, queue: QueueId, incoming: &Incoming) {
     workload.recorder.record(EventKind::Deliver { channel, queue, delivery: delivery(incoming) });
-    workload.record_dead_letter(channel, incoming);
+    dead_letters::record_origin(workload, channel, incoming);
     ack(workload, link, channel, incoming);
 }
 

@@ -6,7 +6,7 @@ use ferret_events::{ChannelId, CloseReason, EventKind, Settle};
 use warren_platform::Platform;
 
 use super::{
-    ClientConfig, OpenChannel, PHASE_POLL, Phase, RECONNECT_DELAY, WorkloadState, delivery,
+    ClientConfig, OpenChannel, PHASE_POLL, Phase, RECONNECT_DELAY, WorkloadState, dead_letters, delivery,
     link::{Link, LinkEvent},
 };
 
@@ -67,7 +67,7 @@ async fn poll_channel<P: Platform>(
                     requested_at = None;
                     let delivery = got.as_ref().map(delivery);
                     workload.recorder.record(EventKind::GetReply { channel, queue, delivery });
-                    got.iter().for_each(|incoming| workload.record_dead_letter(channel, incoming));
+                    got.iter().for_each(|incoming| dead_letters::record_origin(workload, channel, incoming));
                     if let Some(incoming) = got.filter(|_| !plan.no_ack) {
                         let settle = Settle::Ack { multiple: false };
                         workload.recorder.record(EventKind::Settle { channel, tag: incoming.tag, settle });

@@ -22,12 +22,10 @@ pub mod publisher_faults;
 pub mod subscriber;
 pub mod tenant;
 
-use std::{cell::Cell, rc::Rc, time::Duration};
+use std::{rc::Rc, time::Duration};
 
-use ferret_events::{
-    Change, ChangeId, ChangeOutcome, ChannelId, ClientId, CloseReason, Delivery, EventKind, Nanos, QueueId,
-    recorder::Recorder,
-};
+pub use ferret_engine::clients::{Phase, WorkloadState};
+use ferret_events::{Change, ChangeId, ChangeOutcome, ChannelId, ClientId, CloseReason, Delivery, EventKind, QueueId};
 use ferret_model::ClientKind;
 use tokio::sync::oneshot;
 use warren_platform::{NodeId, Platform};
@@ -42,44 +40,6 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a client checks whether the run's phase has changed.
 const PHASE_POLL: Duration = Duration::from_millis(50);
-
-/// The current phase of the run, which determines the clients' behaviour.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Phase {
-    Load,
-    /// Publishers have stopped and wait for their last outcomes. Consumers continue.
-    Settle,
-    /// All clients stop, except the one that drains the queues.
-    Drain,
-    Done,
-}
-
-/// The state shared by all workload clients.
-pub struct WorkloadState {
-    pub recorder: Rc<Recorder>,
-    pub phase: Cell<Phase>,
-    /// The number of clients, such as publishers and the drain, that have unfinished work.
-    pub busy: Cell<u32>,
-    /// Whether the initial topology has been declared, so that clients that depend on it can start.
-    pub prepared: Cell<bool>,
-    /// The start time of the load, or `None` before it starts.
-    pub load_began: Cell<Option<Nanos>>,
-    /// Whether declarations are recorded in the history. Set if any client depends on another client's declarations.
-    pub records_changes: bool,
-}
-
-impl WorkloadState {
-    /// Returns whether the load has been running for at least `until`. Returns `false` for `None`.
-    fn is_past(&self, until: Option<Duration>) -> bool {
-        until.is_some_and(|until| self.load_began.get().is_some() && self.load_elapsed() >= until)
-    }
-
-    /// Returns the time since the load started, or zero before then.
-    fn load_elapsed(&self) -> Duration {
-        let began = self.load_began.get();
-        began.map_or(Duration::ZERO, |began| Duration::from_nanos(self.recorder.now().0.saturating_sub(began.0)))
-    }
-}
 
 /// Counts a client in [`WorkloadState::busy`] until it is dropped, at the latest when the client's process ends.
 struct BusyGuard(Rc<WorkloadState>);

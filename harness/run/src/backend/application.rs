@@ -2,14 +2,15 @@
 
 use std::rc::Rc;
 
+use ferret_engine::{Scheduler, rebase_fault_times};
 use ferret_events::{History, Nanos};
 use ferret_reports::FaultRecord;
 use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use ferret_workload::WorkloadState;
 use warren_platform::NodeId;
 
-use super::{SimBackend, rebase_fault_times};
-use crate::{ClientHost, engine::Scheduler, machines};
+use super::SimBackend;
+use crate::{ClientHost, machines};
 
 impl SimBackend<'_> {
     pub fn scheduler(&mut self) -> &mut Scheduler {

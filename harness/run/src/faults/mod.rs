@@ -15,16 +15,13 @@ mod nemesis;
 mod operator;
 mod recurring;
 mod slowed;
-pub mod targets;
-pub(crate) mod triggers;
-mod victims;
 
 pub use catalogue::{CATALOGUE, CatalogueEntry, TRIGGERS};
+pub use ferret_engine::targets;
 pub use ferret_events::ClusterView;
 pub use impairments::PublisherControls;
 pub use nemesis::Nemesis;
 pub use operator::Operator;
-pub(crate) use victims::victims;
 
 #[doc(hidden)]
 pub use crate::compat::faults::*;

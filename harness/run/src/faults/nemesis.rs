@@ -7,6 +7,7 @@ use std::{
     rc::Rc,
 };
 
+use ferret_engine::{BegunStep, Leaders, Roster, Scheduler};
 use ferret_events::{EventKind, Nanos, NodeDown, recorder::Recorder};
 use ferret_model::{AdminAction, DrawnStep, Scenario};
 use ferret_reports::FaultRecord;
@@ -20,7 +21,6 @@ use super::{
     operator::Operator,
     recurring::Recurring,
 };
-use crate::engine::{BegunStep, Leaders, Roster, Scheduler};
 
 const STILL_ACTIVE_NOTE: &str = "still active when the run ended";
 

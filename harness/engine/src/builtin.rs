@@ -4,9 +4,11 @@ use std::{cell::Cell, rc::Rc, sync::atomic::AtomicBool, time::Duration};
 
 use ferret_events::{nanos, recorder::Recorder};
 use ferret_model::Scenario;
-use ferret_workload::{Phase, WorkloadState, drain};
 
-use super::{Backend, Faults, PhaseResult, Workload};
+use crate::{
+    Backend, Faults, PhaseResult, Workload,
+    clients::{Phase, WorkloadState, drain_duration_max},
+};
 
 /// The clients count as idle after this time without a confirm or a delivery.
 const IDLE_TIME: Duration = Duration::from_secs(1);
@@ -77,7 +79,7 @@ impl<B: Backend> Workload<B> for BuiltinClients<'_> {
     async fn drain(&mut self, backend: &mut B) -> PhaseResult<B::Error> {
         self.state.phase.set(Phase::Drain);
         let is_drained = |_: &B| self.state.recorder.milestones().drained;
-        backend.wait(self.stop, drain::max_duration(self.scenario), Faults::Off, is_drained).await?;
+        backend.wait(self.stop, drain_duration_max(self.scenario), Faults::Off, is_drained).await?;
         backend.wait_for_replicas(self.stop).await?;
         self.state.phase.set(Phase::Done);
         Ok(())

@@ -6,12 +6,7 @@ use ferret_events::{ChannelId, ClientId, Event, EventKind, History, MessageId, N
 use ferret_reports::{ClientLane, ConnectionSpan, DownSpan, LeaderSpan, OperationBucket, Timeline};
 use warren_platform::{GroupId, NodeId, Observation};
 
-/// A client's display name and role.
-pub struct ClientRole {
-    pub name: String,
-    /// "publisher", "consumer", "getter", "locker", "subscriber", "seeder" or "drain".
-    pub role: &'static str,
-}
+use crate::ClientRole;
 
 pub(super) struct TimelineBuilder {
     bucket_ns: u64,

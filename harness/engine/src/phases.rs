@@ -1,14 +1,4 @@
-//! The run engine: one sequence of phases and one fault scheduler for all backends.
-//!
-//! A [`Backend`] has the cluster, the clock and the faults: the simulation, or real processes. A [`Workload`] uses the
-//! cluster: the scenario's [`BuiltinClients`], or the user's application. [`run_phases`] drives both. The caller then
-//! checks the history.
-
-mod builtin;
-mod scheduler;
-mod support;
-#[cfg(test)]
-mod tests;
+//! The sequence of phases, and the two traits through which it drives a cluster and its clients.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -17,14 +7,6 @@ use std::{
 
 use ferret_events::{EventKind, nanos, recorder::Recorder};
 
-pub use self::{
-    builtin::BuiltinClients,
-    scheduler::{
-        BegunStep, DueStep, Leaders, Roster, Scheduler,
-        application::{ArmedStep, ProcessStep},
-    },
-    support::Support,
-};
 use crate::progress::{Phase, Progress};
 
 /// Runs the phases start, load, heal, settle and drain. Returns false if the run was interrupted.
@@ -102,7 +84,7 @@ pub trait Backend {
     /// Begins and ends the faults that are due, and lets one tick pass.
     async fn advance(&mut self, faults: Faults) -> PhaseResult<Self::Error>;
 
-    /// Starts the clock of the backend's [`Scheduler`].
+    /// Starts the clock of the backend's [`Scheduler`](crate::Scheduler).
     fn begin_timeline(&mut self);
 
     /// Returns how long the timeline has waited for nodes to stop and boot. The load phase is extended by this time.

@@ -10,8 +10,7 @@ use ferret_model::{
     faults::format_duration,
 };
 
-use super::Scheduler;
-use crate::faults::triggers::describe_fired;
+use super::{Scheduler, triggers::describe_fired};
 
 /// A step that waits for a protocol event.
 pub struct ArmedStep {

@@ -13,7 +13,7 @@ use ferret_events::{
 use ferret_reports::{Channel, EventLog, Outcome, PrunedSummary, Publish, Receipt, ReplicaEvent, ReplicaKind, Settled};
 use warren_platform::{GroupId, NodeId, Observation};
 
-use super::measure;
+use crate::measure;
 
 /// The maximum number of deliveries compared when matching a client's channel to a node's channel.
 const COMPARED_MAX: usize = 64;

@@ -5,6 +5,7 @@ mod discards;
 mod growth;
 mod latency;
 mod sometimes;
+mod timeline;
 
 use std::collections::BTreeMap;
 
@@ -15,11 +16,12 @@ use ferret_reports::{Growth, Latency, MessageCounts, Outcome, Timeline};
 pub(super) use self::discards::{Cause, Discards};
 use self::{
     availability::AvailabilityMeter, discards::DiscardCounter, growth::Depths, latency::Latencies,
-    sometimes::SometimesCounter,
+    sometimes::SometimesCounter, timeline::TimelineBuilder,
 };
-use super::timeline::{ClientRole, TimelineBuilder};
+use crate::ClientRole;
 
-pub(super) struct RunMetrics {
+/// The counts, latencies and charts of a run.
+pub struct RunMetrics {
     pub(super) messages: MessageCounts,
     pub(super) latency: Latency,
     pub(super) growth: Growth,
@@ -29,7 +31,7 @@ pub(super) struct RunMetrics {
     pub(super) throughput_min: Option<u32>,
     /// A queue whose availability cannot be measured, because no client waits for a reply from it.
     pub(super) unwatched: Option<String>,
-    pub(super) overview: Overview,
+    pub overview: Overview,
     pub(super) discards: Discards,
 }
 
@@ -49,7 +51,8 @@ struct PendingRequest {
     queue: QueueId,
 }
 
-pub(super) struct Meter {
+/// Computes [`RunMetrics`] one event at a time, so that a long run need not keep its events.
+pub struct Meter {
     now: Nanos,
     draining: bool,
     unanswered: BTreeMap<MessageId, PendingRequest>,
@@ -65,7 +68,7 @@ pub(super) struct Meter {
 
 impl Meter {
     /// Creates a meter with the names from `history`. The chart buckets are sized for a run that ends at about `end`.
-    pub(super) fn new(history: &History, roles: &[ClientRole], end: Nanos) -> Self {
+    pub fn new(history: &History, roles: &[ClientRole], end: Nanos) -> Self {
         let bucket_ns = latency::bucket_length(end);
         Self {
             now: Nanos(0),
@@ -82,7 +85,7 @@ impl Meter {
         }
     }
 
-    pub(super) fn observe(&mut self, event: &Event) {
+    pub fn observe(&mut self, event: &Event) {
         let at = event.at;
         self.now = at;
         self.availability.observe(event);
@@ -125,7 +128,7 @@ impl Meter {
     }
 
     /// Returns the run's metrics. `history` supplies the retained events and the resource samples.
-    pub(super) fn finish(self, history: &History) -> RunMetrics {
+    pub fn finish(self, history: &History) -> RunMetrics {
         let (mut latency, deliveries) = self.latencies.finish(self.now);
         let (growth, depths) = self.depths.finish(history);
         let unwatched = self.availability.unwatched().and_then(|queue| history.queues.get(queue.0 as usize).cloned());

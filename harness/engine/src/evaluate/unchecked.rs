@@ -5,7 +5,7 @@ use ferret_check::Invariant;
 use ferret_model::Scenario;
 use ferret_reports::{InvariantResult, InvariantVerdict};
 
-use crate::findings::holding;
+use super::findings::holding;
 
 const UNCHECKED: &str = "a live run or a run of an application may be unable to check it. Use `ferret run` with the \
                          built-in clients, or remove it from `invariants`";
@@ -45,13 +45,14 @@ mod tests {
     use ferret_reports::RunRecord;
 
     use super::*;
-    use crate::{RawRun, RunOptions, evaluate_application};
+    use crate::{Clients, Evaluation, RawRun, RunOptions, evaluate};
 
     fn live_application(line: &str) -> RunRecord {
         let text = format!("{}\n{line}", crate::sample_record().scenario.text);
         let scenario = Scenario::parse("s.toml", &text).expect("the scenario is valid");
         let raw = RawRun { from_outside: true, ..RawRun::default() };
-        evaluate_application(&scenario, 1, &RunOptions::default(), raw, Vec::new()).record
+        let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };
+        evaluate(Evaluation { scenario: &scenario, seed: 1, options: &RunOptions::default(), raw, clients }).record
     }
 
     #[test]

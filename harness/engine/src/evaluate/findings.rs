@@ -7,7 +7,7 @@ use ferret_model::{
 };
 use ferret_reports::{InvariantResult, InvariantVerdict, grouped};
 
-use super::measure::{Cause, Discards};
+use crate::measure::{Cause, Discards};
 
 /// Turns each violated finding whose severity is `warn` into a warning, and makes undecided results count.
 ///
@@ -141,7 +141,7 @@ mod tests {
     use ferret_reports::{RunRecord, Standstill, Verdict};
 
     use super::*;
-    use crate::evaluate_app_run;
+    use crate::{Clients, Evaluation, RawRun, RunOptions, evaluate};
 
     fn delivery() -> EventKind {
         let delivery = Delivery { message: None, redelivered: false, delivery_count: None, tag: 1 };
@@ -156,7 +156,9 @@ mod tests {
         let scenario = Scenario::parse_for_application("s", &text).unwrap();
         let events = events.into_iter().map(|kind| Event { at: Nanos(0), kind }).collect();
         let history = History { events, queues: vec!["q".to_owned()], ..History::default() };
-        evaluate_app_run(&scenario, 1, history, Vec::new(), (&[], found), false, pauses).0
+        let raw = RawRun { history, found, from_outside: true, ..RawRun::default() };
+        let clients = Clients::Application { standstills: pauses, longest_stall: None };
+        evaluate(Evaluation { scenario: &scenario, seed: 1, options: &RunOptions::default(), raw, clients }).record
     }
 
     #[test]

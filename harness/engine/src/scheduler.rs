@@ -3,6 +3,10 @@
 //! The backend injects the fault, undoes it, and reports its effect.
 
 pub(super) mod application;
+#[cfg(test)]
+mod tests;
+mod triggers;
+mod victims;
 
 use std::{
     cell::RefCell,
@@ -21,11 +25,8 @@ use ferret_model::{
 use ferret_reports::FaultRecord;
 use warren_platform::NodeId;
 
-use crate::faults::{
-    targets::{resolve_targets, target_nodes},
-    triggers::{self, TriggerTracker},
-    victims,
-};
+use self::{triggers::TriggerTracker, victims::victims};
+use crate::targets::{resolve_targets, target_nodes};
 
 /// The longest time for which a step waits for the queue of its target to have a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -258,7 +259,8 @@ impl Scheduler {
     }
 
     /// Takes the events so far from the recorder, after the triggers have seen them. Call it between two ticks.
-    pub(crate) fn release_history(&mut self) -> History {
+    #[doc(hidden)]
+    pub fn release_history(&mut self) -> History {
         self.recorder.with(|history| self.triggers.update(history));
         let batch = self.recorder.take_finalized();
         self.triggers.on_events_released(batch.events.len());

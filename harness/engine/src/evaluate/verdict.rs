@@ -12,7 +12,7 @@ use ferret_reports::{
     ThresholdResult, Verdict, grouped, size, violated,
 };
 
-use super::measure::RunMetrics;
+use crate::measure::RunMetrics;
 
 /// Returns the verdict of one run, with its reasons. `sometimes` conditions are judged across all seeds, not here.
 pub fn verdict(

@@ -1,5 +1,7 @@
 //! Deprecated names of renamed public items, so that programs written against an earlier release still compile.
 
+pub(crate) mod released;
+
 use crate::faults::Nemesis;
 
 pub(crate) mod faults {

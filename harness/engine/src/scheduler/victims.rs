@@ -9,7 +9,7 @@ use ferret_events::{ClientId, History, Victim};
 use ferret_model::{Action, AdminAction, MachineFault, Partition, Reset, faults::ResolvedTargets};
 use warren_platform::NodeId;
 
-use super::targets::target_nodes;
+use crate::targets::target_nodes;
 
 /// Returns the nodes and clients that `action` may affect. `cluster` lists the current members.
 pub fn victims(action: &Action<ResolvedTargets>, cluster: &[NodeId], history: &History) -> BTreeSet<Victim> {

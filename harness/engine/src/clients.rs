@@ -1,0 +1,61 @@
+//! The state that the engine shares with the built-in clients, and the time limits of their final drain.
+
+use std::{cell::Cell, rc::Rc, time::Duration};
+
+use ferret_events::{Nanos, recorder::Recorder};
+use ferret_model::Scenario;
+
+/// The factor by which the drain may extend its time limit. It does so while messages still arrive (late, because a
+/// clock was ahead) or nodes are unreachable.
+pub const DRAIN_LIMIT_FACTOR_MAX: u32 = 2;
+/// The time budget for draining one queue through one node. It bounds the last round, which may start just before the
+/// deadline.
+const TIME_PER_QUEUE_AND_NODE: Duration = Duration::from_secs(5);
+const ROUND_MIN: Duration = Duration::from_secs(30);
+
+/// The current phase of the run, which determines the clients' behaviour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    Load,
+    /// Publishers have stopped and wait for their last outcomes. Consumers continue.
+    Settle,
+    /// All clients stop, except the one that drains the queues.
+    Drain,
+    Done,
+}
+
+/// The state shared by all workload clients.
+pub struct WorkloadState {
+    pub recorder: Rc<Recorder>,
+    pub phase: Cell<Phase>,
+    /// The number of clients, such as publishers and the drain, that have unfinished work.
+    pub busy: Cell<u32>,
+    /// Whether the initial topology has been declared, so that clients that depend on it can start.
+    pub prepared: Cell<bool>,
+    /// The start time of the load, or `None` before it starts.
+    pub load_began: Cell<Option<Nanos>>,
+    /// Whether declarations are recorded in the history. Set if any client depends on another client's declarations.
+    pub records_changes: bool,
+}
+
+impl WorkloadState {
+    /// Returns whether the load has been running for at least `until`. Returns `false` for `None`.
+    #[doc(hidden)]
+    pub fn is_past(&self, until: Option<Duration>) -> bool {
+        until.is_some_and(|until| self.load_began.get().is_some() && self.load_elapsed() >= until)
+    }
+
+    /// Returns the time since the load started, or zero before then.
+    #[doc(hidden)]
+    pub fn load_elapsed(&self) -> Duration {
+        let began = self.load_began.get();
+        began.map_or(Duration::ZERO, |began| Duration::from_nanos(self.recorder.now().0.saturating_sub(began.0)))
+    }
+}
+
+/// Returns an upper bound on the duration of the scenario's drain.
+pub fn drain_duration_max(scenario: &Scenario) -> Duration {
+    let visits = scenario.queues.len() as u64 * (scenario.cluster.nodes + scenario.cluster.spares);
+    let round = TIME_PER_QUEUE_AND_NODE * u32::try_from(visits).unwrap_or(u32::MAX);
+    scenario.run.drain * DRAIN_LIMIT_FACTOR_MAX + round.max(ROUND_MIN)
+}

@@ -1,0 +1,234 @@
+//! Turns the raw results of a run into its record: measures the history, checks the invariants and decides the verdict.
+
+mod findings;
+mod panic;
+pub(crate) mod record;
+mod unchecked;
+pub(crate) mod verdict;
+
+use std::mem;
+
+use ferret_check::{CheckConfig, Invariant};
+use ferret_events::simulation::SimError;
+use ferret_model::Scenario;
+use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Standstill, Verdict};
+
+use crate::{ClientRole, RawRun, RunMetrics, RunOptions, RunOutput, blank_record, measure::Discards};
+
+/// The input of [`evaluate()`], for a simulated or a live run.
+pub struct Evaluation<'a> {
+    pub scenario: &'a Scenario,
+    pub seed: u64,
+    pub options: &'a RunOptions,
+    pub raw: RawRun,
+    pub clients: Clients,
+}
+
+/// The kind of clients that used the cluster.
+pub enum Clients {
+    /// The scenario's publishers and consumers. [`RawRun::roles`] lists them.
+    Builtin,
+    /// The user's application. Only the invariants in [`RawRun::owed`] are checked. The other results come from
+    /// [`RawRun::found`], where a violation may become a warning and an undecided result makes the run undecided.
+    Application {
+        standstills: Vec<Standstill>,
+        /// Counts as time without service.
+        longest_stall: Option<Stall>,
+    },
+}
+
+/// A period in which a client of an application got no service from a queue.
+pub struct Stall {
+    pub length_ns: u64,
+    pub queue: String,
+}
+
+/// Measures and checks a complete history, and returns it with the run's record.
+pub fn evaluate(mut evaluation: Evaluation<'_>) -> RunOutput {
+    let raw = &mut evaluation.raw;
+    if matches!(evaluation.clients, Clients::Application { .. }) {
+        let role = |name: &String| ClientRole { name: name.clone(), role: "application" };
+        raw.roles = raw.history.clients.iter().map(role).collect();
+    }
+    let metrics = RunMetrics::of(&raw.history, &raw.roles);
+    evaluate_measured(evaluation, metrics)
+}
+
+/// Like [`evaluate()`], for a long run that has pruned its history. `metrics` covers all of its events.
+pub fn evaluate_measured(evaluation: Evaluation<'_>, mut metrics: RunMetrics) -> RunOutput {
+    let Evaluation { scenario, seed, options, raw, clients } = evaluation;
+    let has_application = matches!(clients, Clients::Application { .. });
+    if let Clients::Application { standstills, longest_stall } = clients {
+        metrics.timeline.standstills = standstills;
+        if let Some(stall) = longest_stall.filter(|stall| stall.length_ns > metrics.latency.unavailable_max_ns) {
+            metrics.latency.unavailable_max_ns = stall.length_ns;
+            metrics.latency.unavailable_max_queue = Some(stall.queue);
+        }
+    }
+
+    let mut evaluator = Evaluator { scenario, has_application, raw, record: blank_record(scenario, seed, options) };
+    evaluator.record_measurements(&mut metrics);
+    let found = evaluator.take_found();
+    let found_summary = FoundSummary::of(&found);
+    evaluator.check_invariants(found, &metrics.discards);
+    let internal_error = evaluator.record_broker_panic();
+    evaluator.check_metrics(&metrics);
+    evaluator.decide_verdict(&found_summary, internal_error);
+
+    let RawRun { history, trace, packets, machines, log, .. } = evaluator.raw;
+    RunOutput { record: evaluator.record, trace, packets, machines, history, spool: None, log, cpu: None }
+}
+
+/// Moves the results of a run from `raw` into `record`, one part at a time.
+struct Evaluator<'a> {
+    scenario: &'a Scenario,
+    has_application: bool,
+    raw: RawRun,
+    record: RunRecord,
+}
+
+/// The facts about the results of [`Evaluator::take_found`] that the verdict depends on.
+struct FoundSummary {
+    has_undecided: bool,
+    has_checked_something: bool,
+}
+
+impl FoundSummary {
+    fn of(found: &[InvariantResult]) -> Self {
+        Self {
+            has_undecided: found.iter().any(|result| result.verdict == InvariantVerdict::Undecided),
+            has_checked_something: found.iter().any(|result| result.checked > 0),
+        }
+    }
+}
+
+impl Evaluator<'_> {
+    fn record_measurements(&mut self, metrics: &mut RunMetrics) {
+        let Self { raw, record, .. } = self;
+        record.trace_hash = format!("{:016x}", raw.trace_hash);
+        record.trace_events = raw.trace_events;
+        record.faults = mem::take(&mut raw.faults);
+        record.chaos = mem::take(&mut raw.chaos);
+        record.virtual_seconds = raw.history.events.last().map_or(0.0, |last| last.at.seconds());
+        record.messages = mem::take(&mut metrics.messages);
+        record.latency = mem::take(&mut metrics.latency);
+        // Resource usage is not sampled on an existing cluster.
+        let has_samples = !raw.from_outside || !raw.history.samples.disks.is_empty();
+        record.growth = has_samples.then(|| mem::take(&mut metrics.growth));
+        record.timeline = mem::take(&mut metrics.timeline);
+    }
+
+    /// Returns the results that need more than the history: those of the caller, and that of the `drain` faults.
+    fn take_found(&mut self) -> Vec<InvariantResult> {
+        let mut found = mem::take(&mut self.raw.found);
+        let faults = (0..).zip(&self.record.faults);
+        let drains: Vec<u32> = faults.filter(|(_, it)| it.kind == "drain" && it.bit).map(|(fault, _)| fault).collect();
+        if !drains.is_empty() && !self.has_application {
+            found.push(ferret_check::check_drains(&self.raw.history, &drains));
+        }
+        found
+    }
+
+    /// Runs the checkers, adds `found` and the findings about the clients, and marks the required results.
+    fn check_invariants(&mut self, found: Vec<InvariantResult>, discards: &Discards) {
+        let scenario = self.scenario;
+        let history = &self.raw.history;
+        let invariants = if self.has_application {
+            self.raw.owed.unwrap_or_default().to_vec()
+        } else {
+            let requested = &scenario.expect.invariants | &scenario.expect.violated;
+            ferret_check::applicable_invariants(history, &requested)
+        };
+        let config = CheckConfig { liveness_bound: scenario.run.liveness };
+        let mut results = ferret_check::check(history, &config, &invariants);
+        if !self.has_application {
+            results.retain(|result| found.iter().all(|found| found.name != result.name));
+        }
+
+        let first_found = results.len();
+        results.extend(found);
+        if !self.has_application {
+            let published = self.record.messages.published;
+            results.extend(findings::of_builtin_clients(scenario, history, discards, published));
+        }
+        unchecked::add_missing(scenario, &mut results);
+
+        for result in &mut results {
+            let is_of_user = result.required && Invariant::from_name(&result.name).is_none();
+            result.required = is_of_user || verdict::required(&scenario.expect, &result.name);
+        }
+        findings::apply_severities(scenario, self.has_application, &mut results[first_found..]);
+        if self.raw.from_outside || self.has_application {
+            let unplanted = self.record.sabotage.take_if(|_| self.raw.from_outside);
+            unchecked::excuse(scenario, unplanted, &mut results);
+        }
+        self.record.invariants = results;
+    }
+
+    /// Adds a violation if a broker panicked. Returns any other failure of the simulation.
+    fn record_broker_panic(&mut self) -> Option<SimError> {
+        let failure = self.raw.failure.take()?;
+        let Some(violation) = panic::of_broker(self.scenario, &self.raw.history, &failure) else {
+            return Some(failure);
+        };
+        self.record.invariants.push(violation);
+        None
+    }
+
+    /// Evaluates the thresholds and the `sometimes` conditions.
+    fn check_metrics(&mut self, metrics: &RunMetrics) {
+        let expect = &self.scenario.expect;
+        let record = &mut self.record;
+        record.thresholds = verdict::thresholds(expect, record, metrics);
+        let standstills = self.has_application.then_some(&record.timeline.standstills[..]);
+        record.thresholds.extend(verdict::standstill(self.scenario, standstills));
+        record.sometimes = verdict::sometimes(metrics, &expect.sometimes);
+        if self.raw.from_outside {
+            // A live run cannot observe many of these conditions, so a count of zero does not show that one never
+            // occurred.
+            record.sometimes.retain(|result| result.count > 0 || result.required);
+        }
+    }
+
+    fn decide_verdict(&mut self, found: &FoundSummary, internal_error: Option<SimError>) {
+        let has_tested_clients = self.has_tested_clients(found);
+        let expect = &self.scenario.expect;
+        let record = &mut self.record;
+        (record.verdict, record.reasons) =
+            verdict::verdict(expect, &record.invariants, &record.faults, &record.thresholds);
+        // This also applies where the scenario expects a violation.
+        if found.has_undecided {
+            record.verdict = record.verdict.max(Verdict::Undecided);
+        }
+        if !has_tested_clients {
+            record.verdict = record.verdict.max(Verdict::Vacuous);
+            record.reasons.push("nothing was published: there was nothing to lose".into());
+        }
+        let ended_early = self.raw.stopped || internal_error.is_some() || record.panicked();
+        if ended_early {
+            (record.verdict, record.reasons) = verdict::partial_verdict(expect, &record.invariants);
+        }
+        let expected_checks = self.scenario.expected_liveness_checks();
+        if let Some(result) = verdict::unexpected_liveness_check(&expected_checks, &record.invariants) {
+            record.verdict = record.verdict.max(Verdict::Violated);
+            record.reasons.insert(0, result.reason());
+        }
+        if self.raw.stopped {
+            record.verdict = record.verdict.max(Verdict::Incomplete);
+            record.reasons.push("the run was stopped before its end".into());
+        }
+        if let Some(error) = internal_error {
+            record.verdict = Verdict::Internal;
+            record.reasons.insert(0, format!("the simulation failed: {error}"));
+        }
+    }
+
+    /// Returns whether any client did something that a checker could find fault with.
+    fn has_tested_clients(&self, found: &FoundSummary) -> bool {
+        let messages = &self.record.messages;
+        // An application may only consume. The built-in tenant and model clients have results of their own.
+        let has_other_work =
+            if self.has_application { messages.delivered > messages.drained } else { found.has_checked_something };
+        messages.published > 0 || has_other_work || self.raw.history.has_temporary_messages()
+    }
+}

@@ -1,0 +1,72 @@
+//! The parts of a run record that follow from the scenario and the options alone.
+
+use ferret_model::{ClientKind, Scenario};
+use ferret_reports::{Latency, MessageCounts, RECORD_VERSION, RunRecord, ScenarioInfo, Timeline, Verdict};
+use warren_platform::Sabotage;
+use warren_types::text::quoted;
+
+use crate::RunOptions;
+
+/// Returns a run record with the scenario's metadata and no results.
+pub fn blank_record(scenario: &Scenario, seed: u64, options: &RunOptions) -> RunRecord {
+    RunRecord {
+        version: RECORD_VERSION,
+        scenario: ScenarioInfo {
+            name: scenario.name.clone(),
+            description: scenario.description.clone(),
+            path: scenario.path.clone(),
+            text: scenario.text.clone(),
+            tags: scenario.tags.clone(),
+        },
+        seed,
+        sabotage: scenario.sabotage.map(|sabotage| sabotage.name().into()),
+        client: options.client.map(|client| client.name().into()),
+        broker: None,
+        trace_hash: String::new(),
+        trace_events: 0,
+        replay: replay_command(scenario, seed, options.sabotage, options.client),
+        verdict: Verdict::Pass,
+        reasons: Vec::new(),
+        invariants: Vec::new(),
+        faults: Vec::new(),
+        chaos: Vec::new(),
+        sometimes: Vec::new(),
+        thresholds: Vec::new(),
+        messages: MessageCounts::default(),
+        virtual_seconds: 0.0,
+        wall_seconds: 0.0,
+        timeline: Timeline::default(),
+        latency: Latency::default(),
+        growth: None,
+    }
+}
+
+/// Returns the command that reproduces the run, including command-line overrides of the planted bug and the client.
+pub fn replay_command(
+    scenario: &Scenario,
+    seed: u64,
+    sabotage: Option<Sabotage>,
+    client: Option<ClientKind>,
+) -> String {
+    let swarm = if scenario.swarm.is_some() { " --swarm" } else { "" };
+    let program = if scenario.from.is_some() { "ferret-upgrades" } else { "ferret" };
+    let mut line = format!("{program} run {}{swarm} --seed {seed}", quoted(&scenario.path));
+    if let Some(sabotage) = sabotage {
+        line += &format!(" --sabotage {}", sabotage.name());
+    }
+    if let Some(client) = client {
+        line += &format!(" --client {}", client.name());
+    }
+    if let Some(words) = scenario.command_line() {
+        line += &format!(" -- {}", words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" "));
+    }
+    line
+}
+
+/// Returns a minimal run record for tests of reports and messages.
+#[doc(hidden)]
+pub fn sample_record() -> RunRecord {
+    let text = "version = 1\nname = \"s\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 1 }\n\
+                queues = [{ name = \"q\" }]\npublishers = [{ name = \"p\", queue = \"q\", rate = 1 }]";
+    blank_record(&Scenario::parse("s.toml", text).expect("the scenario is valid"), 1, &RunOptions::default())
+}

@@ -1,0 +1,47 @@
+//! Internal to Ferret: the run engine. This crate is not a stable interface.
+//!
+//! One sequence of phases and one fault [`Scheduler`] serve all backends. A [`Backend`] has the cluster, the clock and
+//! the faults: the simulation, or real processes. A [`Workload`] uses the cluster: the scenario's [`BuiltinClients`],
+//! or the user's application. [`run_phases`] drives both, and [`evaluate()`] turns the [`RawRun`] into a run record.
+//!
+//! The engine depends on no broker, client library or simulator. `deny.toml` enforces this.
+
+mod builtin;
+pub mod clients;
+mod evaluate;
+mod event_log;
+mod initial_history;
+mod measure;
+mod options;
+mod output;
+mod phases;
+pub mod progress;
+mod scheduler;
+mod support;
+pub mod targets;
+
+use std::pin::Pin;
+
+pub use self::{
+    builtin::BuiltinClients,
+    clients::WorkloadState,
+    evaluate::{
+        Clients, Evaluation, Stall, evaluate, evaluate_measured,
+        record::{blank_record, replay_command, sample_record},
+        verdict::{Measured, measured, time as metric_time},
+    },
+    event_log::event_log,
+    initial_history::{SETUP_CLIENT, client_roles, empty_history, millis, queue_id},
+    measure::{Meter, RunMetrics},
+    options::RunOptions,
+    output::{ClientRole, RawRun, RunOutput, rebase_fault_times},
+    phases::{Backend, Faults, Halt, PhaseResult, Workload, completed, run_phases},
+    scheduler::{
+        BegunStep, DueStep, Leaders, Roster, Scheduler,
+        application::{ArmedStep, ProcessStep},
+    },
+    support::Support,
+};
+
+/// A boxed future that need not be `Send`. All tasks of a run are polled on one thread.
+pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;

@@ -1,0 +1,50 @@
+//! The data that a simulated run produces besides its history: the trace, captured packets, log lines and errors.
+//!
+//! `ferret-sim` fills in these types and re-exports them. They are defined here so that the engine can carry them
+//! without depending on the simulation.
+
+mod packet;
+mod trace;
+
+use std::time::Duration;
+
+pub use self::{
+    packet::{Packet, PacketKind, PacketOutcome},
+    trace::{TraceEvent, TraceKind},
+};
+use crate::Nanos;
+
+/// Identifies a simulated machine. Machines are numbered in the order in which they were added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MachineId(pub u32);
+
+/// A fatal simulation error. It always indicates a bug in the simulated program or in the simulator.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SimError {
+    /// A task panicked.
+    #[error("{} panicked in task `{task}`: {message}", machine.as_deref().unwrap_or("the simulation"))]
+    Panic { machine: Option<String>, task: &'static str, message: String },
+    /// A tick did not finish within the real-time limit.
+    #[error("virtual time has stood still for {waited:?} of real time, probably in an endless loop; {last} ran last")]
+    Stuck { waited: Duration, last: String },
+    /// The simulation engine failed.
+    #[error("the simulation engine failed: {0}")]
+    Engine(String),
+    /// A node is configured to run a broker release that is not built into this executable.
+    #[error("{0}")]
+    Release(String),
+    /// The executable reads the real clock, so its runs would not be deterministic.
+    #[error("this executable does not use Ferret's clock and entropy functions; link it dynamically, on Linux")]
+    EntropyNotLinked,
+}
+
+/// One line of a broker's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogLine {
+    pub at: Nanos,
+    pub machine: MachineId,
+    /// The log level, such as `INFO`.
+    pub level: &'static str,
+    /// The message, then its fields.
+    pub text: String,
+}
