@@ -13,19 +13,14 @@ use std::{
 };
 
 use ferret_app::{Child, Host, Launch, Network, Variables, amqp_variables, definitions, proxy::Proxy};
+use ferret_engine::{Backend, Faults, Halt, PhaseResult, Scheduler, WorkloadState};
 use ferret_events::{History, Nanos, recorder::Recorder};
 use ferret_model::Scenario;
 use ferret_reports::FaultRecord;
-use ferret_run::{
-    SimBackend, client_address, cluster_address,
-    engine::{Backend, Faults, Halt, PhaseResult, Scheduler},
-};
+use ferret_run::internal::{Management, ManagementError, SimBackend};
 use ferret_sim::SimPlatform;
 use ferret_supervisor::{Config, Supervisor};
-use ferret_workload::WorkloadState;
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use warren::operator::{Reply, Request, send_request};
 use warren_platform::{Listener, NodeId, Platform};
 
 use crate::{
@@ -36,7 +31,6 @@ use crate::{
 
 /// The time for the nodes to start, and for a request to their API.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(120);
-const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct SimHost<'a> {
     pub backend: SimBackend<'a>,
@@ -60,8 +54,12 @@ impl<'a> SimHost<'a> {
         let programs = Programs::new(supervisor);
         let admin = Machine::add(&mut backend, "the harness");
         let ports = Ports::default();
-        let shared = (Rc::clone(&programs), Rc::clone(&admin), Rc::clone(&ports));
-        admin.spawn(Box::pin(async move { shared.0.run(shared.1.platform(), shared.2).await }));
+        admin.spawn({
+            let programs = Rc::clone(&programs);
+            let admin = Rc::clone(&admin);
+            let ports = Rc::clone(&ports);
+            Box::pin(async move { programs.run(admin.platform(), ports).await })
+        });
         Ok(Self { backend, programs, notes: Vec::new(), scenario, ports, admin, data, stop, zero: Nanos(0) })
     }
 
@@ -71,8 +69,10 @@ impl<'a> SimHost<'a> {
         let refused = |why: String| Error::Application(format!("cannot load `[cluster] definitions`: {why}"));
         if let Some((file, _)) = self.scenario.definitions_file().map_err(|error| refused(error.to_string()))? {
             let (import, removed) = definitions::for_test_cluster(&file);
-            let response = self.call_api("POST", "?skip-unsupported=true", import.to_string()).await?;
-            let response = response.map_err(|why| refused(definitions::mask_secrets(&why, &file)))?;
+            let request =
+                async move |cluster: Management, platform| cluster.import_definitions(&platform, &import).await;
+            let response = self.ask_cluster(request).await?;
+            let response = response.map_err(|error| refused(definitions::mask_secrets(&error.to_string(), &file)))?;
             let skipped = removed.into_iter().chain(definitions::skipped_entries(&response));
             self.notes.extend(skipped.map(|entry| format!("not loaded from `[cluster] definitions`: {entry}")));
         }
@@ -80,21 +80,14 @@ impl<'a> SimHost<'a> {
         Ok(())
     }
 
-    async fn call_api(
+    /// Sends a request to the cluster's management interface, and lets time pass until the answer arrives.
+    async fn ask_cluster(
         &mut self,
-        method: &str,
-        query: &str,
-        body: String,
-    ) -> Result<Result<Value, String>, Halt<Error>> {
-        let addresses: Vec<String> = self.backend.members().into_iter().map(cluster_address).collect();
-        let request =
-            Request::Api { method: method.to_owned(), path: format!("/api/definitions{query}"), body: body.into() };
-        let call = async move |platform| send_request(&platform, &addresses, &request, CLUSTER_TIMEOUT).await;
-        Ok(match self.complete(call).await? {
-            Some(Ok(Reply::Api(..300, body))) => Ok(serde_json::from_slice(&body).unwrap_or_default()),
-            Some(Ok(Reply::Api(_, body))) => Err(String::from_utf8_lossy(&body).into_owned()),
-            _ => Err("the cluster did not answer".to_owned()),
-        })
+        request: impl AsyncFnOnce(Management, SimPlatform) -> Result<Value, ManagementError> + 'static,
+    ) -> Result<Result<Value, ManagementError>, Halt<Error>> {
+        let management = self.backend.management(CLUSTER_TIMEOUT);
+        let answer = self.complete(async move |platform| request(management, platform).await).await?;
+        Ok(answer.unwrap_or(Err(ManagementError::NoAnswer)))
     }
 
     /// Runs `task` on Ferret's machine, and lets time pass until it ends. Returns `None` if it takes too long.
@@ -182,11 +175,8 @@ impl Host for SimHost<'_> {
 
     async fn wait_for_nodes(&mut self) -> PhaseResult<Error> {
         for node in self.backend.members() {
-            let probe = async move |platform: SimPlatform| {
-                while greet(&platform, node).await.is_err() {
-                    platform.sleep(PROBE_INTERVAL).await;
-                }
-            };
+            let management = self.backend.management(CLUSTER_TIMEOUT);
+            let probe = async move |platform| management.wait_for_node(&platform, node).await;
             if self.complete(probe).await?.is_none() && self.backend.members().contains(&node) {
                 let why = format!(
                     "{node} did not accept clients within {CLUSTER_TIMEOUT:?}, so the application cannot be judged"
@@ -199,7 +189,7 @@ impl Host for SimHost<'_> {
 
     async fn definitions(&mut self) -> Option<Value> {
         // A failure of the simulation is reported again by the next tick.
-        self.call_api("GET", "", String::new()).await.ok()?.ok()
+        self.ask_cluster(async |cluster, platform| cluster.export_definitions(&platform).await).await.ok()?.ok()
     }
 
     fn snapshot(&self) -> (History, Vec<FaultRecord>) {
@@ -240,13 +230,6 @@ impl Backend for SimHost<'_> {
     async fn wait_for_replicas(&mut self, stop: &AtomicBool) -> PhaseResult<Error> {
         self.backend.converge(stop).await.map_err(simulation_error)
     }
-}
-
-/// Succeeds if the node answers the start of an AMQP handshake.
-async fn greet(platform: &SimPlatform, node: NodeId) -> io::Result<u8> {
-    let mut stream = platform.connect(&client_address(node)).await?;
-    stream.write_all(&warren::amqp::codec::PROTOCOL_HEADER).await?;
-    stream.read_u8().await
 }
 
 fn url(port: u16) -> String {

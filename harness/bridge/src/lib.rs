@@ -18,14 +18,15 @@ use std::{
 
 use ferret_app::{AppRun, Judged, Observations};
 use ferret_check::{CheckConfig, Invariant};
+use ferret_engine::{
+    Clients, Evaluation, Halt, RawRun, RunOptions, RunOutput, evaluate,
+    progress::{Phase, Progress},
+    run_phases,
+};
 use ferret_events::{EventKind, Victim};
 use ferret_model::Scenario;
 use ferret_reports::{InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Verdict};
-use ferret_run::{
-    RawRun, RunOptions, RunOutput, SimBackend,
-    engine::{Halt, run_phases},
-    progress::{Phase, Progress},
-};
+use ferret_run::internal::{SimBackend, release_of};
 use ferret_sim::SimError;
 use ferret_supervisor::Config;
 
@@ -53,9 +54,9 @@ pub fn check_support(scenario: &Scenario) -> Result<(), String> {
 pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> Judged {
     #[expect(clippy::disallowed_methods, reason = "wall time is only reported")]
     let began = Instant::now();
-    let scenario = options.apply_to(scenario, seed);
+    let scenario = options.scenario_for_seed(scenario, seed);
     let simulate = || {
-        ferret_run::release_of(&scenario).and(check_support(&scenario)).map_err(Error::Application)?;
+        release_of(&scenario).and(check_support(&scenario)).map_err(Error::Application)?;
         // The name must be drawn on this thread, whose randomness is real.
         let data = tempfile::Builder::new().prefix("ferret-").tempdir();
         let data = data.map_err(|error| Error::Application(format!("cannot create FERRET_DATA: {error}")))?;
@@ -70,7 +71,8 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
         Ok(judged)
     };
     let mut judged = simulate().unwrap_or_else(|error| {
-        let output = ferret_run::evaluate_application(&scenario, seed, options, RawRun::default(), Vec::new());
+        let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };
+        let output = evaluate(Evaluation { scenario: &scenario, seed, options, raw: RawRun::default(), clients });
         let mut judged = Judged { output, observations: Observations::default() };
         judged.output.record.scenario.text = ferret_app::mask_scenario(&scenario.text, &scenario.application());
         judged.output.record.replay = ferret_app::mask_command(&judged.output.record.replay);

@@ -3,7 +3,7 @@
 use std::{cell::OnceCell, io, rc::Rc};
 
 use ferret_app::{Network, Stream};
-use ferret_run::{SimBackend, client_address};
+use ferret_run::{client_address, internal::SimBackend};
 use ferret_sim::{LocalBoxFuture, SimPlatform};
 use tokio::sync::mpsc;
 use warren_platform::{NodeId, Platform};

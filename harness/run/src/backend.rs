@@ -1,6 +1,7 @@
 //! The simulation backend: builds the world of a scenario and steps it for the run engine.
 
 mod application;
+pub(crate) mod management;
 mod recovery;
 
 use std::{

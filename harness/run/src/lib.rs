@@ -40,5 +40,14 @@ pub use crate::compat::root::*;
 /// Items for Ferret's own crates. This module is not a stable interface.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::{backend::SimBackend, bare::bare, machines::add_clients, nodes::release_of, runner::run};
+    pub use crate::{
+        backend::{
+            SimBackend,
+            management::{Management, ManagementError},
+        },
+        bare::bare,
+        machines::add_clients,
+        nodes::release_of,
+        runner::run,
+    };
 }
