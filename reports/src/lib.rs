@@ -4,8 +4,6 @@
 //! source, explanations) is escaped. Rendering is a pure function of the records, so equal records give equal files.
 
 mod annotations;
-mod application;
-mod availability;
 mod compat;
 mod escape;
 mod events;
@@ -15,30 +13,28 @@ mod gate;
 mod history;
 mod html;
 mod junit;
-mod ledger;
 mod load;
 mod markdown;
 mod matrix;
 mod quantity;
 mod quoted;
-mod record;
 mod store;
 mod sweep;
 mod title;
-#[doc(hidden)]
-pub mod traffic;
-mod warning;
 
 pub use annotations::{FileError, render_annotations, render_file_errors};
-pub use application::{
-    ApplicationRecord, CheckRecord, LinkedMessage, MessageIncident, OutputLine, ProcessLife, ProcessRecord,
-};
-pub use availability::{Attempt, Availability, AvailabilityByQueue, AvailabilityTracker, OutageSpan, Recovery};
-pub use events::{
-    Channel, DiskSample, EventLog, LinkSample, Outcome, PrunedSummary, Publish, Receipt, ReplicaEvent, ReplicaKind,
-    Settled,
-};
 pub use exploration::{ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, SkippedPoint};
+#[doc(hidden)]
+pub use ferret_record::traffic;
+pub use ferret_record::{
+    ApplicationRecord, Attempt, Availability, AvailabilityByQueue, AvailabilityTracker, Channel, ChaosRecord,
+    CheckRecord, ClientLane, ConnectionSpan, DiskSample, DownSpan, EventLog, Fate, FaultRecord, Growth,
+    InvariantResult, InvariantVerdict, Latency, LatencyBucket, LeaderSpan, LinkSample, LinkedMessage, MessageCounts,
+    MessageFate, MessageIncident, MessageLedger, OperationBucket, OutageSpan, Outcome, OutputLine, PANIC, ProcessLife,
+    ProcessRecord, PrunedSummary, Publish, Quantiles, RECORD_VERSION, REPLICATION_INVARIANTS, Receipt, Recovery,
+    ReplicaEvent, ReplicaKind, RunFile, RunRecord, ScenarioInfo, ScenarioWarning, Settled, SometimesResult, Standstill,
+    ThresholdResult, Timeline, Verdict, WitnessEvent, WitnessKind, grouped, is_reason, size, took, violated,
+};
 pub use finding::{lock_overlaps, remarks};
 pub use gate::*;
 pub use history::{HistoryOperation, HistoryRecord};
@@ -48,16 +44,12 @@ pub use html::{
     render_load_html, render_overview_html, render_run_html, render_scenario_html, render_store_html,
 };
 pub use junit::{render_exploration_junit, render_gate_junit, render_junit};
-pub use ledger::{Fate, MessageFate, MessageLedger, RunFile};
 pub use load::*;
 pub use markdown::{
     MARKDOWN_BYTES_MAX, render_exploration_markdown, render_exploration_summary, render_gate_markdown, render_markdown,
 };
-pub use quantity::{count as grouped, duration as took, size};
-pub use record::*;
 pub use store::*;
 pub use sweep::*;
-pub use warning::ScenarioWarning;
 
 #[doc(hidden)]
 pub use crate::{
@@ -65,6 +57,15 @@ pub use crate::{
     markdown::render_gate_summary,
     matrix::{MatrixCell, PointCounts, PointOutcome, describe_fault},
 };
+
+/// Items that only Ferret's own crates use. This module is not a stable interface.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        markdown::render_gate_summary,
+        matrix::{MatrixCell, PointCounts, PointOutcome, describe_fault},
+    };
+}
 
 /// The JSON schema of [`SweepRecord`]: `sweep.json` without the `entries` of a gate.
 pub fn sweep_schema() -> serde_json::Value {

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 #[doc(hidden)]
 pub use crate::compat::load::*;
 use crate::{
+    Quantiles,
     quantity::{count, duration, size},
-    record::Quantiles,
 };
 
 /// The version of [`LoadRecord`]'s format.

@@ -1,8 +1,8 @@
 //! Explanations that end with the output of a process. Each line of that output follows [`LINE_PREFIX`].
 
-use crate::escape::clip;
+pub(crate) use ferret_record::OUTPUT_LINE_PREFIX as LINE_PREFIX;
 
-pub(crate) const LINE_PREFIX: &str = "\n  | ";
+use crate::escape::clip;
 
 /// Returns the sentences of `text`, and the lines of output after them.
 pub(crate) fn split(text: &str) -> (&str, Vec<&str>) {

@@ -8,13 +8,13 @@ use amq_protocol::{
     types::{AMQPValue, FieldTable, parsing::parse_field_table},
 };
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use warren_codec::is_shallow;
 
 use super::{
     codec::{self, Frame},
     config::{AmqpConfig, FRAME_MAX_LEAST},
     error::{AmqpError, ReplyCode},
     incoming::{Incoming, IncomingError},
-    nesting::is_shallow,
 };
 use crate::{RABBITMQ_VERSION, platform::Platform};
 

@@ -65,7 +65,7 @@ impl<P: Platform, R: AsyncRead + Unpin> Incoming<P, R> {
     /// Reads the next frame. Returns `None` at the end of the stream. Cancel-safe.
     pub(super) async fn frame(&mut self) -> Result<Option<Frame>, IncomingError> {
         loop {
-            planted!(self.platform, {}, FrameEndLost => codec::put_missing_end(&mut self.buffer));
+            planted!(self.platform, {}, FrameEndLost => super::planted_bugs::put_missing_end(&mut self.buffer));
             if let Some(frame) = codec::decode(&mut self.buffer, self.frame_max)? {
                 return Ok(Some(frame));
             }

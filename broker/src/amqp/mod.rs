@@ -36,7 +36,6 @@ mod intake;
 mod lookup;
 mod methods;
 mod names;
-mod nesting;
 mod outgoing;
 mod pacing;
 mod passwords;

@@ -1,8 +1,9 @@
-//! The wrong code of planted bugs in routing, publishing, confirms and consuming.
+//! The wrong code of planted bugs in framing, routing, publishing, confirms and consuming.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
-use amq_protocol::protocol::{AMQPClass, basic, queue};
+use amq_protocol::protocol::{AMQPClass, basic, constants::FRAME_END, queue};
+use bytes::BytesMut;
 
 use super::{
     addressing::Addressing,
@@ -177,4 +178,13 @@ pub(super) fn with_automatic_acks(mut attach: Operation) -> Operation {
         *acks = Acks::Automatic;
     }
     attach
+}
+
+/// Appends the end octet to a frame that lacks only its last byte.
+pub(super) fn put_missing_end(buffer: &mut BytesMut) {
+    if let [_, _, _, a, b, c, d, payload @ ..] = &buffer[..]
+        && payload.len() == u32::from_be_bytes([*a, *b, *c, *d]) as usize
+    {
+        buffer.extend_from_slice(&[FRAME_END]);
+    }
 }

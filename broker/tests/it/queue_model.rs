@@ -109,7 +109,7 @@ fn commands(sent: &[GeneratedCommand]) -> Vec<Command> {
     for sent in sent {
         let (incarnation, applied) = nodes.get_mut(&sent.node).expect("all nodes are there");
         if sent.restart {
-            *incarnation = *incarnation + 1;
+            *incarnation += 1;
             *applied = 0;
         }
         let session = session(sent.node, *incarnation - u64::from(sent.outdated));

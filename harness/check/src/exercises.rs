@@ -4,7 +4,7 @@ use ferret_events::{
     History,
     exercise::{Exercises, Failure},
 };
-use ferret_reports::{InvariantResult, WitnessEvent, WitnessKind};
+use ferret_record::{InvariantResult, WitnessEvent, WitnessKind};
 
 use crate::{
     Invariant,

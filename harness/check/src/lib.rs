@@ -30,7 +30,7 @@ use evidence::{
 };
 pub use exercises::check_exercises;
 use ferret_events::History;
-use ferret_reports::InvariantResult;
+use ferret_record::InvariantResult;
 pub use incremental::{IncrementalChecker, pruned_history};
 use invariant::DataLoss;
 pub use invariant::Invariant;

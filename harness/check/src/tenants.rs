@@ -9,7 +9,7 @@ use ferret_events::{
     History,
     tenant::{Call, Operation, Reply},
 };
-use ferret_reports::{InvariantResult, WitnessEvent, WitnessKind};
+use ferret_record::{InvariantResult, WitnessEvent, WitnessKind};
 
 use crate::{
     Invariant,

@@ -9,7 +9,8 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use flate2::{Compression, write::DeflateEncoder};
 use serde_json::{Value, json};
 
-use super::{EventLog, LinkSample, ReplicaEvent, column::Column};
+use super::column::Column;
+use crate::{EventLog, LinkSample, ReplicaEvent};
 
 /// An event log that is encoded for embedding in a page.
 pub(crate) struct Packed {

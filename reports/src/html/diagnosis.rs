@@ -5,6 +5,7 @@
 //!
 //! With the built-in clients, the broker is under test, and the witness already has the faults that matter.
 
+use ferret_record::{FirstCase, split_first_case};
 use maud::{Markup, html};
 
 use super::application::{Application, Check};
@@ -166,7 +167,7 @@ impl<'a> Finding<'a> {
         let explanation = result.explanation.as_deref().unwrap_or_default();
         let (prose, mut output) = quoted::split(explanation);
         let (prose, remedy, events, other_cases) = match split_first_case(prose, &result.witness) {
-            Some((case, remedy)) => (case, remedy, &[][..], &result.witness[1..]),
+            Some(FirstCase { case, remedy }) => (case, remedy, &[][..], &result.witness[1..]),
             None => (prose, None, &result.witness[..], &[][..]),
         };
         let (consequence, evidence) = match result.lost.as_deref().filter(|lost| !lost.is_empty()) {
@@ -283,23 +284,5 @@ impl<'a> Finding<'a> {
             Some("a" | "an" | "at" | "the" | "message") => sentence_case(&self.evidence),
             _ => self.evidence.clone(),
         }
-    }
-}
-
-impl InvariantResult {
-    /// Returns the remedy that ends the explanation of a finding.
-    #[doc(hidden)]
-    pub fn remedy(&self) -> Option<&str> {
-        let (prose, _) = quoted::split(self.explanation.as_deref()?);
-        split_first_case(prose, &self.witness)?.1
-    }
-}
-
-/// Splits an explanation of the form "at TIME, WHO FIRST-EVENT. REMEDY". The record has no field for the remedy.
-fn split_first_case<'a>(prose: &'a str, witness: &[WitnessEvent]) -> Option<(&'a str, Option<&'a str>)> {
-    let first = &witness.first().filter(|_| prose.starts_with("at "))?.what;
-    match prose.split_at(prose.find(first)? + first.len()) {
-        (case, "") => Some((case, None)),
-        (case, rest) => Some((case, Some(rest.strip_prefix(". ")?))),
     }
 }

@@ -23,10 +23,11 @@ const NAMED_MAX: usize = 60;
 const TRUNCATIONS_MAX: usize = 4;
 
 pub(super) fn map(run: &RunRecord, log: &EventLog) -> Markup {
-    let received = log.received();
+    let received = received(log);
     let retained = log.publishes.iter().filter(|publish| matches!(publish.outcome, Some((Outcome::Confirmed, _))));
     let confirmed = if log.gaps.is_some() { run.messages.confirmed } else { retained.count() as u64 };
-    let lost: Vec<usize> = (0..log.publishes.len()).filter(|row| log.is_lost(*row, &received)).collect();
+    let is_confirmed = |row: usize| matches!(log.publishes[row].outcome, Some((Outcome::Confirmed, _)));
+    let lost: Vec<usize> = (0..log.publishes.len()).filter(|row| is_confirmed(*row) && !received[*row]).collect();
     let caveat = " The final drain did not finish: some may still be in their queue.";
     let is_loss =
         |result: &InvariantResult| result.name == "no-confirmed-loss" && result.verdict == InvariantVerdict::Violated;
@@ -209,4 +210,15 @@ fn truncation_list(truncations: &[Truncation]) -> Markup {
         }
         @if let Some(more) = excess(truncations.len(), TRUNCATIONS_MAX) { br; "and " (count(more)) " more" }
     }
+}
+
+/// For each publish, whether any client received it.
+fn received(log: &EventLog) -> Vec<bool> {
+    let mut received = vec![false; log.publishes.len()];
+    for publish in log.receipts.iter().filter_map(|receipt| receipt.publish) {
+        if let Some(received) = received.get_mut(publish as usize) {
+            *received = true;
+        }
+    }
+    received
 }

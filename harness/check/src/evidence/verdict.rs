@@ -6,7 +6,7 @@ use ferret_events::{
     Change, ChangeOutcome, ChannelId, Connection, Delivery, EventKind, ExchangeId, MessageId, NodeDown, PublishOutcome,
     QueueId, Settle, Stray, Victim,
 };
-use ferret_reports::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind};
+use ferret_record::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind};
 use warren_platform::{GroupId, NodeId, Observation, RecoveredState};
 
 use crate::{

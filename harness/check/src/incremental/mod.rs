@@ -17,7 +17,7 @@ mod messages;
 use std::collections::BTreeMap;
 
 use ferret_events::{Event, EventKind, History, Nanos, PrunedEvents, ToleratedCounts, nanos};
-use ferret_reports::{InvariantResult, WitnessEvent, WitnessKind};
+use ferret_record::{InvariantResult, WitnessEvent, WitnessKind};
 use rangemap::RangeSet;
 
 pub(super) use self::messages::pruned_message_reappeared_at;

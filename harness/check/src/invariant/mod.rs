@@ -123,7 +123,7 @@ impl Invariant {
         match (impact_of_one, count) {
             (None, _) | (_, 0) => impact.to_owned(),
             (Some(one), 1) => one.to_owned(),
-            _ => format!("{} {impact}", ferret_reports::grouped(count)),
+            _ => format!("{} {impact}", ferret_record::grouped(count)),
         }
     }
 

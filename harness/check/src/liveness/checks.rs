@@ -3,7 +3,7 @@
 //! All checks share one result, named `liveness`, because programs look it up by that name. The explanation of a
 //! violation ends with a tag such as `[liveness/unsent-delivery]`. Only this file writes and reads that tag.
 
-use ferret_reports::InvariantResult;
+use ferret_record::InvariantResult;
 
 use crate::evidence::verdict::Witness;
 

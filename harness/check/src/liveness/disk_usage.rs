@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_reports::size;
+use ferret_record::size;
 use warren_platform::{GroupId, NodeId, Observation, defaults::PAGE_FILE_BYTES};
 
 use crate::evidence::{

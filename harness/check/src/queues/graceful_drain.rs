@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{EventKind, History, Victim};
-use ferret_reports::InvariantResult;
+use ferret_record::InvariantResult;
 use warren_platform::{NodeId, Observation};
 
 use super::graceful_stop::{FAULT_RECOVERY_NS, unanswered_at_forced_close};

@@ -1,7 +1,7 @@
 //! Tests for client-visible invariants: loss, phantoms, duplicates, order and prefetch.
 
 use Invariant::*;
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::Observation;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use Invariant::Liveness;
 use ferret_events::{Change, ChangeId, ChangeOutcome};
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::Observation;
 
 use super::*;

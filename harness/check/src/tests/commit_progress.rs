@@ -1,7 +1,7 @@
 //! Tests that a queue with a healthy majority must keep committing, even during faults and after membership changes.
 
 use Invariant::Liveness;
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::Observation;
 
 use super::*;

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use proptest::prelude::*;
 use warren_platform::Observation;
 

@@ -50,12 +50,12 @@ fn acks_before_a_graceful_close_must_be_applied() {
     let closed = |story: Story, reason| then(story.lost_with(CHANNEL, reason), &[&[requeued(1), requeued(2)]]);
     let acked = || two_delivered().ack(CHANNEL, 1);
     closed(acked(), "done consuming").rejected(SettleApplied, "closed channel 9 cleanly");
-    closed(acked(), "the client crashed").has_verdict(SettleApplied, ferret_reports::InvariantVerdict::Vacuous);
+    closed(acked(), "the client crashed").has_verdict(SettleApplied, ferret_record::InvariantVerdict::Vacuous);
     let kept = then(acked().lost_with(CHANNEL, "done consuming"), &[&[settled(1)], &[requeued(2)]]);
     kept.accepted(SettleApplied);
     // A fault may have interrupted the close handshake.
     closed(acked().begin_fault(&[Victim::Node(N1)]), "done consuming")
-        .has_verdict(SettleApplied, ferret_reports::InvariantVerdict::Vacuous);
+        .has_verdict(SettleApplied, ferret_record::InvariantVerdict::Vacuous);
 }
 
 #[test]

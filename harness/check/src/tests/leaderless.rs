@@ -1,7 +1,7 @@
 //! Tests that a group with a healthy majority must elect a leader, even when idle.
 
 use Invariant::Liveness;
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::Observation;
 
 use super::*;

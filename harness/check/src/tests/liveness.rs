@@ -1,7 +1,7 @@
 //! Tests that the cluster must recover after the last heal, unless recovery is impossible.
 
 use Invariant::Liveness;
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::Observation;
 
 use super::*;

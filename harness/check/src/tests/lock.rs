@@ -1,7 +1,7 @@
 //! Tests for a one-message queue used as a lock, comparing the broker's holder with the clients' view.
 
 use Invariant::{Lock, SingleOwner};
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::Observation;
 
 use super::*;

@@ -34,7 +34,7 @@ use ferret_events::{
     ChannelId, ClientId, Connection, Delivery, Event, EventKind, History, MessageId, Nanos, NodeDown, PublishOutcome,
     QueueId, Settle, Victim,
 };
-use ferret_reports::{InvariantResult, InvariantVerdict};
+use ferret_record::{InvariantResult, InvariantVerdict};
 use warren_platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState, Term};
 
 use super::{CheckConfig, Invariant, LivenessCheck, check};
@@ -358,7 +358,7 @@ fn every_invariant_is_found_by_its_name_and_an_empty_history_decides_nothing() {
 fn a_liveness_violation_names_its_check_and_keeps_the_name_of_the_result() {
     let story = story().lost_with(PUB, "end of stream").healed().wait(20).drained();
     let result = story.rejected(Invariant::Liveness, " [liveness/unexplained-disconnect]");
-    assert!(ferret_reports::is_reason(&result.reason(), "liveness"));
+    assert!(ferret_record::is_reason(&result.reason(), "liveness"));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests for message ownership, delivery counts and consumer starvation.
 
 use Invariant::*;
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::Observation;
 
 use super::*;

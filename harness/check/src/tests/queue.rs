@@ -1,7 +1,7 @@
 //! Tests for queue order: linearizability and the position of requeued messages.
 
 use Invariant::*;
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::Observation;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Tests that a commit needs a majority of voters and that membership changes happen one at a time.
 
 use Invariant::{Liveness, NoConfirmedLoss, Quorum};
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::Observation;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Tests for Raft's safety properties and for durability across restarts.
 
 use Invariant::*;
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::Observation;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use Invariant::*;
 use ferret_events::{Publishing, QueueRules};
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::{Observation, Reason};
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Tests that every ack, nack and reject takes effect, and that the broker settles nothing else.
 
 use Invariant::SettleApplied;
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::Observation;
 
 use super::*;

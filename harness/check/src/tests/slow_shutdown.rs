@@ -1,7 +1,7 @@
 //! Tests that a node must exit within a time limit after a shutdown request.
 
 use Invariant::Liveness;
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Tests that a leader with a stalled disk must step down.
 
 use Invariant::Liveness;
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::Observation;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! Tests which violations are excused when a voter loses fsynced data.
 
 use Invariant::{CommittedStays, Liveness, NoConfirmedLoss, NoFreshDuplicate, OneLeaderPerTerm};
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::{LogIndex, Observation};
 
 use super::*;

@@ -27,6 +27,7 @@ pub enum FrequentMethod<'a> {
 
 impl<'a> FrequentMethod<'a> {
     /// Parses a method frame's payload. Returns `None` for other methods and for malformed input.
+    #[inline]
     pub fn parse(payload: &'a [u8]) -> Option<Self> {
         let (&id, mut fields) = payload.split_first_chunk()?;
         let rest = &mut fields;
@@ -69,12 +70,14 @@ pub(super) fn read(payload: &[u8]) -> Option<AMQPClass> {
     }))
 }
 
+#[inline]
 fn read_string<'a>(rest: &mut &'a [u8]) -> Option<&'a str> {
     let length = rest.try_get_u8().ok()?;
     str::from_utf8(rest.split_off(..usize::from(length))?).ok()
 }
 
 /// Appends `method` if it is `basic.publish`, `basic.deliver` or `basic.ack`. Returns false for other methods.
+#[inline]
 pub(super) fn write(out: &mut Vec<u8>, method: &AMQPClass) -> bool {
     match method {
         AMQPClass::Basic(AMQPMethod::Publish(Publish { exchange, routing_key, mandatory, immediate })) => {
@@ -108,6 +111,7 @@ pub(super) fn write(out: &mut Vec<u8>, method: &AMQPClass) -> bool {
     true
 }
 
+#[inline]
 fn write_string(out: &mut Vec<u8>, text: &ShortString) {
     out.push(u8::try_from(text.as_str().len()).expect("a short string has 255 bytes at most"));
     out.extend_from_slice(text.as_str().as_bytes());
@@ -122,7 +126,7 @@ mod tests {
     use proptest::{prelude::*, sample::Index};
 
     use super::*;
-    use crate::amqp::codec::generated_bytes;
+    use crate::generated_bytes;
 
     fn method() -> impl Strategy<Value = AMQPClass> {
         let text = || prop_oneof!["(?s).{0,20}", "[a\0]{254,255}"].prop_map(ShortString::from);

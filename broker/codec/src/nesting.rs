@@ -44,8 +44,8 @@ pub(super) fn properties_table(properties: &[u8]) -> Option<&[u8]> {
     (flags & (1 << 13) != 0).then_some(rest)
 }
 
-/// Whether the table that `bytes` begins with nests at most [`LIMIT`] levels, as far as it is well formed.
-pub(super) fn is_shallow(bytes: &[u8]) -> bool {
+/// Whether the table that `bytes` begins with is within the nesting limit, as far as it is well formed.
+pub fn is_shallow(bytes: &[u8]) -> bool {
     walk(bytes).unwrap_or(true)
 }
 

@@ -15,7 +15,7 @@ pub use self::incremental::AvailabilityTracker;
 use crate::Outcome;
 
 /// Reports do not show shorter outages.
-pub(crate) const OUTAGE_MIN_NS: u64 = 200_000_000;
+pub const OUTAGE_MIN_NS: u64 = 200_000_000;
 
 /// A wait of up to this length across the end of the load counts as normal latency, not as waiting for the heal.
 const HEAL_GRACE_NS: u64 = 1_000_000_000;
