@@ -1,0 +1,13 @@
+"""Checks that each Rust item of the last release still exists, with the same signature.
+
+cargo-semver-checks cannot do this: it follows no re-export across crates, and compares no parameter types. This tool
+reads rustdoc's JSON of the release, generates Rust code that uses each item by each of its public paths, and compiles
+that code against the working tree. Hidden items count as released.
+
+It does not check:
+- the values of constants, enum discriminants, the order of fields and variants, or any behaviour;
+- the arguments of macros;
+- whether the result of an `async fn` or an `impl Trait` is `Send`, unless the signature says so;
+- items whose signature has a type without a public path, and the members of such types (`--skipped` lists them);
+- a crate with fewer features than the workspace enables, or on another platform.
+"""

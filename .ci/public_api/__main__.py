@@ -1,0 +1,97 @@
+"""The command line of `.ci/public-api`."""
+
+import argparse
+import hashlib
+import json
+import shlex
+import sys
+import tempfile
+from dataclasses import asdict
+from pathlib import Path
+
+from . import __doc__ as description
+from . import compiler
+from .additions import additions
+from .checks import Check, Generator
+from .interface import Interface, Json
+
+RELEASE = "dd538743"
+
+# A package whose description has these words is not part of the stable interface.
+INTERNAL = "internal to ferret"
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(".ci/public-api", None, description, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("packages", nargs="*", metavar="PACKAGE", help="check only these released packages")
+    parser.add_argument("--verbose", action="store_true", help="print each failed check, and rustc's whole error")
+    parser.add_argument("--skipped", action="store_true", help="only list the items that cannot be checked")
+    parser.add_argument("--added", action="store_true", help="only list the new items that a release would freeze")
+    parser.add_argument("--cache", type=Path, default=Path("target/public-api"), help="where the checks are kept")
+    parser.add_argument(
+        "--build",
+        type=shlex.split,
+        default="cargo check --quiet",
+        metavar="COMMAND",
+        help="the `cargo check` or `cargo clippy` command whose output is reused",
+    )
+    return parser.parse_args()
+
+
+def release_documentation(cargo: str, cache: Path) -> Path:
+    folder = cache / "json"
+    if not folder.exists():
+        compiler.extract(RELEASE, cache / "source")
+        compiler.document(cargo, cache / "source", folder)
+    return folder
+
+
+def generated(cargo: str, cache: Path) -> Json:
+    """Returns the checks of each crate and the skipped items. They are generated again if this tool changes."""
+    sources = b"".join(file.read_bytes() for file in sorted(Path(__file__).parent.glob("*.py")))
+    file = cache / f"checks-{hashlib.sha256(sources).hexdigest()[:16]}.json"
+    if not file.exists():
+        generator = Generator(Interface(release_documentation(cargo, cache)))
+        checks = {name: [asdict(check) for check in generator.checks(name)] for name in generator.interface.crates}
+        file.write_text(json.dumps({"checks": checks, "skipped": sorted(generator.skipped)}))
+    return json.loads(file.read_text())
+
+
+def list_additions(cargo: str, cache: Path) -> None:
+    released = Interface(release_documentation(cargo, cache))
+    packages = compiler.published_packages(Path.cwd())
+    internal = {package["name"].replace("-", "_") for package in packages if INTERNAL in package["description"].lower()}
+    with tempfile.TemporaryDirectory(dir=cache) as scratch:
+        compiler.document(cargo, Path.cwd(), Path(scratch, "json"))
+        current = Interface(Path(scratch, "json"))
+    for path in additions(released, current, internal):
+        print(path)
+
+
+def main() -> int:
+    arguments = parse_arguments()
+    cargo = arguments.build[0]
+    cache = arguments.cache.resolve() / RELEASE
+    if arguments.added:
+        list_additions(cargo, cache)
+        return 0
+    release = generated(cargo, cache)
+    if arguments.skipped:
+        print(*release["skipped"], sep="\n")
+        return 0
+
+    crates = [name.replace("-", "_") for name in arguments.packages] or list(release["checks"])
+    if unknown := set(crates) - set(release["checks"]):
+        sys.exit(f"not in the release {RELEASE}: {', '.join(sorted(unknown))}")
+    checks = [Check(**check) for crate in crates for check in release["checks"][crate]]
+    failures = compiler.failures(checks, compiler.build(arguments.build, arguments.packages))
+    for failure in failures:
+        print(f"{failure.check.subject}\n    {failure.message}")
+        if arguments.verbose:
+            print(f"    {failure.check.code}\n{failure.rendered}")
+    print(f"{len(failures)} of {len(checks)} checks of the release {RELEASE} failed")
+    return 1 if failures else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
