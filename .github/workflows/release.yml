@@ -1,4 +1,4 @@
-# Builds and tests the packages for x86-64 and arm64, and keeps them as artifacts. Publishes nothing.
+# Runs .ci/release. Builds and tests the packages for x86-64 and arm64, and keeps them as artifacts. Publishes nothing.
 name: release
 on:
   push:
@@ -9,16 +9,23 @@ permissions:
   contents: read
 
 jobs:
-  crates:
+  checks:
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    env:
-      RUSTUP_TOOLCHAIN: 1.95.0
+    timeout-minutes: 60
+    # The script installs Debian packages as root. The client suites create network namespaces.
+    container:
+      image: rust:1.95.0-bookworm
+      options: --init --privileged
     steps:
       - uses: actions/checkout@v7
         with:
+          fetch-depth: 0 # .ci/public-api reads the last release from the history.
           persist-credentials: false
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+      - run: git config --global --add safe.directory "$PWD"
       - run: .ci/release
 
   packages:
