@@ -1,4 +1,4 @@
-# The gate of scenarios/gate.toml, shared out over four machines. To be copied: see docs/ferret/sharding.md.
+# The gate of scenarios/gate.toml, shared out over four machines. To be copied: see docs/ferret/ci.md.
 name: gate
 on:
   pull_request:
