@@ -16,7 +16,7 @@ use ferret_app::{Child, Host, Launch, Network, Variables, amqp_variables, defini
 use ferret_engine::{Backend, Faults, Halt, PhaseResult, Scheduler, WorkloadState};
 use ferret_events::{History, Nanos, recorder::Recorder};
 use ferret_model::Scenario;
-use ferret_reports::FaultRecord;
+use ferret_record::FaultRecord;
 use ferret_run::internal::{Management, ManagementError, SimBackend};
 use ferret_sim::SimPlatform;
 use ferret_supervisor::{Config, Supervisor};
@@ -24,7 +24,7 @@ use serde_json::Value;
 use warren_platform::{Listener, NodeId, Platform};
 
 use crate::{
-    Error,
+    error::Error,
     machine::Machine,
     programs::{Ports, Programs, Route},
 };
@@ -49,7 +49,7 @@ pub(crate) struct SimHost<'a> {
 impl<'a> SimHost<'a> {
     pub fn new(mut backend: SimBackend<'a>, scenario: &'a Scenario, config: Config) -> Result<Self, Error> {
         let stop = Arc::clone(&config.stop);
-        let supervisor = Supervisor::new(config).map_err(|error| Error::Application(error.to_string()))?;
+        let supervisor = Supervisor::new(config).map_err(|error| Error::Supervisor { reason: error.to_string() })?;
         let data = supervisor.data_folder().to_owned();
         let programs = Programs::new(supervisor);
         let admin = Machine::add(&mut backend, "the harness");
@@ -66,7 +66,7 @@ impl<'a> SimHost<'a> {
     /// Waits for the nodes, and loads `[cluster] definitions`. The run's clock starts after that.
     pub async fn start_cluster(&mut self) -> PhaseResult<Error> {
         self.wait_for_nodes().await?;
-        let refused = |why: String| Error::Application(format!("cannot load `[cluster] definitions`: {why}"));
+        let refused = |reason| Error::Definitions { reason };
         if let Some((file, _)) = self.scenario.definitions_file().map_err(|error| refused(error.to_string()))? {
             let (import, removed) = definitions::for_test_cluster(&file);
             let request =
@@ -137,7 +137,7 @@ impl Host for SimHost<'_> {
         let machine = Machine::add(&mut self.backend, &format!("{}.app", proxy.name()));
         let mut ports = Vec::new();
         for node in self.all_nodes() {
-            let port = self.programs.supervisor.borrow_mut().listen_delayed().map_err(port_error)?;
+            let port = self.programs.supervisor.borrow_mut().listen_delayed().map_err(Error::Port)?;
             self.ports.borrow_mut().insert(port, Route { proxy: proxy.clone(), machine: Rc::clone(&machine), node });
             ports.push(port);
         }
@@ -145,7 +145,7 @@ impl Host for SimHost<'_> {
     }
 
     async fn free_ports(&mut self, count: usize) -> Result<Vec<u16>, Error> {
-        (0..count).map(|_| self.programs.supervisor.borrow_mut().free_port().map_err(port_error)).collect()
+        (0..count).map(|_| self.programs.supervisor.borrow_mut().free_port().map_err(Error::Port)).collect()
     }
 
     fn data_folder(&self) -> &Path {
@@ -178,10 +178,7 @@ impl Host for SimHost<'_> {
             let management = self.backend.management(CLUSTER_TIMEOUT);
             let probe = async move |platform| management.wait_for_node(&platform, node).await;
             if self.complete(probe).await?.is_none() && self.backend.members().contains(&node) {
-                let why = format!(
-                    "{node} did not accept clients within {CLUSTER_TIMEOUT:?}, so the application cannot be judged"
-                );
-                return Err(Error::Application(why).into());
+                return Err(Error::NodeNotReady { node, timeout: CLUSTER_TIMEOUT }.into());
             }
         }
         Ok(())
@@ -214,7 +211,7 @@ impl Backend for SimHost<'_> {
         self.backend.advance(faults).await.map_err(simulation_error)?;
         match &*self.programs.failure.borrow() {
             _ if self.stop.load(Ordering::Relaxed) => Err(Halt::Interrupted),
-            Some(why) => Err(Error::Application(why.clone()).into()),
+            Some(reason) => Err(Error::Supervisor { reason: reason.clone() }.into()),
             None => Ok(()),
         }
     }
@@ -234,10 +231,6 @@ impl Backend for SimHost<'_> {
 
 fn url(port: u16) -> String {
     format!("amqp://guest:guest@127.0.0.1:{port}")
-}
-
-fn port_error(error: io::Error) -> Error {
-    Error::Application(format!("cannot open a port: {error}"))
 }
 
 fn simulation_error(halt: Halt<ferret_sim::SimError>) -> Halt<Error> {

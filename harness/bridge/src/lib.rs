@@ -4,178 +4,24 @@
 //! (`programs`). Each process has a `machine` in the simulated network, on which its proxy runs. `ferret-app` drives
 //! and judges the run through the `host`, as it does for a live run.
 
+mod compat;
+mod error;
 mod host;
 mod machine;
 mod probe;
 mod programs;
+mod run;
+mod support;
 mod upstream;
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, atomic::AtomicBool},
-    time::Instant,
-};
+pub use self::{compat::*, run::mark_unreplayable};
 
-use ferret_app::{AppRun, Judged, Observations};
-use ferret_check::{CheckConfig, Invariant};
-use ferret_engine::{
-    Clients, Evaluation, Halt, RawRun, RunOptions, RunOutput, evaluate,
-    progress::{Phase, Progress},
-    run_phases,
-};
-use ferret_events::{EventKind, Victim};
-use ferret_model::Scenario;
-use ferret_reports::{InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Verdict};
-use ferret_run::internal::{SimBackend, release_of};
-use ferret_sim::SimError;
-use ferret_supervisor::Config;
-
-use self::host::SimHost;
-pub use self::probe::probe;
-
-/// Why a run could not continue.
-enum Error {
-    Simulation(SimError),
-    /// A message for the user.
-    Application(String),
-}
-
-/// Checks that this machine can run the scenario's processes in virtual time.
-///
-/// # Errors
-/// A message for the user.
-pub fn check_support(scenario: &Scenario) -> Result<(), String> {
-    ferret_app::check_programs(scenario)?;
-    ferret_supervisor::check_support()
-        .map_err(|why| format!("{}: {why}. `ferret doctor` gives the remedy", scenario.path))
-}
-
-/// Like [`ferret_run::run`], for a scenario with processes. All events stay in memory.
-pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> Judged {
-    #[expect(clippy::disallowed_methods, reason = "wall time is only reported")]
-    let began = Instant::now();
-    let scenario = options.scenario_for_seed(scenario, seed);
-    let simulate = || {
-        release_of(&scenario).and(check_support(&scenario)).map_err(Error::Application)?;
-        // The name must be drawn on this thread, whose randomness is real.
-        let data = tempfile::Builder::new().prefix("ferret-").tempdir();
-        let data = data.map_err(|error| Error::Application(format!("cannot create FERRET_DATA: {error}")))?;
-        let own = scenario.clone();
-        let options = *options;
-        let folder = data.path().to_owned();
-        let work = move |stop: &_, progress: &_| execute((&own, seed, &options), folder, stop, progress);
-        let mut judged = ferret_run::on_simulation_thread(seed, stop, progress, work).map_err(Error::Simulation)??;
-        if scenario.application().keeps_data {
-            judged.observations.application.notes.push(format!("FERRET_DATA is kept in {}", data.keep().display()));
-        }
-        Ok(judged)
-    };
-    let mut judged = simulate().unwrap_or_else(|error| {
-        let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };
-        let output = evaluate(Evaluation { scenario: &scenario, seed, options, raw: RawRun::default(), clients });
-        let mut judged = Judged { output, observations: Observations::default() };
-        judged.output.record.scenario.text = ferret_app::mask_scenario(&scenario.text, &scenario.application());
-        judged.output.record.replay = ferret_app::mask_command(&judged.output.record.replay);
-        abandon(&mut judged.output.record, error);
-        judged
-    });
-    judged.output.record.wall_seconds = began.elapsed().as_secs_f64();
-    progress.enter(Phase::Done);
-    judged
-}
-
-/// Marks a run as not replayable, with a warning that gives the reason.
-pub fn mark_unreplayable(record: &mut RunRecord, observations: &mut Observations, why: String) {
-    observations.application.replayable = Some(false);
-    record.invariants.push(InvariantResult {
-        name: "replayable".to_owned(),
-        promise: "the same seed gives the same run".to_owned(),
-        verdict: InvariantVerdict::Holds,
-        required: false,
-        checked: 1,
-        unit: "run".to_owned(),
-        lost: Some("this run is not replayable".to_owned()),
-        explanation: Some(why),
-        witness: Vec::new(),
-    });
-}
-
-fn execute(
-    (scenario, seed, options): (&Scenario, u64, &RunOptions),
-    data: PathBuf,
-    stop: &Arc<AtomicBool>,
-    progress: &Progress,
-) -> Result<Judged, Error> {
-    let config = Config { seed, epoch: ferret_sim::entropy::EPOCH, data, stop: Arc::clone(stop) };
-    let mut host = SimHost::new(SimBackend::new(scenario, seed, options, progress), scenario, config)?;
-    let (played, log) = ferret_run::drive(options, async {
-        if let Err(Halt::Failed(error)) = host.start_cluster().await {
-            return Err(error);
-        }
-        let mut run = AppRun::new(&mut host, scenario, None, stop).await?;
-        let result = run_phases(&mut host, &mut run, progress).await;
-        Ok((run, result))
-    });
-    let (mut run, result) = played?;
-    run.is_complete &= !matches!(result, Ok(false));
-    progress.enter(Phase::Judging);
-    let programs = host.programs.summary();
-    let notes = std::mem::take(&mut host.notes);
-    let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.finish().with_log(log) };
-    if let Err(Error::Simulation(error)) = &result {
-        raw.stopped = false;
-        raw.failure = Some(error.clone());
-    }
-    let zero = raw.load_began.0;
-    let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {
-        let white_box: Vec<Invariant> = REPLICATION_INVARIANTS.into_iter().filter_map(Invariant::from_name).collect();
-        raw.found =
-            ferret_check::check(&raw.history, &CheckConfig { liveness_bound: scenario.run.liveness }, &white_box);
-        // These events number queues and clients as the scenario does, and the application's history does not.
-        raw.history.events.retain(|event| {
-            !matches!(
-                event.kind,
-                EventKind::VoterChanged { .. } | EventKind::FaultHits { victim: Victim::Client(_), .. }
-            )
-        });
-        run.judge(raw, (seed, options), None)
-    });
-    let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu), ..output };
-    observations.application.notes.extend(notes);
-    observations.caveats = programs.caveats;
-    observations.fsyncs = programs.fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
-    if !programs.outside.is_empty() {
-        let why =
-            format!("{}. Start that server in `[[processes]]`, with `role = \"helper\"`", programs.outside.join(", "));
-        mark_unreplayable(&mut output.record, &mut observations, why);
-    }
-    if let Err(error @ Error::Application(_)) = result {
-        abandon(&mut output.record, error);
-    }
-    report_late_wakeups(&mut output.record, &mut observations, programs.late_wakeups);
-    Ok(Judged { output, observations })
-}
-
-/// A late wake-up may be what made the application fail, so such a failure is Ferret's. A pass stays valid.
-fn report_late_wakeups(record: &mut RunRecord, observations: &mut Observations, late_wakeups: Vec<String>) {
-    let mut reasons: Vec<String> = late_wakeups
-        .into_iter()
-        .map(|wakeup| format!("{wakeup}. This is a bug in Ferret. Use `ferret live` to run in real time"))
-        .collect();
-    if record.verdict == Verdict::Pass {
-        observations.application.notes.append(&mut reasons);
-    } else if !reasons.is_empty() {
-        record.invariants.clear();
-        record.verdict = Verdict::Internal;
-        record.reasons = reasons;
-    }
-}
-
-/// Replaces the verdict of a run that ended for a reason other than its faults.
-fn abandon(record: &mut RunRecord, error: Error) {
-    record.invariants.clear();
-    (record.verdict, record.reasons) = match error {
-        Error::Simulation(error) => (Verdict::Internal, vec![format!("the simulation failed: {error}")]),
-        Error::Application(why) => (Verdict::Undecided, vec![why]),
+/// Items for Ferret's own crates. This module is not a stable interface.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        probe::{ProbeError, probe},
+        run::run,
+        support::{SupportError, check_support},
     };
 }

@@ -18,7 +18,7 @@ use std::{
 
 use ferret_app::{Child, Launch, Network, Signal, proxy::Proxy};
 use ferret_run::client_address;
-use ferret_sim::{SimPlatform, Socket, without_watchdog};
+use ferret_sim::{SimPlatform, internal::Socket, without_watchdog};
 use ferret_supervisor::{ConnectionId, Event, ProcessId, Supervisor};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
@@ -42,12 +42,18 @@ pub struct Programs {
 
 #[derive(Default)]
 struct State {
-    processes: BTreeMap<ProcessId, (Launch, Option<ExitStatus>)>,
+    processes: BTreeMap<ProcessId, Spawned>,
     fsyncs: Vec<(u64, String)>,
     readers: BTreeMap<ConnectionId, Waker>,
     writers: BTreeMap<ConnectionId, Waker>,
     /// The simulated socket of each connection.
     sockets: BTreeMap<ConnectionId, Socket>,
+}
+
+struct Spawned {
+    launch: Launch,
+    /// `None` while the process runs.
+    exit: Option<ExitStatus>,
 }
 
 /// The route behind each bridged port.
@@ -72,8 +78,12 @@ pub struct Summary {
 
 impl Programs {
     pub fn new(supervisor: Supervisor) -> Rc<Self> {
-        let (failure, state, changed) = Default::default();
-        Rc::new(Self { supervisor: supervisor.into(), failure, state, changed })
+        Rc::new(Self {
+            supervisor: supervisor.into(),
+            failure: RefCell::default(),
+            state: RefCell::default(),
+            changed: Notify::new(),
+        })
     }
 
     pub fn summary(&self) -> Summary {
@@ -90,7 +100,7 @@ impl Programs {
     pub fn spawn(self: &Rc<Self>, launch: Launch) -> io::Result<Rc<dyn Child>> {
         let id =
             self.change(|supervisor| supervisor.spawn(&launch.name, &launch.words, &launch.env, &launch.folder))?;
-        self.state.borrow_mut().processes.insert(id, (launch, None));
+        self.state.borrow_mut().processes.insert(id, Spawned { launch, exit: None });
         Ok(Rc::new(Process { programs: Rc::clone(self), id }))
     }
 
@@ -128,11 +138,13 @@ impl Programs {
                 Rc::clone(&route.machine).spawn(Box::pin(programs.serve(id, route)));
             }
             Event::Readable(id) => readers.remove(&id).into_iter().for_each(Waker::wake),
-            Event::Output(id, bytes) => processes.get(&id).into_iter().for_each(|(launch, _)| (launch.output)(&bytes)),
-            Event::Synced(id) => fsyncs.extend(processes.get(&id).map(|it| (platform.nanos().0, it.0.name.clone()))),
+            Event::Output(id, bytes) => processes.get(&id).into_iter().for_each(|it| (it.launch.output)(&bytes)),
+            Event::Synced(id) => {
+                fsyncs.extend(processes.get(&id).map(|it| (platform.nanos().0, it.launch.name.clone())))
+            }
             Event::Exited(id, status) => {
                 platform.trace(0, status.into_raw().cast_unsigned().into());
-                processes.entry(id).and_modify(|(_, exit)| *exit = Some(status));
+                processes.entry(id).and_modify(|process| process.exit = Some(status));
             }
         }
     }
@@ -211,7 +223,7 @@ impl Child for Process {
     }
 
     fn status(&self) -> Option<ExitStatus> {
-        self.programs.state.borrow().processes[&self.id].1
+        self.programs.state.borrow().processes[&self.id].exit
     }
 
     fn sleeps(&self) -> Vec<ferret_app::Sleep> {

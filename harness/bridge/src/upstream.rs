@@ -13,7 +13,10 @@ use std::{
 };
 
 use ferret_app::{Network, Stream};
-use ferret_sim::{KeepAlive, LocalBoxFuture, SimStream, SocketTimeouts};
+use ferret_sim::{
+    LocalBoxFuture, SimStream,
+    internal::{KeepAlive, SocketTimeouts},
+};
 use ferret_supervisor::TcpTimeouts;
 use rustix::io::Errno;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_events::{
     ChannelId, Delivery, Event, EventKind, History, MessageId, Nanos, Overview, PrunedEvents, QueueId, Settle,
 };
-use ferret_reports::{Channel, EventLog, Outcome, PrunedSummary, Publish, Receipt, ReplicaEvent, ReplicaKind, Settled};
+use ferret_record::{Channel, EventLog, Outcome, PrunedSummary, Publish, Receipt, ReplicaEvent, ReplicaKind, Settled};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::measure;
@@ -270,7 +270,9 @@ fn number_messages(builder: &mut EventLogBuilder) {
         let sent: BTreeMap<u64, u64> = builder.sent[&key].iter().map(|sent| (sent.tag, sent.number)).collect();
         for row in received {
             let receipt = &builder.log.receipts[row];
-            if let (Some(publish), Some(number)) = (receipt.publish, sent.get(&receipt.tag)) {
+            if let Some(publish) = receipt.publish
+                && let Some(number) = sent.get(&receipt.tag)
+            {
                 let publish = &mut builder.log.publishes[publish as usize];
                 if publish.number == 0 {
                     publish.number = *number;

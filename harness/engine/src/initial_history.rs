@@ -101,7 +101,8 @@ fn publishing(scenario: &Scenario) -> Vec<Publishing> {
         });
         let ttl_ms = expires.map(millis);
         let delay_ms = delay.map(millis);
-        if taken_by.is_some() || ttl_ms.is_some() || delay_ms.is_some() {
+        let has_settings = taken_by.is_some() || ttl_ms.is_some() || delay_ms.is_some();
+        if has_settings {
             let how = |client| Publishing { client: ClientId(client), taken_by: taken_by.clone(), ttl_ms, delay_ms };
             publishing.extend((first..first + count).map(how));
         }

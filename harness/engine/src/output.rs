@@ -7,7 +7,7 @@ use ferret_events::{
     History, Nanos, Spool,
     simulation::{LogLine, Packet, SimError, TraceEvent},
 };
-use ferret_reports::{ChaosRecord, FaultRecord, InvariantResult, RunRecord};
+use ferret_record::{ChaosRecord, FaultRecord, InvariantResult, RunRecord};
 
 /// The raw results of a run, before the invariants are checked.
 #[derive(Default)]

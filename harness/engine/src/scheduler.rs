@@ -22,7 +22,7 @@ use ferret_model::{
     faults::{ResolvedTargets, format_duration},
     resolve,
 };
-use ferret_reports::FaultRecord;
+use ferret_record::FaultRecord;
 use warren_platform::NodeId;
 
 use self::{triggers::TriggerTracker, victims::victims};

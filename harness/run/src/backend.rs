@@ -21,7 +21,7 @@ use ferret_engine::{
 };
 use ferret_events::{ClusterView, Event, EventKind, History, Nanos, recorder::Recorder};
 use ferret_model::Scenario;
-use ferret_reports::{ChaosRecord, InvariantVerdict};
+use ferret_record::{ChaosRecord, InvariantVerdict};
 use ferret_sim::{ChaosCount, LogLine, MachineId, SimError, StreamConfig, TraceMode, World, WorldConfig, stable_hash};
 use ferret_workload::{
     Phase, WorkloadState,
@@ -32,7 +32,7 @@ use warren_platform::{Chaos, NodeId, Observation};
 use self::recovery::{EVENTS_MAX, Replicas};
 use super::{event_sink::BatchSender, machines, nodes, samples::Sampler};
 use crate::{
-    faults::Nemesis,
+    faults::{Machines, Nemesis},
     model::{self, ModelGroups},
     tenants::{Tenants, has_client_for},
 };
@@ -167,9 +167,8 @@ impl<'a> SimBackend<'a> {
             .then(|| Tenants::add(&world, &scenario, &workload_state));
         let sampler = Sampler::new(&nodes, clients.values().flatten().copied());
         let drawn = scenario.draw(seed);
-        let machines = (nodes.clone(), clients, controls);
-        let cluster = (world.clone(), view.clone());
-        let nemesis = Nemesis::new(cluster, recorder.clone(), scenario.clone(), machines, operator, drawn);
+        let machines = Machines { world: world.clone(), nodes: nodes.clone(), clients, controls, operator };
+        let nemesis = Nemesis::with_steps(machines, scenario.clone(), recorder.clone(), view.clone(), drawn);
         Self {
             progress,
             until: options.until,
@@ -234,8 +233,8 @@ impl<'a> SimBackend<'a> {
 
     fn flush_events(&mut self) {
         let held = self.recorder.with(|history| history.events.len());
-        let handover = self.handover.as_mut().filter(|handover| handover.is_due(held));
-        let (Some(handover), Some(zero)) = (handover, self.workload_state.load_began.get()) else { return };
+        let Some(handover) = self.handover.as_mut().filter(|handover| handover.is_due(held)) else { return };
+        let Some(zero) = self.workload_state.load_began.get() else { return };
         let mut batch = self.nemesis.scheduler.release_history();
         self.released.take_if(|released| released.len() + batch.events.len() > EVENTS_MAX);
         self.released.iter_mut().for_each(|released| released.extend_from_slice(&batch.events));
@@ -275,7 +274,7 @@ impl<'a> SimBackend<'a> {
         trace.iter_mut().for_each(|event| event.at = event.at.since(zero));
         history.faults = faults.iter().map(|fault| fault.description.clone()).collect();
         let chaos = match self.scenario.run.chaos > 0.0 {
-            true => self.world.chaos().into_iter().map(chaos_record).collect(),
+            true => self.world.chaos().into_iter().map(|(point, count)| chaos_record(point, count)).collect(),
             false => Vec::new(),
         };
         RawRun {
@@ -300,7 +299,7 @@ impl<'a> SimBackend<'a> {
     }
 }
 
-fn chaos_record((point, ChaosCount { asked, fired }): (Chaos, ChaosCount)) -> ChaosRecord {
+fn chaos_record(point: Chaos, ChaosCount { asked, fired }: ChaosCount) -> ChaosRecord {
     ChaosRecord { point: point.name().into(), sentence: point.describe().into(), asked, fired }
 }
 

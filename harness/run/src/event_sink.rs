@@ -83,9 +83,9 @@ impl EventSink {
         self.record(&last);
         let History { events, stored_at_end, samples, .. } = last;
         let mut history = History { stored_at_end, samples, ..self.checker.finish(events) };
-        let mut figures = self.meter.finish(&history);
-        history.forgotten.overview = std::mem::take(&mut figures.overview);
-        (history, figures, self.spool.map(SpoolWriter::finish))
+        let mut metrics = self.meter.finish(&history);
+        history.forgotten.overview = std::mem::take(&mut metrics.overview);
+        (history, metrics, self.spool.map(SpoolWriter::finish))
     }
 
     fn record(&mut self, batch: &History) {

@@ -47,7 +47,7 @@ pub mod internal {
         },
         bare::bare,
         machines::add_clients,
-        nodes::release_of,
+        nodes::{ReleaseError, release_of},
         runner::run,
     };
 }

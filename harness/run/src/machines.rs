@@ -62,7 +62,7 @@ pub fn add_clients<V: ClientHost>(
     workload: &Rc<WorkloadState>,
     view: &Rc<RefCell<ClusterView>>,
 ) -> (BTreeMap<String, Vec<MachineId>>, PublisherControls) {
-    let mut conducts = PublisherControls::new();
+    let mut controls = PublisherControls::new();
     let machines = BTreeMap::new();
     let queues = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
     let mut builder = ClientBuilder {
@@ -119,7 +119,7 @@ pub fn add_clients<V: ClientHost>(
             }
             let machine =
                 builder.add(&group.name, move |platform, workload| publisher::run(platform, plan.clone(), workload));
-            conducts.insert(machine, conduct);
+            controls.insert(machine, conduct);
         }
     }
     for group in &scenario.consumers {
@@ -131,7 +131,9 @@ pub fn add_clients<V: ClientHost>(
             role.until = group.until;
             role.setup.confirms = group.habits.forward.is_some();
             role.setup.transactions = group.habits.transactions;
-            if group.habits != ConsumerBehavior::default() || group.channels > 1 || !group.also.is_empty() {
+            let needs_native_client =
+                group.habits != ConsumerBehavior::default() || group.channels > 1 || !group.also.is_empty();
+            if needs_native_client {
                 role.kind = ClientKind::Native;
             }
             let forward = group.habits.forward.map(|to| (queue_id(to), Route::to(&scenario.queues[to].name)));
@@ -204,7 +206,7 @@ pub fn add_clients<V: ClientHost>(
     if scenario.needs_setup() {
         builder.add_admins();
     }
-    (builder.machines, conducts)
+    (builder.machines, controls)
 }
 
 /// Returns the setup of a channel that only declares `queue`. `names` lists all queues of the scenario.

@@ -5,7 +5,7 @@ use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
 use ferret_check::check_exercises;
 use ferret_events::Nanos;
 use ferret_model::{DISK_UNLIMITED, Scenario};
-use ferret_reports::InvariantResult;
+use ferret_record::InvariantResult;
 use ferret_sim::World;
 use ferret_workload::{
     WorkloadState,

@@ -70,26 +70,33 @@ pub fn register_releases(releases: Vec<Release>) {
     let _ = RELEASES.set(releases);
 }
 
+/// The scenario in the file `path` begins with a release that this program does not include.
+#[derive(Debug, thiserror::Error)]
+pub enum ReleaseError {
+    #[error(
+        "{path}: its cluster begins with Warren {name}, and this program includes only the current release: \
+         `cargo run --release -p ferret-upgrades --`, used instead of `ferret`, includes older releases"
+    )]
+    NoOlderReleases { path: String, name: String },
+    #[error("{path}: there is no Warren {name} in this program, only {}", known.join(", "))]
+    Unknown { path: String, name: String, known: Vec<&'static str> },
+}
+
 /// Returns the older release that the scenario's cluster starts with, if it names one.
 ///
 /// # Errors
-/// Returns a message if this program does not include that release.
-pub fn release_of(scenario: &Scenario) -> Result<Option<Release>, String> {
+/// If this program does not include that release.
+pub fn release_of(scenario: &Scenario) -> Result<Option<Release>, ReleaseError> {
     let Some(name) = &scenario.from else { return Ok(None) };
     let releases = RELEASES.get().map_or(&[][..], Vec::as_slice);
-    let found = releases.iter().find(|release| release.name == name);
-    found.copied().map(Some).ok_or_else(|| {
-        let path = &scenario.path;
-        match releases {
-            [] => format!(
-                "{path}: its cluster begins with Warren {name}, and this program includes only the current release: \
-                 `cargo run --release -p ferret-upgrades --`, used instead of `ferret`, includes older releases"
-            ),
-            [..] => {
-                let known: Vec<&str> = releases.iter().map(|release| release.name).collect();
-                format!("{path}: there is no Warren {name} in this program, only {}", known.join(", "))
-            }
-        }
+    if let Some(release) = releases.iter().find(|release| release.name == name) {
+        return Ok(Some(*release));
+    }
+    let path = scenario.path.clone();
+    let name = name.clone();
+    Err(match releases {
+        [] => ReleaseError::NoOlderReleases { path, name },
+        [..] => ReleaseError::Unknown { path, name, known: releases.iter().map(|release| release.name).collect() },
     })
 }
 
@@ -215,7 +222,7 @@ mod tests {
         let mut scenario = Scenario::parse("up.toml", text).expect("it is valid");
         assert!(release_of(&scenario).is_ok_and(|release| release.is_none()));
         scenario.from = Some("4a93df2".to_owned());
-        let why = release_of(&scenario).expect_err("no test registers a release");
+        let why = release_of(&scenario).expect_err("no test registers a release").to_string();
         assert!(why.contains("4a93df2") && why.contains("ferret-upgrades"), "{why}");
     }
 }

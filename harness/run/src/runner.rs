@@ -37,54 +37,75 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
         if scenario.has_processes() {
             return Err(SimError::Engine("a scenario with `[[processes]]` needs `ferret::bridge::run`".to_owned()));
         }
-        release_of(&scenario).map_err(SimError::Release)?;
+        release_of(&scenario).map_err(|error| SimError::Release(error.to_string()))?;
         let scenario = scenario.clone();
         let options = *options;
-        on_simulation_thread(seed, stop, progress, move |stop, progress| {
-            (backend::execute(&scenario, seed, &options, handover, stop, progress), thread_cpu())
+        on_simulation_thread(seed, stop, progress, move |stop, progress| Simulated {
+            raw: backend::execute(&scenario, seed, &options, handover, stop, progress),
+            cpu: thread_cpu(),
         })
     };
-    let (raw, sink, sink_cpu) = match options.hold {
+    let (simulated, consumed) = match options.hold {
         Some(hold) => with_event_sink(&scenario, hold, options.spool, execute),
-        None => (execute(None), None, None),
+        None => (execute(None), Consumed::default()),
     };
-    let sink = sink.filter(|_| raw.is_ok());
-    let (mut raw, cpu) = raw.unwrap_or_else(|error| (RawRun { failure: Some(error), ..RawRun::default() }, None));
+    let sink = consumed.sink.filter(|_| simulated.is_ok());
+    let Simulated { mut raw, cpu } = simulated
+        .unwrap_or_else(|error| Simulated { raw: RawRun { failure: Some(error), ..RawRun::default() }, cpu: None });
     progress.enter(Phase::Judging);
     let evaluation = |raw| Evaluation { scenario: &scenario, seed, options, raw, clients: Clients::Builtin };
     let mut output = match sink {
         Some(sink) => {
-            let (history, figures, spool) = sink.finish(std::mem::take(&mut raw.history));
-            RunOutput { spool, ..evaluate_measured(evaluation(RawRun { history, ..raw }), figures) }
+            let (history, metrics, spool) = sink.finish(std::mem::take(&mut raw.history));
+            RunOutput { spool, ..evaluate_measured(evaluation(RawRun { history, ..raw }), metrics) }
         }
         None => evaluate(evaluation(raw)),
     };
-    output.cpu = cpu.map(|cpu| cpu + sink_cpu.unwrap_or_default());
+    output.cpu = cpu.map(|cpu| cpu + consumed.cpu.unwrap_or_default());
     output.record.wall_seconds = began.elapsed().as_secs_f64();
     progress.enter(Phase::Done);
     output
 }
 
-/// Calls `execute` while an event sink consumes batches of events on another thread. Returns the result, the sink if it
-/// received any events, and the sink's CPU time.
-fn with_event_sink<T>(
+/// The result of the simulation's thread.
+struct Simulated {
+    raw: RawRun,
+    cpu: Option<Duration>,
+}
+
+/// The result of the event sink's thread.
+#[derive(Default)]
+struct Consumed {
+    /// `None` if the run sent no batch.
+    sink: Option<EventSink>,
+    cpu: Option<Duration>,
+}
+
+/// Calls `execute` while an event sink consumes batches of events on another thread.
+fn with_event_sink(
     scenario: &Scenario,
     hold: usize,
     spool: Option<&Path>,
-    execute: impl FnOnce(Option<BatchSender>) -> Result<T, SimError>,
-) -> (Result<T, SimError>, Option<EventSink>, Option<Duration>) {
+    execute: impl FnOnce(Option<BatchSender>) -> Result<Simulated, SimError>,
+) -> (Result<Simulated, SimError>, Consumed) {
     let (handover, batches) = BatchSender::new(hold);
     thread::scope(|scope| {
-        let serve = move || (EventSink::serve(&batches, scenario, spool), thread_cpu());
-        let sink = match thread::Builder::new().name("clerk".to_owned()).spawn_scoped(scope, serve) {
-            Ok(sink) => sink,
-            Err(error) => return (Err(ferret_sim::spawn_error(error)), None, None),
+        let serve = move || Consumed { sink: EventSink::serve(&batches, scenario, spool), cpu: thread_cpu() };
+        let consumer = match thread::Builder::new().name("event sink".to_owned()).spawn_scoped(scope, serve) {
+            Ok(consumer) => consumer,
+            Err(error) => return (Err(ferret_sim::spawn_error(error)), Consumed::default()),
         };
-        let raw = execute(Some(handover.clone()));
+        let simulated = execute(Some(handover.clone()));
         handover.close();
-        let (sink, cpu) = sink.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        (raw, sink, cpu)
+        (simulated, consumer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
+}
+
+/// The copies of a run's stop flag and progress that the simulation's thread owns.
+#[derive(Default)]
+struct Relayed {
+    stop: Arc<AtomicBool>,
+    progress: Progress,
 }
 
 /// Runs the simulation on a thread that is abandoned if a tick times out. That thread cannot borrow from the caller, so
@@ -98,14 +119,14 @@ pub fn on_simulation_thread<T: Send + 'static>(
     progress: &Progress,
     work: impl FnOnce(&Arc<AtomicBool>, &Progress) -> T + Send + 'static,
 ) -> Result<T, SimError> {
-    let shared = Arc::new((Arc::new(AtomicBool::new(false)), Progress::default()));
+    let shared = Arc::new(Relayed::default());
     let relay = || {
-        shared.0.store(stop.load(Ordering::Relaxed), Ordering::Relaxed);
-        progress.set_virtual_time(shared.1.virtual_time());
-        progress.enter(shared.1.phase());
+        shared.stop.store(stop.load(Ordering::Relaxed), Ordering::Relaxed);
+        progress.set_virtual_time(shared.progress.virtual_time());
+        progress.enter(shared.progress.phase());
     };
     let thread_shared = Arc::clone(&shared);
-    let simulate = move || work(&thread_shared.0, &thread_shared.1);
+    let simulate = move || work(&thread_shared.stop, &thread_shared.progress);
     relay();
     let raw = ferret_sim::run_watched(seed, TICK_TIMEOUT, simulate, relay);
     relay();

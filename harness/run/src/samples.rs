@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{Nanos, Samples, Stored};
-use ferret_reports::{DiskSample, LinkSample};
+use ferret_record::{DiskSample, LinkSample};
 use ferret_sim::{DiskCounters, LinkCounters, MachineId, World};
 use warren::storage::{PAGE_FILE_PREFIX, RESERVE_FILE};
 use warren_platform::NodeId;

@@ -5,7 +5,7 @@ use std::{cell::RefCell, rc::Rc};
 use ferret_check::{Invariant, check_tenants};
 use ferret_events::{Nanos, tenant::Call};
 use ferret_model::{Action, Scenario};
-use ferret_reports::InvariantResult;
+use ferret_record::InvariantResult;
 use ferret_sim::World;
 use ferret_workload::{WorkloadState, tenant};
 

@@ -48,7 +48,10 @@ impl IdleTime {
     }
 
     pub(super) fn before_step(&self) {
-        if let (Some(runtime), lag @ 1..) = (self.runtime.get(), self.lag_ns.take()) {
+        let lag = self.lag_ns.take();
+        if lag > 0
+            && let Some(runtime) = self.runtime.get()
+        {
             let _entered = runtime.enter();
             // The first poll moves the clock. A second one would only yield.
             let _ = pin!(tokio::time::advance(Duration::from_nanos(lag))).poll(&mut Context::from_waker(Waker::noop()));

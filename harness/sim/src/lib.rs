@@ -46,8 +46,6 @@ pub use machine::MachineCounters;
 pub use net::{
     Bandwidth, LinkCounters, Packet, PacketKind, PacketOutcome, Reorder, SimListener, SimStream, StreamConfig,
 };
-#[doc(hidden)]
-pub use net::{KeepAlive, Socket, SocketTimeouts};
 pub use platform::SimPlatform;
 pub use processor::ProcessorCounters;
 pub use stable_hash::stable_hash;
@@ -57,6 +55,15 @@ pub use world::{ObservationSink, World, WorldConfig};
 
 #[doc(hidden)]
 pub use crate::compat::root::*;
+
+/// Items for Ferret's own crates. This module is not a stable interface.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::net::{
+        stream::Socket,
+        timeouts::{KeepAlive, SocketTimeouts},
+    };
+}
 
 /// A boxed future that need not be `Send`, as run by a simulated process.
 pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;

@@ -77,9 +77,16 @@ pub(super) struct Machine {
     noop_abort_handle: OnceCell<AbortHandle>,
 }
 
+/// The number and the host name of a machine, and the node id that its process sees.
+pub(super) struct Identity {
+    pub id: MachineId,
+    pub name: String,
+    pub node: NodeId,
+}
+
 impl Machine {
     pub(super) fn new(
-        (id, name, node): (MachineId, String, NodeId),
+        Identity { id, name, node }: Identity,
         world: Rc<Shared>,
         kernel: Kernel,
         disk: DiskState,

@@ -39,7 +39,9 @@ impl SharedHost {
         let mut timer = world.upgrade().map(|world| KernelTimer::new(&world));
         poll_fn(|context| {
             self.spawn_new_kernels(context);
-            if let (Some(world), Some(timer)) = (world.upgrade(), &mut timer) {
+            if let Some(world) = world.upgrade()
+                && let Some(timer) = &mut timer
+            {
                 deliver_packets(context, &world, timer);
             }
             Poll::Pending

@@ -20,7 +20,7 @@ use super::{
     entropy,
     idle::IdleTime,
     isolate::panic_message,
-    machine::{Boot, Machine},
+    machine::{Boot, Identity, Machine},
     net::{ConnectionId, Kernel, Stack, TransitQueue, Wire},
     rng::SimRng,
     shared_host::SharedHost,
@@ -257,11 +257,9 @@ impl World {
         let id = MachineId(shared.machines.borrow().len() as u32);
         let seed = self.0.config.seed;
         let stream = u64::from(id.0) * 2;
-        let WorldConfig { disk_sync, disk_sector, disk_size, .. } = &self.0.config;
-        let kind = (disk_sync.clone(), *disk_sector, *disk_size);
-        let disk = DiskState::new(id, Rc::clone(shared), SimRng::new(seed, stream + 1), kind);
+        let disk = DiskState::new(id, Rc::clone(shared), SimRng::new(seed, stream + 1), &self.0.config);
         let machine = Rc::new(Machine::new(
-            (id, name.to_owned(), node),
+            Identity { id, name: name.to_owned(), node },
             Rc::clone(shared),
             Kernel::new(Stack::new(id, self.0.config.streams.clone())),
             disk,

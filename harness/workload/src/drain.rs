@@ -16,6 +16,7 @@ use warren_platform::{NodeId, Platform};
 use super::{
     ClientConfig, PHASE_POLL, Phase, RECONNECT_DELAY, WorkloadState, dead_letters, delivery,
     link::{Incoming, Link, LinkEvent},
+    link_error::LinkError,
 };
 #[doc(hidden)]
 pub use crate::compat::drain::*;
@@ -63,10 +64,12 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, workload: Rc<Workloa
         let all_seen = workload.recorder.confirmed_unseen() == 0 && (rounds > 1 || !plan.twice);
         // A length-limited queue accepts dead letters and delayed messages a few at a time, and appears empty in
         // between.
-        if !all_seen && last_round && workload.recorder.confirmed_unseen() < unseen {
+        let is_still_receiving = !all_seen && workload.recorder.confirmed_unseen() < unseen;
+        if last_round && is_still_receiving {
             errors.push("messages still came in the last round".to_owned());
         }
-        if errors.is_empty() && (all_seen || last_round) {
+        let needs_no_more_rounds = all_seen || last_round;
+        if errors.is_empty() && needs_no_more_rounds {
             break true;
         }
         if elapsed >= plan.limit * DRAIN_LIMIT_FACTOR_MAX {
@@ -84,7 +87,7 @@ async fn drain_through<P: Platform>(
     node: NodeId,
     address: &str,
     workload: &WorkloadState,
-) -> Result<(), String> {
+) -> Result<(), LinkError> {
     let mut link = role.open(platform, workload, address).await?;
     let refuses_get = refuses_get(role, &link);
     if refuses_get {
@@ -103,7 +106,10 @@ async fn drain_through<P: Platform>(
     if result.is_ok() {
         link.close().await;
     }
-    let reason = result.clone().err().unwrap_or_else(|| CloseReason::FoundEmpty.to_string());
+    let reason = match &result {
+        Ok(()) => CloseReason::FoundEmpty.to_string(),
+        Err(error) => error.to_string(),
+    };
     workload.recorder.record(EventKind::ChannelLost { channel, reason });
     result
 }
@@ -122,21 +128,24 @@ async fn empty_by_consuming<P: Platform>(
     workload: &WorkloadState,
     link: &mut Link,
     channel: ChannelId,
-) -> Result<(), String> {
+) -> Result<(), LinkError> {
     let queue = role.queue;
     let prefetch = role.setup.prefetch;
     workload.recorder.record(EventKind::Subscribe { channel, queue, prefetch, no_ack: false });
     link.consume(&role.setup.queue, false);
     let mut timeout = REPLY_TIMEOUT;
-    let mut result = Err(CloseReason::DrainConsumeTimeout.to_string());
+    let mut result = Err(LinkError::Ended(CloseReason::DrainConsumeTimeout));
     loop {
         match next_event(platform, link, timeout).await {
-            Some(LinkEvent::Consuming(_)) => (timeout, result) = (IDLE_TIMEOUT, Ok(())),
+            Some(LinkEvent::Consuming(_)) => {
+                timeout = IDLE_TIMEOUT;
+                result = Ok(());
+            }
             Some(LinkEvent::Delivered(incoming)) => {
                 record_and_ack(workload, link, channel, queue, &incoming);
-                result = Err(CloseReason::NotEmptyYet.to_string());
+                result = Err(LinkError::Ended(CloseReason::NotEmptyYet));
             }
-            Some(LinkEvent::Closed(reason)) => return Err(reason),
+            Some(LinkEvent::Closed(reason)) => return Err(LinkError::Reported { reason }),
             Some(_) => {}
             None => return result,
         }
@@ -151,7 +160,7 @@ async fn empty_queue<P: Platform>(
     workload: &WorkloadState,
     link: &mut Link,
     channel: ChannelId,
-) -> Result<(), String> {
+) -> Result<(), LinkError> {
     let queue = role.queue;
     workload.recorder.record(EventKind::Get { channel, queue, no_ack: false });
     link.get(&role.setup.queue, false);
@@ -166,9 +175,9 @@ async fn empty_queue<P: Platform>(
             dead_letters::record_origin(workload, channel, &incoming);
             ack(workload, link, channel, &incoming);
         }
-        Some(LinkEvent::Closed(reason)) => return Err(reason),
-        Some(_) => return Err("an answer that nobody asked for".into()),
-        None => return Err(CloseReason::DrainGetTimeout.to_string()),
+        Some(LinkEvent::Closed(reason)) => return Err(LinkError::Reported { reason }),
+        Some(_) => return Err(LinkError::UnrequestedReply),
+        None => return Err(LinkError::Ended(CloseReason::DrainGetTimeout)),
     }
     let prefetch = role.setup.prefetch;
     workload.recorder.record(EventKind::Subscribe { channel, queue, prefetch, no_ack: false });
@@ -176,9 +185,9 @@ async fn empty_queue<P: Platform>(
     loop {
         match next_event(platform, link, IDLE_TIMEOUT).await {
             Some(LinkEvent::Delivered(incoming)) => record_and_ack(workload, link, channel, queue, &incoming),
-            Some(LinkEvent::Closed(reason)) => return Err(reason),
+            Some(LinkEvent::Closed(reason)) => return Err(LinkError::Reported { reason }),
             Some(_) => {}
-            None => return Err(CloseReason::NotEmptyYet.to_string()),
+            None => return Err(LinkError::Ended(CloseReason::NotEmptyYet)),
         }
     }
 }

@@ -22,6 +22,7 @@ use warren_platform::Platform;
 use super::{
     lapin::{self, Connection, Options},
     link::{Incoming, LinkEvent, LinkSetup, Route},
+    link_error::LinkError,
     native,
 };
 
@@ -54,21 +55,22 @@ impl LapinLink {
     /// Connects and prepares the channel.
     ///
     /// # Errors
-    /// Returns the error message from lapin or the platform.
-    pub async fn open<P: Platform>(platform: &P, address: &str, setup: &LinkSetup) -> Result<Self, String> {
+    /// The error from lapin or the platform.
+    #[doc(hidden)]
+    pub async fn connect<P: Platform>(platform: &P, address: &str, setup: &LinkSetup) -> Result<Self, LinkError> {
         let opening = async {
-            let stream = platform.connect(address).await.map_err(|error| format!("connect: {error}"))?;
+            let stream = platform.connect(address).await.map_err(LinkError::Connect)?;
             let mut options = Options { poll_every: Some(POLL_EVERY), ..Options::default() };
             options.uri.query.frame_max = Some(FRAME_MAX);
-            let connection = lapin::connect(platform, stream, options).await.map_err(|error| error.to_string())?;
+            let connection = lapin::connect(platform, stream, options).await.map_err(LinkError::Lapin)?;
             let prepared = connection.watch(prepare(&connection, setup)).await;
-            let channel = prepared.map_err(|error| error.to_string())?;
-            Ok::<_, String>((connection, channel))
+            let channel = prepared.map_err(LinkError::Lapin)?;
+            Ok::<_, LinkError>((connection, channel))
         };
         let (connection, channel) = tokio::select! {
             biased;
             opened = opening => opened?,
-            () = platform.sleep(OPEN_TIMEOUT) => return Err(CloseReason::OpenTimeout.to_string()),
+            () = platform.sleep(OPEN_TIMEOUT) => return Err(LinkError::Ended(CloseReason::OpenTimeout)),
         };
         let connection = Rc::new(connection);
         let (commands, queue) = mpsc::unbounded_channel();

@@ -13,6 +13,7 @@ pub mod getter;
 pub mod lapin;
 pub mod lapin_link;
 pub mod link;
+mod link_error;
 pub mod lock;
 pub mod model;
 pub mod native;
@@ -30,9 +31,18 @@ use ferret_model::ClientKind;
 use tokio::sync::oneshot;
 use warren_platform::{NodeId, Platform};
 
-use self::link::{Link, LinkEvent, LinkSetup};
+use self::{
+    link::{Link, LinkEvent, LinkSetup},
+    link_error::LinkError,
+};
 #[doc(hidden)]
 pub use crate::compat::root::*;
+
+/// Items for Ferret's own crates. This module is not a stable interface.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::link_error::LinkError;
+}
 
 /// How long a client waits before it connects to the next node.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
@@ -91,8 +101,8 @@ impl ClientConfig {
             *attempt += 1;
             match self.open(platform, workload, &address).await {
                 Ok(link) => return Some((link, workload.recorder.channel_opened(self.client, node), node)),
-                Err(reason) => {
-                    tracing::debug!(client = self.client.0, node = node.0, reason, "could not connect");
+                Err(error) => {
+                    tracing::debug!(client = self.client.0, node = node.0, %error, "could not connect");
                     platform.sleep(RECONNECT_DELAY).await;
                 }
             }
@@ -100,9 +110,14 @@ impl ClientConfig {
         None
     }
 
-    async fn open<P: Platform>(&self, platform: &P, workload: &WorkloadState, address: &str) -> Result<Link, String> {
+    async fn open<P: Platform>(
+        &self,
+        platform: &P,
+        workload: &WorkloadState,
+        address: &str,
+    ) -> Result<Link, LinkError> {
         let declaring = self.record_declare_request(workload);
-        let link = Link::open(self.kind, platform, address, &self.setup).await;
+        let link = Link::connect(self.kind, platform, address, &self.setup).await;
         record_declare_outcome(workload, declaring, link.is_ok());
         link
     }
@@ -113,9 +128,7 @@ impl ClientConfig {
         let change = Change::DeclareQueue { queue: self.queue };
         (workload.records_changes && self.setup.declare).then(|| workload.recorder.change_asked(self.client, change))
     }
-}
 
-impl ClientConfig {
     /// Opens more channels on `link`'s connection, one at a time, until there are `count` including the first.
     async fn open_extra_channels<P: Platform>(
         &self,

@@ -8,6 +8,7 @@ use warren_platform::Platform;
 
 use super::{
     lapin_link::LapinLink,
+    link_error::LinkError,
     native::{NativeLink, Request},
 };
 
@@ -112,17 +113,17 @@ impl Link {
     /// Connects to `address` and prepares the channel.
     ///
     /// # Errors
-    /// Returns a description for the history if the connection is refused, times out, is reset or is closed by the
-    /// broker.
-    pub async fn open<P: Platform>(
+    /// If the connection is refused, times out, is reset or is closed by the broker.
+    #[doc(hidden)]
+    pub async fn connect<P: Platform>(
         kind: ClientKind,
         platform: &P,
         address: &str,
         setup: &LinkSetup,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, LinkError> {
         match kind {
-            ClientKind::Native => NativeLink::open(platform, address, setup).await.map(Self::Native),
-            ClientKind::Lapin => LapinLink::open(platform, address, setup).await.map(Self::Lapin),
+            ClientKind::Native => NativeLink::connect(platform, address, setup).await.map(Self::Native),
+            ClientKind::Lapin => LapinLink::connect(platform, address, setup).await.map(Self::Lapin),
         }
     }
 

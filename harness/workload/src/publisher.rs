@@ -85,8 +85,8 @@ impl PublisherPlan {
 pub async fn run<P: Platform>(platform: P, plan: PublisherPlan, workload: Rc<WorkloadState>) {
     let _busy = BusyGuard::new(&workload);
     let rng = Pcg64::new(u128::from(platform.random()), 0);
-    let (retries, leaving) = Default::default();
-    let mut publisher = Publisher { platform, plan, workload, rng, retries, blocked: false, leaving };
+    let mut publisher =
+        Publisher { platform, plan, workload, rng, retries: VecDeque::new(), blocked: false, leaving: Rc::default() };
     publisher.run().await;
 }
 
@@ -325,7 +325,8 @@ impl<P: Platform> Publisher<P> {
             let loading = self.workload.phase.get() == Phase::Load && !self.workload.is_past(self.plan.role.until);
             // A blocked publisher waits for `connection.unblocked`, at most until the drain begins.
             let held_back = self.blocked && self.workload.phase.get() < Phase::Drain;
-            if !loading && outstanding.is_empty() && !held_back {
+            let is_finished = !loading && outstanding.is_empty() && !held_back;
+            if is_finished {
                 link.close().await;
                 return ChannelExit::Done;
             }
@@ -343,12 +344,7 @@ impl<P: Platform> Publisher<P> {
                 break ChannelExit::Connection(format!("the channel was not closed within {timeout:?}"));
             }
             due = due.max(now.saturating_sub(CATCH_UP_MAX));
-            while loading
-                && self.has_more()
-                && due <= now
-                && link.takes_publishes()
-                && self.will_publish(outstanding.len())
-            {
+            while loading && due <= now && self.is_ready_to_publish(link, outstanding.len()) {
                 if !self.may_publish(outstanding.len()) {
                     self.plan.conduct.count_forced_publish();
                 }
@@ -427,7 +423,13 @@ impl<P: Platform> Publisher<P> {
     /// Returns whether to publish now, because flow control allows it or a fault overrides flow control. Like real
     /// libraries, the publisher always waits for a pending commit.
     fn will_publish(&self, open: usize) -> bool {
-        self.may_publish(open) || self.plan.conduct.ignores_flow() && (open == 0 || !self.plan.role.setup.transactions)
+        let awaits_commit = open > 0 && self.plan.role.setup.transactions;
+        self.may_publish(open) || (self.plan.conduct.ignores_flow() && !awaits_commit)
+    }
+
+    /// Returns whether the publisher has a message to send, and neither the link nor flow control prevents it.
+    fn is_ready_to_publish(&self, link: &Link, open: usize) -> bool {
+        self.has_more() && link.takes_publishes() && self.will_publish(open)
     }
 
     /// Starts closing the channel if a fault requires it now, and returns whether it did. Called right after a publish,

@@ -28,6 +28,7 @@ use warren_platform::Platform;
 use super::{
     BusyGuard, ClientConfig, PHASE_POLL, Phase, RECONNECT_DELAY, WorkloadState, body,
     link::{Incoming, LinkEvent, Route},
+    link_error::LinkError,
     native::{Binding, NativeLink, Request},
 };
 
@@ -63,14 +64,14 @@ pub async fn run<P: Platform>(platform: P, plan: SubscriberPlan, workload: Rc<Wo
     for attempt in (0..).take_while(|_| workload.phase.get() < Phase::Settle) {
         let (node, address) = choose(attempt);
         let (other, other_address) = choose(attempt + 1);
-        if let Ok(owner) = NativeLink::open(&platform, &address, setup).await
-            && let Ok(sender) = NativeLink::open(&platform, &other_address, setup).await
+        if let Ok(owner) = NativeLink::connect(&platform, &address, setup).await
+            && let Ok(sender) = NativeLink::connect(&platform, &other_address, setup).await
         {
             let kind = plan.kinds[rng.random_range(0..plan.kinds.len())];
             let mut round = Round { platform: &platform, plan: &plan, workload: &workload, kind, owner, sender };
             round.record(Step::Began { kind, node, other });
-            if let Err(reason) = round.run(&mut rng).await {
-                round.record(Step::Broken(reason));
+            if let Err(error) = round.run(&mut rng).await {
+                round.record(Step::Broken(error.to_string()));
             }
         }
         platform.sleep(RECONNECT_DELAY).await;
@@ -88,7 +89,7 @@ struct Round<'a, P: Platform> {
 }
 
 impl<P: Platform> Round<'_, P> {
-    async fn run(&mut self, rng: &mut Pcg64) -> Result<(), String> {
+    async fn run(&mut self, rng: &mut Pcg64) -> Result<(), LinkError> {
         let name = match self.kind {
             Kind::DirectReply => self.reply_address().await?,
             _ => self.subscribe(rng.random()).await?,
@@ -136,7 +137,7 @@ impl<P: Platform> Round<'_, P> {
     }
 
     /// Declares the queue, starts consuming from it and returns its name.
-    async fn subscribe(&mut self, suffix: u64) -> Result<String, String> {
+    async fn subscribe(&mut self, suffix: u64) -> Result<String, LinkError> {
         let ClientConfig { client, setup, .. } = &self.plan.role;
         let name = match self.kind {
             Kind::ServerNamed => String::new(),
@@ -162,7 +163,7 @@ impl<P: Platform> Round<'_, P> {
 
     /// Returns the direct reply-to address. Only the recipient of a request sees this address, so the owner sends a
     /// request to itself.
-    async fn reply_address(&mut self) -> Result<String, String> {
+    async fn reply_address(&mut self) -> Result<String, LinkError> {
         self.consume(DIRECT_REPLY).await?;
         let requests = declare_queue(&mut self.owner, Declare { exclusive: true, ..Declare::default() }).await?;
         self.owner.consume(1, &requests, true);
@@ -172,21 +173,21 @@ impl<P: Platform> Round<'_, P> {
                 LinkEvent::Blocked => self.record(Step::Blocked),
                 LinkEvent::Delivered(request) => {
                     let address = request.properties.reply_to().as_ref().map(ToString::to_string);
-                    return address.ok_or_else(|| "a request came without its reply-to".to_owned());
+                    return address.ok_or(LinkError::MissingReplyTo);
                 }
                 _ => {}
             }
         }
     }
 
-    async fn consume(&mut self, name: &str) -> Result<(), String> {
+    async fn consume(&mut self, name: &str) -> Result<(), LinkError> {
         self.owner.consume(0, name, self.kind == Kind::DirectReply);
         wait_for(&mut self.owner, |event| matches!(event, LinkEvent::Consuming(_)).then_some(())).await
     }
 
     /// Publishes for `stay`, then waits for the delivery of every message that was not nacked. If a message is
     /// returned, waits until the broker cancels the consumer.
-    async fn publish_and_receive(&mut self, route: &Route, stay: Duration) -> Result<(), String> {
+    async fn publish_and_receive(&mut self, route: &Route, stay: Duration) -> Result<(), LinkError> {
         let mut next = self.platform.now();
         let until = next + stay;
         let mut unanswered = BTreeMap::new();
@@ -195,7 +196,8 @@ impl<P: Platform> Round<'_, P> {
         loop {
             let now = self.platform.now();
             let stopped = now > until || self.workload.phase.get() >= Phase::Settle;
-            if stopped && unanswered.is_empty() && awaited.is_empty() {
+            let is_all_settled = unanswered.is_empty() && awaited.is_empty();
+            if stopped && is_all_settled {
                 return Ok(());
             }
             if now >= next {
@@ -217,7 +219,7 @@ impl<P: Platform> Round<'_, P> {
                     LinkEvent::Blocked => self.record(Step::Blocked),
                     LinkEvent::Returned(body) => returned.extend(self.message_number(&body)),
                     LinkEvent::Outcome { tag, outcome } => {
-                        let number = unanswered.remove(&tag).ok_or("an outcome came for no open publish")?;
+                        let number = unanswered.remove(&tag).ok_or(LinkError::StrayOutcome)?;
                         let outcome = if returned.remove(&number) { PublishOutcome::Returned } else { outcome };
                         if outcome == PublishOutcome::Nacked {
                             awaited.remove(&number);
@@ -254,20 +256,20 @@ impl<P: Platform> Round<'_, P> {
     }
 
     /// Deletes the queue through the second connection, and waits until the broker cancels the consumer.
-    async fn delete(&mut self, name: &str) -> Result<(), String> {
+    async fn delete(&mut self, name: &str) -> Result<(), LinkError> {
         self.sender.ask(&Request::DeleteQueue { queue: name.to_owned(), if_empty: false, if_unused: false });
         wait_for(&mut self.sender, |event| matches!(event, LinkEvent::Changed).then_some(())).await?;
         wait_for(&mut self.owner, |event| matches!(event, LinkEvent::Cancelled(_)).then_some(())).await
     }
 
-    async fn probe(&mut self, name: &str) -> Result<Found, String> {
+    async fn probe(&mut self, name: &str) -> Result<Found, LinkError> {
         let passive = Declare { queue: name.into(), passive: true, ..Declare::default() };
         let found = match declare_queue(&mut self.sender, passive).await {
             Ok(_) => Found::Open,
-            Err(reason) => match CloseReason::parse(&reason) {
+            Err(error) => match CloseReason::parse(&error.to_string()) {
                 CloseReason::Broker(CloseScope::Request, 404, _) => Found::Missing,
                 CloseReason::Broker(CloseScope::Request, 405, _) => Found::Locked,
-                _ => return Err(reason),
+                _ => return Err(error),
             },
         };
         self.record(Step::Probed(found));
@@ -290,13 +292,13 @@ impl<P: Platform> Drop for Round<'_, P> {
 }
 
 /// Declares a queue, and returns the name in the broker's reply.
-async fn declare_queue(link: &mut NativeLink, declare: Declare) -> Result<String, String> {
+async fn declare_queue(link: &mut NativeLink, declare: Declare) -> Result<String, LinkError> {
     link.declare(declare);
     wait_for(link, |event| if let LinkEvent::Declared(name) = event { Some(name) } else { None }).await
 }
 
 /// Waits for the event that `pick` accepts.
-async fn wait_for<T>(link: &mut NativeLink, pick: impl Fn(LinkEvent) -> Option<T>) -> Result<T, String> {
+async fn wait_for<T>(link: &mut NativeLink, pick: impl Fn(LinkEvent) -> Option<T>) -> Result<T, LinkError> {
     loop {
         if let Some(found) = pick(fail_if_closed(link.next().await)?) {
             return Ok(found);
@@ -304,9 +306,9 @@ async fn wait_for<T>(link: &mut NativeLink, pick: impl Fn(LinkEvent) -> Option<T
     }
 }
 
-fn fail_if_closed(event: LinkEvent) -> Result<LinkEvent, String> {
+fn fail_if_closed(event: LinkEvent) -> Result<LinkEvent, LinkError> {
     match event {
-        LinkEvent::Closed(reason) | LinkEvent::Refused(reason) => Err(reason),
+        LinkEvent::Closed(reason) | LinkEvent::Refused(reason) => Err(LinkError::Reported { reason }),
         event => Ok(event),
     }
 }

@@ -20,6 +20,7 @@ use warren_platform::Platform;
 use crate::{
     BusyGuard, Phase, WorkloadState,
     link::LinkSetup,
+    link_error::LinkError,
     native::{
         CHANNEL,
         frames::{self, FrameReader},
@@ -96,9 +97,9 @@ async fn call(platform: &impl Platform, address: &str, request: Request) -> Opti
     let mut is_sent = false;
     let attempt = async {
         let login = Login::parse(&format!("amqp://{name}:{name}@{address}/{}", request.vhost.replace('/', "%2f")))?;
-        let mut stream = platform.connect(address).await.map_err(|error| error.to_string())?;
+        let mut stream = platform.connect(address).await.map_err(LinkError::Connect)?;
         let mut frames = FrameReader::new();
-        handshake::open(&mut stream, &mut frames, (&login, &confirming_channel()), HEARTBEAT).await?;
+        handshake::open(&mut stream, &mut frames, &login, &confirming_channel(), HEARTBEAT).await?;
         is_sent = true;
         perform(FramedStream { stream: &mut stream, frames: &mut frames }, request).await
     };
@@ -107,6 +108,7 @@ async fn call(platform: &impl Platform, address: &str, request: Request) -> Opti
         result = attempt => result,
         () = platform.sleep(TIMEOUT) => Ok(Reply::Unknown),
     };
+    let result = result.map_err(|error| error.to_string());
     match result.as_ref().map_err(|reason| CloseReason::parse(reason)) {
         Err(CloseReason::Broker(_, 403 | 530, _)) => Some(Reply::Refused),
         _ if !is_sent => None,
@@ -133,7 +135,7 @@ fn confirming_channel() -> LinkSetup {
 async fn perform(
     mut wire: FramedStream<'_, impl AsyncRead + AsyncWrite + Unpin>,
     request: Request,
-) -> Result<Reply, String> {
+) -> Result<Reply, LinkError> {
     use AMQPClass::{Basic, Queue};
     use basic::AMQPMethod::{Get, GetEmpty, GetOk, Nack, Return};
     use queue::AMQPMethod::{Bind, Declare, Delete, Purge};
@@ -149,7 +151,7 @@ async fn perform(
         Operation::Delete => put(Queue(Delete(queue::Delete { queue: name(), ..Default::default() }))),
         Operation::Publish(number) => encode_publish(request.queue, number, &mut bytes),
     }
-    wire.stream.write_all(&bytes).await.map_err(|error| error.to_string())?;
+    wire.stream.write_all(&bytes).await.map_err(LinkError::Write)?;
     match wire.expect(CHANNEL, "a reply", Some).await? {
         Basic(GetOk(_)) => loop {
             if let AMQPFrame::Body(_, body) = wire.next_frame("a body").await? {

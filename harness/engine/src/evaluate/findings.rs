@@ -5,7 +5,7 @@ use ferret_model::{
     Scenario,
     findings::{ACKS, DROPS, DURABILITY, POISON, Severity, is_finding},
 };
-use ferret_reports::{InvariantResult, InvariantVerdict, grouped};
+use ferret_record::{InvariantResult, InvariantVerdict, grouped};
 
 use crate::measure::{Cause, Discards};
 
@@ -138,7 +138,7 @@ pub(super) fn holding(name: &str, promise: &str, checked: u64, unit: &str) -> In
 #[cfg(test)]
 mod tests {
     use ferret_events::{ChannelId, Delivery, Event, EventKind, Nanos};
-    use ferret_reports::{RunRecord, Standstill, Verdict};
+    use ferret_record::{RunRecord, Standstill, Verdict};
 
     use super::*;
     use crate::{Clients, Evaluation, RawRun, RunOptions, evaluate};

@@ -11,7 +11,7 @@ use std::mem;
 use ferret_check::{CheckConfig, Invariant};
 use ferret_events::simulation::SimError;
 use ferret_model::Scenario;
-use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Standstill, Verdict};
+use ferret_record::{InvariantResult, InvariantVerdict, RunRecord, Standstill, Verdict};
 
 use crate::{ClientRole, RawRun, RunMetrics, RunOptions, RunOutput, blank_record, measure::Discards};
 
@@ -223,7 +223,7 @@ impl Evaluator<'_> {
         }
     }
 
-    /// Returns whether any client did something that a checker could find fault with.
+    /// Returns whether any client did something that a checker can check.
     fn has_tested_clients(&self, found: &FoundSummary) -> bool {
         let messages = &self.record.messages;
         // An application may only consume. The built-in tenant and model clients have results of their own.

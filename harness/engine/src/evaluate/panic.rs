@@ -2,7 +2,7 @@
 
 use ferret_events::{History, simulation::SimError};
 use ferret_model::Scenario;
-use ferret_reports::{InvariantResult, InvariantVerdict, PANIC, WitnessEvent, WitnessKind};
+use ferret_record::{InvariantResult, InvariantVerdict, PANIC, WitnessEvent, WitnessKind};
 
 /// Returns the violation of `panic` if `failure` is the panic of one of the scenario's nodes.
 pub(super) fn of_broker(scenario: &Scenario, history: &History, failure: &SimError) -> Option<InvariantResult> {
@@ -33,7 +33,7 @@ pub(super) fn of_broker(scenario: &Scenario, history: &History, failure: &SimErr
 
 #[cfg(test)]
 mod tests {
-    use ferret_reports::Verdict;
+    use ferret_record::Verdict;
 
     use super::*;
     use crate::{Clients, Evaluation, RawRun, RunOptions, evaluate};

@@ -1,7 +1,7 @@
 //! The parts of a run record that follow from the scenario and the options alone.
 
 use ferret_model::{ClientKind, Scenario};
-use ferret_reports::{Latency, MessageCounts, RECORD_VERSION, RunRecord, ScenarioInfo, Timeline, Verdict};
+use ferret_record::{Latency, MessageCounts, RECORD_VERSION, RunRecord, ScenarioInfo, Timeline, Verdict};
 use warren_platform::Sabotage;
 use warren_types::text::quoted;
 

@@ -3,7 +3,7 @@
 
 use ferret_check::Invariant;
 use ferret_model::Scenario;
-use ferret_reports::{InvariantResult, InvariantVerdict};
+use ferret_record::{InvariantResult, InvariantVerdict};
 
 use super::findings::holding;
 
@@ -42,7 +42,7 @@ pub(super) fn excuse(scenario: &Scenario, unplanted: Option<String>, results: &m
 
 #[cfg(test)]
 mod tests {
-    use ferret_reports::RunRecord;
+    use ferret_record::RunRecord;
 
     use super::*;
     use crate::{Clients, Evaluation, RawRun, RunOptions, evaluate};

@@ -7,7 +7,7 @@ use ferret_check::LivenessCheck;
 use ferret_model::{
     Comparison, Expect, Invariant, Limit, Metric, Quantile, Scenario, Sometimes, findings::STANDSTILL_MAX,
 };
-use ferret_reports::{
+use ferret_record::{
     FaultRecord, Growth, InvariantResult, InvariantVerdict, Latency, Quantiles, RunRecord, SometimesResult, Standstill,
     ThresholdResult, Verdict, grouped, size, violated,
 };

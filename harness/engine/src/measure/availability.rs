@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, Event, EventKind, MessageId, Nanos, PublishOutcome, QueueId};
-use ferret_reports::{AvailabilityByQueue, AvailabilityTracker, Latency, Outcome, Recovery};
+use ferret_record::{AvailabilityByQueue, AvailabilityTracker, Latency, Outcome, Recovery};
 
 use super::{PendingRequest, report_outcome};
 
@@ -40,7 +40,8 @@ impl AvailabilityMeter {
             watch.answered(at.0, sent.queue.0, message.publisher.0, sent.at.0, report_outcome(outcome));
         }
         // A publish without confirms gets the outcome `Unknown` immediately, which says nothing about availability.
-        if self.load_stopped.is_none() && (outcome != PublishOutcome::Unknown || at != sent.at) {
+        let has_waited_for_reply = outcome != PublishOutcome::Unknown || at != sent.at;
+        if self.load_stopped.is_none() && has_waited_for_reply {
             self.watched.insert(sent.queue);
         }
         if let Some(first) = self.first_publish.filter(|_| outcome == PublishOutcome::Confirmed) {

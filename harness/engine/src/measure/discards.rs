@@ -104,9 +104,10 @@ impl DiscardCounter {
             let may_wait =
                 state == State::Confirmed && self.publishing(message).is_some_and(|it| it.delay_ms.is_some());
             let is_ambiguous = onward.iter().chain([&queue]).any(|queue| self.ambiguous.contains(queue));
+            let is_certainly_discarded = is_final || (self.is_drained && !is_ambiguous && !may_wait);
             if state == State::Published {
                 discards.unconfirmed.insert((queue, cause));
-            } else if is_final || self.is_drained && !is_ambiguous && !may_wait {
+            } else if is_certainly_discarded {
                 discards.counted.entry((queue, cause)).or_insert((0, message)).0 += 1;
             } else {
                 discards.uncertain.insert((queue, cause));
@@ -175,7 +176,8 @@ impl DiscardCounter {
     fn dead_lettered(&mut self, from: QueueId) {
         let Some((message, to)) = self.received else { return };
         for key @ (_, queue) in self.copies(message) {
-            if queue != to && (queue == from || dead_letter_targets(&self.setup, &[queue]).contains(&from)) {
+            let leads_to_source = || queue == from || dead_letter_targets(&self.setup, &[queue]).contains(&from);
+            if queue != to && leads_to_source() {
                 self.unacked.remove(&key);
             }
         }

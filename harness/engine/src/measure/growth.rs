@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{History, Nanos};
-use ferret_reports::{DiskSample, Growth};
+use ferret_record::{DiskSample, Growth};
 use warren_platform::{GroupId, Observation};
 
 pub(super) struct Depths {
     bucket_ns: u64,
     queues: BTreeMap<GroupId, Depth>,
-    /// The greatest depth of any queue, and that queue's name.
-    deepest: (u64, String),
+    /// The greatest depth of any queue.
+    depth_max: u64,
+    /// The queue that reached `depth_max`.
+    depth_max_queue: String,
 }
 
 /// The depth of one queue. Each enqueue and settle counts when the first replica reports it.
@@ -28,7 +30,7 @@ struct Depth {
 
 impl Depths {
     pub(super) fn new(bucket_ns: u64) -> Self {
-        Self { bucket_ns, queues: BTreeMap::new(), deepest: (0, String::new()) }
+        Self { bucket_ns, queues: BTreeMap::new(), depth_max: 0, depth_max_queue: String::new() }
     }
 
     pub(super) fn observe(&mut self, at: Nanos, observation: &Observation) {
@@ -44,9 +46,9 @@ impl Depths {
                 queue.enqueued = queue.enqueued.max(*last);
                 let depth = queue.depth();
                 queue.peaks[bucket] = queue.peaks[bucket].max(depth);
-                if depth > self.deepest.0 {
-                    self.deepest.0 = depth;
-                    self.deepest.1.clone_from(&queue.name);
+                if depth > self.depth_max {
+                    self.depth_max = depth;
+                    self.depth_max_queue.clone_from(&queue.name);
                 }
             }
             Observation::Settled { group, message } => {
@@ -68,15 +70,14 @@ impl Depths {
         };
         let (disk_max_bytes, disk_max_node) = largest(|sample| sample.stored);
         let (memory_max_bytes, memory_max_node) = largest(|sample| sample.memory);
-        let (queue_depth_max, queue_depth_max_queue) = self.deepest;
         let memory_max_bytes = Some(memory_max_bytes);
         let growth = Growth {
             disk_max_bytes,
             disk_max_node,
             memory_max_bytes,
             memory_max_node,
-            queue_depth_max,
-            queue_depth_max_queue,
+            queue_depth_max: self.depth_max,
+            queue_depth_max_queue: self.depth_max_queue,
         };
         let peaks = |(group, mut queue): (GroupId, Depth)| {
             queue.extend_to(queue.peaks.len());

@@ -1,7 +1,7 @@
 //! Measures the latency and count of confirms and deliveries, in buckets of virtual time.
 
 use ferret_events::Nanos;
-use ferret_reports::{Latency, LatencyBucket, Quantiles};
+use ferret_record::{Latency, LatencyBucket, Quantiles};
 use hdrhistogram::Histogram;
 
 /// The maximum number of time buckets in a chart.
@@ -89,7 +89,9 @@ impl Latencies {
     fn close_bucket(&mut self) {
         let [confirms, deliveries] = self.latest.each_mut().map(|latest| quantiles(latest).inspect(|_| latest.reset()));
         self.deliveries.resize(self.buckets.len(), None);
-        if let (Some(bucket), Some(last)) = (self.buckets.last_mut(), self.deliveries.last_mut()) {
+        if let Some(bucket) = self.buckets.last_mut()
+            && let Some(last) = self.deliveries.last_mut()
+        {
             bucket.confirm = confirms;
             *last = deliveries;
         }

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use ferret_events::{Event, EventKind, History, MessageId, Nanos, Overview, PublishOutcome, QueueId};
 use ferret_model::Sometimes;
-use ferret_reports::{Growth, Latency, MessageCounts, Outcome, Timeline};
+use ferret_record::{Growth, Latency, MessageCounts, Outcome, Timeline};
 
 pub(super) use self::discards::{Cause, Discards};
 use self::{

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, ClientId, Event, EventKind, History, MessageId, Nanos, NodeDown, PublishOutcome};
-use ferret_reports::{ClientLane, ConnectionSpan, DownSpan, LeaderSpan, OperationBucket, Timeline};
+use ferret_record::{ClientLane, ConnectionSpan, DownSpan, LeaderSpan, OperationBucket, Timeline};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::ClientRole;

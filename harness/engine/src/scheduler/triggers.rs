@@ -46,6 +46,7 @@ impl TriggerTracker {
 
     /// Adjusts the read position after `events` already processed events were removed from the start of the history.
     pub(crate) fn on_events_released(&mut self, events: usize) {
+        assert!(events <= self.seen, "events were released before the triggers saw them");
         self.seen -= events;
     }
 
@@ -104,7 +105,8 @@ impl TriggerTracker {
             EventKind::ChannelOpened { client, connection: Connection::New, .. } => {
                 // Client "pub-2" belongs to group "pub".
                 let name = history.clients.get(client.0 as usize).and_then(|name| name.rsplit_once('-'));
-                if let (false, Some((group, _))) = (self.connected.insert(*client), name) {
+                let was_connected = !self.connected.insert(*client);
+                if was_connected && let Some((group, _)) = name {
                     self.fire(TriggerEvent::Reconnected(group.to_owned()));
                 }
             }

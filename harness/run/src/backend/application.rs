@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use ferret_engine::{Scheduler, rebase_fault_times};
 use ferret_events::{History, Nanos};
-use ferret_reports::FaultRecord;
+use ferret_record::FaultRecord;
 use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use ferret_workload::WorkloadState;
 use warren_platform::NodeId;

@@ -6,10 +6,8 @@ use std::{io, time::Duration};
 use ferret_sim::SimPlatform;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use warren::{
-    amqp::codec::PROTOCOL_HEADER,
-    operator::{Reply, Request, send_request},
-};
+use warren::operator::{Reply, Request, send_request};
+use warren_codec::PROTOCOL_HEADER;
 use warren_platform::{NodeId, Platform};
 
 use super::SimBackend;

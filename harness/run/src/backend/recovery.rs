@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_check::{CheckConfig, Invariant};
 use ferret_events::{Event, EventKind, History, Nanos, nanos};
-use ferret_reports::InvariantVerdict;
+use ferret_record::InvariantVerdict;
 use warren_platform::{GroupId, LogIndex, NodeId, Observation};
 
 use super::SimBackend;

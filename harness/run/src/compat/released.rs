@@ -5,9 +5,10 @@ use ferret_engine::{Clients, Evaluation, RunOptions, Stall, client_roles, evalua
 pub use ferret_engine::{RawRun, RunOutput, blank_record, empty_history, event_log, replay_command};
 use ferret_events::History;
 use ferret_model::Scenario;
-use ferret_reports::{FaultRecord, InvariantResult, RunRecord, Standstill};
+use ferret_record::{FaultRecord, InvariantResult, RunRecord, Standstill};
 
-pub use crate::internal::{SimBackend, add_clients, bare, release_of, run};
+pub use crate::internal::{SimBackend, add_clients, bare, run};
+use crate::{Release, internal};
 
 /// The run engine: one sequence of phases and one fault scheduler for all backends.
 pub mod engine {
@@ -15,6 +16,14 @@ pub mod engine {
         ArmedStep, Backend, BegunStep, BuiltinClients, DueStep, Faults, Halt, Leaders, PhaseResult, ProcessStep,
         Roster, Scheduler, Support, Workload, completed, run_phases,
     };
+}
+
+/// Returns the older release that the scenario's cluster starts with, if it names one.
+///
+/// # Errors
+/// Returns a message if this program does not include that release.
+pub fn release_of(scenario: &Scenario) -> Result<Option<Release>, String> {
+    internal::release_of(scenario).map_err(|error| error.to_string())
 }
 
 /// Checks an externally supplied history as a run of `scenario`, and returns the run record.

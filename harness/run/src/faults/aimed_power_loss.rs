@@ -54,9 +54,11 @@ impl WatchedDisk {
         let syncs = disk.counters().syncs;
         let draw = |bound| stable_hash(&(world.config().seed, now, self.node, bound)) % bound;
         let has_changed = std::mem::replace(&mut self.changes, disk.file_changes()) < self.changes;
+        // While the node starts, only some changes cause a cut.
+        let is_aimed_at = || now >= self.starting_until_ns || draw(CHANGES_PER_CUT_AT_START) == 0;
         if !world.is_running(self.machine) {
             self.cut_at_syncs = None;
-        } else if has_changed && (now >= self.starting_until_ns || draw(CHANGES_PER_CUT_AT_START) == 0) {
+        } else if has_changed && is_aimed_at() {
             self.cut_at_syncs.get_or_insert(syncs + draw(SYNCS_MAX + 1));
         }
         let is_due = self.cut_at_syncs.is_some_and(|due| syncs >= due);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ferret_reports::grouped;
+use ferret_record::grouped;
 
 /// The minimum total fsync delay that counts as an effect. Timers have a resolution of one millisecond.
 const SYNC_DELAY_MIN: Duration = Duration::from_millis(1);

@@ -20,6 +20,7 @@ pub use catalogue::{CATALOGUE, CatalogueEntry, TRIGGERS};
 pub use ferret_engine::targets;
 pub use ferret_events::ClusterView;
 pub use impairments::PublisherControls;
+pub(crate) use nemesis::Machines;
 pub use nemesis::Nemesis;
 pub use operator::Operator;
 

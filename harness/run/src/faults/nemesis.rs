@@ -10,7 +10,7 @@ use std::{
 use ferret_engine::{BegunStep, Leaders, Roster, Scheduler};
 use ferret_events::{EventKind, Nanos, NodeDown, recorder::Recorder};
 use ferret_model::{AdminAction, DrawnStep, Scenario};
-use ferret_reports::FaultRecord;
+use ferret_record::FaultRecord;
 use ferret_sim::{FolderCopy, MachineId, World};
 use warren_platform::NodeId;
 
@@ -53,6 +53,17 @@ pub struct Nemesis {
     pub(super) acted: bool,
 }
 
+/// The simulated machines that faults act on.
+pub(crate) struct Machines {
+    pub world: World,
+    pub nodes: BTreeMap<NodeId, MachineId>,
+    /// The machines of each client group, by group name.
+    pub clients: BTreeMap<String, Vec<MachineId>>,
+    /// The handles through which faults control publishers.
+    pub controls: PublisherControls,
+    pub operator: Operator,
+}
+
 /// A fault that has started and not yet ended.
 pub(super) struct ActiveFault {
     pub(super) fault: u32,
@@ -71,18 +82,15 @@ impl ActiveFault {
 
 impl Nemesis {
     /// Creates a nemesis for the steps in `drawn`.
-    ///
-    /// `nodes` and `clients` map node ids and client group names to machines. `controls` has the handles through which
-    /// faults control publishers.
-    pub fn new(
-        (world, view): (World, Rc<RefCell<ClusterView>>),
-        recorder: Rc<Recorder>,
+    pub(crate) fn with_steps(
+        machines: Machines,
         scenario: Rc<Scenario>,
-        (nodes, clients, controls): (BTreeMap<NodeId, MachineId>, BTreeMap<String, Vec<MachineId>>, PublisherControls),
-        operator: Operator,
+        recorder: Rc<Recorder>,
+        view: Rc<RefCell<ClusterView>>,
         drawn: Vec<DrawnStep>,
     ) -> Self {
-        let holds = Impairments::new(world.clone(), controls, drawn.len());
+        let Machines { world, nodes, clients, controls, operator } = machines;
+        let impairments = Impairments::new(world.clone(), controls, drawn.len());
         let scheduler = Scheduler::new(scenario.clone(), recorder.clone(), view.clone(), Leaders::Observed, drawn);
         let absent = scenario.cluster.spare_ids().collect();
         Self {
@@ -100,7 +108,7 @@ impl Nemesis {
             missing_files: BTreeMap::new(),
             backups: BTreeMap::new(),
             active: Vec::new(),
-            impairments: holds,
+            impairments,
             operator,
             acted: true,
         }
@@ -298,7 +306,7 @@ impl Nemesis {
     pub(super) fn release_resources(&mut self, fault: u32, resources: Vec<FaultResource>) {
         for resource in resources {
             let free = self.impairments.release(fault, resource);
-            if let (FaultResource::Node(node), true) = (resource, free) {
+            if free && let FaultResource::Node(node) = resource {
                 self.start(node);
             }
         }

@@ -276,7 +276,8 @@ impl Contents {
             if start >= seen_len && shrunk {
                 continue;
             }
-            if !extent.dropped && start < seen_len && survives() {
+            let may_survive = !extent.dropped && start < seen_len;
+            if may_survive && survives() {
                 loss.survived += end.min(seen_len) - start;
                 len = len.max(end.min(seen_len));
             } else {

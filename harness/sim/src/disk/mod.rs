@@ -36,7 +36,7 @@ pub use fault::{DiskCounters, DiskFault, PowerLoss, SimDiskControl};
 pub use folder::FolderCopy;
 use warren_platform::{Disk, File, OpenMode};
 
-use super::{MachineId, TraceKind, rng::SimRng, world::Shared};
+use super::{MachineId, TraceKind, WorldConfig, rng::SimRng, world::Shared};
 
 /// A file's identity and contents, independent of its name.
 struct Inode {
@@ -124,20 +124,15 @@ impl Drop for StallGuard<'_> {
 }
 
 impl DiskState {
-    /// Creates an empty disk with the given fsync latency, sector size and capacity.
-    pub(super) fn new(
-        machine: MachineId,
-        world: Rc<Shared>,
-        rng: SimRng,
-        (sync, sector, size): (Range<Duration>, usize, u64),
-    ) -> Self {
+    /// Creates an empty disk with the fsync latency, sector size and capacity of `config`.
+    pub(super) fn new(machine: MachineId, world: Rc<Shared>, rng: SimRng, config: &WorldConfig) -> Self {
         Self {
             machine,
             world,
             rng: RefCell::new(rng),
-            sync,
-            sector,
-            space: space::Space::new(size),
+            sync: config.disk_sync.clone(),
+            sector: config.disk_sector,
+            space: space::Space::new(config.disk_size),
             names: RefCell::default(),
             durable_names: RefCell::default(),
             name_changes: RefCell::default(),
@@ -344,7 +339,8 @@ impl DiskState {
             let mut contents = inode.contents.borrow_mut();
             let writing = contents.unsynced_sectors(self.sector);
             let of_file = contents.lose_power(|| torn && rng.chance(0.5));
-            if torn && !writing.is_empty() && rng.chance(0.5) {
+            let ruins_a_sector = torn && !writing.is_empty() && rng.chance(0.5);
+            if ruins_a_sector {
                 let sector = writing[rng.below(writing.len() as u64) as usize];
                 ruined += u64::from(contents.ruin(self.sector, sector, rng.next()));
             }

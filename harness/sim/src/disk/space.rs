@@ -47,7 +47,9 @@ impl DiskState {
     /// Fails with `ENOSPC` if growing the file to `len` bytes would exceed the disk's capacity.
     pub(super) fn check_free_space(&self, inode: &Inode, len: u64) -> io::Result<()> {
         let growth = len.saturating_sub(inode.contents.borrow().len());
-        if self.space.size == u64::MAX || growth == 0 || self.stored_bytes() + growth <= self.space.usable_bytes() {
+        let is_unlimited = self.space.size == u64::MAX;
+        let fits = is_unlimited || growth == 0 || self.stored_bytes() + growth <= self.space.usable_bytes();
+        if fits {
             return Ok(());
         }
         self.space.count_fill_hit();

@@ -22,9 +22,10 @@ use bytes::{Bytes, BytesMut};
 use ferret_events::nanos;
 
 use super::{
-    ConnectionId, SocketTimeouts, StreamConfig,
+    ConnectionId, StreamConfig,
     reassembly::Reassembly,
     segment::{Segment, SegmentKind},
+    timeouts::SocketTimeouts,
 };
 use crate::MachineId;
 
@@ -130,21 +131,22 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    /// Creates an endpoint. The peer's connection id is zero if this side initiates the connection.
+    /// Creates an endpoint. `peer_id` is zero if this side initiates the connection.
     pub(super) fn new(
         id: ConnectionId,
         machine: MachineId,
-        peer: (MachineId, ConnectionId),
+        peer: MachineId,
+        peer_id: ConnectionId,
         port: u16,
         now: u64,
         config: &StreamConfig,
     ) -> Self {
-        let is_initiator = peer.1 == ConnectionId(0);
+        let is_initiator = peer_id == ConnectionId(0);
         Self {
             id,
             machine,
-            peer: peer.0,
-            peer_id: peer.1,
+            peer,
+            peer_id,
             phase: if is_initiator { Phase::SynSent } else { Phase::SynReceived },
             owner: if is_initiator { Owner::Stream } else { Owner::Backlog },
             port,
@@ -268,13 +270,18 @@ impl Connection {
                 self.backoff = 0;
                 self.timeout_at = None;
             }
-        } else if segment.len() == 0 && !segment.probe && !self.in_flight.is_empty() {
+        } else if self.is_duplicate_ack(segment) {
             self.duplicate_acks += 1;
             if self.duplicate_acks == DUPLICATE_ACKS && self.recover_until.is_none() {
                 self.recover_until = Some(self.send_next);
                 self.retransmit_due = true;
             }
         }
+    }
+
+    /// Returns whether a segment that acknowledges nothing new suggests that a segment in flight was lost.
+    fn is_duplicate_ack(&self, segment: &Segment) -> bool {
+        segment.len() == 0 && !segment.probe && !self.in_flight.is_empty()
     }
 
     /// Updates the round-trip estimate and the retransmission timeout as in RFC 6298, within the configured limits.
@@ -300,7 +307,8 @@ impl Connection {
         if segment.len() == 0 {
             return;
         }
-        if self.owner == Owner::Orphan && !segment.payload.is_empty() && segment.sequence >= self.received.next() {
+        let has_new_data = !segment.payload.is_empty() && segment.sequence >= self.received.next();
+        if self.owner == Owner::Orphan && has_new_data {
             // The socket is closed and the data will never be read, so reset the connection.
             self.reset_due = true;
         } else if self.received.receive(now, segment, config) {

@@ -15,8 +15,8 @@ mod link;
 mod reassembly;
 mod segment;
 mod stack;
-mod stream;
-mod timeouts;
+pub(crate) mod stream;
+pub(crate) mod timeouts;
 mod transit;
 mod wire;
 
@@ -30,11 +30,6 @@ pub use stream::{SimListener, SimStream};
 pub(super) use stream::{dial, listen};
 pub(super) use transit::TransitQueue;
 pub(super) use wire::{Arrival, Departure, Wire};
-#[doc(hidden)]
-pub use {
-    stream::Socket,
-    timeouts::{KeepAlive, SocketTimeouts},
-};
 
 #[doc(hidden)]
 pub use crate::compat::net::*;

@@ -88,7 +88,8 @@ impl Reassembly {
             let (sequence, (payload, fin)) = next.remove_entry();
             self.append_in_order(sequence, payload, fin);
         }
-        if repaired || self.finished || self.next - self.acknowledged >= IMMEDIATE_ACK_BYTES {
+        let needs_immediate_ack = repaired || self.finished || self.next - self.acknowledged >= IMMEDIATE_ACK_BYTES;
+        if needs_immediate_ack {
             self.due = AckDue::Now;
         } else if self.due == AckDue::No {
             self.due = AckDue::By(now + nanos(config.ack_delay));

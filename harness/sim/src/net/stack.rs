@@ -167,7 +167,8 @@ impl Stack {
             Some(_) => {
                 let id = new_id();
                 self.inbound_by_peer.insert(from, id);
-                self.connections.insert(id, Connection::new(id, self.machine, from, port, now, &self.config));
+                let (peer, peer_id) = from;
+                self.connections.insert(id, Connection::new(id, self.machine, peer, peer_id, port, now, &self.config));
                 self.mark_dirty(id);
             }
         }
@@ -243,8 +244,7 @@ impl Stack {
 
     /// Starts connecting to `port` on machine `to`.
     pub(super) fn dial(&mut self, now: u64, id: ConnectionId, to: MachineId, port: u16) {
-        let peer = (to, ConnectionId(0));
-        self.connections.insert(id, Connection::new(id, self.machine, peer, port, now, &self.config));
+        self.connections.insert(id, Connection::new(id, self.machine, to, ConnectionId(0), port, now, &self.config));
         self.mark_dirty(id);
     }
 

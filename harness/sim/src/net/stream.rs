@@ -17,7 +17,7 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use warren_platform::Listener;
 
-use super::{ConnectionId, SocketTimeouts, connection::Phase};
+use super::{ConnectionId, connection::Phase, timeouts::SocketTimeouts};
 use crate::machine::Machine;
 
 /// One end of a simulated TCP connection. Dropping it closes the connection, with a reset if there is unread data.

@@ -155,7 +155,10 @@ impl Wire {
         };
         let double = self.rng.chance(link.duplicate).then(|| segment.clone());
         link.counters.duplicated += u64::from(double.is_some());
-        if let (Some(capture), Some(captured), true) = (&mut self.capture, captured, double.is_some()) {
+        if double.is_some()
+            && let Some(capture) = &mut self.capture
+            && let Some(captured) = captured
+        {
             capture.mark_duplicated(captured);
         }
         // Key each delayed copy by its own packet number. Otherwise packets due at the same time would overwrite each
@@ -195,7 +198,9 @@ impl Wire {
     }
 
     fn capture_outcome(&mut self, captured: Option<CaptureIndex>, fate: PacketOutcome) {
-        if let (Some(capture), Some(captured)) = (&mut self.capture, captured) {
+        if let Some(capture) = &mut self.capture
+            && let Some(captured) = captured
+        {
             capture.set_outcome(captured, fate);
         }
     }

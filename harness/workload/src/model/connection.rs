@@ -184,7 +184,7 @@ impl<'a> Connection<'a> {
 
     async fn frame(&mut self) -> Result<AMQPFrame> {
         loop {
-            if let Some(frame) = self.frames.take().map_err(Error::Inexcusable)? {
+            if let Some(frame) = self.frames.take().map_err(|error| Error::Inexcusable(error.to_string()))? {
                 return Ok(frame);
             }
             if self.context.in_time(self.stream.read_buf(self.frames.buffer())).await? == 0 {

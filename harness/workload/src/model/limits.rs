@@ -45,9 +45,16 @@ pub(super) async fn run(context: &Context) -> Result {
     if context.one_in(3) {
         declared["max-priority"] = 3.into();
     }
-    let (policy, operator_policy, published, ready, held, dead) = Default::default();
-    let mut queue =
-        Queue { kind: context.queue_kind(), declared, policy, operator_policy, published, ready, held, dead };
+    let mut queue = Queue {
+        kind: context.queue_kind(),
+        declared,
+        policy: Json::Null,
+        operator_policy: Json::Null,
+        published: 0,
+        ready: BTreeMap::new(),
+        held: BTreeMap::new(),
+        dead: BTreeMap::new(),
+    };
     if context.one_in(2) {
         queue.set_policies(context).await?;
     }
@@ -214,7 +221,8 @@ impl Queue {
         let got = connection.get(QUEUE, no_ack).await?;
         let first = self.ready.pop_first();
         expect("the first message", got.as_ref().map(|it| it.id), first.map(|(_, it)| it.id))?;
-        let (Some(got), Some((_, item))) = (got, first) else { return Ok(()) };
+        let Some(got) = got else { return Ok(()) };
+        let Some((_, item)) = first else { return Ok(()) };
         self.held.extend((!no_ack).then_some(((node, got.tag), item)));
         expect("`redelivered`", got.redelivered, item.requeues > 0)?;
         expect("`x-delivery-count`", got.headers()["x-delivery-count"].as_u64().unwrap_or(0), item.failures)

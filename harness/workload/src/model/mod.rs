@@ -37,21 +37,22 @@ pub const VHOST_PREFIX: &str = "ferret-model-";
 /// A fault explains a missing answer for this long after its end.
 const FAULT_DELAY_MAX: Duration = Duration::from_secs(15);
 
-type Exercise = (&'static str, fn(&Context) -> LocalBoxFuture<'_, Result>);
+#[derive(Clone, Copy)]
+struct Exercise {
+    name: &'static str,
+    run: fn(&Context) -> LocalBoxFuture<'_, Result>,
+}
 
-const LIMITS: Exercise = ("limits", |it| Box::pin(limits::run(it)));
-const ROUTING: Exercise = ("routing", |it| Box::pin(routing::run(it)));
-const ACCESS: Exercise = ("permissions", |it| Box::pin(access::run(it)));
-const TRANSIENT: Exercise = ("transient queue", |it| Box::pin(transient::run(it)));
+const LIMITS: Exercise = Exercise { name: "limits", run: |it| Box::pin(limits::run(it)) };
+const ROUTING: Exercise = Exercise { name: "routing", run: |it| Box::pin(routing::run(it)) };
+const ACCESS: Exercise = Exercise { name: "permissions", run: |it| Box::pin(access::run(it)) };
+const TRANSIENT: Exercise = Exercise { name: "transient queue", run: |it| Box::pin(transient::run(it)) };
+const EXPIRY: Exercise = Exercise { name: "expiry", run: |it| Box::pin(expiry::run(it)) };
+const CONSUMERS: Exercise = Exercise { name: "consumers", run: |it| Box::pin(consumers::run(it)) };
+const REFUSALS: Exercise = Exercise { name: "refusals", run: |it| Box::pin(refusals::run(it)) };
 
 /// Each list is repeated by one task until the load ends.
-const SHORT: [&[Exercise]; 5] = [
-    &[LIMITS],
-    &[LIMITS],
-    &[ROUTING],
-    &[("expiry", |it| Box::pin(expiry::run(it))), ("consumers", |it| Box::pin(consumers::run(it)))],
-    &[("refusals", |it| Box::pin(refusals::run(it))), ACCESS],
-];
+const SHORT: [&[Exercise]; 5] = [&[LIMITS], &[LIMITS], &[ROUTING], &[EXPIRY, CONSUMERS], &[REFUSALS, ACCESS]];
 const LONG: [Exercise; 8] = [LIMITS, LIMITS, ROUTING, ROUTING, ACCESS, TRANSIENT, TRANSIENT, TRANSIENT];
 
 type Result<T = ()> = std::result::Result<T, Error>;
@@ -123,7 +124,7 @@ impl Model {
     async fn perform(
         self: &Rc<Self>,
         platform: &SimPlatform,
-        (name, run): Exercise,
+        Exercise { name, run }: Exercise,
         seed: u64,
         is_long: bool,
     ) -> Result {

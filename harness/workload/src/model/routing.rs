@@ -202,7 +202,10 @@ impl Graph {
     }
 
     fn route(&self, name: Name, keys: &[String], headers: &Json, reached: &mut BTreeSet<Name>) {
-        let (true, Some(exchange)) = (reached.insert(name), self.exchanges.get(name)) else { return };
+        if !reached.insert(name) {
+            return;
+        }
+        let Some(exchange) = self.exchanges.get(name) else { return };
         let matches = |it: &&Binding| it.from == name && keys.iter().any(|key| it.matches(exchange.kind, key, headers));
         let mut next: Vec<Name> = self.bindings.iter().filter(matches).map(|it| it.to).collect();
         if next.is_empty() {

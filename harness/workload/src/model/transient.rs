@@ -45,7 +45,9 @@ pub(super) async fn run(context: &Context) -> Result {
             let disturbances = model.disturbances.borrow();
             disturbances.hit.len() == 1 && !disturbances.hit.contains(&model.nodes[home].0) && !model.may_stall
         };
-        if lost == 1 && is_clear() && all[home].log("count").count(QUEUE).await? == 0 && is_clear() {
+        let must_be_requeued = lost == 1 && is_clear();
+        // A fault may begin while the count is requested.
+        if must_be_requeued && all[home].log("count").count(QUEUE).await? == 0 && is_clear() {
             return Err(Error::Inexcusable("a message was not requeued 8 s after its holder's node failed".to_owned()));
         }
         context.sleep_ms(500).await;

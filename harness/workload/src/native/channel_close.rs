@@ -10,7 +10,10 @@ use ferret_events::{CloseReason, CloseScope};
 use ferret_model::{ChannelEnd, NAME_BYTES_MAX};
 
 use super::{ChannelReader, NativeLink, handshake};
-use crate::link::{LinkEvent, LinkSetup};
+use crate::{
+    link::{LinkEvent, LinkSetup},
+    link_error::LinkError,
+};
 
 /// A name length that scenarios do not allow, so no queue with such a name exists.
 const NAME_TOO_LONG: usize = NAME_BYTES_MAX + 1;
@@ -100,7 +103,7 @@ impl NativeLink {
 
 impl ChannelReader {
     /// Handles a `channel` class method. Returns `Err` with the reason if the link must close.
-    pub(super) fn handle_channel(&mut self, method: channel::AMQPMethod) -> Result<(), String> {
+    pub(super) fn handle_channel(&mut self, method: channel::AMQPMethod) -> Result<(), LinkError> {
         let state = self.channel.get();
         match method {
             channel::AMQPMethod::Close(close)
@@ -117,7 +120,11 @@ impl ChannelReader {
                 self.emit(LinkEvent::Refused(CloseScope::Request.reason(close.reply_code, close.reply_text.as_str())));
             }
             channel::AMQPMethod::Close(close) => {
-                return Err(CloseScope::Channel.reason(close.reply_code, close.reply_text.as_str()));
+                return Err(LinkError::closed_by_broker(
+                    CloseScope::Channel,
+                    close.reply_code,
+                    close.reply_text.as_str(),
+                ));
             }
             channel::AMQPMethod::CloseOk(_) if state == ChannelStatus::Closing => {
                 self.channel_closed(CloseReason::ChannelCloseOk.to_string())

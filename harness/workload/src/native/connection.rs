@@ -22,7 +22,7 @@ use super::{
     CHANNEL, ChannelReader,
     frames::{self, FrameReader},
 };
-use crate::link::LinkEvent;
+use crate::{link::LinkEvent, link_error::LinkError};
 
 /// The maximum capacity in bytes that the write buffer keeps between writes.
 const RETAINED_CAPACITY_MAX: usize = 16 << 10;
@@ -63,8 +63,8 @@ impl Connection {
         let wire = Rc::<SendBuffer>::default();
         let channels = Channels::default();
         let (reader, writer) = tokio::io::split(stream);
-        let reading = read(platform.clone(), reader, frames, (wire.clone(), channels.clone()), heartbeat);
-        let writing = write(platform.clone(), writer, (wire.clone(), channels.clone()), heartbeat);
+        let reading = read(platform.clone(), reader, frames, wire.clone(), channels.clone(), heartbeat);
+        let writing = write(platform.clone(), writer, wire.clone(), channels.clone(), heartbeat);
         let tasks = vec![platform.spawn("client reader", reading), platform.spawn("client writer", writing)];
         Rc::new(Self { wire, channels, numbers: Cell::new(CHANNEL), tasks })
     }
@@ -111,7 +111,8 @@ fn notify_closed(channels: &Channels, reason: &str) {
 async fn write<P: Platform>(
     platform: P,
     mut stream: WriteHalf<P::Stream>,
-    (wire, channels): (Rc<SendBuffer>, Channels),
+    wire: Rc<SendBuffer>,
+    channels: Channels,
     heartbeat: Duration,
 ) {
     let mut bytes = Vec::new();
@@ -132,7 +133,7 @@ async fn write<P: Platform>(
             stream.flush().await
         };
         if let Err(error) = written.await {
-            return notify_closed(&channels, &format!("write: {error}"));
+            return notify_closed(&channels, &LinkError::Write(error).to_string());
         }
     }
 }
@@ -141,15 +142,16 @@ async fn read<P: Platform>(
     platform: P,
     mut stream: ReadHalf<P::Stream>,
     mut frames: FrameReader,
-    (wire, channels): (Rc<SendBuffer>, Channels),
+    wire: Rc<SendBuffer>,
+    channels: Channels,
     heartbeat: Duration,
 ) {
-    let reason = loop {
+    let error = loop {
         match frames.take() {
             Err(error) => break error,
             Ok(Some(frame)) => {
-                if let Err(reason) = handle(frame, &wire, &channels) {
-                    break reason;
+                if let Err(error) = handle(frame, &wire, &channels) {
+                    break error;
                 }
                 continue;
             }
@@ -158,19 +160,19 @@ async fn read<P: Platform>(
         let received = tokio::select! {
             biased;
             received = stream.read_buf(frames.buffer()) => received,
-            () = platform.sleep(heartbeat * 2) => break "no heartbeat from the broker".to_owned(),
+            () = platform.sleep(heartbeat * 2) => break LinkError::MissedHeartbeat,
         };
         match received {
-            Ok(0) => break "end of stream".to_owned(),
+            Ok(0) => break LinkError::EndOfStream,
             Ok(_) => {}
-            Err(error) => break format!("read: {error}"),
+            Err(error) => break LinkError::Read(error),
         }
     };
-    notify_closed(&channels, &reason);
+    notify_closed(&channels, &error.to_string());
 }
 
 /// Handles one incoming frame. Returns `Err` with the reason if the connection must close.
-fn handle(frame: AMQPFrame, wire: &SendBuffer, channels: &Channels) -> Result<(), String> {
+fn handle(frame: AMQPFrame, wire: &SendBuffer, channels: &Channels) -> Result<(), LinkError> {
     let number = match &frame {
         AMQPFrame::Method(number, _) | AMQPFrame::Header(number, _) | AMQPFrame::Body(number, _) => *number,
         _ => return Ok(()),
@@ -186,9 +188,9 @@ fn handle(frame: AMQPFrame, wire: &SendBuffer, channels: &Channels) -> Result<()
             channels.values().for_each(|channel| channel.connection_closed(close.reply_code));
             let ok = connection::AMQPMethod::CloseOk(connection::CloseOk {});
             wire.send(&AMQPFrame::Method(0, AMQPClass::Connection(ok)));
-            Err(CloseScope::Connection.reason(close.reply_code, close.reply_text.as_str()))
+            Err(LinkError::closed_by_broker(CloseScope::Connection, close.reply_code, close.reply_text.as_str()))
         }
-        connection::AMQPMethod::CloseOk(_) => Err(CloseReason::ConnectionCloseOk.to_string()),
+        connection::AMQPMethod::CloseOk(_) => Err(LinkError::Ended(CloseReason::ConnectionCloseOk)),
         connection::AMQPMethod::Blocked(_) => {
             channels.values().for_each(|channel| channel.emit(LinkEvent::Blocked));
             Ok(())

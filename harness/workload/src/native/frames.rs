@@ -6,7 +6,9 @@ use amq_protocol::{
     frame::{AMQPContentHeader, AMQPFrame, WriteContext, gen_frame, parse_frame},
     protocol::{AMQPClass, BasicProperties},
 };
-use warren::amqp::codec;
+use warren_codec as codec;
+
+use crate::link_error::LinkError;
 
 /// The size of a frame header: type, channel and length.
 const HEADER_BYTES: usize = 7;
@@ -66,10 +68,10 @@ impl FrameReader {
     ///
     /// # Errors
     /// Fails if the broker sent a malformed frame.
-    pub fn take(&mut self) -> Result<Option<AMQPFrame>, String> {
+    pub fn take(&mut self) -> Result<Option<AMQPFrame>, LinkError> {
         let bytes = &self.bytes[self.consumed..];
         if bytes.first() == Some(&b'A') {
-            return Err("the broker refused the protocol header".into());
+            return Err(LinkError::ProtocolRefused);
         }
         let Some(head) = bytes.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let length = u32::from_be_bytes([head[3], head[4], head[5], head[6]]) as usize;
@@ -88,7 +90,7 @@ impl FrameReader {
         }
         match parse_frame(whole) {
             Ok((_, frame)) => Ok(Some(frame)),
-            Err(error) => Err(format!("malformed frame from the broker: {error}")),
+            Err(error) => Err(LinkError::MalformedFrame { detail: error.to_string() }),
         }
     }
 }

@@ -16,7 +16,7 @@ use super::{
     CHANNEL,
     frames::{self, FRAME_BYTES_MAX, FrameReader},
 };
-use crate::link::LinkSetup;
+use crate::{link::LinkSetup, link_error::LinkError};
 
 const CAPABILITIES: [&str; 5] = [
     "publisher_confirms",
@@ -40,12 +40,12 @@ impl Login {
     ///
     /// # Errors
     /// Fails if the URL is invalid.
-    pub fn parse(address: &str) -> Result<Self, String> {
+    pub fn parse(address: &str) -> Result<Self, LinkError> {
         if !address.contains("://") {
             let [user, password] = ["guest", "guest"].map(str::to_owned);
             return Ok(Self { address: address.to_owned(), user, password, vhost: "/".to_owned() });
         }
-        let uri: AMQPUri = address.parse()?;
+        let uri: AMQPUri = address.parse().map_err(|reason| LinkError::InvalidUrl { reason })?;
         let address = format!("{}:{}", url_host(address, &uri), uri.authority.port);
         let AMQPUri { authority, vhost, .. } = uri;
         Ok(Self { address, user: authority.userinfo.username, password: authority.userinfo.password, vhost })
@@ -77,9 +77,10 @@ pub struct Negotiated {
 pub async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     frames: &mut FrameReader,
-    (login, setup): (&Login, &LinkSetup),
+    login: &Login,
+    setup: &LinkSetup,
     heartbeat: Duration,
-) -> Result<Negotiated, String> {
+) -> Result<Negotiated, LinkError> {
     let mut wire = FramedStream { stream, frames };
     wire.send(&AMQPFrame::ProtocolHeader(ProtocolVersion::amqp_0_9_1())).await?;
     let start = wire
@@ -109,7 +110,7 @@ pub async fn open<S: AsyncRead + AsyncWrite + Unpin>(
         })
         .await?;
     if tune.frame_max != 0 && tune.frame_max < FRAME_BYTES_MAX {
-        return Err(format!("the broker's frame-max of {} bytes is below the client's", tune.frame_max));
+        return Err(LinkError::FrameMaxTooSmall { bytes: tune.frame_max });
     }
     let seconds = match tune.heartbeat {
         0 => heartbeat.as_secs(),
@@ -151,7 +152,7 @@ fn product(properties: &FieldTable) -> String {
 async fn prepare_channel<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut FramedStream<'_, S>,
     setup: &LinkSetup,
-) -> Result<(), String> {
+) -> Result<(), LinkError> {
     for method in setup_methods(setup) {
         wire.send_method(CHANNEL, method).await?;
         wire.expect(CHANNEL, "the answer to what prepares the channel", |method| {
@@ -219,25 +220,25 @@ pub(crate) struct FramedStream<'a, S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> FramedStream<'_, S> {
-    async fn send(&mut self, frame: &AMQPFrame) -> Result<(), String> {
+    async fn send(&mut self, frame: &AMQPFrame) -> Result<(), LinkError> {
         let mut bytes = Vec::new();
         frames::encode(frame, &mut bytes);
-        self.stream.write_all(&bytes).await.map_err(|error| format!("write: {error}"))?;
-        self.stream.flush().await.map_err(|error| format!("write: {error}"))
+        self.stream.write_all(&bytes).await.map_err(LinkError::Write)?;
+        self.stream.flush().await.map_err(LinkError::Write)
     }
 
-    pub(crate) async fn send_method(&mut self, channel: u16, method: AMQPClass) -> Result<(), String> {
+    pub(crate) async fn send_method(&mut self, channel: u16, method: AMQPClass) -> Result<(), LinkError> {
         self.send(&AMQPFrame::Method(channel, method)).await
     }
 
-    /// `name` is the awaited frame, for the error message.
-    pub(crate) async fn next_frame(&mut self, name: &str) -> Result<AMQPFrame, String> {
+    /// `awaited` names the expected frame, for the error message.
+    pub(crate) async fn next_frame(&mut self, awaited: &'static str) -> Result<AMQPFrame, LinkError> {
         loop {
             if let Some(frame) = self.frames.take()? {
                 return Ok(frame);
             }
-            if self.stream.read_buf(self.frames.buffer()).await.map_err(|error| format!("read: {error}"))? == 0 {
-                return Err(format!("end of stream while waiting for {name}"));
+            if self.stream.read_buf(self.frames.buffer()).await.map_err(LinkError::Read)? == 0 {
+                return Err(LinkError::EndOfStreamBefore { awaited });
             }
         }
     }
@@ -246,22 +247,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FramedStream<'_, S> {
     pub(crate) async fn expect<T>(
         &mut self,
         channel: u16,
-        name: &str,
+        awaited: &'static str,
         pick: impl Fn(AMQPClass) -> Option<T>,
-    ) -> Result<T, String> {
+    ) -> Result<T, LinkError> {
         loop {
-            match self.next_frame(name).await? {
+            match self.next_frame(awaited).await? {
                 AMQPFrame::Method(_, AMQPClass::Connection(connection::AMQPMethod::Close(close))) => {
-                    return Err(CloseScope::Connection.reason(close.reply_code, close.reply_text.as_str()));
+                    return Err(LinkError::closed_by_broker(
+                        CloseScope::Connection,
+                        close.reply_code,
+                        close.reply_text.as_str(),
+                    ));
                 }
                 AMQPFrame::Method(_, AMQPClass::Channel(channel::AMQPMethod::Close(close))) => {
-                    return Err(CloseScope::Channel.reason(close.reply_code, close.reply_text.as_str()));
+                    return Err(LinkError::closed_by_broker(
+                        CloseScope::Channel,
+                        close.reply_code,
+                        close.reply_text.as_str(),
+                    ));
                 }
                 AMQPFrame::Method(at, method) if at == channel => {
-                    return pick(method).ok_or_else(|| format!("the broker answered with something else than {name}"));
+                    return pick(method).ok_or(LinkError::UnexpectedMethod { awaited });
                 }
                 AMQPFrame::Heartbeat => {}
-                _ => return Err(format!("unexpected frame while waiting for {name}")),
+                _ => return Err(LinkError::UnexpectedFrame { awaited }),
             }
         }
     }

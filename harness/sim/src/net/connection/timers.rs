@@ -5,7 +5,7 @@ use std::{io, task::Waker};
 use ferret_events::nanos;
 
 use super::{
-    super::{SocketTimeouts, StreamConfig},
+    super::{StreamConfig, timeouts::SocketTimeouts},
     BACKOFF_MAX, Connection, Owner, Phase,
 };
 

@@ -1,6 +1,6 @@
 //! Tests the timeouts of an application's socket, which has only the options that its program has set.
 
-use ferret_sim::{KeepAlive, SocketTimeouts};
+use ferret_sim::internal::{KeepAlive, SocketTimeouts};
 
 use super::*;
 

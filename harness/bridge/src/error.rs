@@ -1,0 +1,32 @@
+//! The reasons why an application's simulated run cannot start or continue.
+
+use std::{io, time::Duration};
+
+use ferret_run::internal::ReleaseError;
+use ferret_sim::SimError;
+use warren_platform::NodeId;
+
+use crate::support::SupportError;
+
+/// Why a run could not continue. [`Self::Simulation`] is a bug in Ferret or Warren. The others leave the run undecided.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("the simulation failed: {0}")]
+    Simulation(SimError),
+    #[error(transparent)]
+    Release(#[from] ReleaseError),
+    #[error(transparent)]
+    Unsupported(#[from] SupportError),
+    #[error("cannot create FERRET_DATA: {0}")]
+    DataFolder(io::Error),
+    #[error("cannot open a port: {0}")]
+    Port(io::Error),
+    /// The supervisor could not start, or has stopped.
+    #[error("{reason}")]
+    Supervisor { reason: String },
+    /// `reason` contains none of the file's secrets.
+    #[error("cannot load `[cluster] definitions`: {reason}")]
+    Definitions { reason: String },
+    #[error("{node} did not accept clients within {timeout:?}, so the application cannot be judged")]
+    NodeNotReady { node: NodeId, timeout: Duration },
+}

@@ -1,0 +1,157 @@
+//! Runs and evaluates one seed of a scenario with processes.
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, atomic::AtomicBool},
+    time::Instant,
+};
+
+use ferret_app::{AppRun, Judged, Observations};
+use ferret_check::{CheckConfig, Invariant};
+use ferret_engine::{
+    Clients, Evaluation, Halt, RawRun, RunOptions, RunOutput, evaluate,
+    progress::{Phase, Progress},
+    run_phases,
+};
+use ferret_events::{EventKind, Victim};
+use ferret_model::Scenario;
+use ferret_record::{InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Verdict};
+use ferret_run::internal::{SimBackend, release_of};
+use ferret_supervisor::Config;
+
+use crate::{error::Error, host::SimHost, support::check_support};
+
+/// Runs a scenario with processes on a dedicated thread, until it finishes or `stop` is set.
+///
+/// All events stay in memory.
+pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> Judged {
+    #[expect(clippy::disallowed_methods, reason = "wall time is only reported")]
+    let began = Instant::now();
+    let scenario = options.scenario_for_seed(scenario, seed);
+    let simulate = || {
+        release_of(&scenario)?;
+        check_support(&scenario)?;
+        // The name must be drawn on this thread, whose randomness is real.
+        let data = tempfile::Builder::new().prefix("ferret-").tempdir().map_err(Error::DataFolder)?;
+        let trial = Trial { scenario: scenario.clone(), seed, options: *options };
+        let data_folder = data.path().to_owned();
+        let work = move |stop: &_, progress: &_| execute(&trial, data_folder, stop, progress);
+        let mut judged = ferret_run::on_simulation_thread(seed, stop, progress, work).map_err(Error::Simulation)??;
+        if scenario.application().keeps_data {
+            judged.observations.application.notes.push(format!("FERRET_DATA is kept in {}", data.keep().display()));
+        }
+        Ok(judged)
+    };
+    let mut judged = simulate().unwrap_or_else(|error| {
+        let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };
+        let output = evaluate(Evaluation { scenario: &scenario, seed, options, raw: RawRun::default(), clients });
+        let mut judged = Judged { output, observations: Observations::default() };
+        judged.output.record.scenario.text = ferret_app::mask_scenario(&scenario.text, &scenario.application());
+        judged.output.record.replay = ferret_app::mask_command(&judged.output.record.replay);
+        abandon(&mut judged.output.record, error);
+        judged
+    });
+    judged.output.record.wall_seconds = began.elapsed().as_secs_f64();
+    progress.enter(Phase::Done);
+    judged
+}
+
+/// Marks a run as not replayable, with a warning that gives the reason.
+pub fn mark_unreplayable(record: &mut RunRecord, observations: &mut Observations, why: String) {
+    observations.application.replayable = Some(false);
+    record.invariants.push(InvariantResult {
+        name: "replayable".to_owned(),
+        promise: "the same seed gives the same run".to_owned(),
+        verdict: InvariantVerdict::Holds,
+        required: false,
+        checked: 1,
+        unit: "run".to_owned(),
+        lost: Some("this run is not replayable".to_owned()),
+        explanation: Some(why),
+        witness: Vec::new(),
+    });
+}
+
+/// The inputs that determine a run. The simulation's thread owns them, because it may be abandoned.
+struct Trial {
+    scenario: Scenario,
+    seed: u64,
+    options: RunOptions,
+}
+
+fn execute(trial: &Trial, data: PathBuf, stop: &Arc<AtomicBool>, progress: &Progress) -> Result<Judged, Error> {
+    let Trial { ref scenario, seed, ref options } = *trial;
+    let config = Config { seed, epoch: ferret_sim::entropy::EPOCH, data, stop: Arc::clone(stop) };
+    let mut host = SimHost::new(SimBackend::new(scenario, seed, options, progress), scenario, config)?;
+    let (outcome, log) = ferret_run::drive(options, async {
+        if let Err(Halt::Failed(error)) = host.start_cluster().await {
+            return Err(error);
+        }
+        let mut run = AppRun::new(&mut host, scenario, None, stop).await?;
+        let result = run_phases(&mut host, &mut run, progress).await;
+        Ok((run, result))
+    });
+    let (mut run, result) = outcome?;
+    run.is_complete &= !matches!(result, Ok(false));
+    progress.enter(Phase::Judging);
+    let programs = host.programs.summary();
+    let notes = std::mem::take(&mut host.notes);
+    let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.finish().with_log(log) };
+    if let Err(Error::Simulation(error)) = &result {
+        raw.stopped = false;
+        raw.failure = Some(error.clone());
+    }
+    let zero = raw.load_began.0;
+    let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {
+        let white_box: Vec<Invariant> = REPLICATION_INVARIANTS.into_iter().filter_map(Invariant::from_name).collect();
+        raw.found =
+            ferret_check::check(&raw.history, &CheckConfig { liveness_bound: scenario.run.liveness }, &white_box);
+        // These events number queues and clients as the scenario does, and the application's history does not.
+        raw.history.events.retain(|event| {
+            !matches!(
+                event.kind,
+                EventKind::VoterChanged { .. } | EventKind::FaultHits { victim: Victim::Client(_), .. }
+            )
+        });
+        run.judge(raw, (seed, options), None)
+    });
+    let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu), ..output };
+    observations.application.notes.extend(notes);
+    observations.caveats = programs.caveats;
+    observations.fsyncs = programs.fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
+    if !programs.outside.is_empty() {
+        let why =
+            format!("{}. Start that server in `[[processes]]`, with `role = \"helper\"`", programs.outside.join(", "));
+        mark_unreplayable(&mut output.record, &mut observations, why);
+    }
+    // The evaluation has already reported a failure of the simulation.
+    if let Err(error) = result
+        && !matches!(error, Error::Simulation(_))
+    {
+        abandon(&mut output.record, error);
+    }
+    report_late_wakeups(&mut output.record, &mut observations, programs.late_wakeups);
+    Ok(Judged { output, observations })
+}
+
+/// A late wake-up may be what made the application fail, so such a failure is Ferret's. A pass stays valid.
+fn report_late_wakeups(record: &mut RunRecord, observations: &mut Observations, late_wakeups: Vec<String>) {
+    let mut reasons: Vec<String> = late_wakeups
+        .into_iter()
+        .map(|wakeup| format!("{wakeup}. This is a bug in Ferret. Use `ferret live` to run in real time"))
+        .collect();
+    if record.verdict == Verdict::Pass {
+        observations.application.notes.append(&mut reasons);
+    } else if !reasons.is_empty() {
+        record.invariants.clear();
+        record.verdict = Verdict::Internal;
+        record.reasons = reasons;
+    }
+}
+
+/// Replaces the verdict of a run that ended for a reason other than its faults.
+fn abandon(record: &mut RunRecord, error: Error) {
+    record.invariants.clear();
+    record.verdict = if matches!(error, Error::Simulation(_)) { Verdict::Internal } else { Verdict::Undecided };
+    record.reasons = vec![error.to_string()];
+}
