@@ -6,8 +6,8 @@ that code against the working tree. Hidden items count as released.
 
 It does not check:
 - the values of constants, enum discriminants, the order of fields and variants, or any behaviour;
-- the arguments of macros;
+- the arguments of macros, and new bounds on the associated types of a trait;
 - whether the result of an `async fn` or an `impl Trait` is `Send`, unless the signature says so;
-- items whose signature has a type without a public path, and the members of such types (`--skipped` lists them);
+- types without a public path, their members, and the results of functions that mention them (see `--skipped`);
 - a crate with fewer features than the workspace enables, or on another platform.
 """

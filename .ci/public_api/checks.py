@@ -256,7 +256,9 @@ def implement(syntax: Syntax, trait: Item, members: list[Item], bound: str, gene
     syntax = replace(syntax, self_type="Self")
     generics += Generics(predicates=(f"Self: {syntax.bounds(trait.inner['bounds'])}",))
     body = " ".join(define_member(syntax, member, f"<This as {bound}>::{member.name}") for member in members)
-    return f"struct User<T>(T); impl{generics.declaration} {bound} for User<This> {generics.where} {{ {body} }}"
+    # The marker removes all auto traits, so that a new supertrait such as `Send` is an error.
+    wrapper = "struct User<T>(T, std::marker::PhantomData<dyn Fn()>);"
+    return f"{wrapper} impl{generics.declaration} {bound} for User<This> {generics.where} {{ {body} }}"
 
 
 def define_member(syntax: Syntax, member: Item, inner_path: str) -> str:
