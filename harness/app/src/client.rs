@@ -1,7 +1,7 @@
 //! A minimal AMQP client with one channel. The drain needs message properties and error codes, which the workload's
 //! client does not expose.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, io, time::Duration};
 
 use amq_protocol::{
     protocol::{AMQPClass, basic::AMQPMethod as Basic, channel, connection},
@@ -10,7 +10,7 @@ use amq_protocol::{
 };
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use warren::amqp::codec::{self, Frame};
+use warren_codec::{self as codec, Frame};
 
 use crate::sleep;
 
@@ -34,29 +34,41 @@ impl Login {
     }
 }
 
-/// The client is unusable after a failure.
-#[derive(Debug)]
-pub struct Failure {
-    /// The broker's reply code, or 0.
-    pub code: u16,
-    pub text: String,
+/// The client is unusable after an error.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ClientError {
+    /// The broker closed the channel or the connection with a reply code.
+    #[error("{code} {text}")]
+    Refused { code: u16, text: String },
+    #[error("the login needs a challenge")]
+    Challenge,
+    #[error("the broker closed the connection")]
+    Disconnected,
+    #[error("the broker did not answer")]
+    Timeout,
+    #[error(transparent)]
+    Write(io::Error),
+    #[error(transparent)]
+    Decode(codec::FrameError),
 }
 
-impl Failure {
-    pub fn new(text: impl ToString) -> Self {
-        Self { code: 0, text: text.to_string() }
-    }
+/// A message that the client has received and not yet taken.
+#[non_exhaustive]
+pub struct Received {
+    pub tag: u64,
+    /// The content properties in wire encoding.
+    pub properties: Bytes,
 }
 
 pub struct Client {
     stream: DuplexStream,
     buffer: BytesMut,
-    /// The delivery tag and the properties of each received message.
-    pub received: VecDeque<(u64, Bytes)>,
+    pub received: VecDeque<Received>,
 }
 
 impl Client {
-    pub async fn open(stream: DuplexStream, login: &Login, name: &str) -> Result<Self, Failure> {
+    pub(crate) async fn open(stream: DuplexStream, login: &Login, name: &str) -> Result<Self, ClientError> {
         use connection::AMQPMethod::{Open, StartOk, Tune, TuneOk};
         let mut client = Self { stream, buffer: BytesMut::new(), received: VecDeque::new() };
         client.write(&codec::PROTOCOL_HEADER).await?;
@@ -67,7 +79,7 @@ impl Client {
         let response = login.response.clone().into();
         let start = connection::StartOk { client_properties, mechanism, response, locale: "en_US".into() };
         let AMQPClass::Connection(Tune(tune)) = client.call(AMQPClass::Connection(StartOk(start))).await? else {
-            return Err(Failure::new("the login needs a challenge"));
+            return Err(ClientError::Challenge);
         };
         let tuned = connection::TuneOk { channel_max: tune.channel_max, frame_max: tune.frame_max, heartbeat: 0 };
         client.send(AMQPClass::Connection(TuneOk(tuned))).await?;
@@ -79,30 +91,30 @@ impl Client {
     }
 
     /// Returns once the broker has handled the client's acks.
-    pub async fn close(mut self) -> Result<(), Failure> {
+    pub async fn close(mut self) -> Result<(), ClientError> {
         let close = channel::Close { reply_code: 200, ..channel::Close::default() };
         self.call(AMQPClass::Channel(channel::AMQPMethod::Close(close))).await?;
         let close = connection::Close { reply_code: 200, ..connection::Close::default() };
         self.call(AMQPClass::Connection(connection::AMQPMethod::Close(close))).await.map(drop)
     }
 
-    pub async fn call(&mut self, method: AMQPClass) -> Result<AMQPClass, Failure> {
+    pub async fn call(&mut self, method: AMQPClass) -> Result<AMQPClass, ClientError> {
         self.send(method).await?;
         self.reply().await
     }
 
-    pub async fn send(&mut self, method: AMQPClass) -> Result<(), Failure> {
+    pub async fn send(&mut self, method: AMQPClass) -> Result<(), ClientError> {
         let mut frame = Vec::new();
         codec::put_method(&mut frame, if matches!(method, AMQPClass::Connection(_)) { 0 } else { CHANNEL }, &method);
         self.write(&frame).await
     }
 
-    pub async fn write(&mut self, frames: &[u8]) -> Result<(), Failure> {
-        self.stream.write_all(frames).await.map_err(Failure::new)
+    pub async fn write(&mut self, frames: &[u8]) -> Result<(), ClientError> {
+        self.stream.write_all(frames).await.map_err(ClientError::Write)
     }
 
     /// The next method other than `basic.deliver`.
-    pub async fn reply(&mut self) -> Result<AMQPClass, Failure> {
+    pub async fn reply(&mut self) -> Result<AMQPClass, ClientError> {
         loop {
             let Frame::Method(_, method) = self.frame().await? else { continue };
             match &method {
@@ -112,7 +124,7 @@ impl Client {
                     reply_text,
                     ..
                 })) => {
-                    return Err(Failure { code: *reply_code, text: format!("{reply_code} {reply_text}") });
+                    return Err(ClientError::Refused { code: *reply_code, text: reply_text.to_string() });
                 }
                 AMQPClass::Basic(Basic::Deliver(deliver)) => self.receive(deliver.delivery_tag).await?,
                 AMQPClass::Basic(Basic::GetOk(ok)) => return self.receive(ok.delivery_tag).await.map(|()| method),
@@ -121,26 +133,26 @@ impl Client {
         }
     }
 
-    async fn receive(&mut self, tag: u64) -> Result<(), Failure> {
+    async fn receive(&mut self, tag: u64) -> Result<(), ClientError> {
         loop {
             if let Frame::Header(_, header) = self.frame().await? {
-                self.received.push_back((tag, header.properties));
+                self.received.push_back(Received { tag, properties: header.properties });
                 return Ok(());
             }
         }
     }
 
-    async fn frame(&mut self) -> Result<Frame, Failure> {
+    async fn frame(&mut self) -> Result<Frame, ClientError> {
         loop {
-            if let Some(frame) = codec::decode(&mut self.buffer, u32::MAX).map_err(Failure::new)? {
+            if let Some(frame) = codec::decode(&mut self.buffer, u32::MAX).map_err(ClientError::Decode)? {
                 return Ok(frame);
             }
             tokio::select! {
                 biased;
                 read = self.stream.read_buf(&mut self.buffer) => if !matches!(read, Ok(1..)) {
-                    return Err(Failure::new("the broker closed the connection"));
+                    return Err(ClientError::Disconnected);
                 },
-                () = sleep(ANSWER_TIMEOUT) => return Err(Failure::new("the broker did not answer")),
+                () = sleep(ANSWER_TIMEOUT) => return Err(ClientError::Timeout),
             }
         }
     }

@@ -14,12 +14,12 @@ use ferret_events::{EventKind, QueueId};
 use warren_platform::NodeId;
 
 use super::{
-    client::{Client, Failure, Login},
+    client::{Client, ClientError, Login, Received},
     intervals::Disturbances,
     ledger::{Evidence, Ledger, Outcome},
-    mark, proxy,
-    recording::{DIRECT_REPLY, Recorder, Seen, Time},
-    topology::{Exports, Topology},
+    proxy,
+    recording::{DIRECT_REPLY, Drained, Recorder, Seen, Time},
+    topology::Exports,
     tracker::{Origin, Tracker},
 };
 use crate::{Network, sleep};
@@ -29,6 +29,37 @@ const NOT_FOUND: u16 = 404;
 const LOCKED: u16 = 405;
 /// The codes with which queues refuse `basic.get`.
 const NO_GET: [u16; 2] = [LOCKED, 540];
+
+/// Why a queue could not be emptied. The history stores these texts.
+#[derive(Debug, thiserror::Error)]
+pub enum DrainError {
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("the broker did not answer `queue.declare`")]
+    UnexpectedReply,
+    #[error("it is exclusive. Close its connection before the verdict")]
+    Exclusive,
+    #[error("it has consumers that Ferret does not see. Stop them, or connect them through AMQP_URL")]
+    UnseenConsumers,
+    #[error("messages keep arriving. Stop its producers before the verdict")]
+    StillFilling,
+    #[error("another consumer is its active one. Stop that one before the verdict")]
+    OtherActiveConsumer,
+}
+
+/// The queues that the next pass of the drain can read.
+struct Candidates {
+    /// The queues that have not been drained yet.
+    undrained: BTreeSet<QueueId>,
+    /// The queues on the path of a missing message.
+    with_missing: BTreeSet<QueueId>,
+}
+
+/// A client that the drain reuses for the next queue.
+struct OpenClient {
+    login: Login,
+    client: Client,
+}
 
 pub struct Drain {
     pub recorder: Rc<Recorder>,
@@ -50,27 +81,26 @@ impl Drain {
         let mut deadline = None;
         let mut pause = PAUSE;
         loop {
-            let (mut queues, missing) = self.queues(exports, disturbances);
+            let Candidates { undrained: mut queues, with_missing } = self.candidates(exports, disturbances);
             if queues.is_empty() {
                 let now = self.recorder.now();
-                if missing.is_empty() || now >= *deadline.get_or_insert(now + grace) {
+                if with_missing.is_empty() || now >= *deadline.get_or_insert(now + grace) {
                     break;
                 }
                 sleep(pause).await;
-                queues = missing;
+                queues = with_missing;
                 pause = (2 * pause).min(10 * PAUSE);
             }
             self.drain_all(queues).await;
         }
-        let failure = self.recorder.read().drained.values().find_map(|(_, result)| result.clone().err());
+        let failure = self.recorder.read().drained.values().find_map(|it| it.error.as_ref().map(DrainError::to_string));
         let ended = EventKind::DrainEnded { complete: failure.is_none(), reason: failure.unwrap_or_default() };
         self.recorder.write().record(self.recorder.now(), ended);
     }
 
-    /// The queues that have not been drained yet, and those on the path of a missing message.
-    fn queues(&self, exports: &Exports, disturbances: &Disturbances) -> (BTreeSet<QueueId>, BTreeSet<QueueId>) {
+    fn candidates(&self, exports: &Exports, disturbances: &Disturbances) -> Candidates {
         let recording = &*self.recorder.read();
-        let evidence = Evidence { recording, topology: Topology::of(recording, exports, disturbances), disturbances };
+        let evidence = Evidence::new(recording, exports, disturbances);
         let ledger = Ledger::of(&evidence);
         let rules = |queue: &QueueId| evidence.topology.rules(*queue, self.recorder.now());
         let is_readable = |queue: &QueueId| !rules(queue).is_stream() && &*recording.queue(*queue).name != DIRECT_REPLY;
@@ -80,18 +110,19 @@ impl Drain {
             .into_iter()
             .flat_map(|(account, _)| &account.entries)
             .filter_map(|entry| entry.queue);
-        let missing: BTreeSet<_> = missing.filter(is_readable).collect();
+        let with_missing: BTreeSet<_> = missing.filter(is_readable).collect();
         let routed = ledger.entries().filter_map(|(_, entry)| entry.queue);
         let named = recording.requests.iter().filter_map(|request| request.change.as_ref()?.declared_queue());
         let consumed =
             recording.consumers.iter().map(|consumer| consumer.queue).chain(recording.gets.iter().map(|get| get.queue));
         // Only their owners can read exclusive queues, and a run can have thousands.
         let used = routed.chain(named).chain(consumed).filter(|queue| is_readable(queue) && !rules(queue).exclusive);
-        (used.chain(missing.iter().copied()).filter(|queue| !recording.drained.contains_key(queue)).collect(), missing)
+        let undrained = used.chain(with_missing.iter().copied()).filter(|queue| !recording.drained.contains_key(queue));
+        Candidates { undrained: undrained.collect(), with_missing }
     }
 
     async fn drain_all(&self, queues: BTreeSet<QueueId>) {
-        let mut open: Option<(Login, Client)> = None;
+        let mut open: Option<OpenClient> = None;
         for queue in queues {
             let vhost = self.recorder.read().queue(queue).vhost.to_string();
             let of_application = |vhost: &str| -> BTreeSet<Login> {
@@ -111,21 +142,22 @@ impl Drain {
                     break;
                 }
             }
-            self.recorder.write().drained.insert(queue, (self.recorder.now(), result.map_err(|failure| failure.text)));
+            let drained = Drained { at: self.recorder.now(), error: result.err() };
+            self.recorder.write().drained.insert(queue, drained);
         }
-        if let Some((_, client)) = open {
+        if let Some(OpenClient { client, .. }) = open {
             // The messages were seen, whether or not their acks arrive.
             let _ = client.close().await;
         }
     }
 
     /// Drains one queue. Reuses the `open` client if it has this login, and leaves a usable client there.
-    async fn drain(&self, open: &mut Option<(Login, Client)>, login: &Login, queue: QueueId) -> Result<(), Failure> {
+    async fn drain(&self, open: &mut Option<OpenClient>, login: &Login, queue: QueueId) -> Result<(), DrainError> {
         let name = Rc::clone(&self.recorder.read().queue(queue).name);
         let mut client = match open.take() {
-            Some((used, client)) if used == *login => client,
+            Some(open) if open.login == *login => open.client,
             other => {
-                if let Some((_, client)) = other {
+                if let Some(OpenClient { client, .. }) = other {
                     let _ = client.close().await;
                 }
                 self.connect(login).await?
@@ -133,10 +165,10 @@ impl Drain {
         };
         let consumers = match inspect(&mut client, &name).await {
             // RabbitMQ uses the same code for a queue whose node or process is down.
-            Err(Failure { code: NOT_FOUND, text }) if text.contains("no queue") => return Ok(()),
-            Err(Failure { code: LOCKED, .. }) => {
-                return Err(Failure::new("it is exclusive. Close its connection before the verdict"));
+            Err(DrainError::Client(ClientError::Refused { code: NOT_FOUND, text })) if text.contains("no queue") => {
+                return Ok(());
             }
+            Err(DrainError::Client(ClientError::Refused { code: LOCKED, .. })) => return Err(DrainError::Exclusive),
             status => status?.consumer_count as usize,
         };
         let own = self
@@ -147,27 +179,23 @@ impl Drain {
             .filter(|consumer| consumer.queue == queue && consumer.end.is_none())
             .count();
         match self.get_all(&mut client, &name).await {
-            Err(failure) if NO_GET.contains(&failure.code) => {
+            Err(DrainError::Client(ClientError::Refused { code, .. })) if NO_GET.contains(&code) => {
                 let mut client = self.connect(login).await?;
                 self.consume_all(&mut client, &name).await?;
                 client.close().await?;
             }
-            result => *open = Some((login.clone(), result.map(|()| client)?)),
+            Err(error) => return Err(error),
+            Ok(()) => *open = Some(OpenClient { login: login.clone(), client }),
         }
-        match consumers > own {
-            true => Err(Failure::new(
-                "it has consumers that Ferret does not see. Stop them, or connect them through AMQP_URL",
-            )),
-            false => Ok(()),
-        }
+        if consumers > own { Err(DrainError::UnseenConsumers) } else { Ok(()) }
     }
 
-    async fn connect(&self, login: &Login) -> Result<Client, Failure> {
+    async fn connect(&self, login: &Login) -> Result<Client, ClientError> {
         let stream = proxy::connect(Tracker::new(&self.recorder, self.node, Origin::Drain), &self.network);
         Client::open(stream, login, "drain").await
     }
 
-    async fn get_all(&self, client: &mut Client, queue: &str) -> Result<(), Failure> {
+    async fn get_all(&self, client: &mut Client, queue: &str) -> Result<(), DrainError> {
         // Gets are pipelined once the queue has shown that it holds messages.
         const BATCH_MAX: usize = 50;
         // Another producer can keep the queue from ever becoming empty.
@@ -186,10 +214,10 @@ impl Drain {
             left = left.saturating_sub(batch as u64);
             batch = BATCH_MAX.min(2 * batch);
         }
-        Err(Failure::new("messages keep arriving. Stop its producers before the verdict"))
+        Err(DrainError::StillFilling)
     }
 
-    async fn consume_all(&self, client: &mut Client, queue: &str) -> Result<(), Failure> {
+    async fn consume_all(&self, client: &mut Client, queue: &str) -> Result<(), DrainError> {
         client
             .call(AMQPClass::Basic(Basic::Consume(basic::Consume { queue: queue.into(), ..basic::Consume::default() })))
             .await?;
@@ -197,32 +225,28 @@ impl Drain {
             sleep(2 * PAUSE).await;
             match (inspect(client, queue).await?.message_count, self.ack_own(client).await?) {
                 (0, 0) => return Ok(()),
-                (_, 0) => {
-                    return Err(Failure::new("another consumer is its active one. Stop that one before the verdict"));
-                }
+                (_, 0) => return Err(DrainError::OtherActiveConsumer),
                 _ => {}
             }
         }
     }
 
     /// Acks the received messages of this run. Returns the number of all received messages.
-    async fn ack_own(&self, client: &mut Client) -> Result<usize, Failure> {
+    async fn ack_own(&self, client: &mut Client) -> Result<usize, DrainError> {
         let received = std::mem::take(&mut client.received);
-        for (delivery_tag, properties) in &received {
-            if mark::take(properties).is_some_and(|(mark, _)| self.recorder.publish_of(mark).is_some()) {
-                client
-                    .send(AMQPClass::Basic(Basic::Ack(basic::Ack { delivery_tag: *delivery_tag, multiple: false })))
-                    .await?;
+        for Received { tag, properties } in &received {
+            if self.recorder.publish_marked_in(properties).is_some() {
+                client.send(AMQPClass::Basic(Basic::Ack(basic::Ack { delivery_tag: *tag, multiple: false }))).await?;
             }
         }
         Ok(received.len())
     }
 }
 
-async fn inspect(client: &mut Client, name: &str) -> Result<queue::DeclareOk, Failure> {
+async fn inspect(client: &mut Client, name: &str) -> Result<queue::DeclareOk, DrainError> {
     let declare = queue::Declare { queue: name.into(), passive: true, ..queue::Declare::default() };
     match client.call(AMQPClass::Queue(queue::AMQPMethod::Declare(declare))).await? {
         AMQPClass::Queue(queue::AMQPMethod::DeclareOk(status)) => Ok(status),
-        _ => Err(Failure::new("the broker did not answer `queue.declare`")),
+        _ => Err(DrainError::UnexpectedReply),
     }
 }

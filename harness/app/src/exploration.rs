@@ -1,7 +1,7 @@
 //! Summarizes the connections and the messages of the scenario's processes, for an exploration.
 
 use ferret_events::ChannelId;
-use ferret_reports::traffic::{ConnectionTraffic, DeliveryTraffic, MessageTraffic, Subscription, Traffic};
+use ferret_record::traffic::{ConnectionTraffic, DeliveryTraffic, MessageTraffic, Subscription, Traffic};
 
 use crate::{
     message::Properties,

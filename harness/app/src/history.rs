@@ -8,6 +8,14 @@ use ferret_events::{ClientId, Delivery, Event, EventKind, History, MessageId, Pu
 
 use super::{ledger::Ledger, recording::Seen};
 
+/// An entry in the history's list of queues.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Target {
+    Queue(QueueId),
+    /// The description of the exchange of a publish that reached no known queue.
+    Exchange(String),
+}
+
 pub fn history(ledger: &Ledger<'_>) -> History {
     let recording = ledger.evidence.recording;
     // The connections of one process become one client.
@@ -23,9 +31,12 @@ pub fn history(ledger: &Ledger<'_>) -> History {
     // Queues that only the definitions name are left out.
     let mut queues = Vec::new();
     let mut ids = BTreeMap::new();
-    let mut id_of = |queue: Result<QueueId, String>| {
-        *ids.entry(queue).or_insert_with_key(|queue: &Result<QueueId, String>| {
-            queues.push(queue.as_ref().map_or_else(String::clone, |queue| recording.queue(*queue).to_string()));
+    let mut id_of = |target: Target| {
+        *ids.entry(target).or_insert_with_key(|target: &Target| {
+            queues.push(match target {
+                Target::Queue(queue) => recording.queue(*queue).to_string(),
+                Target::Exchange(description) => description.clone(),
+            });
             QueueId(queues.len() as u32 - 1)
         })
     };
@@ -51,7 +62,7 @@ pub fn history(ledger: &Ledger<'_>) -> History {
                 | EventKind::Get { queue, .. }
                 | EventKind::GetReply { queue, .. } = &mut kind
                 {
-                    *queue = id_of(Ok(*queue));
+                    *queue = id_of(Target::Queue(*queue));
                 }
                 if let EventKind::ChannelOpened { client, .. } = &mut kind {
                     *client = client_of(*client);
@@ -64,12 +75,16 @@ pub fn history(ledger: &Ledger<'_>) -> History {
                     if queue.is_none() {
                         push(EventKind::Unowed { message });
                     }
-                    let queue = id_of(queue.ok_or_else(|| match &*publish.address.exchange.name {
-                        "" => "the default exchange".to_owned(),
-                        _ => format!("exchange {}", publish.address.exchange),
-                    }));
+                    let queue = id_of(match (queue, &publish.address.exchange) {
+                        (Some(queue), _) => Target::Queue(queue),
+                        (None, exchange) if exchange.name.is_empty() => {
+                            Target::Exchange("the default exchange".to_owned())
+                        }
+                        (None, exchange) => Target::Exchange(format!("exchange {exchange}")),
+                    });
                     push(EventKind::Publish { message, queue, channel: publish.channel });
-                    if !(confirms || publish.returned && publish.mandatory) {
+                    let learns_outcome = confirms || publish.was_returned_to_publisher();
+                    if !learns_outcome {
                         push(EventKind::PublishOutcome { message, outcome: PublishOutcome::Unknown });
                     }
                 }
@@ -83,7 +98,7 @@ pub fn history(ledger: &Ledger<'_>) -> History {
                     copies(index).find(|(queue, _)| *queue == Some(seen.queue)).or_else(|| copies(index).next())
                 };
                 let message = seen.publish.and_then(copy).map(|(_, message)| message);
-                let queue = id_of(Ok(seen.queue));
+                let queue = id_of(Target::Queue(seen.queue));
                 let delivery = Delivery { message, redelivered: seen.redelivered, delivery_count: None, tag: seen.tag };
                 push(match seen.by_get {
                     true => EventKind::GetReply { channel, queue, delivery: Some(delivery) },

@@ -10,16 +10,14 @@ use std::{
     time::Duration,
 };
 
+use ferret_engine::{Backend, LocalBoxFuture, PhaseResult, Scheduler, WorkloadState};
 use ferret_events::History;
-use ferret_reports::FaultRecord;
-use ferret_run::engine::{Backend, PhaseResult, Scheduler};
-use ferret_sim::LocalBoxFuture;
-use ferret_workload::WorkloadState;
+use ferret_record::FaultRecord;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use warren_platform::NodeId;
 
-use crate::{PolicyWatch, proxy::Proxy};
+use crate::{proxy::Proxy, topology::PolicyWatch};
 
 /// Environment variables by name.
 pub type Variables = BTreeMap<String, String>;
@@ -107,7 +105,6 @@ pub trait Child {
 }
 
 /// A thread's blocking call with a timeout.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Sleep {
     pub remaining: Duration,

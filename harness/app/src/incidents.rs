@@ -3,11 +3,11 @@
 //! Ferret sees neither the application's storage nor the meaning of the check's output. So an incident states only
 //! the proxy's observations, and its remedy names the condition under which it applies.
 
-use ferret_reports::{FaultRecord, MessageIncident, took};
+use ferret_record::{FaultRecord, MessageIncident, took};
 
 use crate::{
     ledger::{Account, Entry, Ledger, Loss, Outcome},
-    recording::{Answer, Delivery, End, Recording, SECOND, Time},
+    recording::{Answer, Delivery, EndCause, Recording, SECOND, Time},
 };
 
 /// A consumer may still be working on a message for this long after an early ack.
@@ -62,7 +62,7 @@ fn unfinished(
 fn lost_its_consumer(entry: &Entry, recording: &Recording) -> bool {
     let mut consumers = recording.consumers.iter().filter(|it| recording.connection(it.channel).is_of_application());
     let last = consumers.rfind(|consumer| Some(consumer.queue) == entry.queue);
-    last.and_then(|consumer| consumer.end.as_ref()).is_some_and(|(_, end)| *end != End::ByClient)
+    last.and_then(|consumer| consumer.end.as_ref()).is_some_and(|(_, end)| *end != EndCause::ByClient)
 }
 
 /// One queue delivered the id twice.
@@ -94,7 +94,8 @@ fn ack_before_fault(
     let ended = recording.channel(delivery.channel).end.as_ref()?.0;
     let is_last = !deliveries.iter().any(|other| other.queue == delivery.queue && other.at > delivery.at);
     let faults = faults_during(faults, acked, ended);
-    (is_last && ended <= acked + PROCESSING_TIME && !faults.is_empty()).then(|| MessageIncident {
+    let was_cut_during_work = ended <= acked + PROCESSING_TIME && !faults.is_empty();
+    (is_last && was_cut_during_work).then(|| MessageIncident {
         what: format!(
             "The channel of {} ended {} after the ack that removed the message",
             recording.client_name(delivery.channel),

@@ -1,13 +1,13 @@
 //! Sets of time intervals, and the times at which faults disturbed the cluster.
 
 use ferret_events::{EventKind, History};
-use ferret_reports::FaultRecord;
+use ferret_record::FaultRecord;
 use warren_platform::NodeId;
 
 use super::recording::{Connection, NEVER, SECOND, Time};
 
 /// Without a fault, the broker and the proxy see the same event at most this far apart.
-pub const LAG: Time = SECOND;
+pub const TRANSIT_TIME_MAX: Time = SECOND;
 /// The effects of a fault, such as an election, can last this long after its end.
 const RECOVERY_TIME: Time = 5 * SECOND;
 
@@ -19,10 +19,10 @@ impl FromIterator<(Time, Time)> for Intervals {
     fn from_iter<T: IntoIterator<Item = (Time, Time)>>(intervals: T) -> Self {
         let mut intervals: Vec<_> = intervals.into_iter().filter(|(from, to)| from <= to).collect();
         intervals.sort_unstable();
-        intervals.dedup_by(|next, kept| {
-            let overlaps = next.0 <= kept.1;
+        intervals.dedup_by(|(next_from, next_to), (_, kept_to)| {
+            let overlaps = next_from <= kept_to;
             if overlaps {
-                kept.1 = kept.1.max(next.1);
+                *kept_to = Time::max(*kept_to, *next_to);
             }
             overlaps
         });
@@ -69,6 +69,11 @@ pub struct Outage {
     pub is_partition: bool,
 }
 
+pub struct NodeFailure {
+    pub node: NodeId,
+    pub at: Time,
+}
+
 #[derive(Default)]
 pub struct Disturbances {
     /// The intervals in which a fault was active or a node was down.
@@ -80,7 +85,7 @@ pub struct Disturbances {
     /// Empty if the cluster is too small to work without one node.
     pub outages: Vec<Outage>,
     /// Each time at which a node stopped or lost power.
-    pub node_failures: Vec<(NodeId, Time)>,
+    pub node_failures: Vec<NodeFailure>,
     /// The start times of the faults that the application requested through the control API.
     pub requested: Vec<Time>,
     /// Some fault changed a node's clock, so messages can expire early.
@@ -103,7 +108,7 @@ impl Disturbances {
                 let down = (event.at.0, up.map_or(NEVER, |up| up.at.0));
                 active.push(down);
                 of_cluster.push(down);
-                node_failures.push((node, event.at.0));
+                node_failures.push(NodeFailure { node, at: event.at.0 });
             }
         }
         Self {
@@ -123,18 +128,18 @@ impl Disturbances {
     /// Returns when the connection's node first went down. After a power loss, the proxy sees the connection end only
     /// when the client writes to it again.
     pub fn node_failure(&self, connection: &Connection) -> Option<Time> {
-        let is_own = |(node, at): &&(NodeId, Time)| Some(*node) == connection.node && *at > connection.opened;
-        self.node_failures.iter().find(is_own).map(|(_, at)| *at)
+        let is_own = |failure: &&NodeFailure| Some(failure.node) == connection.node && failure.at > connection.opened;
+        self.node_failures.iter().find(is_own).map(|failure| failure.at)
     }
 
     /// The earliest time at which the broker can have seen the end of a connection that the proxy saw `at`.
     pub fn earliest(&self, at: Time) -> Time {
-        self.felt.around(at).map_or(at, |(from, _)| from).saturating_sub(LAG)
+        self.felt.around(at).map_or(at, |(from, _)| from).saturating_sub(TRANSIT_TIME_MAX)
     }
 
     /// The time by which the broker has acted on an event that the proxy saw `at`.
     pub fn latest(&self, at: Time) -> Time {
-        self.felt.overlapping(at, at + LAG).next().map_or(at, |(_, to)| to) + LAG
+        self.felt.overlapping(at, at + TRANSIT_TIME_MAX).next().map_or(at, |(_, to)| to) + TRANSIT_TIME_MAX
     }
 }
 
@@ -145,13 +150,15 @@ fn interval(fault: &FaultRecord) -> Option<(Time, Time)> {
 fn outages(faults: &[FaultRecord], nodes: &[NodeId]) -> Vec<Outage> {
     const KINDS: [&str; 6] = ["kill", "stop", "power-loss", "pause", "drain", "partition"];
     let mut outages = Vec::new();
-    for fault in faults.iter().filter(|fault| fault.bit && nodes.len() >= 3 && KINDS.contains(&&*fault.kind)) {
+    let survives_one_failure = nodes.len() >= 3;
+    let takes_node_out = |fault: &FaultRecord| fault.bit && KINDS.contains(&&*fault.kind);
+    for fault in faults.iter().filter(|fault| survives_one_failure && takes_node_out(fault)) {
         let [name] = &fault.nodes[..] else { continue };
         let Some(&node) = nodes.iter().find(|node| node.to_string() == *name) else { continue };
         let Some((from, to)) = interval(fault) else { continue };
         // A fault of an instant, such as a reset, does not keep a client from moving to another node.
         let others = faults.iter().filter(|other| !std::ptr::eq(*other, fault)).filter_map(interval);
-        let others: Intervals = others.filter(|(from, to)| to.saturating_sub(*from) > LAG).collect();
+        let others: Intervals = others.filter(|(from, to)| to.saturating_sub(*from) > TRANSIT_TIME_MAX).collect();
         let is_partition = fault.kind == "partition";
         outages.extend(others.gaps(from, to).map(|(from, to)| Outage { node, from, to, is_partition }));
     }

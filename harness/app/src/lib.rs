@@ -8,13 +8,16 @@
 //! application by the ledger.
 
 mod client;
-pub mod definitions;
+mod cluster_definitions;
+mod compat;
 mod drain;
 mod exploration;
 mod findings;
 mod history;
 mod host;
 mod incidents;
+#[doc(hidden)]
+pub mod internal;
 mod intervals;
 mod ledger;
 mod lineage;
@@ -26,23 +29,24 @@ pub mod proxy;
 mod recording;
 mod run;
 mod services;
+mod standalone;
 #[cfg(test)]
 mod tests;
 mod topology;
 mod tracker;
 
-#[doc(hidden)]
-pub use self::topology::PolicyWatch;
 pub use self::{
+    compat::{check_programs, definitions},
     findings::{Ending, REPEATS, UNCONFIRMED, were},
-    host::{Child, Host, Launch, Network, OutputSink, Signal, Sleep, Stream, Variables, amqp_variables},
+    host::{Child, Host, Launch, Network, OutputSink, Signal, Stream, Variables, amqp_variables},
     passwords::{mask_command, mask_passwords, mask_scenario, mask_urls_in},
     recording::Process,
     run::{AppRun, Attached, Judged, Observations},
-    services::programs::{check_programs, find_program, programs_hash},
+    services::programs::{find_program, programs_hash},
 };
 #[doc(hidden)]
 pub use self::{
+    host::Sleep,
     passwords::{Secrets, UnmaskError, mask_copy, unmask_copy},
     services::code::CodeVersion,
 };

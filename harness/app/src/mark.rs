@@ -86,7 +86,7 @@ mod tests {
         types::{AMQPValue, FieldTable},
     };
     use proptest::prelude::*;
-    use warren::amqp::codec::{decode_properties, encode_properties};
+    use warren_codec::{decode_properties, encode_properties};
 
     use super::*;
 

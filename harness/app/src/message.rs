@@ -2,7 +2,7 @@
 
 use amq_protocol::types::{AMQPValue, FieldTable};
 use serde_json::Value;
-use warren::amqp::codec::decode_properties;
+use warren_codec::decode_properties;
 
 use super::recording::{MILLISECOND, NEVER, Time};
 

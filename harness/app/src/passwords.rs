@@ -126,11 +126,13 @@ fn secret_value(before: &str, name: &str, rest: &str) -> Option<Range<usize>> {
     let quote = last_quote(&rest[..start]).or(last_quote(before).filter(|_| is_option));
     let ends_word =
         |after: &str| after.trim_start_matches(QUOTING).chars().next().is_none_or(|c| " \t\r\n,]};".contains(c));
-    let is_end = |&(at, c): &(usize, char)| match quote {
-        Some(quote) => c == '\n' || c == quote && ends_word(&value[at..]),
-        None => c.is_whitespace() || QUOTES.contains(&c) && ends_word(&value[at..]),
-    };
-    let end = value.char_indices().find(is_end).map_or(value.len(), |(at, _)| at);
+    let is_closing_quote =
+        |at: usize, c: char| quote.map_or(QUOTES.contains(&c), |quote| c == quote) && ends_word(&value[at..]);
+    let is_separator = |c: char| if quote.is_some() { c == '\n' } else { c.is_whitespace() };
+    let end = value
+        .char_indices()
+        .find(|&(at, c)| is_separator(c) || is_closing_quote(at, c))
+        .map_or(value.len(), |(at, _)| at);
     let value = value[..end].trim_end_matches(QUOTING);
     let is_reference =
         value.strip_prefix('$').is_some_and(|name| name.chars().all(|c| c.is_ascii_uppercase() || c == '_'));

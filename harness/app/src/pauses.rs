@@ -10,10 +10,10 @@ use std::{
 };
 
 use ferret_events::{ChannelId, ClientId, CloseReason, EventKind, Nanos, PublishOutcome, QueueId};
-use ferret_reports::Standstill;
+use ferret_record::Standstill;
 
 use super::{
-    intervals::LAG,
+    intervals::TRANSIT_TIME_MAX,
     recording::{Recording, Seen},
 };
 
@@ -41,16 +41,23 @@ struct ClientProgress {
     unconfirmed: usize,
     /// The start of the client's current pause.
     paused_since: Option<Nanos>,
-    /// The start and end of the longest pause, and the connection on which the client resumed.
-    longest: Option<(Nanos, Nanos, Option<usize>)>,
+    longest: Option<Pause>,
+}
+
+#[derive(Clone, Copy)]
+struct Pause {
+    from: Nanos,
+    to: Nanos,
+    /// The connection on which the client resumed.
+    resumed_on: Option<usize>,
 }
 
 impl ClientProgress {
     fn end_pause(&mut self, at: Nanos, on: Option<usize>) {
         if let Some(since) = self.paused_since.take()
-            && self.longest.is_none_or(|(from, to, _)| at.0 - since.0 > to.0 - from.0)
+            && self.longest.is_none_or(|Pause { from, to, .. }| at.0 - since.0 > to.0 - from.0)
         {
-            self.longest = Some((since, at, on));
+            self.longest = Some(Pause { from: since, to: at, resumed_on: on });
         }
     }
 
@@ -118,15 +125,15 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
         .into_iter()
         .filter_map(|(client, mut progress)| {
             // A publish that is merely in flight at the end does not count as a pause.
-            progress.paused_since.take_if(|since| progress.unconfirmed > 0 && ended.0 < since.0 + LAG);
+            progress.paused_since.take_if(|since| progress.unconfirmed > 0 && ended.0 < since.0 + TRANSIT_TIME_MAX);
             progress.end_pause(ended, None);
-            let (from, to, on) = progress.longest?;
-            let went_on_as = on
+            let Pause { from, to, resumed_on } = progress.longest?;
+            let went_on_as = resumed_on
                 .filter(|on| *on != client)
                 .map(|on| state.clients[on].clone())
                 .filter(|name| *name != state.clients[client]);
             let client = state.clients[client].clone();
-            Some(Standstill { client, from_ns: from.0, to_ns: to.0, went_on: on.is_some(), went_on_as })
+            Some(Standstill { client, from_ns: from.0, to_ns: to.0, went_on: resumed_on.is_some(), went_on_as })
         })
         .collect();
     pauses.sort_by_key(|one| Reverse(one.lasted_ns()));

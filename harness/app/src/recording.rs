@@ -11,6 +11,8 @@ use warren_platform::NodeId;
 
 use super::{
     client::Login,
+    drain::DrainError,
+    mark,
     message::Death,
     topology::{Change, PolicyChange},
 };
@@ -70,7 +72,14 @@ pub struct Recording {
     /// The first client that asked for AMQP 1.0.
     pub amqp_1_client: Option<String>,
     /// The result of the latest drain of each queue.
-    pub drained: BTreeMap<QueueId, (Time, Result<(), String>)>,
+    pub drained: BTreeMap<QueueId, Drained>,
+}
+
+/// One attempt to empty a queue.
+pub struct Drained {
+    /// When the attempt ended.
+    pub at: Time,
+    pub error: Option<DrainError>,
 }
 
 /// An event. An `index` refers to [`Recording::publishes`] or [`Recording::deliveries`].
@@ -110,7 +119,7 @@ impl std::fmt::Display for Name {
 
 /// Why a connection, channel or consumer ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum EndCause {
     ByClient,
     ConnectionLost,
     ChannelError {
@@ -121,7 +130,7 @@ pub enum End {
     Cancelled,
 }
 
-impl End {
+impl EndCause {
     /// Returns whether the broker closed the channel because a delivery stayed unacked for too long.
     pub fn is_consumer_timeout(&self) -> bool {
         matches!(self, Self::ChannelError { code: 406, text } if text.contains("timed out"))
@@ -185,7 +194,7 @@ pub struct Connection {
     /// The connection is Ferret's own.
     pub is_drain: bool,
     pub opened: Time,
-    pub end: Option<(Time, End)>,
+    pub end: Option<(Time, EndCause)>,
     /// Intervals in which the broker blocked the connection.
     pub blocked: Vec<(Time, Time)>,
     /// Intervals in which the client did not read its socket, so the proxy did not read the broker's.
@@ -207,7 +216,7 @@ impl Connection {
 pub struct Channel {
     pub client: ClientId,
     pub opened: Time,
-    pub end: Option<(Time, End)>,
+    pub end: Option<(Time, EndCause)>,
     /// The time and prefetch of each `basic.qos` with the `global` flag.
     pub shared_prefetch: Vec<(Time, u16)>,
 }
@@ -220,7 +229,7 @@ pub struct Consumer {
     pub asked: Time,
     pub attached: Option<Time>,
     pub last_delivery: Time,
-    pub end: Option<(Time, End)>,
+    pub end: Option<(Time, EndCause)>,
 }
 
 impl Consumer {
@@ -272,6 +281,11 @@ pub struct Publish {
 }
 
 impl Publish {
+    /// Returns whether the application received a `basic.return` for this publish.
+    pub fn was_returned_to_publisher(&self) -> bool {
+        self.returned && self.mandatory
+    }
+
     pub fn confirmed(&self) -> Option<Time> {
         self.answer.filter(|(_, answer)| *answer == Answer::Confirmed).map(|(at, _)| at)
     }
@@ -361,6 +375,12 @@ impl Recorder {
         (mark >> 32 == u64::from(self.run)).then_some(mark as u32 as usize)
     }
 
+    /// Returns the publish whose mark is in these content properties, if it is of this run.
+    pub fn publish_marked_in(&self, properties: &[u8]) -> Option<usize> {
+        let (mark, _) = mark::take(properties)?;
+        self.publish_of(mark)
+    }
+
     pub fn read(&self) -> Ref<'_, Recording> {
         self.recording.borrow()
     }
@@ -377,7 +397,8 @@ impl Recording {
 
     /// Whether the application has begun to publish or consume.
     pub fn is_active(&self) -> bool {
-        !(self.publishes.is_empty() && self.consumers.is_empty() && self.deliveries.is_empty())
+        let has_consumed = !self.consumers.is_empty() || !self.deliveries.is_empty();
+        !self.publishes.is_empty() || has_consumed
     }
 
     pub fn add_connection(&mut self, connection: Connection) -> ClientId {

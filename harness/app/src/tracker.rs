@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive, rc::Rc};
 
 use amq_protocol::protocol::{AMQPClass, channel, connection};
 use ferret_events::{ChannelId, ClientId, CloseReason, CloseScope, EventKind, Settle};
-use warren::amqp::codec::{self, FrequentMethod};
+use warren_codec::{self as codec, FrequentMethod};
 use warren_platform::NodeId;
 
 pub use self::lookahead::PendingEvent;
@@ -21,7 +21,7 @@ use self::{consuming::Consuming, declaring::Declaring, publishing::Publishing};
 use super::{
     client::Login,
     mark, message,
-    recording::{Channel, Connection, End, MILLISECOND, NEVER, Name, Process, Recorder, Recording, SECOND, Time},
+    recording::{Channel, Connection, EndCause, MILLISECOND, NEVER, Name, Process, Recorder, Recording, SECOND, Time},
 };
 
 pub const METHOD: u8 = 1;
@@ -56,7 +56,7 @@ pub struct Tracker {
     has_had_channel: bool,
     channels: BTreeMap<u16, OpenChannel>,
     /// The first `connection.close`.
-    closing: Option<(Time, End)>,
+    closing: Option<(Time, EndCause)>,
 }
 
 struct OpenChannel {
@@ -83,7 +83,7 @@ impl Context<'_> {
     }
 
     /// Records why the channel ends, unless an earlier reason is known.
-    fn set_end(&mut self, end: End) {
+    fn set_end(&mut self, end: EndCause) {
         self.recording.channels[self.channel.0 as usize].end.get_or_insert((self.now, end));
     }
 }
@@ -94,9 +94,23 @@ pub fn next_frame(buffer: &[u8]) -> Option<&[u8]> {
     buffer.get(..HEAD_BYTES + size + 1)
 }
 
-/// The type, channel number and payload of a frame.
-pub fn parts(frame: &[u8]) -> (u8, u16, &[u8]) {
-    (frame[0], u16::from_be_bytes([frame[1], frame[2]]), &frame[HEAD_BYTES..frame.len() - 1])
+/// A frame whose payload is not decoded.
+pub struct RawFrame<'a> {
+    /// The frame type, such as [`METHOD`].
+    pub kind: u8,
+    pub channel: u16,
+    pub payload: &'a [u8],
+}
+
+impl<'a> RawFrame<'a> {
+    /// Splits a complete frame, as [`next_frame`] returns it.
+    pub fn of(frame: &'a [u8]) -> Self {
+        Self {
+            kind: frame[0],
+            channel: u16::from_be_bytes([frame[1], frame[2]]),
+            payload: &frame[HEAD_BYTES..frame.len() - 1],
+        }
+    }
 }
 
 /// Writes a content header frame. If `properties` is given, it replaces the frame's properties.
@@ -143,7 +157,7 @@ impl Tracker {
     /// Records a frame from the client, and appends the bytes for the broker to `out`.
     pub fn client_sent(&mut self, now: Time, frame: &[u8], out: &mut Vec<u8>) {
         self.last_client_frame = now;
-        let (kind, number, payload) = parts(frame);
+        let RawFrame { kind, channel: number, payload } = RawFrame::of(frame);
         if kind == HEADER {
             let properties = payload.get(FIXED_BYTES..).unwrap_or_default();
             let index = self.with_channel(now, number, |open, cx| open.publishing.header(cx, properties)).flatten();
@@ -170,7 +184,7 @@ impl Tracker {
     /// Records a frame from the broker, and appends the bytes for the client to `out`.
     pub fn broker_sent(&mut self, now: Time, frame: &[u8], out: &mut Vec<u8>) {
         const RETURN: [u8; 4] = [0, 60, 0, 50];
-        let (kind, number, payload) = parts(frame);
+        let RawFrame { kind, channel: number, payload } = RawFrame::of(frame);
         match (kind, self.channels.get_mut(&number)) {
             (HEADER, _) => return self.broker_header(now, frame, out),
             (BODY, Some(open)) if open.publishing.hides_content => return,
@@ -190,7 +204,7 @@ impl Tracker {
     }
 
     fn broker_header(&mut self, now: Time, frame: &[u8], out: &mut Vec<u8>) {
-        let (_, number, payload) = parts(frame);
+        let RawFrame { channel: number, payload, .. } = RawFrame::of(frame);
         let properties = payload.get(FIXED_BYTES..).unwrap_or_default();
         let (mark, bare) = mark::take(properties).unzip();
         let publish = mark.and_then(|mark| self.recorder.publish_of(mark));
@@ -222,11 +236,11 @@ impl Tracker {
                 self.login.vhost = open.virtual_host.to_string()
             }
             AMQPClass::Connection(connection::AMQPMethod::Close(_)) => {
-                _ = self.closing.get_or_insert((now, End::ByClient))
+                _ = self.closing.get_or_insert((now, EndCause::ByClient))
             }
             AMQPClass::Channel(channel::AMQPMethod::Open(_)) => self.open_channel(now, number),
             AMQPClass::Channel(channel::AMQPMethod::Close(_)) => {
-                _ = self.with_channel(now, number, |_, cx| cx.set_end(End::ByClient))
+                _ = self.with_channel(now, number, |_, cx| cx.set_end(EndCause::ByClient))
             }
             AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)) => self.finish_channel(now, number),
             method => {
@@ -258,14 +272,14 @@ impl Tracker {
                 };
                 self.client = Some(self.recorder.write().add_connection(connection));
             }
-            AMQPClass::Connection(Close(_)) => _ = self.closing.get_or_insert((now, End::ConnectionLost)),
+            AMQPClass::Connection(Close(_)) => _ = self.closing.get_or_insert((now, EndCause::ConnectionLost)),
             AMQPClass::Connection(Blocked(_)) => self.update(|connection| toggle(&mut connection.blocked, now, true)),
             AMQPClass::Connection(Unblocked(_)) => {
                 self.update(|connection| toggle(&mut connection.blocked, now, false))
             }
             AMQPClass::Channel(channel::AMQPMethod::Close(close)) => {
                 self.with_channel(now, number, |open, cx| {
-                    cx.set_end(End::ChannelError { code: close.reply_code, text: close.reply_text.to_string() });
+                    cx.set_end(EndCause::ChannelError { code: close.reply_code, text: close.reply_text.to_string() });
                     open.declaring.refused(cx, close.class_id);
                     open.consuming.refused(cx, close.class_id);
                 });
@@ -286,9 +300,11 @@ impl Tracker {
         if self.client.is_none() && !self.is_drain() {
             self.recorder.write().failed_dials.push(now);
         }
-        let in_order = matches!(self.closing, Some((_, End::ByClient)));
-        let (at, end) =
-            self.closing.take().unwrap_or((now, if client_left { End::ByClient } else { End::ConnectionLost }));
+        let in_order = matches!(self.closing, Some((_, EndCause::ByClient)));
+        let (at, end) = self
+            .closing
+            .take()
+            .unwrap_or((now, if client_left { EndCause::ByClient } else { EndCause::ConnectionLost }));
         while let Some(&number) = self.channels.keys().next() {
             self.with_channel(at, number, |_, cx| cx.set_end(end.clone()));
             if in_order {
@@ -323,8 +339,13 @@ impl Tracker {
         let is_kept = std::mem::replace(&mut self.has_had_channel, true);
         let connection = if is_kept { ferret_events::Connection::Kept } else { ferret_events::Connection::New };
         recording.record(now, EventKind::ChannelOpened { client, channel: id, node: self.node, connection });
-        let (publishing, consuming, declaring) = Default::default();
-        self.channels.insert(number, OpenChannel { id, publishing, consuming, declaring });
+        let channel = OpenChannel {
+            id,
+            publishing: Publishing::default(),
+            consuming: Consuming::default(),
+            declaring: Declaring::default(),
+        };
+        self.channels.insert(number, channel);
     }
 
     /// Forgets a channel that is closing. If both sides closed it, a late `close-ok` must not end its successor.
@@ -334,9 +355,9 @@ impl Tracker {
             open.publishing.finish(cx, &end);
             open.consuming.finish(cx, at, &end);
             let reason = match &end {
-                End::ConnectionLost => CloseReason::AppConnectionLost,
-                End::ChannelError { code, text } => CloseReason::Broker(CloseScope::AppChannel, *code, text),
-                End::ByClient | End::Cancelled => CloseReason::AppClosed,
+                EndCause::ConnectionLost => CloseReason::AppConnectionLost,
+                EndCause::ChannelError { code, text } => CloseReason::Broker(CloseScope::AppChannel, *code, text),
+                EndCause::ByClient | EndCause::Cancelled => CloseReason::AppClosed,
             };
             cx.record(EventKind::ChannelLost { channel: open.id, reason: reason.to_string() });
             Some(())
@@ -379,5 +400,9 @@ fn take_tags(open: &mut BTreeMap<u64, usize>, tag: u64, multiple: bool) -> Vec<(
 }
 
 fn covered_tags(tag: u64, multiple: bool) -> RangeInclusive<u64> {
-    if multiple { 0..=if tag == 0 { u64::MAX } else { tag } } else { tag..=tag }
+    match (multiple, tag) {
+        (true, 0) => 0..=u64::MAX,
+        (true, _) => 0..=tag,
+        (false, _) => tag..=tag,
+    }
 }

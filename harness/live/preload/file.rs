@@ -111,38 +111,38 @@ fn next_random() -> u64 {
 }
 
 /// Defines read or write functions that call the `$before` hook and, if it succeeds, the C library.
-macro_rules! stands_in {
-    ($before:ident: $($name:ident = $own:literal ($($given:ident: $type:ty),*) asks ($($asked:expr),*);)*) => {$(
+macro_rules! intercept {
+    ($before:ident: $($name:ident = $own:literal ($($argument:ident: $type:ty),*) checks ($($checked:expr),*);)*) => {$(
         /// # Safety
         /// As the C library's function of this name.
         #[unsafe(no_mangle)]
-        pub unsafe extern "C" fn $name(file: c_int, $($given: $type),*) -> isize {
+        pub unsafe extern "C" fn $name(file: c_int, $($argument: $type),*) -> isize {
             let real = original!($own, fn(c_int, $($type),*) -> isize);
-            match $before(file, $($asked),*) {
+            match $before(file, $($checked),*) {
                 // SAFETY: the same contract as the intercepted function.
-                Ok(()) => unsafe { real(file, $($given),*) },
+                Ok(()) => unsafe { real(file, $($argument),*) },
                 Err(code) => fail(code) as isize,
             }
         }
     )*};
 }
 
-stands_in! { before_read:
-    read = c"read" (to: *mut c_void, bytes: usize) asks ();
-    readv = c"readv" (to: *const IoVec, pieces: c_int) asks ();
-    pread = c"pread" (to: *mut c_void, bytes: usize, at: i64) asks ();
-    pread64 = c"pread64" (to: *mut c_void, bytes: usize, at: i64) asks ();
-    preadv = c"preadv" (to: *const IoVec, pieces: c_int, at: i64) asks ();
-    preadv64 = c"preadv64" (to: *const IoVec, pieces: c_int, at: i64) asks ();
+intercept! { before_read:
+    read = c"read" (to: *mut c_void, bytes: usize) checks ();
+    readv = c"readv" (to: *const IoVec, pieces: c_int) checks ();
+    pread = c"pread" (to: *mut c_void, bytes: usize, at: i64) checks ();
+    pread64 = c"pread64" (to: *mut c_void, bytes: usize, at: i64) checks ();
+    preadv = c"preadv" (to: *const IoVec, pieces: c_int, at: i64) checks ();
+    preadv64 = c"preadv64" (to: *const IoVec, pieces: c_int, at: i64) checks ();
 }
 
-stands_in! { before_write:
-    write = c"write" (from: *const c_void, bytes: usize) asks (None, bytes);
-    writev = c"writev" (from: *const IoVec, pieces: c_int) asks (None, total(from, pieces));
-    pwrite = c"pwrite" (from: *const c_void, bytes: usize, at: i64) asks (Some(at), bytes);
-    pwrite64 = c"pwrite64" (from: *const c_void, bytes: usize, at: i64) asks (Some(at), bytes);
-    pwritev = c"pwritev" (from: *const IoVec, pieces: c_int, at: i64) asks (Some(at), total(from, pieces));
-    pwritev64 = c"pwritev64" (from: *const IoVec, pieces: c_int, at: i64) asks (Some(at), total(from, pieces));
+intercept! { before_write:
+    write = c"write" (from: *const c_void, bytes: usize) checks (None, bytes);
+    writev = c"writev" (from: *const IoVec, pieces: c_int) checks (None, total(from, pieces));
+    pwrite = c"pwrite" (from: *const c_void, bytes: usize, at: i64) checks (Some(at), bytes);
+    pwrite64 = c"pwrite64" (from: *const c_void, bytes: usize, at: i64) checks (Some(at), bytes);
+    pwritev = c"pwritev" (from: *const IoVec, pieces: c_int, at: i64) checks (Some(at), total(from, pieces));
+    pwritev64 = c"pwritev64" (from: *const IoVec, pieces: c_int, at: i64) checks (Some(at), total(from, pieces));
 }
 
 fn total(from: *const IoVec, pieces: c_int) -> usize {

@@ -78,7 +78,8 @@ pub fn will_write(file: c_int, path: &Path, at: Option<i64>, bytes: usize) {
 }
 
 pub fn will_truncate(file: c_int, path: &Path, length: i64) {
-    let (Some(metadata), Ok(length)) = (file_metadata(file), u64::try_from(length)) else { return };
+    let Some(metadata) = file_metadata(file) else { return };
+    let Ok(length) = u64::try_from(length) else { return };
     let bytes = metadata.len().saturating_sub(length) as usize;
     let old = read(file, length, bytes);
     if old.len() < bytes {

@@ -8,13 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ferret_engine::{Backend, Faults, PhaseResult, rebase_fault_times};
 use ferret_events::{Event, EventKind, History, Nanos, nanos, recorder::Recorder};
 use ferret_model::{Action, QueueKind, Scenario};
-use ferret_reports::FaultRecord;
-use ferret_run::{
-    engine::{Backend, Faults, PhaseResult},
-    rebase_fault_times,
-};
+use ferret_record::FaultRecord;
 use serde_json::Value;
 use warren_platform::NodeId;
 use warren_types::ROOT;
@@ -68,11 +65,12 @@ impl LiveBackend {
     pub async fn prepare(
         scenario: &Scenario,
         seed: u64,
-        target: (&Broker, &Path),
+        broker: &Broker,
+        folder: &Path,
         history: History,
     ) -> Result<Self, LiveError> {
-        let backend = Self::start(scenario, seed, target, history, true).await?;
-        match (&backend.declared_definitions, target.0) {
+        let backend = Self::start(scenario, seed, broker, folder, history, true).await?;
+        match (&backend.declared_definitions, broker) {
             (None, _) => {}
             (Some(_), Broker::Existing(..)) => note(
                 "`[cluster] definitions` is not loaded into a cluster of --broker URL, because that would overwrite \
@@ -84,7 +82,7 @@ impl LiveBackend {
                 }
             }
         }
-        backend.await_writeback(target.0).await;
+        backend.await_writeback(broker).await;
         Ok(backend)
     }
 
@@ -116,11 +114,12 @@ impl LiveBackend {
     pub async fn prepare_for_builtin_clients(
         scenario: &Scenario,
         seed: u64,
-        target: (&Broker, &Path),
+        broker: &Broker,
+        folder: &Path,
         history: History,
     ) -> Result<Self, LiveError> {
-        let backend = Self::start(scenario, seed, target, history, false).await?;
-        backend.await_writeback(target.0).await;
+        let backend = Self::start(scenario, seed, broker, folder, history, false).await?;
+        backend.await_writeback(broker).await;
         Ok(backend)
     }
 
@@ -136,7 +135,8 @@ impl LiveBackend {
     async fn start(
         scenario: &Scenario,
         seed: u64,
-        (broker, folder): (&Broker, &Path),
+        broker: &Broker,
+        folder: &Path,
         history: History,
         has_app: bool,
     ) -> Result<Self, LiveError> {

@@ -2,33 +2,35 @@
 
 use std::{collections::BTreeMap, path::Path, rc::Rc, sync::atomic::AtomicBool, time::Duration};
 
-use ferret_model::{ClientKind, QueueKind, Scenario};
-use ferret_reports::Verdict;
-use ferret_run::{
-    engine::{BuiltinClients, run_phases},
-    progress::Progress,
+use ferret_engine::{
+    BuiltinClients, Evaluation, RawRun, RunOptions, RunOutput, WorkloadState, client_roles, evaluate,
+    progress::Progress, run_phases,
 };
-use ferret_workload::{WorkloadState, link::Link};
+use ferret_model::{ClientKind, QueueKind, Scenario};
+use ferret_record::Verdict;
+use ferret_workload::link::Link;
 use warren::platform::real::RealPlatform;
 use warren_platform::NodeId;
 
 use super::{
-    Broker, LiveError, LiveOutput, NodeEndpoint,
+    Broker, LiveError, NodeEndpoint,
     backend::LiveBackend,
     clients::{ClientGroups, Clients},
-    note, rabbitmq, sleep,
+    note, rabbitmq,
+    runner::LiveOutcome,
+    sleep,
 };
 
 /// Runs `scenario` with the built-in clients and checks the history.
 pub async fn execute(
     scenario: &Scenario,
     seed: u64,
-    (broker, folder): (&Broker, &Path),
+    broker: &Broker,
+    folder: &Path,
     stop: &AtomicBool,
-) -> Result<LiveOutput, LiveError> {
-    let mut backend =
-        LiveBackend::prepare_for_builtin_clients(scenario, seed, (broker, folder), ferret_run::empty_history(scenario))
-            .await?;
+) -> Result<LiveOutcome, LiveError> {
+    let history = ferret_engine::empty_history(scenario);
+    let mut backend = LiveBackend::prepare_for_builtin_clients(scenario, seed, broker, folder, history).await?;
     let complete = run_clients(&mut backend, broker, folder, stop).await?;
     let broker = backend.broker.clone();
     let standstills = backend.standstills.clone();
@@ -36,7 +38,11 @@ pub async fn execute(
     let booting: Vec<_> = backend.cluster.booting().filter(|_| complete).collect();
     let leaders = backend.leaders.since(zero);
     let (history, faults) = backend.finish();
-    let (mut record, history) = ferret_run::evaluate_live_run(scenario, seed, history, faults, !complete);
+    let roles = client_roles(scenario);
+    let raw = RawRun { history, faults, roles, stopped: !complete, from_outside: true, ..RawRun::default() };
+    let options = &RunOptions::default();
+    let RunOutput { mut record, history, .. } =
+        evaluate(Evaluation { scenario, seed, options, raw, clients: ferret_engine::Clients::Builtin });
     for (node, lasted) in booting {
         record.verdict = record.verdict.max(Verdict::Undecided);
         let seconds = lasted.as_secs();
@@ -48,7 +54,7 @@ pub async fn execute(
     record.broker = Some(broker);
     record.timeline.leaders = leaders;
     standstills.explain(&mut record, zero);
-    Ok(LiveOutput { record, history })
+    Ok(LiveOutcome { record, history, observations: None })
 }
 
 /// Runs all phases. Returns false if `stop` interrupted the run.
@@ -88,12 +94,13 @@ pub(super) fn start_clients(
 ) {
     let scenario = Rc::clone(&backend.scenario);
     let clients = Rc::new(Clients::new(platform, backend.cluster.wires.clone(), endpoints));
-    // No client may close a channel because of a missing outcome: that would hide it from `liveness`.
+    // A client that closed its channel after a publish timeout would hide the missing confirm from `liveness`.
     let mut without_timeout = Scenario::clone(&scenario);
     without_timeout.run.publish_timeout = Duration::MAX;
-    let (groups, controls) = ferret_run::add_clients(&*clients, &Rc::new(without_timeout), state, &backend.view);
+    let (groups, controls) =
+        ferret_run::internal::add_clients(&*clients, &Rc::new(without_timeout), state, &backend.view);
     controls.values().for_each(|control| control.watch_stalled_channels(scenario.run.publish_timeout));
-    backend.injector.clients = Some(ClientGroups { clients, groups, conducts: controls });
+    backend.injector.clients = Some(ClientGroups { clients, groups, controls });
 }
 
 /// Declares the quorum queues before the clients start.

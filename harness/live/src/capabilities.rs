@@ -1,12 +1,12 @@
 //! Declares the capabilities of each live backend, and finds the steps and thresholds that it does not support.
 
+use ferret_engine::Support;
 use ferret_model::{
     Metric, Scenario, Step, Threshold,
     faults::Capability::{
         BuiltinClients, GracefulStop, Kill, LogEvents, Machine, Packets, Pause, PeerLinks, QueueRoles, Wipe,
     },
 };
-use ferret_run::engine::Support;
 
 use super::{Broker, existing::Commands, machine::is_preload_available};
 

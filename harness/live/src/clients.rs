@@ -10,16 +10,17 @@ use std::{
     time::Duration,
 };
 
+use ferret_engine::LocalBoxFuture;
+use ferret_events::simulation::MachineId;
 use ferret_model::ClientFault;
 use ferret_run::{ClientHost, faults::PublisherControls};
-use ferret_sim::{LocalBoxFuture, MachineId};
 use tokio::task::AbortHandle;
 use warren::platform::real::RealPlatform;
 use warren_platform::NodeId;
 
 use super::{
     existing::NodeEndpoint,
-    proxy::{CLIENTS, NetworkProxy},
+    proxy::{CLIENTS, LinkDirection, NetworkProxy},
     real::{sleep, spawn},
 };
 
@@ -67,17 +68,22 @@ pub struct Clients {
     /// The AMQP address and credentials of each node.
     endpoints: Rc<BTreeMap<NodeId, NodeEndpoint>>,
     clients: RefCell<Vec<Client>>,
-    /// The number of client crashes so far. `reset` counts connection resets.
+    /// The number of client crashes so far.
     crashed: Cell<u64>,
+    /// The number of connections that were reset so far.
     reset: Cell<u64>,
 }
 
 impl Clients {
     pub fn new(platform: RealPlatform, proxy: NetworkProxy, endpoints: BTreeMap<NodeId, NodeEndpoint>) -> Self {
-        let clients = RefCell::default();
-        let crashed = Cell::default();
-        let reset = Cell::default();
-        Self { platform, proxy, endpoints: Rc::new(endpoints), clients, crashed, reset }
+        Self {
+            platform,
+            proxy,
+            endpoints: Rc::new(endpoints),
+            clients: RefCell::default(),
+            crashed: Cell::default(),
+            reset: Cell::default(),
+        }
     }
 }
 
@@ -108,7 +114,7 @@ impl ClientHost for Clients {
             let address = known.entry(node).or_insert_with(|| {
                 // If no port can be opened, the address is empty and the client sees a connection failure.
                 proxy
-                    .open_link_for(client_node_id(client), (CLIENTS, node), endpoint.address.clone())
+                    .open_link_for(client_node_id(client), LinkDirection::new(CLIENTS, node), endpoint.address.clone())
                     .unwrap_or_default()
             });
             endpoint.url(address)
@@ -123,7 +129,7 @@ impl ClientHost for Clients {
 pub struct ClientGroups {
     pub clients: Rc<Clients>,
     pub groups: BTreeMap<String, Vec<MachineId>>,
-    pub conducts: PublisherControls,
+    pub controls: PublisherControls,
 }
 
 impl ClientGroups {
@@ -145,13 +151,13 @@ impl ClientGroups {
             ClientFault::Crash => client.task = spawn((client.boot)()),
             ClientFault::Churn { .. } => {}
             ClientFault::ChannelClose { how, every } => {
-                if let Some(conduct) = self.conducts.get(&machine) {
-                    conduct.end_channels(begins.then_some((*how, *every)));
+                if let Some(control) = self.controls.get(&machine) {
+                    control.end_channels(begins.then_some((*how, *every)));
                 }
             }
             ClientFault::IgnoreFlow => {
-                if let Some(conduct) = self.conducts.get(&machine) {
-                    conduct.ignore_flow(begins);
+                if let Some(control) = self.controls.get(&machine) {
+                    control.ignore_flow(begins);
                 }
             }
         });
@@ -172,12 +178,12 @@ impl ClientGroups {
     pub fn effect_count(&self, group: &str, fault: &ClientFault) -> u64 {
         let mut count = 0;
         self.for_each_client(group, |machine, client| {
-            let conduct = self.conducts.get(&machine);
+            let control = self.controls.get(&machine);
             count += match fault {
                 ClientFault::Slow { .. } => client.poll_delay.delayed.get(),
                 ClientFault::Crash | ClientFault::Churn { .. } => 0,
-                ClientFault::ChannelClose { .. } => conduct.map_or(0, |conduct| conduct.channels_ended()),
-                ClientFault::IgnoreFlow => conduct.map_or(0, |conduct| conduct.forced()),
+                ClientFault::ChannelClose { .. } => control.map_or(0, |control| control.channels_ended()),
+                ClientFault::IgnoreFlow => control.map_or(0, |control| control.forced()),
             }
         });
         match fault {

@@ -69,8 +69,14 @@ pub struct Cluster {
     pub(super) management: Management,
     /// The APIs that must respond before their nodes count as up.
     pub(super) node_apis: BTreeMap<NodeId, HttpApi>,
-    /// The start time of each restarted node, and a task that finishes when the node serves clients.
-    boots: BTreeMap<NodeId, (Instant, AbortHandle)>,
+    boots: BTreeMap<NodeId, Boot>,
+}
+
+/// The start of a restarted node.
+struct Boot {
+    began: Instant,
+    /// Finishes when the node serves clients.
+    task: AbortHandle,
 }
 
 impl Cluster {
@@ -200,18 +206,18 @@ impl Cluster {
             }
             on_serving();
         });
-        self.boots.insert(node, (now(), task));
+        self.boots.insert(node, Boot { began: now(), task });
     }
 
     /// Stops watching a node whose process has ended. Returns whether it was still booting.
     pub(super) fn cancel_boot(&mut self, node: NodeId) -> bool {
-        self.boots.remove(&node).filter(|(_, task)| !task.is_finished()).map(|(_, task)| task.abort()).is_some()
+        self.boots.remove(&node).filter(|boot| !boot.task.is_finished()).map(|boot| boot.task.abort()).is_some()
     }
 
     /// The restarted nodes that do not serve clients yet, each with the time since its start.
     pub(super) fn booting(&self) -> impl Iterator<Item = (NodeId, Duration)> {
-        let booting = self.boots.iter().filter(|(_, (_, task))| !task.is_finished());
-        booting.map(|(node, (started, _))| (*node, started.elapsed()))
+        let booting = self.boots.iter().filter(|(_, boot)| !boot.task.is_finished());
+        booting.map(|(node, boot)| (*node, boot.began.elapsed()))
     }
 
     /// The nodes that Ferret has started and that have no process now.

@@ -44,8 +44,12 @@ pub fn flip_bits(folder: &Path, bits: u64, seed: u64) -> io::Result<u64> {
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder)? {
-            let (entry, is_folder) = entry.and_then(|entry| Ok((entry.path(), entry.file_type()?.is_dir())))?;
-            if is_folder { &mut folders } else { &mut files }.push(entry);
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                folders.push(entry.path());
+            } else {
+                files.push(entry.path());
+            }
         }
     }
     files.sort_unstable();

@@ -18,8 +18,18 @@ use super::{
 /// The environment variable that passes the node's number to the user's shell command.
 const NODE_VARIABLE: &str = "NODE";
 
-const INVALID_URL: &str = "this is not an AMQP URL: write amqp://USER:PASSWORD@HOST:PORT/VHOST, and percent-encode \
-                           any of / ? # , @ in the password and the virtual host";
+/// Why a URL does not describe a node. No message quotes the URL, because it can contain a password.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum EndpointError {
+    #[error(
+        "this is not an AMQP URL: write amqp://USER:PASSWORD@HOST:PORT/VHOST, and percent-encode any of / ? # , @ in \
+         the password and the virtual host"
+    )]
+    Malformed,
+    #[error("Ferret cannot inspect encrypted traffic to the broker: use an amqp:// URL with a port without TLS")]
+    Encrypted,
+}
 
 /// Shell commands for a node whose number is in `$NODE`.
 #[derive(Clone, Debug, Default)]
@@ -72,8 +82,10 @@ impl Commands {
 pub struct NodeEndpoint {
     /// Host and port.
     pub address: String,
-    /// The parts of the URL before the host and after the port.
-    url_parts: (String, String),
+    /// The part of the URL before the host.
+    prefix: String,
+    /// The part of the URL after the port.
+    suffix: String,
     api: Option<HttpApi>,
 }
 
@@ -81,12 +93,12 @@ impl NodeEndpoint {
     /// Returns an endpoint with the `guest` login. Its URL has no trailing `/`, because client libraries interpret that
     /// differently.
     pub fn open(address: &str) -> Self {
-        Self { address: address.to_owned(), url_parts: ("amqp://guest:guest@".to_owned(), String::new()), api: None }
+        Self { address: address.to_owned(), prefix: "amqp://guest:guest@".to_owned(), suffix: String::new(), api: None }
     }
 
     /// Returns the endpoint's URL with the host and port replaced by `address`.
     pub fn url(&self, address: &str) -> String {
-        let (prefix, suffix) = &self.url_parts;
+        let Self { prefix, suffix, .. } = self;
         format!("{prefix}{address}{suffix}")
     }
 
@@ -107,27 +119,24 @@ impl fmt::Debug for NodeEndpoint {
     }
 }
 
-impl std::str::FromStr for NodeEndpoint {
-    type Err = String;
-
-    fn from_str(url: &str) -> Result<Self, String> {
+impl NodeEndpoint {
+    #[doc(hidden)]
+    pub fn from_url(url: &str) -> Result<Self, EndpointError> {
         // The parser's own errors may quote the password.
-        let uri: AMQPUri = url.parse().map_err(|_| INVALID_URL)?;
+        let uri: AMQPUri = url.parse().map_err(|_| EndpointError::Malformed)?;
         if uri.scheme == AMQPScheme::AMQPS {
-            return Err(
-                "Ferret cannot inspect encrypted traffic to the broker: use an amqp:// URL with a port without TLS"
-                    .to_owned(),
-            );
+            return Err(EndpointError::Encrypted);
         }
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
         let (authority, suffix) = rest.find(['/', '?']).map_or((rest, ""), |at| rest.split_at(at));
         // An unencoded `/`, `?` or `#` in a password would make a part of it the address, which is printed.
-        if authority.contains('#') || suffix.contains('@') && authority.contains(':') && !authority.contains('@') {
-            return Err(INVALID_URL.to_owned());
+        let is_login_cut = suffix.contains('@') && authority.contains(':') && !authority.contains('@');
+        if authority.contains('#') || is_login_cut {
+            return Err(EndpointError::Malformed);
         }
         let login = authority.rsplit_once('@').map_or("guest:guest", |(login, _)| login);
         let address = format!("{}:{}", url_host(url, &uri), uri.authority.port);
-        Ok(Self { address, url_parts: (format!("amqp://{login}@"), suffix.to_owned()), api: None })
+        Ok(Self { address, prefix: format!("amqp://{login}@"), suffix: suffix.to_owned(), api: None })
     }
 }
 

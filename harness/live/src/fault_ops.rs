@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use ferret_engine::targets;
 use ferret_model::{Action, ClientFault, LinkFault, MachineFault, Partition, Reset, faults::ResolvedTargets};
-use ferret_run::faults::targets;
 use warren_platform::NodeId;
 
 use super::{
@@ -45,7 +45,10 @@ pub enum FaultOp {
 /// Returns the links, in both directions, between each node in `left` and each node in `right`.
 fn links_between(left: &[NodeId], right: &[NodeId]) -> Vec<LinkDirection> {
     let pairs = left.iter().flat_map(|one| right.iter().map(move |other| (*one, *other)));
-    pairs.filter(|(one, other)| one != other).flat_map(|(one, other)| [(one, other), (other, one)]).collect()
+    pairs
+        .filter(|(one, other)| one != other)
+        .flat_map(|(one, other)| [LinkDirection::new(one, other), LinkDirection::new(other, one)])
+        .collect()
 }
 
 fn others(nodes: &[NodeId], inside: &[NodeId]) -> Vec<NodeId> {
@@ -75,10 +78,13 @@ pub fn affected_links(action: &Action<ResolvedTargets>, nodes: &[NodeId]) -> Vec
             links_between(&one, &two)
         }
         Action::OneWay { from, to } | Action::Weather { from, to, .. } => {
-            let pairs = from.nodes.iter().flat_map(|from| to.nodes.iter().map(move |to| (*from, *to)));
-            pairs.filter(|(from, to)| from != to).collect()
+            let pairs =
+                from.nodes.iter().flat_map(|from| to.nodes.iter().map(move |to| LinkDirection::new(*from, *to)));
+            pairs.filter(|link| link.from != link.to).collect()
         }
-        Action::Partition(Partition::Ring) => targets::ring_partition_links(nodes),
+        Action::Partition(Partition::Ring) => {
+            targets::ring_partition_links(nodes).into_iter().map(|(from, to)| LinkDirection::new(from, to)).collect()
+        }
         Action::BlackHole { node } => boundary_links(&node.nodes, nodes),
         _ => Vec::new(),
     }
@@ -123,12 +129,12 @@ pub fn plan(action: &Action<ResolvedTargets>, lasts: Option<Duration>, nodes: &[
             vec![now(FaultOp::ImpairLinks(affected_links(action, nodes), impairment.clone()))]
         }
         Action::RollingRestart { node, down, pause, stop } => {
-            let turn = |(turn, node): (u32, &NodeId)| {
+            let turn = |turn: u32, node: &NodeId| {
                 let ends = turn * (*down + *pause);
                 let end = if *stop { FaultOp::Stop(*node) } else { FaultOp::Kill(*node) };
                 [(ends, end), (ends + *down, FaultOp::Start(*node))]
             };
-            (0..).zip(&node.nodes).flat_map(turn).collect()
+            (0..).zip(&node.nodes).flat_map(|(number, node)| turn(number, node)).collect()
         }
         Action::Flap { period, .. } => {
             let links = affected_links(action, nodes);
@@ -159,12 +165,15 @@ mod tests {
     #[test]
     fn isolation_cuts_both_directions_and_one_way_cuts_only_one() {
         let cut = affected_links(&Action::Partition(Partition::Isolate(named(&[2]))), &NODES);
-        let of = |links: &[(u64, u64)]| links.iter().map(|(one, two)| (NodeId(*one), NodeId(*two))).collect::<Vec<_>>();
+        let of = |links: &[(u64, u64)]| {
+            links.iter().map(|(one, two)| LinkDirection::new(NodeId(*one), NodeId(*two))).collect::<Vec<_>>()
+        };
         assert_eq!(cut, of(&[(2, 1), (1, 2), (2, 3), (3, 2)]));
         let one_way = Action::OneWay { from: named(&[1]), to: named(&[1, 2, 3]) };
         assert_eq!(affected_links(&one_way, &NODES), of(&[(1, 2), (1, 3)]));
         let hole = affected_links(&Action::BlackHole { node: named(&[3]) }, &NODES);
-        assert!(hole.contains(&(CLIENTS, NodeId(3))) && hole.contains(&(NodeId(3), CLIENTS)));
+        assert!(hole.contains(&LinkDirection::new(CLIENTS, NodeId(3))));
+        assert!(hole.contains(&LinkDirection::new(NodeId(3), CLIENTS)));
     }
 
     #[test]

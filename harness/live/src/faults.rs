@@ -11,13 +11,10 @@ use std::{
     time::Duration,
 };
 
+use ferret_engine::{BegunStep, Leaders, Roster, Scheduler, targets};
 use ferret_events::{ClusterView, EventKind, Nanos, NodeDown, Victim, nanos, recorder::Recorder};
 use ferret_model::{Action, Scenario, faults::ResolvedTargets};
-use ferret_reports::FaultRecord;
-use ferret_run::{
-    engine::{BegunStep, Leaders, Roster, Scheduler},
-    faults::targets,
-};
+use ferret_record::FaultRecord;
 use warren_platform::NodeId;
 
 use super::{
@@ -43,9 +40,9 @@ struct ActiveFault {
     due: Vec<(Nanos, FaultOp)>,
     /// The operations that undo the fault's current changes. They run when the fault ends.
     undo: Vec<FaultOp>,
-    /// The links that the fault affects. `held_before` is their count of delayed transfers when the fault started.
+    /// The links that the fault affects. `delays_before` is their count of delayed transfers when the fault started.
     links: Vec<LinkDirection>,
-    held_before: u64,
+    delays_before: u64,
     /// The targets' count of operations affected by this kind of fault, taken when the fault started.
     hits_before: u64,
     /// Descriptions of the fault's effects so far.
@@ -92,18 +89,14 @@ impl FaultInjector {
     ) -> Self {
         let drawn = scenario.draw(seed);
         let scheduler = Scheduler::new(scenario, recorder.clone(), view.clone(), Leaders::Polled, drawn);
-        let active = Vec::new();
-        let down = BTreeMap::new();
-        let stopping = BTreeMap::new();
-        let powered_off = BTreeMap::new();
         Self {
             scheduler,
             recorder,
             view,
-            active,
-            down,
-            stopping,
-            powered_off,
+            active: Vec::new(),
+            down: BTreeMap::new(),
+            stopping: BTreeMap::new(),
+            powered_off: BTreeMap::new(),
             clients: None,
             seed,
             affects_all_nodes,
@@ -179,7 +172,8 @@ impl FaultInjector {
                 Action::Kill { .. } | Action::PowerLoss { .. } | Action::Restart { .. } | Action::Heal
             );
             let are_down = !nodes.is_empty() && nodes.iter().all(|node| self.is_down(*node));
-            if !effects.is_empty() || !(acts_at_once || are_down) {
+            let may_act_later = !acts_at_once && !are_down;
+            if !effects.is_empty() || may_act_later {
                 return Ok(None);
             }
             self.end(position, cluster)?;
@@ -229,7 +223,7 @@ impl FaultInjector {
         let ops = fault_ops::plan(&action, lasts, &nodes);
         let due = ops.into_iter().map(|(after, op)| (Nanos(began.0 + nanos(after)), op)).collect();
         let links = fault_ops::affected_links(&action, &nodes);
-        let held_before = cluster.wires.delay_count(&links);
+        let delays_before = cluster.wires.delay_count(&links);
         let hits_before = self.hits(&action, cluster);
         self.active.push(ActiveFault {
             fault,
@@ -238,7 +232,7 @@ impl FaultInjector {
             due,
             undo: Vec::new(),
             links,
-            held_before,
+            delays_before,
             hits_before,
             effects,
         });
@@ -250,8 +244,8 @@ impl FaultInjector {
         if let (Action::Client { client, trouble }, Some(clients)) = (action, &self.clients) {
             return clients.effect_count(client, trouble);
         }
-        let Some((node, ailment)) = fault_ops::machine_fault(action) else { return 0 };
-        node.nodes.iter().filter_map(|node| Some(cluster.machine(*node)?.effect_count(&ailment))).sum()
+        let Some((node, machine_fault)) = fault_ops::machine_fault(action) else { return 0 };
+        node.nodes.iter().filter_map(|node| Some(cluster.machine(*node)?.effect_count(&machine_fault))).sum()
     }
 
     fn execute(&mut self, active: usize, op: FaultOp, cluster: &mut Cluster) -> Result<(), LiveError> {
@@ -403,14 +397,14 @@ impl FaultInjector {
         while let Some(op) = self.active[position].undo.pop() {
             self.execute(position, op, cluster)?;
         }
-        let ActiveFault { fault, action, links, held_before, hits_before, mut effects, .. } =
+        let ActiveFault { fault, action, links, delays_before, hits_before, mut effects, .. } =
             self.active.remove(position);
         let hits = self.hits(&action, cluster) - hits_before;
         if hits > 0 {
             let (verb, noun) = action.descriptor().hit_label;
             effects.push(format!("{verb} {hits} {noun}{}", if hits == 1 { "" } else { "s" }));
         }
-        let held = cluster.wires.delay_count(&links) - held_before;
+        let held = cluster.wires.delay_count(&links) - delays_before;
         if held > 0 {
             effects.push(format!("delayed traffic {held} time{}", if held == 1 { "" } else { "s" }));
         }

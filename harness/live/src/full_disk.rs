@@ -3,7 +3,7 @@
 
 use std::{fs, io, path::Path};
 
-use ferret_reports::size;
+use ferret_record::size;
 
 use crate::{Broker, LiveError};
 
@@ -34,7 +34,8 @@ pub fn check(folder: &Path, broker: &Broker) -> Result<(), LiveError> {
 }
 
 fn is_full(free: u64, needed: u64, folder: &Path) -> bool {
-    free < needed || free < RELEASED_BYTES_MAX && has_logged_no_space(folder)
+    let was_full_earlier = || free < RELEASED_BYTES_MAX && has_logged_no_space(folder);
+    free < needed || was_full_earlier()
 }
 
 fn has_logged_no_space(folder: &Path) -> bool {

@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
 use ferret_events::{Nanos, Samples};
-use ferret_reports::DiskSample;
+use ferret_record::DiskSample;
 
 use super::cluster::Cluster;
 

@@ -6,7 +6,7 @@
 use std::{cell::RefCell, path::Path, rc::Rc, time::Duration};
 
 use ferret_events::{Nanos, recorder::Recorder};
-use ferret_reports::{RunRecord, Verdict};
+use ferret_record::{RunRecord, Verdict};
 
 use super::{
     LiveError,
@@ -31,9 +31,12 @@ impl HostStalls {
         let list = Rc::clone(&found.0);
         spawn(async move {
             // Stop at the end of the run, or at a write error. A full or broken disk is reported elsewhere.
-            while Rc::strong_count(&list) > 1
-                && let (at, began, Ok(())) = (recorder.now(), now(), probe.write().await)
-            {
+            while Rc::strong_count(&list) > 1 {
+                let at = recorder.now();
+                let began = now();
+                if probe.write().await.is_err() {
+                    break;
+                }
                 sleep(PROBE_INTERVAL).await;
                 let lasted = began.elapsed().saturating_sub(PROBE_INTERVAL);
                 if lasted >= STALL_MIN {
@@ -64,7 +67,7 @@ impl HostStalls {
 
 #[cfg(test)]
 mod tests {
-    use ferret_run::sample_record;
+    use ferret_engine::sample_record;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! A client for RabbitMQ's HTTP management API, which Warren serves too.
 
-use std::{fmt, str::FromStr, time::Duration};
+use std::{fmt, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http_body_util::{BodyExt, Full};
@@ -28,9 +28,29 @@ pub struct HttpApi {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ApiError {
+#[non_exhaustive]
+pub enum ApiUrlError {
+    #[error("HTTPS is not supported: use a port without TLS, as http://USER:PASSWORD@HOST:15672")]
+    Encrypted,
+    #[error("write one URL with login and port, as http://USER:PASSWORD@HOST:15672")]
+    Malformed,
+}
+
+/// Why a request to the API failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ApiError {
+    /// The request failed on its way to the node or back.
     #[error("{0}")]
-    Unreachable(String),
+    Transport(Box<dyn std::error::Error + Send + Sync>),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error("no API address is known")]
+    NoAddress,
+    #[error("the node does not serve the API")]
+    NotServed,
+    #[error("the response is not a definitions export")]
+    NotAnExport,
     #[error("HTTP status {status}: {reason}")]
     Status { status: u16, reason: String },
 }
@@ -44,10 +64,8 @@ impl HttpApi {
     /// Sends one request, and returns the JSON of the response.
     pub(super) async fn call(&self, method: Method, path: &str, body: String, timeout: Duration) -> ApiResult {
         let (status, body) = tokio::select! {
-            reply = self.exchange(method, path, body) => {
-                reply.map_err(|error| ApiError::Unreachable(error.to_string()))?
-            }
-            () = sleep(timeout) => return Err(ApiError::Unreachable(format!("no response within {timeout:?}"))),
+            reply = self.exchange(method, path, body) => reply.map_err(ApiError::Transport)?,
+            () = sleep(timeout) => return Err(ApiError::Timeout(timeout)),
         };
         read_response(status, &body)
     }
@@ -61,7 +79,7 @@ impl HttpApi {
         method: Method,
         path: &str,
         body: String,
-    ) -> Result<(u16, Bytes), Box<dyn std::error::Error>> {
+    ) -> Result<(u16, Bytes), Box<dyn std::error::Error + Send + Sync>> {
         let login: Vec<u8> = percent_decode_str(&self.login).collect();
         let request = Request::builder()
             .method(method)
@@ -97,12 +115,11 @@ pub(super) fn read_response(status: u16, body: &[u8]) -> ApiResult {
     Err(ApiError::Status { status, reason })
 }
 
-impl FromStr for HttpApi {
-    type Err = String;
-
-    fn from_str(url: &str) -> Result<Self, String> {
+impl HttpApi {
+    #[doc(hidden)]
+    pub fn from_url(url: &str) -> Result<Self, ApiUrlError> {
         if url.starts_with("https://") {
-            return Err("HTTPS is not supported: use a port without TLS, as http://USER:PASSWORD@HOST:15672".to_owned());
+            return Err(ApiUrlError::Encrypted);
         }
         let parse = || {
             let rest = url.strip_prefix("http://").filter(|rest| !rest.contains("://"))?;
@@ -112,7 +129,7 @@ impl FromStr for HttpApi {
             let prefix = uri.path().trim_end_matches('/').trim_end_matches("/api").to_owned();
             Some(Self { address, prefix, login: login.to_owned() })
         };
-        parse().ok_or_else(|| "write one URL with login and port, as http://USER:PASSWORD@HOST:15672".to_owned())
+        parse().ok_or(ApiUrlError::Malformed)
     }
 }
 

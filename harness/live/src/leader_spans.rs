@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{ClusterView, Nanos};
-use ferret_reports::LeaderSpan;
+use ferret_record::LeaderSpan;
 use warren_platform::NodeId;
 
 #[derive(Default)]

@@ -27,17 +27,19 @@ mod full_disk;
 mod growth;
 mod host_stalls;
 mod http_api;
+#[doc(hidden)]
+pub mod internal;
 mod leader_spans;
 pub mod load;
 mod machine;
 mod management;
 mod ports;
-pub mod probe;
 mod proxy;
 mod queue_names;
 mod rabbitmq;
 mod readiness;
 mod real;
+mod requirements;
 mod runner;
 mod warren;
 
@@ -47,29 +49,27 @@ use std::{
     path::{Path, PathBuf},
     process::ExitStatus,
     rc::Rc,
-    sync::atomic::AtomicBool,
     time::Duration,
 };
 
 pub use app::{App, VARIABLES};
 pub use capabilities::{describe_unsupported, explain_unsupported, refusal, unsupported_steps, unsupported_thresholds};
 pub use cluster::Cluster;
+pub use compat::{LiveOutput, check_api, probe, run_node, run_scenario, run_with_ledger};
 pub use existing::{Commands, NodeEndpoint};
 pub use ferret_app::{REPEATS, UNCONFIRMED, mask_passwords, mask_urls_in, were};
-use ferret_events::{ClusterView, History};
+use ferret_events::ClusterView;
 use ferret_model::{ClientKind, Scenario};
-use ferret_reports::{MessageLedger, RunRecord};
 pub use http_api::HttpApi;
-pub use management::check_api;
 pub use rabbitmq::{installed as rabbitmq_installed, unsupported};
 pub use real::{now, sleep};
 pub use runner::Runner;
-pub use warren::{NodePlan, run_node};
+pub use warren::NodePlan;
 use warren_platform::NodeId;
 use warren_types::ROOT;
 
 #[doc(hidden)]
-pub use crate::compat::root::*;
+pub use crate::compat::renamed::root::*;
 
 /// The shared view of queue leaders and members, as last reported by the nodes.
 type View = Rc<RefCell<ClusterView>>;
@@ -151,40 +151,6 @@ pub async fn start(
     cluster.ready(&nodes, READY_TIMEOUT).await?;
     let endpoints = cluster.clients().iter().map(|address| NodeEndpoint::open(address)).collect();
     Ok((Some(cluster), endpoints))
-}
-
-/// The result of a finished live run.
-pub struct LiveOutput {
-    pub record: RunRecord,
-    pub history: History,
-}
-
-/// Runs `scenario` on `broker`. The scenario must come from [`supported_scenario`].
-///
-/// Data and logs of started nodes go to `folder`. If `app` is given, it replaces the built-in clients.
-///
-/// # Errors
-/// Returns an error if the cluster cannot be started or controlled.
-pub fn run_scenario(
-    scenario: &Scenario,
-    seed: u64,
-    (broker, folder): (&Broker, &Path),
-    app: Option<&App<'_>>,
-    stop: &AtomicBool,
-) -> Result<LiveOutput, LiveError> {
-    run_with_ledger(scenario, seed, (broker, folder), app, stop).map(|(live, _)| live)
-}
-
-/// Like [`run_scenario`], but also returns the ledger of an application's messages.
-pub fn run_with_ledger(
-    scenario: &Scenario,
-    seed: u64,
-    (broker, folder): (&Broker, &Path),
-    app: Option<&App<'_>>,
-    stop: &AtomicBool,
-) -> Result<(LiveOutput, Option<MessageLedger>), LiveError> {
-    let (live, observations) = Runner::new(broker)?.run((scenario, seed), folder, app, stop)?;
-    Ok((live, observations.map(|observations| observations.ledger)))
 }
 
 /// An error that prevented a live run from starting or finishing.

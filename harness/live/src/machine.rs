@@ -37,22 +37,29 @@ pub enum PreloadFault {
     Trouble(MachineFault),
 }
 
+/// The word of the shared page that counts a fault's effects, and the words that describe one effect.
+struct EffectCounter {
+    word: Word,
+    verb: &'static str,
+    noun: &'static str,
+}
+
 impl PreloadFault {
-    /// Returns the counter for this fault's effects, and the verb and noun that describe them.
-    fn effect_counter(&self) -> (Word, &'static str, &'static str) {
+    fn effect_counter(&self) -> EffectCounter {
+        let counter = |word, verb, noun| EffectCounter { word, verb, noun };
         match self {
-            Self::Stall(_) => (Word::Held, "held", "disk operation"),
-            Self::SlowSyncs(_) => (Word::Slowed, "slowed", "sync"),
-            Self::Trouble(MachineFault::SlowCpu { .. }) => (Word::Woken, "delayed", "wake-up"),
-            Self::Trouble(MachineFault::DiskError(_)) => (Word::Failed, "failed", "disk operation"),
-            Self::Trouble(_) => (Word::Misread, "skewed", "clock reading"),
+            Self::Stall(_) => counter(Word::Held, "held", "disk operation"),
+            Self::SlowSyncs(_) => counter(Word::Slowed, "slowed", "sync"),
+            Self::Trouble(MachineFault::SlowCpu { .. }) => counter(Word::Woken, "delayed", "wake-up"),
+            Self::Trouble(MachineFault::DiskError(_)) => counter(Word::Failed, "failed", "disk operation"),
+            Self::Trouble(_) => counter(Word::Misread, "skewed", "clock reading"),
         }
     }
 
     /// Describes the fault's effect, or returns `None` if it had none. `before` and `now` are the effect counts at the
     /// fault's start and at present.
     pub fn effect(&self, before: u64, now: u64) -> Option<String> {
-        let (_, verb, noun) = self.effect_counter();
+        let EffectCounter { verb, noun, .. } = self.effect_counter();
         let count = now.saturating_sub(before);
         (count > 0).then(|| format!("{verb} {count} {noun}{}", if count == 1 { "" } else { "s" }))
     }
@@ -136,7 +143,7 @@ impl Machine {
 
     /// Returns how many operations this kind of fault has affected so far.
     pub fn effect_count(&self, fault: &PreloadFault) -> u64 {
-        let (word, ..) = fault.effect_counter();
+        let word = fault.effect_counter().word;
         let mut count = [0; 8];
         // The read is not expected to fail, because `self` keeps the page open.
         let read = self.page.read_exact_at(&mut count, word as u64 * 8);

@@ -2,7 +2,7 @@
 
 use std::{io, time::Duration};
 
-use ferret_app::definitions::{for_test_cluster, mask_secrets, remove_secrets, skipped_entries};
+use ferret_app::internal::{TestDefinitions, mask_secrets, remove_secrets, skipped_entries};
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
@@ -11,12 +11,10 @@ use warren::{
     platform::real::RealAdminTransport,
 };
 
-use super::LiveError;
-use super::READY_TIMEOUT;
-use super::http_api::ApiError;
-use super::http_api::ApiResult;
-use super::http_api::HttpApi;
-use super::http_api::read_response;
+use super::{
+    LiveError, READY_TIMEOUT,
+    http_api::{ApiError, ApiResult, HttpApi, read_response},
+};
 
 const PATH: &str = "/api/definitions";
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -34,7 +32,7 @@ impl Management {
     pub(super) async fn export(&self) -> ApiResult {
         let mut export = self.call(Method::GET, PATH, String::new(), EXPORT_TIMEOUT).await?;
         if !export["queues"].is_array() {
-            return Err(ApiError::Unreachable("the response is not a definitions export".to_owned()));
+            return Err(ApiError::NotAnExport);
         }
         remove_secrets(&mut export);
         Ok(export)
@@ -50,7 +48,7 @@ impl Management {
 
     /// Imports a definitions file into a cluster that Ferret has started. Returns a line for each skipped entry.
     pub(super) async fn import(&self, file: &Value) -> Result<Vec<String>, LiveError> {
-        let (definitions, mut skipped) = for_test_cluster(file);
+        let TestDefinitions { definitions, mut skipped, .. } = TestDefinitions::of(file);
         let query = if matches!(self, Self::Operator(_)) { "?skip-unsupported=true" } else { "" };
         let response = self.call(Method::POST, &format!("{PATH}{query}"), definitions.to_string(), READY_TIMEOUT).await;
         let response = response.map_err(|error| {
@@ -66,11 +64,13 @@ impl Management {
             let path = format!("/api/{kind}?disable_stats=true&columns=vhost,name,exclusive");
             let listed = self.call(Method::GET, &path, String::new(), READY_TIMEOUT).await?;
             for entry in listed.as_array().into_iter().flatten().filter(|entry| entry["exclusive"] != true) {
-                let names = ["vhost", "name"].map(|field| entry[field].as_str().unwrap_or_default());
-                if kind == "exchanges" && (names[1].is_empty() || names[1].starts_with("amq.")) {
+                let vhost = entry["vhost"].as_str().unwrap_or_default();
+                let name = entry["name"].as_str().unwrap_or_default();
+                let is_predeclared = name.is_empty() || name.starts_with("amq.");
+                if kind == "exchanges" && is_predeclared {
                     continue;
                 }
-                let [vhost, name] = names.map(|name| utf8_percent_encode(name, NON_ALPHANUMERIC));
+                let [vhost, name] = [vhost, name].map(|name| utf8_percent_encode(name, NON_ALPHANUMERIC));
                 match self
                     .call(Method::DELETE, &format!("/api/{kind}/{vhost}/{name}"), String::new(), READY_TIMEOUT)
                     .await
@@ -90,12 +90,12 @@ impl Management {
                 let request = Request::Api { method: method.to_string(), path: path.to_owned(), body: body.into() };
                 match operator::send_request(&RealAdminTransport::new(), addresses, &request, timeout).await {
                     Ok(Reply::Api(status, body)) => read_response(status, &body),
-                    Ok(_) => Err(ApiError::Unreachable("the node does not serve the API".to_owned())),
-                    Err(error) => Err(ApiError::Unreachable(error.to_string())),
+                    Ok(_) => Err(ApiError::NotServed),
+                    Err(error) => Err(ApiError::Transport(error.into())),
                 }
             }
             Self::Http(apis) => {
-                let mut result = Err(ApiError::Unreachable("no API address is known".to_owned()));
+                let mut result = Err(ApiError::NoAddress);
                 for api in apis {
                     result = api.call(method.clone(), path, body.clone(), timeout).await;
                     if matches!(result, Ok(_) | Err(ApiError::Status { status: ..500, .. })) {
@@ -108,18 +108,28 @@ impl Management {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ApiCheckError {
+    #[error("cannot check --api: {0}")]
+    Runtime(io::Error),
+    #[error("cannot read the definitions from --api {api}: {error}. {}", remedy(error))]
+    Export { api: HttpApi, error: ApiError },
+}
+
+fn remedy(error: &ApiError) -> &'static str {
+    match error {
+        ApiError::Status { status: 401 | 403, .. } => "Check the login: the user needs the tag `administrator`",
+        _ => "Check that this is the address of the management API",
+    }
+}
+
 /// Checks that the API of `--api` exports definitions.
 ///
 /// # Errors
-/// A message for the user.
-pub fn check_api(api: &HttpApi) -> Result<(), String> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| format!("cannot check --api: {error}"))?;
-    runtime.block_on(Management::Http(vec![api.clone()]).export()).map(drop).map_err(|error| {
-        let remedy = match error {
-            ApiError::Status { status: 401 | 403, .. } => "Check the login: the user needs the tag `administrator`",
-            _ => "Check that this is the address of the management API",
-        };
-        format!("cannot read the definitions from --api {api}: {error}. {remedy}")
-    })
+/// If the API cannot be reached, or refuses the request.
+pub fn check_api(api: &HttpApi) -> Result<(), ApiCheckError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(ApiCheckError::Runtime)?;
+    let export = runtime.block_on(Management::Http(vec![api.clone()]).export());
+    export.map(drop).map_err(|error| ApiCheckError::Export { api: api.clone(), error })
 }

@@ -40,8 +40,22 @@ const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 /// A bandwidth-limited link sends in slices, so that its connections take turns and a heal takes effect promptly.
 const SLICES_PER_SECOND: u64 = 20;
 
-/// One direction of a link, as `(sender, receiver)`.
-pub type LinkDirection = (NodeId, NodeId);
+/// One direction of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LinkDirection {
+    pub from: NodeId,
+    pub to: NodeId,
+}
+
+impl LinkDirection {
+    pub const fn new(from: NodeId, to: NodeId) -> Self {
+        Self { from, to }
+    }
+
+    fn reversed(self) -> Self {
+        Self::new(self.to, self.from)
+    }
+}
 
 #[derive(Clone, Default)]
 pub struct NetworkProxy(Rc<State>);
@@ -75,12 +89,12 @@ impl NetworkProxy {
 
     /// Opens a proxy port through which `from` reaches `to`, which listens on `address`. Returns the proxy's address.
     pub fn open_link(&self, from: NodeId, to: NodeId, address: String) -> io::Result<String> {
-        self.open_link_for(from, (from, to), address)
+        self.open_link_for(from, LinkDirection::new(from, to), address)
     }
 
     /// Opens a proxy port to `address` for one of several clients that share a direction. `party` identifies the
     /// client, so that its connections can be reset separately.
-    pub fn open_link_for(&self, party: NodeId, (from, to): LinkDirection, address: String) -> io::Result<String> {
+    pub fn open_link_for(&self, party: NodeId, direction: LinkDirection, address: String) -> io::Result<String> {
         if self.0.direct {
             return Ok(address);
         }
@@ -95,7 +109,9 @@ impl NetworkProxy {
                     Ok((near, _)) => {
                         let proxy = proxy.clone();
                         let address = address.clone();
-                        spawn(async move { proxy.serve_connection((from, to), (party, to), near, &address).await });
+                        spawn(
+                            async move { proxy.serve_connection(direction, [party, direction.to], near, &address).await },
+                        );
                     }
                     // The process is probably out of file descriptors. Retry, because some may be released soon.
                     Err(_) => tokio::task::yield_now().await,
@@ -218,10 +234,10 @@ impl NetworkProxy {
     }
 
     /// Waits until the connections of either party are reset.
-    async fn wait_for_reset(&self, (one, other): (NodeId, NodeId)) {
+    async fn wait_for_reset(&self, parties: [NodeId; 2]) {
         let count = || {
             let resets = self.0.resets.borrow();
-            [one, other].map(|node| resets.get(&node).copied().unwrap_or(0))
+            parties.map(|node| resets.get(&node).copied().unwrap_or(0))
         };
         let before = count();
         loop {
@@ -233,20 +249,15 @@ impl NetworkProxy {
         }
     }
 
-    async fn serve_connection(
-        &self,
-        direction: LinkDirection,
-        parties: (NodeId, NodeId),
-        near: TcpStream,
-        address: &str,
-    ) {
-        let back = (direction.1, direction.0);
+    async fn serve_connection(&self, direction: LinkDirection, parties: [NodeId; 2], near: TcpStream, address: &str) {
+        let back = direction.reversed();
         // A TCP handshake needs both directions, so connect only when neither is cut.
         self.wait_while_cut(direction).await;
         self.wait_while_cut(back).await;
         let Ok(far) = TcpStream::connect(address).await else { return };
         // Disable Nagle's algorithm, as the nodes do. This fails only for a closed socket.
-        let _ = (near.set_nodelay(true), far.set_nodelay(true));
+        let _ = near.set_nodelay(true);
+        let _ = far.set_nodelay(true);
         let _open = ConnectionGuard::new(&self.0, parties);
         let (near_in, near_out) = near.into_split();
         let (far_in, far_out) = far.into_split();
@@ -260,7 +271,7 @@ impl NetworkProxy {
 
     async fn forward(&self, direction: LinkDirection, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) {
         let mut buffer = vec![0; BUFFER_BYTES];
-        let mut rng = Pcg64::seed_from_u64(direction.0.0 << 32 | direction.1.0);
+        let mut rng = Pcg64::seed_from_u64(direction.from.0 << 32 | direction.to.0);
         let mut delayed = DelayQueue::default();
         loop {
             let arrived = tokio::select! {
@@ -335,21 +346,24 @@ fn impairment_delay(impairment: &LinkFault, bytes: usize, rng: &mut Pcg64) -> Du
 }
 
 /// A guard that counts a connection as open for both parties until it is dropped.
-struct ConnectionGuard<'a>(&'a State, (NodeId, NodeId));
+struct ConnectionGuard<'a> {
+    state: &'a State,
+    parties: [NodeId; 2],
+}
 
 impl<'a> ConnectionGuard<'a> {
-    fn new(state: &'a State, parties: (NodeId, NodeId)) -> Self {
-        for party in [parties.0, parties.1] {
+    fn new(state: &'a State, parties: [NodeId; 2]) -> Self {
+        for party in parties {
             *state.open.borrow_mut().entry(party).or_default() += 1;
         }
-        Self(state, parties)
+        Self { state, parties }
     }
 }
 
 impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
-        for node in [self.1.0, self.1.1] {
-            *self.0.open.borrow_mut().entry(node).or_default() -= 1;
+        for party in self.parties {
+            *self.state.open.borrow_mut().entry(party).or_default() -= 1;
         }
     }
 }
@@ -360,7 +374,7 @@ mod tests {
 
     use super::*;
 
-    const DIRECTION: LinkDirection = (NodeId(1), NodeId(2));
+    const DIRECTION: LinkDirection = LinkDirection::new(NodeId(1), NodeId(2));
 
     #[test]
     fn an_impairment_delays_one_direction_until_it_is_cleared() {
@@ -370,7 +384,7 @@ mod tests {
         proxy.impair(&[DIRECTION], 7, &latency);
         proxy.impair(&[DIRECTION], 8, &LinkFault::Latency(Spread::exactly(Duration::from_millis(100))));
         assert_eq!(proxy.delay(DIRECTION, 100, &mut rng), Duration::from_millis(150));
-        assert_eq!(proxy.delay((DIRECTION.1, DIRECTION.0), 100, &mut rng), Duration::ZERO);
+        assert_eq!(proxy.delay(DIRECTION.reversed(), 100, &mut rng), Duration::ZERO);
         proxy.clear_impairment(&[DIRECTION], 7);
         assert_eq!(proxy.delay(DIRECTION, 100, &mut rng), Duration::from_millis(100));
         assert_eq!(proxy.delay_count(&[DIRECTION]), 2);

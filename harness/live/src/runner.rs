@@ -6,20 +6,49 @@ use std::{
     sync::atomic::AtomicBool,
 };
 
-use ferret_app::{Observations, Secrets};
+use ferret_app::{Observations, internal::Secrets};
 use ferret_events::History;
 use ferret_model::{Action, Scenario};
-use ferret_reports::Verdict;
+use ferret_record::{RunRecord, Verdict};
 use tokio::{runtime::Runtime, task::LocalSet};
 
-use crate::{App, Broker, LiveError, LiveOutput, app, backend::LiveBackend, builtin, full_disk, real};
+use crate::{App, Broker, LiveError, app, backend::LiveBackend, builtin, full_disk, real};
+
+/// The inputs of one live run.
+#[derive(Clone, Copy)]
+pub struct LiveRun<'a> {
+    /// A scenario from [`supported_scenario`](crate::internal::supported_scenario).
+    pub scenario: &'a Scenario,
+    pub seed: u64,
+    /// Receives the data and the logs of a new cluster.
+    pub folder: &'a Path,
+    /// A command that replaces the built-in clients.
+    pub app: Option<&'a App<'a>>,
+    /// Interrupts the run when it is set.
+    pub stop: &'a AtomicBool,
+}
+
+/// The result of a finished live run.
+#[non_exhaustive]
+pub struct LiveOutcome {
+    pub record: RunRecord,
+    pub history: History,
+    /// `None` if only the built-in clients ran.
+    pub observations: Option<Observations>,
+}
+
+/// The cluster of an earlier run.
+struct KeptCluster {
+    backend: LiveBackend,
+    /// The folder of its nodes.
+    folder: PathBuf,
+}
 
 /// A RabbitMQ cluster takes about ten seconds to start. So the runner keeps it after the run of an application, and
 /// empties it for the next run of the same scenario file.
 pub struct Runner<'a> {
     broker: &'a Broker,
-    /// The cluster of the last run, with the folder of its nodes.
-    kept: Option<(LiveBackend, PathBuf)>,
+    kept: Option<KeptCluster>,
     /// The tasks of the cluster, such as the links between its nodes.
     tasks: LocalSet,
     runtime: Option<Runtime>,
@@ -36,64 +65,49 @@ impl<'a> Runner<'a> {
         Ok(Self { broker, kept: None, tasks: LocalSet::new(), runtime, secrets: Secrets::default() })
     }
 
-    /// Runs `scenario`, which must come from [`crate::supported_scenario`]. The data and the logs of a new cluster go
-    /// to `folder`.
+    /// Runs one scenario.
     ///
     /// # Errors
     /// If the cluster cannot be started or controlled.
-    pub fn run(
-        &mut self,
-        (scenario, seed): (&Scenario, u64),
-        folder: &Path,
-        app: Option<&App<'_>>,
-        stop: &AtomicBool,
-    ) -> Result<(LiveOutput, Option<Observations>), LiveError> {
+    #[doc(hidden)]
+    pub fn execute(&mut self, run: LiveRun<'_>) -> Result<LiveOutcome, LiveError> {
+        let LiveRun { scenario, seed, folder, app, stop } = run;
         let began = real::now();
         let broker = self.broker;
         let runtime = self.runtime.as_ref().expect("only a drop takes the runtime");
-        let kept = self.kept.take().filter(|(backend, _)| backend.scenario.path == scenario.path);
+        let kept = self.kept.take().filter(|kept| kept.backend.scenario.path == scenario.path);
         if kept.is_none() {
             self.tasks = LocalSet::new();
         }
-        let (mut live, observations) = self.tasks.block_on(runtime, async {
+        let mut outcome = self.tasks.block_on(runtime, async {
             if app.is_none() && !scenario.has_processes() {
-                return Ok((builtin::execute(scenario, seed, (broker, folder), stop).await?, None));
+                return builtin::execute(scenario, seed, broker, folder, stop).await;
             }
             app::check_commands(scenario, app)?;
-            let (backend, folder) = match kept {
-                Some((backend, folder)) => (backend.reuse(scenario, seed, &folder).await?, folder),
-                None => (
-                    LiveBackend::prepare(scenario, seed, (broker, folder), History::default()).await?,
-                    folder.to_owned(),
-                ),
+            let folder = kept.as_ref().map_or(folder, |kept| &kept.folder).to_owned();
+            let backend = match kept {
+                Some(kept) => kept.backend.reuse(scenario, seed, &folder).await?,
+                None => LiveBackend::prepare(scenario, seed, broker, &folder, History::default()).await?,
             };
-            let play = app::play(backend, seed, (broker, &folder), app, stop);
-            let (judged, backend) = LocalSet::new().run_until(play).await?;
-            let leaves_no_trace = |action: &Action<_>| matches!(action, Action::Kill { .. } | Action::Client { .. });
-            if matches!(broker, Broker::RabbitMq(program) if program.older.is_none())
-                && app.is_none()
-                && scenario.steps.iter().all(|step| leaves_no_trace(&step.action))
-            {
-                self.kept = Some((backend, folder));
+            let running = app::run_application(backend, seed, broker, &folder, app, stop);
+            let (judged, backend) = LocalSet::new().run_until(running).await?;
+            if app.is_none() && is_reusable(broker, scenario) {
+                self.kept = Some(KeptCluster { backend, folder });
             }
-            let live = LiveOutput { record: judged.output.record, history: judged.output.history };
-            Ok::<_, LiveError>((live, Some(judged.observations)))
+            let observations = Some(judged.observations);
+            Ok(LiveOutcome { record: judged.output.record, history: judged.output.history, observations })
         })?;
-        live.record.wall_seconds = began.elapsed().as_secs_f64();
-        Ok((live, observations))
+        outcome.record.wall_seconds = began.elapsed().as_secs_f64();
+        Ok(outcome)
     }
 
-    /// Like [`Self::run`], but empties `folder` first, and afterwards keeps only the nodes' logs in it.
+    /// Like [`Self::execute`], but empties the folder first, and afterwards keeps only the nodes' logs in it.
     ///
     /// # Errors
-    /// As [`Self::run`], or if the folder cannot be written.
-    pub fn run_and_clean_up(
-        &mut self,
-        run: (&Scenario, u64),
-        folder: &Path,
-        app: Option<&App<'_>>,
-        stop: &AtomicBool,
-    ) -> Result<(LiveOutput, Option<Observations>), LiveError> {
+    /// As [`Self::execute`], or if the folder cannot be written.
+    #[doc(hidden)]
+    pub fn execute_and_clean_up(&mut self, run: LiveRun<'_>) -> Result<LiveOutcome, LiveError> {
+        let LiveRun { scenario, folder, app, .. } = run;
         let removed = fs::remove_dir_all(folder).or_else(|error| match error.kind() {
             io::ErrorKind::NotFound => Ok(()),
             _ => Err(error),
@@ -101,16 +115,16 @@ impl<'a> Runner<'a> {
         removed
             .and_then(|()| fs::create_dir_all(folder))
             .map_err(LiveError::io(format!("write to {}", folder.display())))?;
-        let earlier = self.kept.as_ref().map(|(_, folder)| folder.clone());
-        let mut result = self.run(run, folder, app, stop);
-        if !result.as_ref().is_ok_and(|(live, _)| live.record.verdict == Verdict::Pass) {
+        let earlier = self.kept.as_ref().map(|kept| kept.folder.clone());
+        let mut result = self.execute(run);
+        if !result.as_ref().is_ok_and(|outcome| outcome.record.verdict == Verdict::Pass) {
             result = full_disk::check(folder, self.broker).and(result);
         }
-        let is_unused = |folder: &&Path| self.kept.as_ref().is_none_or(|(_, used)| used != folder);
+        let is_unused = |folder: &&Path| self.kept.as_ref().is_none_or(|kept| kept.folder != *folder);
         earlier.as_deref().filter(is_unused).into_iter().for_each(|earlier| remove_data(earlier, &self.secrets));
         let is_kept = !is_unused(&folder);
         let command = app.iter().flat_map(|app| app.command).map(|word| word.to_string_lossy().into_owned());
-        self.secrets = Secrets::of(&run.0.application(), &command.collect::<Vec<_>>());
+        self.secrets = Secrets::of(&scenario.application(), &command.collect::<Vec<_>>());
         if !is_kept {
             remove_data(folder, &self.secrets);
         }
@@ -119,7 +133,7 @@ impl<'a> Runner<'a> {
 
     /// Stops a kept cluster, and removes its data.
     pub fn clean_up(mut self) {
-        if let Some((backend, folder)) = self.kept.take() {
+        if let Some(KeptCluster { backend, folder }) = self.kept.take() {
             drop(backend);
             remove_data(&folder, &self.secrets);
         }
@@ -133,6 +147,13 @@ impl Drop for Runner<'_> {
         // Do not block: a disk probe may still be waiting for its fsync.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
+}
+
+/// Returns whether the cluster is slow to start, and is as good as new after the scenario's faults.
+fn is_reusable(broker: &Broker, scenario: &Scenario) -> bool {
+    let leaves_no_trace = |action: &Action<_>| matches!(action, Action::Kill { .. } | Action::Client { .. });
+    let is_one_rabbitmq = matches!(broker, Broker::RabbitMq(program) if program.older.is_none());
+    is_one_rabbitmq && scenario.steps.iter().all(|step| leaves_no_trace(&step.action))
 }
 
 /// Leaves only the logs of nodes that have exited, with `secrets` masked.

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    io::Read,
+    io::{self, Read},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -70,12 +70,26 @@ impl NodePlan {
     }
 }
 
+/// Why a node could not start or continue.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum NodeError {
+    #[error("cannot read {}: {error}", file.display())]
+    ReadDefinitions { file: PathBuf, error: io::Error },
+    #[error("{reason}")]
+    InvalidDefinitions { reason: String },
+    #[error("cannot start: {0}")]
+    Thread(io::Error),
+    #[error("{reason}")]
+    Broker { reason: String },
+}
+
 /// Runs a node in this process until standard input closes, which means that the parent has exited or is stopping the
 /// node.
 ///
 /// # Errors
-/// Returns a message if the node fails to start or hits a fatal error.
-pub fn run_node(plan: NodePlan) -> Result<(), String> {
+/// If the node fails to start or hits a fatal error.
+pub fn run_node(plan: NodePlan) -> Result<(), NodeError> {
     process::log_to_stderr();
     if std::env::var(NEW_CLUSTER_VARIABLE).is_ok_and(|value| value == "1") {
         warren::platform::real::assume_new_cluster();
@@ -86,8 +100,8 @@ pub fn run_node(plan: NodePlan) -> Result<(), String> {
     config.clients.contents_max = plan.memory.unwrap_or(config.clients.contents_max);
     config.clients.delivery_limit = std::env::var(DELIVERY_LIMIT_VARIABLE).ok().and_then(|limit| limit.parse().ok());
     if let Some(file) = plan.definitions {
-        let text = std::fs::read(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-        config.definitions = Some(Definitions::read(&text)?);
+        let text = std::fs::read(&file).map_err(|error| NodeError::ReadDefinitions { file, error })?;
+        config.definitions = Some(Definitions::read(&text).map_err(|reason| NodeError::InvalidDefinitions { reason })?);
     }
     std::thread::Builder::new()
         .name("parent".to_owned())
@@ -97,8 +111,9 @@ pub fn run_node(plan: NodePlan) -> Result<(), String> {
             // Exit without a graceful shutdown. A node recovers from this as from SIGKILL.
             std::process::exit(0);
         })
-        .map_err(|error| format!("cannot start: {error}"))?;
+        .map_err(NodeError::Thread)?;
     process::run_as_program(config, &plan.data, (Vec::new(), None), process::stop_signal())
+        .map_err(|reason| NodeError::Broker { reason })
 }
 
 /// Starts the scenario's nodes with the executable `program`, and polls them for queue leaders in the background.

@@ -2,7 +2,7 @@
 //! liveness.
 
 use ferret_check::{Invariant, LivenessCheck};
-use ferret_reports::InvariantResult;
+use ferret_record::InvariantResult;
 
 use super::{
     Case, Ending,

@@ -3,9 +3,9 @@
 
 use super::{counted, duration, seconds};
 use crate::{
-    intervals::{Disturbances, LAG},
+    intervals::{Disturbances, TRANSIT_TIME_MAX},
     ledger::Evidence,
-    recording::{Connection, End, ExitCause, Process, Recording, Time},
+    recording::{Connection, EndCause, ExitCause, Process, Recording, Time},
 };
 
 /// This many failures of a process in a row are a crash loop.
@@ -37,7 +37,7 @@ pub fn causes_in_connections(evidence: &Evidence<'_>, process: Option<&Option<Pr
 
 /// Returns how long the client was silent, if the broker closed the connection for that and no fault explains it.
 pub fn missed_heartbeats(connection: &Connection, disturbances: &Disturbances) -> Option<Time> {
-    let (closed, End::ConnectionLost) = connection.end.as_ref()? else { return None };
+    let (closed, EndCause::ConnectionLost) = connection.end.as_ref()? else { return None };
     let silence = closed.saturating_sub(connection.last_frame);
     // The broker closes a connection after two intervals, and a client may send one heartbeat for each.
     let is_overdue = connection.heartbeat > 0 && silence >= connection.heartbeat * 3 / 2;
@@ -83,7 +83,7 @@ fn channel_error(recording: &Recording, is_concerned: Filter<'_>) -> Option<Stri
     let errors = || {
         recording.channels.iter().filter_map(|channel| {
             let client = channel.client.0 as usize;
-            let (at, end @ End::ChannelError { code, text }) = channel.end.as_ref()? else { return None };
+            let (at, end @ EndCause::ChannelError { code, text }) = channel.end.as_ref()? else { return None };
             let is_relevant = *code != NOT_FOUND && is_concerned(&recording.connections[client]);
             is_relevant.then_some((&recording.clients[client], *at, end, text))
         })
@@ -106,7 +106,10 @@ fn dead_connection(evidence: &Evidence<'_>, is_concerned: Filter<'_>) -> Option<
     connections(evidence.recording, is_concerned).find_map(|(name, connection)| {
         let failed = evidence.disturbances.node_failure(connection)?;
         let node = connection.node?;
-        let was_unnoticed = connection.end.as_ref().is_none_or(|(at, end)| *end == End::ByClient && *at > failed + LAG);
+        let was_unnoticed = connection
+            .end
+            .as_ref()
+            .is_none_or(|(at, end)| *end == EndCause::ByClient && *at > failed + TRANSIT_TIME_MAX);
         (connection.heartbeat == 0 && was_unnoticed).then(|| {
             format!(
                 "At {}, {node} went down. The connection of {name} has no heartbeats, so it never detected that. Turn \

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_reports::InvariantResult;
+use ferret_record::InvariantResult;
 
 use super::{
     Case,

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use ferret_events::ChannelId;
 use ferret_model::{fates::ExpectedFates, findings::Severity};
-use ferret_reports::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind, grouped};
+use ferret_record::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind, grouped};
 
 use self::fates::{Copies, Verdicts};
 pub use self::{
@@ -150,7 +150,7 @@ struct Case {
 }
 
 impl Case {
-    fn of_message(ledger: &Ledger<'_>, (account, entry): (&Account<'_>, &Entry)) -> Self {
+    fn of_message(ledger: &Ledger<'_>, account: &Account<'_>, entry: &Entry) -> Self {
         let text = format!(
             "published {}, which {}",
             quoted(ledger.evidence.recording, account.index),
@@ -194,7 +194,7 @@ fn violated_for(
     predicate: &str,
     remedy: &str,
 ) -> InvariantResult {
-    let cases = messages.into_iter().map(|message| Case::of_message(ledger, message));
+    let cases = messages.into_iter().map(|(account, entry)| Case::of_message(ledger, account, entry));
     violated_by(result, ledger.evidence.recording, cases, |count| format!("{} {predicate}", were(count)), remedy)
 }
 

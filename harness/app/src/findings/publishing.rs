@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_reports::InvariantResult;
+use ferret_record::InvariantResult;
 
 use super::{
     Case, Checks, Conclusion, REPEATS, UNCONFIRMED,
@@ -58,9 +58,10 @@ pub(super) fn check(
 
 /// Why RabbitMQ can lose this copy after it has confirmed it.
 pub(super) fn durability_risk(ledger: &Ledger<'_>, account: &Account<'_>, entry: &Entry) -> Option<String> {
-    let rules = ledger.evidence.topology.rules(entry.queue?, entry.entered.1);
+    let rules = ledger.evidence.topology.rules(entry.queue?, entry.entered.latest);
     // Quorum queues and streams store every message.
-    if rules.is_temporary() || rules.known && rules.kind != "classic" {
+    let is_replicated = rules.known && rules.kind != "classic";
+    if rules.is_temporary() || is_replicated {
         return None;
     }
     let queue = ledger.evidence.recording.queue(entry.queue?);

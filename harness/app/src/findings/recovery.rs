@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, ClientId, QueueId};
-use ferret_reports::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind};
+use ferret_record::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind};
 
 use super::{
     Case, Conclusion,
@@ -16,9 +16,9 @@ use super::{
     holds, violated_by, were,
 };
 use crate::{
-    intervals::LAG,
+    intervals::TRANSIT_TIME_MAX,
     ledger::{Evidence, Ledger, Outcome},
-    recording::{Address, Connection, End, ExitCause, MILLISECOND, NEVER, Name, Recording, SECOND, Time},
+    recording::{Address, Connection, EndCause, ExitCause, MILLISECOND, NEVER, Name, Recording, SECOND, Time},
 };
 
 /// The time that a client has to resume its work.
@@ -48,7 +48,7 @@ struct Activity<'a> {
     operations: u64,
     /// The activity is a `basic.consume` subscription, not a series of publishes or gets.
     is_subscription: bool,
-    end: Option<&'a (Time, End)>,
+    end: Option<&'a (Time, EndCause)>,
 }
 
 type Target<'a> = &'a dyn std::fmt::Display;
@@ -87,9 +87,10 @@ fn has_quit(evidence: &Evidence<'_>, conclusion: &Conclusion, channel: ChannelId
     let ending = conclusion.ending;
     match evidence.recording.connection(channel).service().map(|name| conclusion.ended.get(name)) {
         Some(Some(ExitCause::Finished)) => true,
-        // A command may end whenever it likes, and a test may end with a fault that it has asked for.
+        // A command may exit at any time, and a test may exit after a fault that it has requested.
         Some(Some(ExitCause::Retired)) | None => {
-            !ending.is_cut_short && ending.at <= at + LAG && evidence.disturbances.requested.is_empty()
+            let exited_at_interruption = !ending.is_cut_short && ending.at <= at + TRANSIT_TIME_MAX;
+            exited_at_interruption && evidence.disturbances.requested.is_empty()
         }
         Some(Some(ExitCause::Failed | ExitCause::Killed | ExitCause::Stopped) | None) => false,
     }
@@ -100,20 +101,27 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
     let ended = conclusion.ending.at;
     let backlog = backlog(ledger, conclusion);
     let mut abandoned = AbandonedQueues::new();
-    let [mut returns, mut resumes, mut publishes, mut channels] = [const { Vec::new() }; 4];
+    let mut returns = Vec::new();
+    let mut resumes = Vec::new();
+    let mut publishes = Vec::new();
+    let mut channels = Vec::new();
     let activities = activities(evidence);
-    let mut interrupted = [0; 2];
+    let mut interrupted_consumers = 0;
+    let mut interrupted_publishers = 0;
     for (work, by_client) in &activities {
         let mut in_order: Vec<_> = by_client.values().collect();
         in_order.sort_by_key(|activity| activity.until());
         // Each `basic.consume` replaces one consumer.
         let mut replaced: BTreeMap<ChannelId, u64> = BTreeMap::new();
         for activity in in_order {
-            let Some((at, end)) = activity.end.filter(|(at, end)| *end != End::ByClient && *at < ended) else {
+            let Some((at, end)) = activity.end.filter(|(at, end)| *end != EndCause::ByClient && *at < ended) else {
                 continue;
             };
-            interrupted[usize::from(matches!(work, Work::Publishes(..)))] += 1;
-            let is_refused = matches!(end, End::ChannelError { .. });
+            match work {
+                Work::Publishes(..) => interrupted_publishers += 1,
+                Work::Consumes(_) | Work::Subscribes(_) => interrupted_consumers += 1,
+            }
+            let is_refused = matches!(end, EndCause::ChannelError { .. });
             let exited = recording.next_exit(activity.channel, activity.first).map_or(ended, |it| it.at.min(ended));
             let waiting = if let Work::Consumes(queue) = work { backlog.get(queue).copied() } else { None };
             // The consumer is busy with a job that outlasts its heartbeats. The verdict on that job says so.
@@ -122,10 +130,10 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
                 continue;
             }
             let has_left_work = waiting.is_some() && has_quit(evidence, conclusion, activity.channel, *at);
-            if !(has_left_work || had_time(evidence, *at, exited))
-                || !(activity.was_ongoing(evidence, *at)
-                    || is_refused && !is_replaced(recording, activity.channel, *at))
-            {
+            let could_resume = has_left_work || had_time(evidence, *at, exited);
+            let lacks_channel = || is_refused && !is_replaced(recording, activity.channel, *at);
+            let had_to_resume = || activity.was_ongoing(evidence, *at) || lacks_channel();
+            if !could_resume || !had_to_resume() {
                 continue;
             }
             let is_free = |other: &&Activity<'_>| {
@@ -141,7 +149,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
             let connection = recording.connection(activity.channel);
             let has_reconnected =
                 application(recording).any(|other| other.opened > *at && same_client(other, connection));
-            if *end == End::ConnectionLost && !has_reconnected {
+            if *end == EndCause::ConnectionLost && !has_reconnected {
                 returns.push(case());
             }
             if let (Work::Consumes(queue), Some(_)) = (work, waiting) {
@@ -157,8 +165,9 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
     }
     let closed = closed_channels(recording).count();
     channels.extend(closed_before_work(evidence, &activities, ended));
-    let lost =
-        application(recording).filter(|connection| matches!(connection.end, Some((_, End::ConnectionLost)))).count();
+    let lost = application(recording)
+        .filter(|connection| matches!(connection.end, Some((_, EndCause::ConnectionLost))))
+        .count();
     let results = [
         violated_by(
             holds(
@@ -176,7 +185,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
             holds(
                 "app-resumes",
                 "a consumer subscribes again after an interruption",
-                interrupted[0],
+                interrupted_consumers,
                 "interrupted consumers",
             ),
             recording,
@@ -188,7 +197,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
             holds(
                 "app-publishes",
                 "a publisher resumes after an interruption",
-                interrupted[1],
+                interrupted_publishers,
                 "interrupted publishers",
             ),
             recording,
@@ -218,7 +227,7 @@ pub(super) fn check(ledger: &Ledger<'_>, conclusion: &Conclusion) -> Recovery {
 
 fn activities<'a>(Evidence { recording, topology, .. }: &'a Evidence<'_>) -> Activities<'a> {
     let mut activities = Activities::new();
-    let mut add = |work, channel, target: Target<'a>, at: Time, standing: Option<Option<&'a (Time, End)>>| {
+    let mut add = |work, channel, target: Target<'a>, at: Time, standing: Option<Option<&'a (Time, EndCause)>>| {
         let connection = recording.connection(channel);
         // A client that opens a channel for each operation is interrupted with its connection.
         let end = standing.unwrap_or(
@@ -226,7 +235,7 @@ fn activities<'a>(Evidence { recording, topology, .. }: &'a Evidence<'_>) -> Act
                 .channel(channel)
                 .end
                 .as_ref()
-                .filter(|(_, end)| *end != End::ByClient)
+                .filter(|(_, end)| *end != EndCause::ByClient)
                 .or(connection.end.as_ref()),
         );
         let new =
@@ -284,9 +293,11 @@ impl Activity<'_> {
         let pause_max = (3 * duration / self.operations.max(1)).max(250 * MILLISECOND);
         // A fault can stall a client long before its connection ends.
         let stalled = disturbances.felt.around(at).map_or(at, |(from, _)| from);
-        let asked_for_it = disturbances.requested.iter().any(|began| (self.last..=at).contains(began));
-        self.is_subscription
-            || self.operations >= 3 && duration >= SECOND / 2 && self.last + pause_max >= stalled && !asked_for_it
+        let requested_the_fault = disturbances.requested.iter().any(|began| (self.last..=at).contains(began));
+        let was_steady = self.operations >= 3 && duration >= SECOND / 2;
+        let was_recent = self.last + pause_max >= stalled;
+        let was_cut_short = was_steady && was_recent && !requested_the_fault;
+        self.is_subscription || was_cut_short
     }
 
     /// Whether this activity carries on the work of `broken`, which was interrupted `at`.
@@ -294,14 +305,16 @@ impl Activity<'_> {
         let own = recording.connection(self.channel);
         let other = recording.connection(broken.channel);
         // A client can reconnect before the proxy sees its old connection end.
-        let is_new = own.opened > at || own.opened > broken.last && own.process == other.process;
-        let is_working =
-            if self.is_subscription { self.last > at || is_new && self.until() > at + LAG } else { self.last > at };
+        let reconnected_early = own.opened > broken.last && own.process == other.process;
+        let is_new = own.opened > at || reconnected_early;
+        let stays_subscribed = self.is_subscription && is_new && self.until() > at + TRANSIT_TIME_MAX;
+        let is_working = self.last > at || stays_subscribed;
         let is_restarted = || is_new && !application(recording).any(|old| old.opened < at && same_client(old, own));
-        !std::ptr::eq(self, broken) && is_working && (same_client(own, other) || is_restarted())
+        let is_successor = || same_client(own, other) || is_restarted();
+        !std::ptr::eq(self, broken) && is_working && is_successor()
     }
 
-    fn case(&self, work: Work<'_>, at: Time, end: &End, waiting: Option<usize>) -> Case {
+    fn case(&self, work: Work<'_>, at: Time, end: &EndCause, waiting: Option<usize>) -> Case {
         let what = match work {
             Work::Publishes(..) => format!(
                 "had sent {} to {}, and never published again",
@@ -315,11 +328,11 @@ impl Activity<'_> {
     }
 }
 
-fn interruption(end: &End) -> String {
+fn interruption(end: &EndCause) -> String {
     match end {
-        End::ChannelError { code, text } => format!("had its channel closed with {code} \"{text}\""),
-        End::Cancelled => "had its consumer cancelled by the broker".to_owned(),
-        End::ConnectionLost | End::ByClient => "was cut off".to_owned(),
+        EndCause::ChannelError { code, text } => format!("had its channel closed with {code} \"{text}\""),
+        EndCause::Cancelled => "had its consumer cancelled by the broker".to_owned(),
+        EndCause::ConnectionLost | EndCause::ByClient => "was cut off".to_owned(),
     }
 }
 
@@ -328,7 +341,8 @@ fn same_client(one: &Connection, other: &Connection) -> bool {
     let letters = |connection: &Connection| {
         connection.name.as_deref().unwrap_or_default().replace(|c: char| c.is_ascii_digit(), "")
     };
-    one.process == other.process && (one.service().is_some() || letters(one) == letters(other))
+    let names_match = || one.service().is_some() || letters(one) == letters(other);
+    one.process == other.process && names_match()
 }
 
 fn application(recording: &Recording) -> impl Iterator<Item = &Connection> {
@@ -339,13 +353,14 @@ fn application(recording: &Recording) -> impl Iterator<Item = &Connection> {
 fn had_time(Evidence { recording, disturbances, .. }: &Evidence<'_>, at: Time, ended: Time) -> bool {
     let last_failure = recording.failed_dials.last().copied().max(recording.last_closed_port);
     let keeps_trying = last_failure.is_some_and(|last| last > at && last + RESUME_TIMEOUT > ended);
-    RESUME_TIMEOUT <= if keeps_trying { disturbances.active.longest_gap(at, ended) } else { ended.saturating_sub(at) }
+    let available = if keeps_trying { disturbances.active.longest_gap(at, ended) } else { ended.saturating_sub(at) };
+    available >= RESUME_TIMEOUT
 }
 
-fn closed_channels(recording: &Recording) -> impl Iterator<Item = (ChannelId, &(Time, End))> {
+fn closed_channels(recording: &Recording) -> impl Iterator<Item = (ChannelId, &(Time, EndCause))> {
     let ends =
         (0..).map(ChannelId).zip(&recording.channels).filter_map(|(id, channel)| Some((id, channel.end.as_ref()?)));
-    ends.filter(|(id, (_, end))| matches!(end, End::ChannelError { .. }) && !recording.connection(*id).is_drain)
+    ends.filter(|(id, (_, end))| matches!(end, EndCause::ChannelError { .. }) && !recording.connection(*id).is_drain)
 }
 
 /// Whether the channel's process opened another channel after `at`.
@@ -361,10 +376,10 @@ fn closed_before_work(evidence: &Evidence<'_>, activities: &Activities<'_>, ende
     let recording = evidence.recording;
     let working: BTreeSet<_> = activities.values().flat_map(BTreeMap::keys).collect();
     let abandoned = closed_channels(recording).filter(|(channel, (at, end))| {
-        !matches!(end, End::ChannelError { code: NOT_FOUND, .. })
-            && !working.contains(&recording.channel(*channel).client)
-            && had_time(evidence, *at, ended)
-            && !is_replaced(recording, *channel, *at)
+        let is_existence_test = matches!(end, EndCause::ChannelError { code: NOT_FOUND, .. });
+        let has_worked = working.contains(&recording.channel(*channel).client);
+        let was_given_up = || had_time(evidence, *at, ended) && !is_replaced(recording, *channel, *at);
+        !is_existence_test && !has_worked && was_given_up()
     });
     abandoned.map(|(channel, (at, end))| Case { at: *at, channel, text: interruption(end) }).collect()
 }

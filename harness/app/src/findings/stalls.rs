@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use ferret_events::{ChannelId, QueueId};
-use ferret_reports::InvariantResult;
+use ferret_record::InvariantResult;
 
 use super::{Case, counted, duration, holds, violated_by};
 use crate::{
-    intervals::{LAG, Outage},
+    intervals::{Outage, TRANSIT_TIME_MAX},
     ledger::{Account, Evidence, Ledger},
     recording::{Consumer, ExitCause, NEVER, Process, SECOND, Time},
 };
@@ -109,7 +109,9 @@ fn blocked_consumers(evidence: &Evidence<'_>, ended: Time) -> Vec<Stall> {
         for &(blocked, unblocked) in &connection.blocked {
             let to = unblocked.min(ended).min(connection.end.as_ref().map_or(NEVER, |(at, _)| *at));
             // A delivery that is settled much later was not waiting for the end of the alarm.
-            if delivery.until() >= to && (delivery.until() <= to + LAG || to == ended) {
+            let was_settled_promptly = delivery.until() <= to + TRANSIT_TIME_MAX || to == ended;
+            let waited_for_unblock = delivery.until() >= to && was_settled_promptly;
+            if waited_for_unblock {
                 let from = blocked.max(delivery.at);
                 let length = to.saturating_sub(from);
                 let stall = Stall {
@@ -143,7 +145,7 @@ fn consumers(ledger: &Ledger<'_>, outage: Outage) -> Vec<Stall> {
     let process = |channel| &recording.connection(channel).process;
     let is_on_node = |channel| recording.connection(channel).node == Some(outage.node);
     let was_subscribed = |consumer: &&Consumer| {
-        consumer.attached.is_some_and(|at| at <= outage.from) && consumer.until() + LAG >= outage.from
+        consumer.attached.is_some_and(|at| at <= outage.from) && consumer.until() + TRANSIT_TIME_MAX >= outage.from
     };
     let mut stalls = BTreeMap::new();
     for consumer in recording.consumers.iter().filter(was_subscribed) {
@@ -152,13 +154,14 @@ fn consumers(ledger: &Ledger<'_>, outage: Outage) -> Vec<Stall> {
             continue;
         }
         let successors = recording.consumers.iter().filter(|other| {
-            other.queue == queue && process(other.channel) == process(channel) && other.until() > outage.from + LAG
+            let does_same_work = other.queue == queue && process(other.channel) == process(channel);
+            does_same_work && other.until() > outage.from + TRANSIT_TIME_MAX
         });
         let moved = successors.filter(|other| !is_on_node(other.channel)).filter_map(|other| other.attached).min();
         let to = moved.unwrap_or(NEVER).min(outage.to);
         let length = to.min(gone(evidence, channel, consumer.asked).max(outage.from)).saturating_sub(outage.from);
         // A partition need not stop a node's deliveries, so a message must have waited.
-        if !outage.is_partition || has_waited(ledger, queue, (outage.from, to)) {
+        if !outage.is_partition || has_waited(ledger, queue, outage.from, to) {
             let stall = Stall { queue, length, from: outage.from, channel, kind: Kind::Consumer(outage) };
             stalls.insert((process(channel), queue), stall);
         }
@@ -167,7 +170,7 @@ fn consumers(ledger: &Ledger<'_>, outage: Outage) -> Vec<Stall> {
 }
 
 /// Returns whether the queue had a message and delivered nothing for [`STALL_MIN`] within the interval.
-fn has_waited(ledger: &Ledger<'_>, queue: QueueId, (from, to): (Time, Time)) -> bool {
+fn has_waited(ledger: &Ledger<'_>, queue: QueueId, from: Time, to: Time) -> bool {
     let recording = ledger.evidence.recording;
     let is_delivering = recording.consumed().any(|it| it.queue == queue && (from + STALL_MIN..to).contains(&it.at));
     let mut entries = ledger.entries().filter(|(_, entry)| entry.queue == Some(queue) && !entry.is_dead_letter);
@@ -199,21 +202,25 @@ fn publisher(evidence: &Evidence<'_>, outage: Outage, queue: QueueId, accounts: 
         false => Some(publish.at).filter(|_| !is_on_node(publish.channel)),
     });
     // Confirms that were under way can arrive just after the fault has begun.
-    let to = progress.filter(|at| *at > outage.from + LAG).min().unwrap_or(NEVER).min(outage.to);
+    let to = progress.filter(|at| *at > outage.from + TRANSIT_TIME_MAX).min().unwrap_or(NEVER).min(outage.to);
     let has_moved =
         publishes().any(|it| !is_on_node(it.channel) && (outage.from..to).contains(&it.confirmed().unwrap_or(NEVER)));
 
     let unanswered = publishes().find(|publish| {
         let answered = publish.answer.map_or(NEVER, |(at, _)| at);
         let has_succeeded = publish.confirmed().is_some_and(|at| at < to);
-        publish.awaited.is_some() && is_on_node(publish.channel) && answered >= outage.from && !has_succeeded
+        let was_pending = publish.awaited.is_some() && answered >= outage.from;
+        was_pending && is_on_node(publish.channel) && !has_succeeded
     });
     let before = &accounts[..accounts.partition_point(|account| account.publish.at < outage.from)];
     let steady = before.last().map(|account| account.publish).filter(|last| {
         let interval = (last.at - before[0].publish.at) / (before.len() as u64 - 1).max(1);
-        let was_steady = before.len() as u64 >= STEADY && last.at + (STEADY * interval).max(LAG) >= outage.from;
+        let was_steady =
+            before.len() as u64 >= STEADY && last.at + (STEADY * interval).max(TRANSIT_TIME_MAX) >= outage.from;
         let has_more = publishes().any(|publish| publish.at >= to);
-        was_steady && has_more && is_on_node(last.channel) && STEADY * interval < STALL_MIN
+        let was_frequent = STEADY * interval < STALL_MIN;
+        let would_have_published = was_steady && was_frequent && has_more;
+        would_have_published && is_on_node(last.channel)
     });
     let publish = steady.or(unanswered).filter(|_| !has_moved)?;
     let from = publish.at.max(outage.from);

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use ferret_events::QueueId;
-use ferret_reports::InvariantResult;
+use ferret_record::InvariantResult;
 
 use super::{Case, counted, holds, seconds, violated_by};
 use crate::{
     ledger::Evidence,
-    recording::{Consumer, Delivery, End, Recording, SECOND, Time},
+    recording::{Consumer, Delivery, EndCause, Recording, SECOND, Time},
 };
 
 /// A message must wait this long after the last fault for its queue to be judged.
@@ -20,23 +20,35 @@ const FACTOR: f64 = 4.0;
 /// The minimum number of deliveries needed to estimate a rate.
 const SAMPLE_MIN: usize = 20;
 
+/// The time from the start of the first fault to the end of the last one.
+#[derive(Clone, Copy)]
+struct FaultPeriod {
+    began: Time,
+    healed: Time,
+}
+
+#[derive(Default)]
+struct QueueTraffic<'a> {
+    consumers: Vec<&'a Consumer>,
+    deliveries: Vec<&'a Delivery>,
+}
+
 pub(super) fn check(evidence: &Evidence<'_>, ended: Time) -> InvariantResult {
     let Evidence { recording, disturbances, .. } = evidence;
     let faults = disturbances.active.iter().reduce(|(first, _), (_, last)| (first, last));
-    let mut queues: BTreeMap<QueueId, (Vec<&Consumer>, Vec<&Delivery>)> = BTreeMap::new();
+    let faults = faults.map(|(began, healed)| FaultPeriod { began, healed });
+    let mut queues: BTreeMap<QueueId, QueueTraffic<'_>> = BTreeMap::new();
     for consumer in recording
         .consumers
         .iter()
         .filter(|consumer| faults.is_some() && !recording.connection(consumer.channel).is_drain)
     {
-        queues.entry(consumer.queue).or_default().0.push(consumer);
+        queues.entry(consumer.queue).or_default().consumers.push(consumer);
     }
     for delivery in &recording.deliveries {
-        queues.entry(delivery.queue).and_modify(|(_, deliveries)| deliveries.push(delivery));
+        queues.entry(delivery.queue).and_modify(|traffic| traffic.deliveries.push(delivery));
     }
-    let cases = queues
-        .values()
-        .filter_map(|(consumers, deliveries)| slowdown(recording, consumers, deliveries, faults?, ended));
+    let cases = queues.values().filter_map(|traffic| slowdown(recording, traffic, faults?, ended));
     violated_by(
         holds("app-throughput", "consumers return to their rate after a fault", queues.len(), "queues with consumers"),
         recording,
@@ -46,13 +58,9 @@ pub(super) fn check(evidence: &Evidence<'_>, ended: Time) -> InvariantResult {
     )
 }
 
-fn slowdown(
-    recording: &Recording,
-    consumers: &[&Consumer],
-    deliveries: &[&Delivery],
-    (began, healed): (Time, Time),
-    ended: Time,
-) -> Option<Case> {
+fn slowdown(recording: &Recording, traffic: &QueueTraffic<'_>, faults: FaultPeriod, ended: Time) -> Option<Case> {
+    let QueueTraffic { consumers, deliveries } = traffic;
+    let FaultPeriod { began, healed } = faults;
     let attached = |at: Time| {
         consumers
             .iter()
@@ -62,7 +70,7 @@ fn slowdown(
     // The application may scale down on purpose.
     let stops = consumers
         .iter()
-        .filter(|consumer| matches!(consumer.end, Some((at, End::ByClient)) if at > healed + BACKLOG_AGE));
+        .filter(|consumer| matches!(consumer.end, Some((at, EndCause::ByClient)) if at > healed + BACKLOG_AGE));
     let until = stops.map(|consumer| consumer.until()).fold(ended, Time::min);
     let since = attached(until).filter_map(|consumer| consumer.attached).min()?.max(healed) + WARM_UP;
     let waits = deliveries.iter().filter(|delivery| !delivery.redelivered && delivery.deaths.is_empty()).filter_map(

@@ -17,21 +17,35 @@ use crate::{
 /// An undisturbed queue delivers a message to an idle consumer within this time.
 const DELIVERY_TIMEOUT: Time = 2 * SECOND;
 
+/// No undelivered message that had entered the queue by `entered_by` was still in it at `at`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Proof {
+    entered_by: Time,
+    at: Time,
+}
+
+/// An interval in which the queue can have sent a delivery that the proxy never saw.
+#[derive(Clone)]
+struct Transit {
+    from: Time,
+    to: Time,
+    no_ack: bool,
+}
+
 #[derive(Default)]
 struct QueueProofs {
-    /// Proofs from empty gets, as `(since, at)`: no undelivered message that had entered by `since` was still in the
-    /// queue at `at`. Sorted by both times.
-    empty: Vec<(Time, Time)>,
-    /// Proofs from the delivery of a later message, by priority. They have the same form as in `empty`.
-    overtaken: BTreeMap<Option<u8>, Vec<(Time, Time)>>,
+    /// Proofs from empty gets, sorted by both times.
+    empty: Vec<Proof>,
+    /// Proofs from the delivery of a later message, by priority. They are sorted as in `empty`.
+    overtaken: BTreeMap<Option<u8>, Vec<Proof>>,
     /// Undisturbed intervals of at least [`DELIVERY_TIMEOUT`] with an idle consumer.
     idle: Intervals,
-    /// Intervals in which the queue can have sent a delivery that the proxy never saw.
-    blind: Intervals,
-    /// The part of `blind` with automatic acks.
-    blind_auto_ack: Intervals,
-    /// When each consumer or get of `blind` ended, in order.
-    blind_ends: Vec<Time>,
+    /// The union of the queue's [`Transit`] intervals.
+    in_transit: Intervals,
+    /// The part of `in_transit` with automatic acks.
+    in_transit_auto_ack: Intervals,
+    /// When each consumer or get of `in_transit` ended, in order.
+    transit_ends: Vec<Time>,
 }
 
 pub struct Absence(Vec<QueueProofs>);
@@ -41,23 +55,22 @@ impl Absence {
         let mut absence = Self(evidence.recording.queues.iter().map(|_| QueueProofs::default()).collect());
         absence.find_empty(evidence);
         absence.find_idle(evidence);
-        absence.find_blind(evidence);
+        absence.find_transits(evidence);
         absence
     }
 
     /// The first time at which `queue` provably lacked a message that was ready by `since`, or `NEVER`.
     pub fn proven(&self, queue: QueueId, priority: Option<u8>, mut since: Time) -> Time {
-        let QueueProofs { empty, overtaken, idle, blind, .. } = &self.0[queue.0 as usize];
+        let QueueProofs { empty, overtaken, idle, in_transit, .. } = &self.0[queue.0 as usize];
         loop {
-            let first =
-                |proofs: &Vec<(Time, Time)>| Some(proofs.get(proofs.partition_point(|(other, _)| *other < since))?.1);
+            let first = |proofs: &Vec<Proof>| Some(proofs.get(proofs.partition_point(|it| it.entered_by < since))?.at);
             let by_client = overtaken.get(&priority).into_iter().chain([empty]).filter_map(first).min();
             let by_silence = idle
                 .overlapping(since + DELIVERY_TIMEOUT, NEVER)
                 .next()
                 .map(|(from, _)| from.max(since) + DELIVERY_TIMEOUT);
             let Some(at) = by_client.into_iter().chain(by_silence).min() else { return NEVER };
-            match blind.around(at) {
+            match in_transit.around(at) {
                 Some((_, requeued)) => since = requeued + 1,
                 None => return at,
             }
@@ -66,16 +79,17 @@ impl Absence {
 
     /// How often a message can have been delivered and requeued unseen after `since`.
     pub fn unseen_deliveries(&self, queue: QueueId, since: Time) -> u64 {
-        let ends = &self.0[queue.0 as usize].blind_ends;
+        let ends = &self.0[queue.0 as usize].transit_ends;
         (ends.len() - ends.partition_point(|end| *end < since)) as u64
     }
 
-    pub fn is_blind(&self, queue: QueueId, at: Time) -> bool {
-        self.0[queue.0 as usize].blind.around(at).is_some()
+    /// Returns whether a delivery that the proxy never saw can have been under way at `at`.
+    pub fn may_be_in_transit(&self, queue: QueueId, at: Time) -> bool {
+        self.0[queue.0 as usize].in_transit.around(at).is_some()
     }
 
     pub fn may_have_auto_acked(&self, queue: QueueId, from: Time, to: Time) -> bool {
-        self.0[queue.0 as usize].blind_auto_ack.overlapping(from, to).next().is_some()
+        self.0[queue.0 as usize].in_transit_auto_ack.overlapping(from, to).next().is_some()
     }
 
     pub fn has_other_priority(&self, queue: QueueId, own: Option<u8>) -> bool {
@@ -86,15 +100,16 @@ impl Absence {
         for delivery in recording.deliveries.iter().filter(|delivery| !delivery.redelivered) {
             let Some(publish) = delivery.publish.map(|index| &recording.publishes[index]) else { continue };
             let priority = Properties::decode(&publish.properties).priority;
-            self.0[delivery.queue.0 as usize].overtaken.entry(priority).or_default().push((publish.at, delivery.at));
+            let proof = Proof { entered_by: publish.at, at: delivery.at };
+            self.0[delivery.queue.0 as usize].overtaken.entry(priority).or_default().push(proof);
         }
         for get in recording.gets.iter().filter(|get| get.was_empty) {
-            self.0[get.queue.0 as usize].empty.extend(get.answered.map(|at| (get.asked, at)));
+            self.0[get.queue.0 as usize].empty.extend(get.answered.map(|at| Proof { entered_by: get.asked, at }));
         }
         for empty in self.0.iter_mut().flat_map(|queue| queue.overtaken.values_mut().chain([&mut queue.empty])) {
             empty.sort_unstable();
             let mut earliest = NEVER;
-            for (_, at) in empty.iter_mut().rev() {
+            for Proof { at, .. } in empty.iter_mut().rev() {
                 earliest = earliest.min(*at);
                 *at = earliest;
             }
@@ -132,23 +147,26 @@ impl Absence {
         self.0.iter_mut().zip(idle).for_each(|(queue, idle)| queue.idle = idle.into_iter().collect());
     }
 
-    fn find_blind(&mut self, Evidence { recording, disturbances, .. }: &Evidence<'_>) {
-        let mut blind = vec![Vec::new(); self.0.len()];
+    fn find_transits(&mut self, Evidence { recording, disturbances, .. }: &Evidence<'_>) {
+        let mut transits = vec![Vec::new(); self.0.len()];
         for consumer in recording.consumers.iter().filter(|consumer| consumer.end.is_some()) {
             let was_reading = recording.connection(consumer.channel).unread.is_empty();
             let from = if was_reading { disturbances.earliest(consumer.until()) } else { 0 };
-            let interval = (from.max(consumer.last_delivery + 1), disturbances.latest(consumer.until()));
-            blind[consumer.queue.0 as usize].push((interval, consumer.no_ack));
+            transits[consumer.queue.0 as usize].push(Transit {
+                from: from.max(consumer.last_delivery + 1),
+                to: disturbances.latest(consumer.until()),
+                no_ack: consumer.no_ack,
+            });
         }
         for get in recording.gets.iter().filter(|get| get.answered.is_none()) {
             let until = recording.channel(get.channel).end.as_ref().map_or(NEVER, |(at, _)| disturbances.latest(*at));
-            blind[get.queue.0 as usize].push(((get.asked, until), get.no_ack));
+            transits[get.queue.0 as usize].push(Transit { from: get.asked, to: until, no_ack: get.no_ack });
         }
-        for (queue, blind) in self.0.iter_mut().zip(blind) {
-            queue.blind = blind.iter().map(|(interval, _)| *interval).collect();
-            queue.blind_auto_ack = blind.iter().filter(|(_, no_ack)| *no_ack).map(|(interval, _)| *interval).collect();
-            queue.blind_ends = blind.iter().map(|((_, to), _)| *to).collect();
-            queue.blind_ends.sort_unstable();
+        for (queue, transits) in self.0.iter_mut().zip(transits) {
+            queue.in_transit = transits.iter().map(|it| (it.from, it.to)).collect();
+            queue.in_transit_auto_ack = transits.iter().filter(|it| it.no_ack).map(|it| (it.from, it.to)).collect();
+            queue.transit_ends = transits.iter().map(|it| it.to).collect();
+            queue.transit_ends.sort_unstable();
         }
     }
 }

@@ -21,10 +21,18 @@ pub struct Missing {
     pub is_dead_letter: bool,
     pub priority: Option<u8>,
     pub expiration: Option<Time>,
-    /// The number of its deliveries, and the time of the last one.
-    pub delivered: Option<(u64, Time)>,
+    /// The number of its deliveries, including those that only the broker has counted.
+    pub deliveries: u64,
+    pub last_delivery: Option<Time>,
     /// The message had left the queue by this time.
     pub gone: Time,
+}
+
+impl Missing {
+    /// The last time at which the message is known to have been in its queue.
+    fn last_seen(&self) -> Time {
+        self.last_delivery.unwrap_or(self.entered.earliest)
+    }
 }
 
 pub struct Excuses<'a> {
@@ -41,12 +49,13 @@ pub struct Excuses<'a> {
 impl<'a> Excuses<'a> {
     pub fn new(evidence: &'a Evidence<'a>, absence: &'a Absence, first_pass: Option<&[Account<'_>]>) -> Self {
         let contents = first_pass.map(|accounts| {
+            assert_eq!(accounts.len(), evidence.recording.publishes.len(), "the first pass covers every publish");
             let mut stays: BTreeMap<QueueId, Vec<_>> = BTreeMap::new();
             for account in accounts {
                 for entry in account.entries.iter().filter(|entry| entry.outcome != Outcome::RolledBack) {
                     let limited =
-                        entry.queue.filter(|queue| evidence.topology.rules(*queue, entry.entered.1).is_limited());
-                    limited.inspect(|queue| stays.entry(*queue).or_default().push((account, entry)));
+                        entry.queue.filter(|queue| evidence.topology.rules(*queue, entry.entered.latest).is_limited());
+                    limited.inspect(|queue| stays.entry(*queue).or_default().push(Occupant { account, entry }));
                 }
             }
             stays.into_iter().map(|(queue, stays)| (queue, Contents::of(evidence, queue, stays))).collect()
@@ -64,14 +73,14 @@ impl<'a> Excuses<'a> {
     /// Returns each reason for which the queue may have discarded the message, with the earliest possible time. Sorted
     /// by time.
     pub fn discards(&self, missing: &Missing, rules: &QueueRules) -> Vec<(Time, Discard)> {
-        let (deliveries, last_seen) = missing.delivered.unwrap_or((0, missing.entered.0));
+        let last_seen = missing.last_seen();
         let ttl = rules.ttl.into_iter().chain(missing.expiration).min();
         let expiry = ttl.map(|ttl| {
-            missing.entered.0
+            missing.entered.earliest
                 + if self.evidence.disturbances.skews_clocks { 0 } else { ttl.saturating_sub(CLOCK_TOLERANCE) }
         });
         let unseen = |since| self.absence.unseen_deliveries(missing.queue, since);
-        let attempts = deliveries + unseen(last_seen).saturating_sub(unseen(missing.gone));
+        let attempts = missing.deliveries + unseen(last_seen).saturating_sub(unseen(missing.gone));
         let exhausted = rules.delivery_limit.is_some_and(|limit| attempts > limit).then_some(last_seen);
         let reasons = [
             (exhausted, Discard::DeliveryLimit),
@@ -87,15 +96,17 @@ impl<'a> Excuses<'a> {
 
     /// A purge or deletion that may have removed the message. It explains no more messages than the broker counted.
     pub fn removal(&mut self, missing: &Missing) -> Option<RemovalCause> {
-        let last_seen = missing.delivered.map_or(missing.entered.0, |(_, at)| at);
+        let last_seen = missing.last_seen();
         for (number, removal) in self.evidence.topology.removals(missing.queue).iter().enumerate() {
-            if removal.window.1 < last_seen || removal.window.0 > missing.gone {
+            if !removal.window.overlaps(last_seen, missing.gone) {
                 continue;
             }
             // The count of a deletion omits unacked messages and those that were still arriving.
-            let is_uncounted = missing.entered.1 >= removal.window.0
-                || removal.cause != RemovalCause::Purge
-                    && (missing.delivered.is_some() || self.absence.is_blind(missing.queue, removal.window.1));
+            let was_arriving = missing.entered.latest >= removal.window.earliest;
+            let may_be_unacked =
+                missing.last_delivery.is_some() || self.absence.may_be_in_transit(missing.queue, removal.window.latest);
+            let was_deleted_unacked = removal.cause != RemovalCause::Purge && may_be_unacked;
+            let is_uncounted = was_arriving || was_deleted_unacked;
             let explained = self.explained.entry((missing.queue, number)).or_default();
             if is_uncounted || removal.messages.is_none_or(|messages| *explained < messages) {
                 *explained += u32::from(!is_uncounted);
@@ -110,18 +121,19 @@ impl<'a> Excuses<'a> {
         // A publisher with confirms gets a nack for a refused message.
         let is_refused_silently =
             missing.is_dead_letter || !self.evidence.recording.publishes[missing.publish].confirms;
-        if !rules.is_limited() || rules.refuses && !is_refused_silently {
+        let would_be_nacked = rules.refuses && !is_refused_silently;
+        if !rules.is_limited() || would_be_nacked {
             return None;
         }
-        let Some(contents) = &self.contents else { return Some(missing.entered.0) };
+        let Some(contents) = &self.contents else { return Some(missing.entered.earliest) };
         let contents = contents.get(&missing.queue)?;
         let is_fifo = !rules.refuses
             && !missing.is_dead_letter
-            && missing.delivered.is_none()
+            && missing.last_delivery.is_none()
             && !self.absence.has_other_priority(missing.queue, missing.priority);
         match contents.pushed_out.get(&missing.publish) {
             Some(at) if is_fifo => *at,
-            _ => contents.overfull.get(contents.overfull.partition_point(|at| *at < missing.entered.0)).copied(),
+            _ => contents.overfull.get(contents.overfull.partition_point(|at| *at < missing.entered.earliest)).copied(),
         }
     }
 }
@@ -134,38 +146,49 @@ struct Contents {
     overfull: Vec<Time>,
 }
 
+/// A message that entered a queue with a length limit.
+struct Occupant<'a> {
+    account: &'a Account<'a>,
+    entry: &'a Entry,
+}
+
 impl Contents {
-    fn of(evidence: &Evidence<'_>, queue: QueueId, mut stays: Vec<(&Account<'_>, &Entry)>) -> Self {
-        stays.sort_by_key(|(_, entry)| entry.entered.0);
+    fn of(evidence: &Evidence<'_>, queue: QueueId, mut stays: Vec<Occupant<'_>>) -> Self {
+        assert!(stays.iter().all(|stay| stay.entry.queue == Some(queue)), "an entry belongs to another queue");
+        stays.sort_by_key(|stay| stay.entry.entered.earliest);
         let size = |account: &Account<'_>| account.publish.body.bytes;
         let mut bytes_before = vec![0];
-        for (position, (account, _)) in stays.iter().enumerate() {
+        for (position, Occupant { account, .. }) in stays.iter().enumerate() {
             bytes_before.push(bytes_before[position] + size(account));
         }
-        let source =
-            |position: usize| Some(stays[position].0.publish.channel).filter(|_| !stays[position].1.is_dead_letter);
+        let source = |position: usize| {
+            Some(stays[position].account.publish.channel).filter(|_| !stays[position].entry.is_dead_letter)
+        };
         let mut contents = Self { pushed_out: BTreeMap::new(), overfull: Vec::new() };
-        let mut present = BTreeSet::new();
+        // The time at which each message in the queue is settled, and its position in `stays`.
+        let mut present: BTreeSet<(Time, usize)> = BTreeSet::new();
         let mut present_bytes = 0;
         // `concurrent` is the first stay that can have entered after the current one.
         // `run` is the first of the consecutive stays from the current channel.
         let mut concurrent = 0;
         let mut run = 0;
-        for (position, (account, entry)) in stays.iter().enumerate() {
-            let now = entry.entered.0;
-            let rules = evidence.topology.rules(queue, entry.entered.1);
+        for (position, Occupant { account, entry }) in stays.iter().enumerate() {
+            let now = entry.entered.earliest;
+            let rules = evidence.topology.rules(queue, entry.entered.latest);
             let length_max = rules.length_max.unwrap_or(NEVER).min(NEVER);
             let bytes_max = rules.bytes_max.unwrap_or(NEVER);
-            while let Some((_, left)) = present.first().copied().filter(|(settled, _): &(Time, usize)| *settled < now) {
+            while let Some(&(settled, left)) = present.first()
+                && settled < now
+            {
                 present.pop_first();
-                present_bytes -= size(stays[left].0);
+                present_bytes -= size(stays[left].account);
             }
             present.insert((entry.settled, position));
             present_bytes += size(account);
             if present.len() as u64 > length_max || present_bytes > bytes_max {
                 contents.overfull.push(now);
             }
-            while concurrent < position && stays[concurrent].1.entered.1 < now {
+            while concurrent < position && stays[concurrent].entry.entered.latest < now {
                 concurrent += 1;
             }
             if source(run) != source(position) {
@@ -176,7 +199,7 @@ impl Contents {
                 let by_bytes =
                     bytes_before[first + 1..].partition_point(|bytes| bytes - bytes_before[first] <= bytes_max);
                 let last = first + by_bytes.min(length_max as usize);
-                contents.pushed_out.insert(account.index, stays.get(last).map(|(_, entry)| entry.entered.0));
+                contents.pushed_out.insert(account.index, stays.get(last).map(|stay| stay.entry.entered.earliest));
             }
         }
         contents

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     message::Death,
-    recording::{Answer, Delivery, NEVER, Settlement},
+    recording::{Answer, Delivery, Drained, NEVER, Settlement},
     topology::{Certainty, QueueRules, Residence, Subscribers, Window},
 };
 
@@ -61,6 +61,7 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
         deliveries: &[&'a Delivery],
     ) -> Account<'a> {
         let Routed { index, publish, ref properties, ref route, window } = *routed;
+        assert!(deliveries.iter().all(|it| it.publish == Some(index)), "a delivery belongs to another publish");
         let stays = stays(evidence, routed, deliveries);
         let was_delivered = !deliveries.is_empty();
         let mut tracer = Self { evidence, excuses, routed, stays, matched: VecDeque::new(), entries: Vec::new() };
@@ -68,7 +69,8 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
         let arrival =
             |queue, certainty| Arrival { queue, certainty, window, keys: keys.clone(), from: None, passed: Vec::new() };
         // The plugin for delayed exchanges returns messages that it routes later.
-        if !(publish.returned && publish.mandatory) || route.delays || was_delivered {
+        let may_be_routed = !publish.was_returned_to_publisher() || route.delays || was_delivered;
+        if may_be_routed {
             route.queues.iter().for_each(|(queue, certainty)| tracer.enter(arrival(*queue, *certainty)));
         }
         let mut duplicate = None;
@@ -89,6 +91,7 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
         }
         if tracer.entries.is_empty() {
             let outcome = tracer.without_queue();
+            assert!(!outcome.needs_queue(), "a publish without a queue cannot be {outcome:?}");
             tracer.entries.push(Entry {
                 queue: None,
                 is_dead_letter: false,
@@ -112,11 +115,12 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
 
     fn enter(&mut self, mut arrival: Arrival<'r>) {
         let fits = |stay: &Stay<'_>| {
-            stay.deliveries[0].queue == arrival.queue
-                && match arrival.from {
-                    None => stay.is_direct,
-                    Some(from) => !stay.is_direct && (stay.deaths.is_empty() || self.death_in(stay, from).is_some()),
-                }
+            let has_same_origin = match arrival.from {
+                None => stay.is_direct,
+                Some(_) if stay.is_direct => false,
+                Some(from) => stay.deaths.is_empty() || self.death_in(stay, from).is_some(),
+            };
+            stay.deliveries[0].queue == arrival.queue && has_same_origin
         };
         // In a retry loop, the `x-death` header of a delivery from another queue can show that the message passed
         // through this queue undelivered.
@@ -125,7 +129,7 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
         match next.and_then(|at| self.stays.remove(at)) {
             Some(stay) => {
                 arrival.certainty = Certainty::Certain;
-                arrival.window.1 = arrival.window.1.min(stay.deliveries[0].at);
+                arrival.window.latest = arrival.window.latest.min(stay.deliveries[0].at);
                 self.matched.push_back((arrival, stay));
             }
             None => self.explain(&arrival, &[]),
@@ -134,6 +138,7 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
 
     /// Decides the outcome of a copy that was delivered.
     fn settle(&mut self, arrival: &Arrival<'r>, deliveries: &[&Delivery]) {
+        assert!(!deliveries.is_empty(), "a stay begins with a delivery");
         let is_drained = |delivery: &&Delivery| self.evidence.recording.connection(delivery.channel).is_drain;
         let was_acked = deliveries.iter().any(|delivery| !is_drained(delivery) && delivery.acked().is_some());
         let was_found = deliveries.iter().any(is_drained);
@@ -143,7 +148,7 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
                     arrival,
                     deliveries,
                     Discard::Rejected,
-                    (at, self.evidence.disturbances.latest(at)),
+                    Window::new(at, self.evidence.disturbances.latest(at)),
                 );
             }
             // The drain found the message, or a consumer still holds it. So no earlier ack has taken effect.
@@ -161,7 +166,7 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
             self.stays.iter().find_map(|stay| Some((self.death_in(stay, arrival.queue)?, stay.deliveries[0].at)))
         {
             let certain = Arrival { certainty: Certainty::Certain, ..arrival.clone() };
-            return self.discard(&certain, deliveries, why, (arrival.window.0.min(by), by));
+            return self.discard(&certain, deliveries, why, Window::new(arrival.window.earliest.min(by), by));
         }
         if let Some(outcome) = self.unaccepted().filter(|_| deliveries.is_empty() && arrival.from.is_none()) {
             return self.push(arrival, deliveries, outcome);
@@ -174,16 +179,17 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
             }
             return;
         }
-        let before = (self.entries.len(), self.stays.len());
+        let entries_before = self.entries.len();
+        let stays_before = self.stays.len();
         let mut lost_later = None;
         for (at, why) in self.excuses.discards(&missing, rules) {
-            self.discard(arrival, deliveries, why, (at, missing.gone));
-            let is_lost = self.entries[before.0..].iter().any(|entry| matches!(entry.outcome, Outcome::Lost(_)));
-            if !is_lost || self.stays.len() < before.1 {
+            self.discard(arrival, deliveries, why, Window::new(at, missing.gone));
+            let is_lost = self.entries[entries_before..].iter().any(|entry| matches!(entry.outcome, Outcome::Lost(_)));
+            if !is_lost || self.stays.len() < stays_before {
                 return;
             }
             // The dead letter did not arrive, so another explanation is better.
-            lost_later.get_or_insert(self.entries.split_off(before.0));
+            lost_later.get_or_insert(self.entries.split_off(entries_before));
         }
         let outcome =
             self.excuses.removal(&missing).map_or_else(|| self.unexcused(arrival, &missing), Outcome::Removed);
@@ -199,10 +205,10 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
         let Evidence { recording, disturbances, .. } = self.evidence;
         let ready = match deliveries.last().and_then(|last| last.settled) {
             Some((requeued, _)) => disturbances.latest(requeued),
-            None if arrival.from.is_some() => disturbances.latest(arrival.window.1),
-            None => arrival.window.1,
+            None if arrival.from.is_some() => disturbances.latest(arrival.window.latest),
+            None => arrival.window.latest,
         };
-        let drained = recording.drained.get(&arrival.queue).map(|(at, _)| *at);
+        let drained = recording.drained.get(&arrival.queue).map(|drained| drained.at);
         let last_event = recording.seen.last().map_or(0, |(at, _)| at.0);
         let end = drained.unwrap_or(last_event.max(recording.observed_until));
         Missing {
@@ -213,9 +219,10 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
             priority: self.routed.properties.priority,
             // Dead-lettering removes the `expiration` property.
             expiration: self.routed.properties.expiration.filter(|_| arrival.from.is_none()),
-            delivered: deliveries
+            deliveries: deliveries
                 .last()
-                .map(|last| (last.returns.saturating_add(1).clamp(deliveries.len() as u64, NEVER), last.at)),
+                .map_or(0, |last| last.returns.saturating_add(1).clamp(deliveries.len() as u64, NEVER)),
+            last_delivery: deliveries.last().map(|last| last.at),
             gone: self.excuses.absence.proven(arrival.queue, self.routed.properties.priority, ready).min(end),
         }
     }
@@ -224,6 +231,7 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
     /// the loss.
     fn unexcused(&self, arrival: &Arrival<'r>, missing: &Missing) -> Outcome {
         let recording = self.evidence.recording;
+        assert_eq!(missing.queue, arrival.queue, "the message is missing from another queue");
         let rules = self.rules(arrival);
         let name = recording.queue(arrival.queue);
         let residence = Residence {
@@ -231,22 +239,23 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
             source: arrival.from,
             entered: arrival.window,
             gone: missing.gone,
-            deliveries: missing.delivered.map_or(0, |(count, _)| count),
+            deliveries: missing.deliveries,
             is_confirmed: self.routed.publish.confirmed().is_some(),
         };
         if let Some(why) = self.evidence.topology.interim_policy(&residence) {
             return Outcome::Unchecked(why);
         }
+        let drops_oldest = rules.is_limited() && !rules.refuses;
         Outcome::Unchecked(match recording.drained.get(&arrival.queue) {
             _ if rules.is_stream() => {
                 format!("{name} is a stream, which Ferret does not read. Let the application consume it")
             }
             None => format!("{name} was not drained"),
             // No other client can consume from an exclusive queue, so a proof of absence is enough.
-            Some((at, Err(why))) if !rules.exclusive || missing.gone >= *at => {
+            Some(Drained { at, error: Some(why) }) if !rules.exclusive || missing.gone >= *at => {
                 format!("{name} could not be drained: {why}")
             }
-            Some((at, _)) if self.routed.route.delays && arrival.window.1 > *at => {
+            Some(Drained { at, .. }) if self.routed.route.delays && arrival.window.latest > *at => {
                 "a delayed exchange still holds them. Let the application run until they are due".to_owned()
             }
             _ if arrival.certainty != Certainty::Certain => {
@@ -259,10 +268,10 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
             _ if !rules.known => {
                 format!("they are not in {name}, whose TTL and limits are not known. {DEFINITIONS_HINT}")
             }
-            _ if rules.is_limited() && !rules.refuses && self.excuses.shared.contains(&arrival.queue) => {
+            _ if drops_oldest && self.excuses.shared.contains(&arrival.queue) => {
                 format!("{name} has a length limit and other producers. Connect those through AMQP_URL")
             }
-            _ if self.excuses.absence.may_have_auto_acked(arrival.queue, arrival.window.0, missing.gone) => {
+            _ if self.excuses.absence.may_have_auto_acked(arrival.queue, arrival.window.earliest, missing.gone) => {
                 return Outcome::Lost(Loss::AutoAck);
             }
             _ if self.routed.publish.confirmed().is_some() => return Outcome::Lost(Loss::Confirmed),
@@ -293,7 +302,8 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
                 self.enter(Arrival { queue, certainty, window, keys: keys.clone(), from, passed: passed.clone() });
             }
         }
-        if !was_seen_later && (self.entries.len(), self.stays.len()) == (position + 1, unmatched) {
+        let reached_a_queue = self.entries.len() != position + 1 || self.stays.len() != unmatched;
+        if !was_seen_later && !reached_a_queue {
             let name = self.evidence.recording.queue(arrival.queue);
             self.entries[position].outcome = match is_route_known {
                 _ if rules.policy_changed => Outcome::Unchecked(format!("the policy of {name} {POLICY_CHANGED}")),
@@ -325,11 +335,11 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
         } else {
             self.evidence.topology.subscribers(&publish.address, *window)
         };
-        if publish.returned && publish.mandatory {
+        if publish.was_returned_to_publisher() {
             return Outcome::Returned(subscribers.unwrap_or(Subscribers::Permanent));
         }
-        let is_unroutable =
-            is_racing || publish.returned || self.evidence.recording.sees_all_clients && !route.is_incomplete;
+        let knows_all_bindings = self.evidence.recording.sees_all_clients && !route.is_incomplete;
+        let is_unroutable = is_racing || publish.returned || knows_all_bindings;
         self.unaccepted().or(subscribers.filter(|_| is_unroutable).map(Outcome::Unroutable)).unwrap_or_else(|| {
             let remedy = if self.evidence.topology.has_definitions {
                 "Connect its consumers through AMQP_URL"
@@ -341,6 +351,7 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
     }
 
     fn push(&mut self, arrival: &Arrival<'r>, deliveries: &[&Delivery], outcome: Outcome) {
+        assert!(deliveries.iter().all(|it| it.queue == arrival.queue), "a delivery came from another queue");
         let settled = deliveries.last().and_then(|last| last.settled).filter(|(_, how)| *how != Settlement::Requeued);
         self.entries.push(Entry {
             queue: Some(arrival.queue),
@@ -356,7 +367,7 @@ impl<'a, 'e, 'r> MessageTracer<'a, 'e, 'r> {
     }
 
     fn rules(&self, arrival: &Arrival<'r>) -> &'a QueueRules {
-        self.evidence.topology.rules(arrival.queue, arrival.window.1)
+        self.evidence.topology.rules(arrival.queue, arrival.window.latest)
     }
 
     /// Why `queue` dead-lettered the message before this stay, according to the broker.

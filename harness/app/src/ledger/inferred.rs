@@ -10,24 +10,39 @@ use serde_json::json;
 use super::{Evidence, Routed};
 use crate::{
     recording::{Address, Delivery, Time},
-    topology::Certainty,
+    topology::{Certainty, Window},
 };
 
-/// For each combination of address and routing headers: the largest set of queues that a message reached without a
-/// known binding, and when it was published.
 #[derive(Default)]
-pub struct InferredRoutes<'a>(BTreeMap<(&'a Address, String), (BTreeSet<QueueId>, Time)>);
+pub struct InferredRoutes<'a>(BTreeMap<RoutingInput<'a>, InferredRoute>);
+
+/// The properties of a publish that decide its route.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RoutingInput<'a> {
+    address: &'a Address,
+    /// The headers that the exchange can read, as JSON.
+    headers: String,
+}
+
+/// The largest set of queues that a message reached without a known binding.
+#[derive(Default)]
+struct InferredRoute {
+    queues: BTreeSet<QueueId>,
+    /// When that message was published.
+    since: Time,
+}
 
 impl<'a> InferredRoutes<'a> {
     pub fn of(evidence: &Evidence<'a>, deliveries: &[Vec<&Delivery>]) -> Self {
+        assert_eq!(deliveries.len(), evidence.recording.publishes.len(), "each publish has a list of deliveries");
         let mut routes = Self::default();
         for (index, deliveries) in deliveries.iter().enumerate().filter(|_| !evidence.recording.sees_all_clients) {
             let routed = evidence.routed(index);
             let queues = unexplained(&routed, deliveries);
             if !queues.is_empty() {
-                let known = routes.0.entry(kind(&routed)).or_default();
-                if queues.len() > known.0.len() {
-                    *known = (queues, routed.window.0);
+                let known = routes.0.entry(routing_input(&routed)).or_default();
+                if queues.len() > known.queues.len() {
+                    *known = InferredRoute { queues, since: routed.window.earliest };
                 }
             }
         }
@@ -40,12 +55,15 @@ impl<'a> InferredRoutes<'a> {
             return;
         }
         // An exchange that spreads messages over queues sends equal messages to different ones.
-        let learned = self.0.get(&kind(routed)).filter(|(queues, _)| unexplained(routed, deliveries).is_subset(queues));
-        let Some((queues, since)) = learned else { return };
+        let learned =
+            self.0.get(&routing_input(routed)).filter(|it| unexplained(routed, deliveries).is_subset(&it.queues));
+        let Some(InferredRoute { queues, since }) = learned else { return };
         for queue in queues {
             let certainty = match routed.window {
-                (from, _) if from < *since => Certainty::Unobserved,
-                (_, to) if evidence.topology.may_have_unbound(*queue, (*since, to)) => Certainty::Racing,
+                Window { earliest, .. } if earliest < *since => Certainty::Unobserved,
+                Window { latest, .. } if evidence.topology.may_have_unbound(*queue, *since, latest) => {
+                    Certainty::Racing
+                }
                 _ => Certainty::Certain,
             };
             let known = routed.route.queues.entry(*queue).or_insert(certainty);
@@ -54,10 +72,10 @@ impl<'a> InferredRoutes<'a> {
     }
 }
 
-fn kind<'a>(Routed { publish, properties, route, .. }: &Routed<'a>) -> (&'a Address, String) {
+fn routing_input<'a>(Routed { publish, properties, route, .. }: &Routed<'a>) -> RoutingInput<'a> {
     let relevant =
         properties.headers.iter().filter(|(name, _)| route.may_use_headers || ["CC", "BCC"].contains(&name.as_str()));
-    (&publish.address, json!(relevant.collect::<Vec<_>>()).to_string())
+    RoutingInput { address: &publish.address, headers: json!(relevant.collect::<Vec<_>>()).to_string() }
 }
 
 fn unexplained(routed: &Routed<'_>, deliveries: &[&Delivery]) -> BTreeSet<QueueId> {

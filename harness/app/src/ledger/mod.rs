@@ -10,14 +10,14 @@ mod inferred;
 mod table;
 
 use ferret_events::QueueId;
-use ferret_reports::Fate;
+use ferret_record::Fate;
 
 use self::{absence::Absence, excuses::Excuses, follow::MessageTracer, inferred::InferredRoutes};
 use super::{
     intervals::Disturbances,
     message::{Properties, milliseconds},
     recording::{Answer, Delivery, Publish, Recording, Time},
-    topology::{RemovalCause, Route, Subscribers, Topology, Window},
+    topology::{Exports, RemovalCause, Route, Subscribers, Topology, Window},
 };
 
 /// The inputs of the ledger and the findings.
@@ -98,6 +98,11 @@ pub enum Loss {
 }
 
 impl Outcome {
+    /// Returns whether only a message that has entered a queue can have this outcome.
+    fn needs_queue(&self) -> bool {
+        matches!(self, Self::Acked | Self::Queued | Self::DeadLettered(_) | Self::Discarded(_) | Self::Removed(_))
+    }
+
     pub fn fate(&self) -> Fate {
         match self {
             Self::Acked => Fate::Acked,
@@ -152,9 +157,13 @@ struct Routed<'a> {
 }
 
 impl<'a> Evidence<'a> {
+    pub fn new(recording: &'a Recording, exports: &'a Exports, disturbances: &'a Disturbances) -> Self {
+        Self { recording, topology: Topology::of(recording, exports, disturbances), disturbances }
+    }
+
     /// Returns the TTL after which the entry's queue dead-letters the message, if it does.
     pub fn delay(&self, account: &Account<'_>, entry: &Entry) -> Option<Time> {
-        let rules = self.topology.rules(entry.queue?, entry.entered.1);
+        let rules = self.topology.rules(entry.queue?, entry.entered.latest);
         // Dead-lettering removes the `expiration` property.
         let own = account.expiration.filter(|_| !entry.is_dead_letter);
         rules.dead_letter_exchange.as_ref().and(rules.ttl.into_iter().chain(own).min())
@@ -163,11 +172,12 @@ impl<'a> Evidence<'a> {
     fn routed(&self, index: usize) -> Routed<'a> {
         let publish = &self.recording.publishes[index];
         let properties = Properties::decode(&publish.properties);
-        let mut window = match publish.answer {
-            Some((at, Answer::Interrupted)) => (publish.at, self.disturbances.latest(at)),
-            Some((at, _)) => (publish.at, at),
-            None => (publish.at, self.disturbances.latest(publish.at)),
+        let entered_by = match publish.answer {
+            Some((at, Answer::Interrupted)) => self.disturbances.latest(at),
+            Some((at, _)) => at,
+            None => self.disturbances.latest(publish.at),
         };
+        let mut window = Window::new(publish.at, entered_by);
         let keys: Vec<&str> =
             properties.keys("CC").chain(properties.keys("BCC")).chain([publish.address.key.as_str()]).collect();
         let route_in = |window| self.topology.route(&publish.address.exchange, &keys, &properties.headers, window);
@@ -175,7 +185,7 @@ impl<'a> Evidence<'a> {
         if route.delays
             && let delay @ 1.. = milliseconds(properties.number("x-delay"))
         {
-            window = (window.0 + delay, self.disturbances.latest(window.1 + delay));
+            window = Window::new(window.earliest + delay, self.disturbances.latest(window.latest + delay));
             route = route_in(window);
         }
         Routed { index, publish, properties, route, window }
@@ -185,6 +195,7 @@ impl<'a> Evidence<'a> {
 impl<'a> Ledger<'a> {
     pub fn of(evidence: &'a Evidence<'a>) -> Self {
         let recording = evidence.recording;
+        assert!(evidence.topology.is_of(recording), "the topology was built from another recording");
         let mut deliveries = vec![Vec::new(); recording.publishes.len()];
         for delivery in &recording.deliveries {
             delivery.publish.inspect(|index| deliveries[*index].push(delivery));
@@ -207,6 +218,10 @@ impl<'a> Ledger<'a> {
         };
         if accounts.iter().any(|account| account.find(overflowed).is_some()) {
             accounts = follow_all(Excuses::new(evidence, &absence, Some(&accounts)));
+        }
+        for (index, account) in accounts.iter().enumerate() {
+            assert_eq!(account.index, index, "the accounts are in publish order");
+            assert!(!account.entries.is_empty(), "publish {index} has no outcome");
         }
         Self { evidence, accounts }
     }

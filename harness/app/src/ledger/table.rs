@@ -1,6 +1,6 @@
 //! The ledger as counts and sentences, for `run.json`, the terminal and the report.
 
-use ferret_reports::{Fate, MessageFate, MessageLedger};
+use ferret_record::{Fate, MessageFate, MessageLedger};
 
 use super::{Account, Discard, Entry, Ledger, Loss, Outcome};
 use crate::topology::RemovalCause;
@@ -30,13 +30,15 @@ impl Ledger<'_> {
                 });
             }
             for entry in &account.entries {
-                let (Some(queue), fate) = (entry.queue, entry.outcome.fate()) else { continue };
+                let Some(queue) = entry.queue else { continue };
+                let fate = entry.outcome.fate();
                 *table.queues.entry(recording.queue(queue).to_string()).or_default().entry(fate).or_default() += 1;
                 if entry.is_dead_letter && fate != Fate::DeadLettered {
                     *table.dead_letters.entry(fate).or_default() += 1;
                 }
             }
         }
+        assert_eq!(table.fates.values().sum::<u64>(), table.publishes, "each publish has exactly one fate");
         table
     }
 

@@ -23,6 +23,7 @@ const ORIGINAL: &str = "# Each \"<masked>\" is read from: ";
 
 /// Why a copy cannot run.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum UnmaskError {
     #[error(
         "the value of {name} is masked, and {} does not have it. Set {name} in the environment, or write its value \
@@ -51,7 +52,8 @@ pub fn mask_copy(text: &str, scenario: &Scenario, folder: &Path) -> String {
         for (name, value) in variables(table) {
             let text = value.as_str().unwrap_or_default();
             let is_literal = !text.is_empty() && !text.contains("${");
-            if is_secret_name(&name) && is_literal || has_secret(text) {
+            let is_written_secret = is_secret_name(&name) && is_literal;
+            if is_written_secret || has_secret(text) {
                 mask(value);
             }
         }
@@ -61,7 +63,8 @@ pub fn mask_copy(text: &str, scenario: &Scenario, folder: &Path) -> String {
                 let text = word.as_str().unwrap_or_default().to_owned();
                 let with_option = format!("{previous} {text}");
                 let is_option = previous.starts_with('-') && !previous.contains('=');
-                if has_secret(&text) || is_option && mask_arguments(&with_option) != with_option {
+                let follows_secret_option = is_option && mask_arguments(&with_option) != with_option;
+                if has_secret(&text) || follows_secret_option {
                     mask(word);
                 }
                 previous = text;
@@ -126,10 +129,11 @@ fn is_placeholder(value: &Value) -> bool {
 
 /// Returns whether `masked` is the command `written` with some words masked.
 fn is_original(written: &toml_edit::Array, masked: &toml_edit::Array) -> bool {
-    let fits = |(written, masked): (&Value, &Value)| {
-        !is_placeholder(written) && (is_placeholder(masked) || written.as_str() == masked.as_str())
+    let fits = |written: &Value, masked: &Value| {
+        let matches = is_placeholder(masked) || written.as_str() == masked.as_str();
+        !is_placeholder(written) && matches
     };
-    written.len() == masked.len() && written.iter().zip(masked).all(fits)
+    written.len() == masked.len() && written.iter().zip(masked).all(|(written, masked)| fits(written, masked))
 }
 
 /// Replaces `value`, and keeps the spaces and comments around it.
@@ -206,12 +210,12 @@ ready.command = ["probe", "--token=sesame6"]
         mask_copy(SHOP, &Scenario::parse("/shop/shop.toml", SHOP).unwrap(), Path::new("/shop/out"))
     }
 
-    fn unmasked(text: &str, original: &str) -> Result<String, String> {
+    fn unmasked(text: &str, original: &str) -> Result<String, UnmaskError> {
         let read = |path: &Path| match path == Path::new("/shop/out/../shop.toml") {
             true => Ok(original.to_owned()),
             false => Err(io::ErrorKind::NotFound.into()),
         };
-        unmask_copy(text.to_owned(), Path::new("/shop/out/drawn.toml"), read).map_err(|error| error.to_string())
+        unmask_copy(text.to_owned(), Path::new("/shop/out/drawn.toml"), read)
     }
 
     #[test]
@@ -226,7 +230,7 @@ ready.command = ["probe", "--token=sesame6"]
 
     #[test]
     fn a_value_that_the_original_lacks_is_named_in_the_error() {
-        let error = |from, to| unmasked(&copy(), &SHOP.replace(from, to)).unwrap_err();
+        let error = |from, to| unmasked(&copy(), &SHOP.replace(from, to)).unwrap_err().to_string();
         assert!(error("OPEN_TOKEN", "NEW_TOKEN").contains("Set OPEN_TOKEN in the environment"));
         assert!(error("\"-v\"", "\"-q\"").starts_with("a word of `command` in the process `db` is masked"));
     }

@@ -4,7 +4,7 @@
 use std::{fs, io, mem, path::Path};
 
 use ferret_events::{EventKind, History};
-use ferret_reports::traffic::Traffic;
+use ferret_record::traffic::Traffic;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use warren_platform::Observation;

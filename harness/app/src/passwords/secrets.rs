@@ -40,11 +40,7 @@ impl Secrets {
         for command in application.commands() {
             secrets.add_command(&command.words);
             for (name, value) in &command.env {
-                let expand = |text: String, (other, its_value): (&String, &String)| {
-                    text.replace(&format!("${{{other}}}"), its_value)
-                };
-                let value =
-                    if value.contains("${") { inherited.iter().fold(value.clone(), expand) } else { value.clone() };
+                let value = expand(value, inherited);
                 match value.contains("${") {
                     // The rest refers to Ferret's own variables, such as a path in FERRET_DATA.
                     true => secrets.add_url_passwords(&value),
@@ -133,6 +129,14 @@ impl Secrets {
         }
         masked + &text[copied..]
     }
+}
+
+/// Replaces each `${NAME}` in `text` that `variables` has.
+fn expand(text: &str, variables: &BTreeMap<String, String>) -> String {
+    if !text.contains("${") {
+        return text.to_owned();
+    }
+    variables.iter().fold(text.to_owned(), |text, (name, value)| text.replace(&format!("${{{name}}}"), value))
 }
 
 /// Returns the position of the longest start of `secret` with which `text` ends.

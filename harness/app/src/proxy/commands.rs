@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 
-use crate::tracker::{BODY, HEADER, METHOD, next_frame, parts};
+use crate::tracker::{BODY, HEADER, METHOD, RawFrame, next_frame};
 
 pub struct Command {
     /// Never empty.
@@ -18,7 +18,7 @@ pub struct Command {
 impl Command {
     /// Returns the channel and the payload of the method.
     pub fn method(&self) -> Option<(u16, &[u8])> {
-        let (kind, channel, payload) = parts(&self.frames[0]);
+        let RawFrame { kind, channel, payload } = RawFrame::of(&self.frames[0]);
         (kind == METHOD).then_some((channel, payload))
     }
 }
@@ -27,8 +27,15 @@ impl Command {
 pub struct Commands {
     pub buffer: BytesMut,
     pub complete: VecDeque<Command>,
-    /// By channel: the frames of a message so far, and the number of body bytes that are missing.
-    partial: BTreeMap<u16, (Vec<Bytes>, u64)>,
+    /// By channel.
+    partial: BTreeMap<u16, PartialMessage>,
+}
+
+#[derive(Default)]
+struct PartialMessage {
+    frames: Vec<Bytes>,
+    /// The number of body bytes that have not arrived.
+    missing: u64,
 }
 
 impl Commands {
@@ -36,8 +43,8 @@ impl Commands {
     pub fn split(&mut self) {
         while let Some(length) = next_frame(&self.buffer).map(<[u8]>::len) {
             let frame = self.buffer.split_to(length).freeze();
-            let (kind, channel, payload) = parts(&frame);
-            let (mut frames, missing) = self.partial.remove(&channel).unwrap_or_default();
+            let RawFrame { kind, channel, payload } = RawFrame::of(&frame);
+            let PartialMessage { mut frames, missing } = self.partial.remove(&channel).unwrap_or_default();
             let missing = match (kind, frames.len(), payload) {
                 // basic.publish, return, deliver and get-ok have content.
                 (METHOD, 0, [0, 60, 0, 40 | 50 | 60 | 71, ..]) => u64::MAX,
@@ -49,7 +56,7 @@ impl Commands {
             frames.push(frame);
             match missing {
                 0 => self.complete.push_back(Command { frames, is_counted: false }),
-                _ => _ = self.partial.insert(channel, (frames, missing)),
+                _ => _ = self.partial.insert(channel, PartialMessage { frames, missing }),
             }
         }
     }

@@ -11,8 +11,8 @@ use std::{
     rc::{Rc, Weak},
 };
 
+use ferret_engine::ArmedStep;
 use ferret_model::application::{Moment, ProcessFault, ProtocolEvent};
-use ferret_run::engine::ArmedStep;
 use warren_platform::NodeId;
 
 use super::relay::Relay;
@@ -22,7 +22,7 @@ use crate::{
     message::Table,
     recording::{Address, Recorder, Time},
     sleep,
-    topology::{Exports, Topology},
+    topology::{Exports, Topology, Window},
     tracker::PendingEvent,
 };
 
@@ -96,9 +96,9 @@ struct ConnectionFault {
 
 impl ConnectionFault {
     fn applies(&self, owner: &Rc<Owner>, kind: ProcessFault) -> bool {
-        self.kind == kind
-            && (kind.accepts_for() || self.hits == 0)
-            && self.targets.iter().any(|it| Rc::ptr_eq(it, owner))
+        // A fault without a duration affects only one command.
+        let is_spent = !kind.accepts_for() && self.hits > 0;
+        self.kind == kind && !is_spent && self.targets.iter().any(|it| Rc::ptr_eq(it, owner))
     }
 }
 
@@ -110,13 +110,32 @@ pub struct Interceptor {
 
 #[derive(Default)]
 struct State {
-    /// By fault number: the steps that wait for an event or for their delay, each with its count of events.
-    armed: BTreeMap<u32, (ArmedStep, u64)>,
-    fired: Vec<(u32, Time, Rc<Owner>)>,
+    /// By fault number.
+    armed: BTreeMap<u32, WaitingStep>,
+    fired: Vec<FiredTrigger>,
     faults: BTreeMap<u32, ConnectionFault>,
     log: Vec<ProtocolEvent>,
-    /// The queues of each address, as of this many requests of the application.
-    routes: BTreeMap<Rc<Address>, (usize, Vec<String>)>,
+    routes: BTreeMap<Rc<Address>, CachedRoute>,
+}
+
+/// A step that waits for an event or for its delay.
+pub struct WaitingStep {
+    pub step: ArmedStep,
+    /// The number of events that its trigger has counted.
+    pub seen: u64,
+}
+
+pub struct FiredTrigger {
+    pub fault: u32,
+    pub at: Time,
+    /// The process that caused the event. It is held until the fault has begun.
+    pub owner: Rc<Owner>,
+}
+
+struct CachedRoute {
+    /// The route is valid while the application has made this many requests.
+    requests: usize,
+    queues: Vec<String>,
 }
 
 impl Interceptor {
@@ -125,7 +144,7 @@ impl Interceptor {
     }
 
     pub fn arm(&self, step: ArmedStep) {
-        self.state.borrow_mut().armed.insert(step.fault, (step, 0));
+        self.state.borrow_mut().armed.insert(step.fault, WaitingStep { step, seen: 0 });
     }
 
     pub fn is_armed(&self) -> bool {
@@ -136,13 +155,13 @@ impl Interceptor {
         self.state.borrow().armed.len()
     }
 
-    /// Returns the steps that have not fired, each with its count of events.
-    pub fn disarm(&self) -> impl Iterator<Item = (ArmedStep, u64)> + use<> {
+    /// Returns the steps that have not fired.
+    pub fn disarm(&self) -> impl Iterator<Item = WaitingStep> + use<> {
         mem::take(&mut self.state.borrow_mut().armed).into_values()
     }
 
     /// Returns the faults whose trigger has fired. The caller must release each process.
-    pub fn take_fired(&self) -> Vec<(u32, Time, Rc<Owner>)> {
+    pub fn take_fired(&self) -> Vec<FiredTrigger> {
         mem::take(&mut self.state.borrow_mut().fired)
     }
 
@@ -154,7 +173,8 @@ impl Interceptor {
     pub(super) fn count(
         self: &Rc<Self>,
         owner: &Rc<Owner>,
-        (network, node): (&Rc<dyn Network>, NodeId),
+        network: &Rc<dyn Network>,
+        node: NodeId,
         events: &[PendingEvent],
     ) -> bool {
         owner.progress.set(owner.progress.get() + u64::from(events.iter().any(PendingEvent::completes_work)));
@@ -175,7 +195,7 @@ impl Interceptor {
                 address: event.address.as_ref().map(|address| (address.exchange.name.to_string(), address.key.clone())),
                 redelivered: event.redelivered,
             };
-            for (step, seen) in state.armed.values_mut().filter(|(step, _)| step.trigger.counts(&event)) {
+            for WaitingStep { step, seen } in state.armed.values_mut().filter(|it| it.step.trigger.counts(&event)) {
                 *seen += 1;
                 if *seen == step.trigger.nth {
                     due.push((step.fault, step.trigger.moment, step.delay));
@@ -200,7 +220,7 @@ impl Interceptor {
 
     fn fire(&self, fault: u32, owner: &Rc<Owner>) {
         let state = &mut *self.state.borrow_mut();
-        let Some((step, _)) = state.armed.remove(&fault) else { return };
+        let Some(WaitingStep { step, .. }) = state.armed.remove(&fault) else { return };
         if let Some(action) = step.action
             && matches!(action.fault, ProcessFault::Kill | ProcessFault::Pause)
             && owner.is_named(action.process.as_deref())
@@ -208,7 +228,7 @@ impl Interceptor {
             owner.signal(Signal::Pause);
         }
         owner.holds.set(owner.holds.get() + 1);
-        state.fired.push((fault, self.recorder.now(), Rc::clone(owner)));
+        state.fired.push(FiredTrigger { fault, at: self.recorder.now(), owner: Rc::clone(owner) });
     }
 
     /// A publish is routed only if a trigger needs its queues, and only by its routing key.
@@ -216,19 +236,20 @@ impl Interceptor {
         let recording = &*self.recorder.read();
         let now = self.recorder.now();
         let name = |queue| recording.queue(queue).name.to_string();
-        let is_needed = state.armed.values().any(|(step, _)| step.trigger.filter.queue.is_some());
-        let (None, Some(address), true) = (event.queue, &event.address, is_needed) else {
+        let is_needed = state.armed.values().any(|it| it.step.trigger.filter.queue.is_some());
+        let needs_routing = is_needed && event.queue.is_none();
+        let Some(address) = event.address.as_ref().filter(|_| needs_routing) else {
             return event.queue.map(name).into_iter().collect();
         };
-        if state.routes.get(address).is_none_or(|(requests, _)| *requests != recording.requests.len()) {
+        if state.routes.get(address).is_none_or(|route| route.requests != recording.requests.len()) {
             let exports = self.exports.borrow();
             let disturbances = Disturbances::default();
             let topology = Topology::of(recording, &exports, &disturbances);
-            let route = topology.route(&address.exchange, &[&address.key], &Table::new(), (now, now));
+            let route = topology.route(&address.exchange, &[&address.key], &Table::new(), Window::at(now));
             let queues = route.queues.into_keys().map(name).collect();
-            state.routes.insert(Rc::clone(address), (recording.requests.len(), queues));
+            state.routes.insert(Rc::clone(address), CachedRoute { requests: recording.requests.len(), queues });
         }
-        state.routes[address].1.clone()
+        state.routes[address].queues.clone()
     }
 
     pub fn begin_fault(&self, number: u32, kind: ProcessFault, targets: &[Rc<Owner>]) {

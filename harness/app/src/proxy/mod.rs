@@ -19,7 +19,7 @@ use std::{
 };
 
 use tokio::io::{self, AsyncReadExt, AsyncWriteExt};
-use warren::amqp::codec::PROTOCOL_HEADER;
+use warren_codec::PROTOCOL_HEADER;
 use warren_platform::NodeId;
 
 use self::{
@@ -68,10 +68,12 @@ impl Proxy {
     }
 
     /// Relays a client's connection to `node` until it ends. `find_process` is used if Ferret did not start the client.
-    pub async fn serve(
+    #[doc(hidden)]
+    pub async fn relay(
         self,
         client: impl Stream,
-        (network, node): (Rc<dyn Network>, NodeId),
+        network: Rc<dyn Network>,
+        node: NodeId,
         find_process: impl Fn() -> Option<Process> + 'static,
     ) {
         let recorder = Rc::clone(&self.interceptor.recorder);
@@ -150,10 +152,8 @@ fn pump(relay: &RefCell<Relay>, cx: &mut Context<'_>, mut streams: [&mut dyn Str
                 has_progressed = true;
             }
             // TLS buffers writes until a flush.
-            if half.written > 0
-                && half.written == half.output.len()
-                && Pin::new(&mut **stream).poll_flush(cx).is_ready()
-            {
+            let is_all_written = half.written > 0 && half.written == half.output.len();
+            if is_all_written && Pin::new(&mut **stream).poll_flush(cx).is_ready() {
                 half.output.clear();
                 half.written = 0;
                 has_progressed = true;

@@ -15,7 +15,7 @@ use amq_protocol::protocol::{
 };
 use ferret_events::ChannelId;
 use ferret_model::{MessageCounter, application::ProcessFault};
-use warren::amqp::codec;
+use warren_codec as codec;
 
 use super::{
     Proxy,
@@ -72,10 +72,18 @@ pub struct Relay {
 
 impl Relay {
     pub(super) fn new(tracker: Tracker, proxy: Option<Proxy>, network: Rc<dyn Network>) -> Rc<RefCell<Self>> {
-        let (halves, ending, nacked, cancelling, is_blocked) = Default::default();
         let owner = proxy.as_ref().map(|proxy| Rc::clone(&proxy.owner));
-        let waker = Waker::noop().clone();
-        let relay = Self { tracker, proxy, network, halves, ending, nacked, cancelling, is_blocked, waker };
+        let relay = Self {
+            tracker,
+            proxy,
+            network,
+            halves: Default::default(),
+            ending: None,
+            nacked: BTreeMap::new(),
+            cancelling: BTreeSet::new(),
+            is_blocked: false,
+            waker: Waker::noop().clone(),
+        };
         let relay = Rc::new(RefCell::new(relay));
         owner.inspect(|owner| owner.add_relay(&relay));
         relay
@@ -88,7 +96,8 @@ impl Relay {
     /// A side is read only when its earlier commands have been passed on, which preserves TCP backpressure.
     pub(super) fn wants_input(&self, side: Side) -> bool {
         let half = &self.halves[side as usize];
-        !half.has_ended && half.input.complete.is_empty() && self.halves[side.other() as usize].output.is_empty()
+        let is_passed_on = half.input.complete.is_empty() && self.halves[side.other() as usize].output.is_empty();
+        !half.has_ended && is_passed_on
     }
 
     /// Forwards every command that no fault holds back. Returns how the connection has ended, if it has.
@@ -107,7 +116,8 @@ impl Relay {
                 }
             }
             let is_flushed = self.half(side).input.complete.is_empty() && self.half(side.other()).output.is_empty();
-            if self.half(side).has_ended && is_flushed && !self.is_under(ProcessFault::BlackHole) {
+            let has_closed = self.half(side).has_ended && is_flushed;
+            if has_closed && !self.is_under(ProcessFault::BlackHole) {
                 self.ending.get_or_insert(Ending::ClosedBy(side));
             }
         }
@@ -121,7 +131,9 @@ impl Relay {
             return true;
         };
         let hit = |fault| interceptor.hit(&owner, fault);
-        if owner.is_held() || hit(ProcessFault::BlackHole) || self.is_blocked && from == Side::Client {
+        let is_blocked_client = self.is_blocked && from == Side::Client;
+        let must_wait = owner.is_held() || hit(ProcessFault::BlackHole) || is_blocked_client;
+        if must_wait {
             return false;
         }
         let is_new = !mem::replace(&mut command.is_counted, true);
@@ -129,7 +141,7 @@ impl Relay {
             self.translate(command);
         }
         let events = self.tracker.events_of(from, &command.frames);
-        if is_new && interceptor.count(&owner, (&self.network, self.tracker.node), &events) {
+        if is_new && interceptor.count(&owner, &self.network, self.tracker.node, &events) {
             return false;
         }
         let channel = command.method().map_or(0, |(channel, _)| channel);

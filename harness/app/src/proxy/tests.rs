@@ -8,15 +8,14 @@ use amq_protocol::protocol::{
     channel,
     connection::{self, AMQPMethod as Connection},
 };
+use ferret_engine::{ArmedStep, LocalBoxFuture};
 use ferret_model::{
     MessageCounter,
     application::{Moment, ProcessFault, ProtocolTrigger},
 };
-use ferret_run::engine::ArmedStep;
-use ferret_sim::LocalBoxFuture;
 use proptest::prelude::*;
 use serde_json::json;
-use warren::amqp::codec;
+use warren_codec as codec;
 
 use super::{commands::Commands, *};
 use crate::{
@@ -98,7 +97,7 @@ fn a_trigger_holds_the_connection_before_or_after_its_frame() {
         let trigger = ProtocolTrigger { moment, ..ProtocolTrigger::after(MessageCounter::Published, 2) };
         fixture.1.interceptor.arm(ArmedStep { fault: 0, trigger, delay: Duration::ZERO, action: None });
         let [first, second, third] = [(); 3].map(|()| fixture.publish()[1].len());
-        fixture.1.interceptor.take_fired()[0].2.release();
+        fixture.1.interceptor.take_fired()[0].owner.release();
         assert_eq!([first, second, third, fixture.send(Side::Client, &[])[1].len()], forwarded);
     }
 }

@@ -1,10 +1,10 @@
 //! Turns the outcome of the user's checks into invariant results, and links the `message_id`s in their output.
 
-use std::{collections::BTreeMap, process::ExitStatus};
+use std::{collections::BTreeMap, process::ExitStatus, time::Duration};
 
 use ferret_events::EventKind;
 use ferret_model::application::Check;
-use ferret_reports::{
+use ferret_record::{
     CheckRecord, FaultRecord, InvariantResult, InvariantVerdict, LinkedMessage, WitnessEvent, WitnessKind,
 };
 
@@ -14,18 +14,32 @@ use crate::{
     incidents::incidents,
     ledger::{Account, Ledger},
     recording::{Answer, Recording, Seen, Settlement},
-    services::launcher::{SharedOutput, describe_exit},
+    services::launcher::{SharedOutput, SpawnError, describe_exit},
 };
 
 const LINKS_MAX: usize = 50;
 /// The number of events that are shown for one `message_id`.
 const EVENTS_MAX: usize = 24;
 
+/// Why a check has no exit status.
+#[derive(Debug, thiserror::Error)]
+pub enum CheckError {
+    #[error(transparent)]
+    Spawn(#[from] SpawnError),
+    #[error("the check did not run, because the application did not start")]
+    NoApplication,
+    #[error("the check did not run, because the run ended early")]
+    Skipped,
+    #[error("the check did not finish within {0:?}: raise its `timeout`")]
+    Timeout(Duration),
+    #[error("the run ended before the check had finished")]
+    Interrupted,
+}
+
 /// The last run of a check.
 pub struct CheckRun {
     pub check: Check,
-    /// The exit status, or why there is none.
-    pub status: Result<ExitStatus, String>,
+    pub status: Result<ExitStatus, CheckError>,
     pub output: SharedOutput,
     /// Whether the check connected to the broker. It may then have consumed messages, so it is not repeated.
     pub has_connected: bool,
@@ -44,7 +58,13 @@ impl CheckRun {
         self.status.as_ref().is_ok_and(ExitStatus::success) && !matches!(self.activity, Activity::Endless(_))
     }
 
-    pub fn text(&self) -> Vec<String> {
+    /// Returns whether the two runs ended in the same way, and printed the same lines.
+    pub fn has_same_result(&self, other: &Self) -> bool {
+        let status = |run: &Self| run.status.as_ref().copied().map_err(CheckError::to_string);
+        status(self) == status(other) && self.text() == other.text()
+    }
+
+    fn text(&self) -> Vec<String> {
         self.output.borrow().lines().into_iter().map(|line| line.text).collect()
     }
 
@@ -55,10 +75,11 @@ impl CheckRun {
         let messages = linked_messages(&lines, ledger);
         let promise = description.as_deref().unwrap_or("the check exits with status 0");
         let mut result = InvariantResult { required: true, ..holds(name, promise, 1, "run of the check") };
-        let outcome = self.status.clone().map_or_else(|why| why, describe_exit);
+        let outcome = self.status.as_ref().map_or_else(CheckError::to_string, |status| describe_exit(*status));
         match (&self.status, &self.activity) {
             (Err(why), _) => {
-                (result.verdict, result.explanation) = (InvariantVerdict::Undecided, Some(format!("{why}{tail}")))
+                result.verdict = InvariantVerdict::Undecided;
+                result.explanation = Some(format!("{why}{tail}"));
             }
             (Ok(_), activity @ Activity::Endless(_)) => {
                 let why = activity.explanation().unwrap_or_default();
@@ -116,7 +137,7 @@ fn linked_messages(lines: &[String], ledger: &Ledger<'_>) -> Vec<LinkedMessage> 
     let found = words
         .flat_map(|word| [word, word.trim_end_matches(['.', ':', '!'])])
         .filter_map(|word| by_id.remove_entry(word));
-    let link = |(id, accounts): (&str, Vec<&Account<'_>>)| {
+    let link = |id: &str, accounts: &[&Account<'_>]| {
         let accounts = accounts.iter().take(EVENTS_MAX);
         let mut events: Vec<_> = accounts.clone().flat_map(|account| life(id, account, recording)).collect();
         events.sort_by_key(|(position, event)| (event.at_ns, *position));
@@ -127,7 +148,7 @@ fn linked_messages(lines: &[String], ledger: &Ledger<'_>) -> Vec<LinkedMessage> 
             events,
         }
     };
-    found.take(LINKS_MAX).map(link).collect()
+    found.take(LINKS_MAX).map(|(id, accounts)| link(id, &accounts)).collect()
 }
 
 /// Returns the events of one publish. Each has its position among the recorded events of the same instant.

@@ -2,14 +2,14 @@
 
 use std::{mem, rc::Rc, time::Duration};
 
+use ferret_engine::{ProcessStep, Scheduler};
 use ferret_events::nanos;
 use ferret_model::application::{ProcessFault, Role};
-use ferret_run::engine::{ProcessStep, Scheduler};
 
 use crate::{
     Signal,
     proxy::{
-        interceptor::{Interceptor, Owner},
+        interceptor::{FiredTrigger, Interceptor, Owner, WaitingStep},
         relay::Ending,
     },
     recording::Time,
@@ -20,9 +20,16 @@ pub struct ProcessFaults {
     interceptor: Rc<Interceptor>,
     /// The clients of `--serve`, which have no process that Ferret knows.
     served: Option<Rc<Owner>>,
-    /// The processes whose frames wait for a fault, and whether that fault had begun at the last poll.
-    held: Vec<(u32, Rc<Owner>, bool)>,
+    held: Vec<HeldProcess>,
     active: Vec<ActiveFault>,
+}
+
+/// A process whose frames wait for a fault.
+struct HeldProcess {
+    fault: u32,
+    owner: Rc<Owner>,
+    /// Whether the fault had begun at the last poll.
+    had_begun: bool,
 }
 
 struct ActiveFault {
@@ -48,9 +55,9 @@ impl ProcessFaults {
     pub fn poll(&mut self, scheduler: &mut Scheduler, instances: &mut [Instance]) {
         let now = self.interceptor.recorder.now();
         scheduler.take_armed().into_iter().for_each(|step| self.interceptor.arm(step));
-        for (fault, at, owner) in self.interceptor.take_fired() {
+        for FiredTrigger { fault, at, owner } in self.interceptor.take_fired() {
             scheduler.fire(fault, Duration::from_nanos(now - at), (&owner.name, &owner.group));
-            self.held.push((fault, owner, false));
+            self.held.push(HeldProcess { fault, owner, had_begun: false });
         }
         if let Some(heal) = scheduler.take_heal().filter(|_| !self.active.is_empty()) {
             scheduler.set_effect(heal, true, "ended the faults of processes".to_owned());
@@ -62,7 +69,7 @@ impl ProcessFaults {
         }
         for mut fault in mem::take(&mut self.active) {
             if let Some(every) = fault.step.action.every.filter(|_| fault.next_cut <= now) {
-                fault.hits = fault.hits + cut(&fault.targets);
+                fault.hits += cut(&fault.targets);
                 fault.next_cut = now + nanos(every);
             }
             match self.is_over(now, &fault) {
@@ -71,15 +78,14 @@ impl ProcessFaults {
             }
         }
         // A backend may apply a fault one tick after it has begun.
-        let is_applied =
-            |(fault, _, had_begun): &mut (u32, _, bool)| mem::replace(had_begun, !scheduler.is_pending(*fault));
-        self.held.extract_if(.., is_applied).for_each(|(_, owner, _)| owner.release());
+        let is_applied = |held: &mut HeldProcess| mem::replace(&mut held.had_begun, !scheduler.is_pending(held.fault));
+        self.held.extract_if(.., is_applied).for_each(|held| held.owner.release());
     }
 
     /// Ends every fault, and fires no more triggers.
     pub fn heal(&mut self, scheduler: &mut Scheduler, instances: &mut [Instance]) {
         self.poll(scheduler, instances);
-        for (step, seen) in self.interceptor.disarm() {
+        for WaitingStep { step, seen } in self.interceptor.disarm() {
             let why = format!(
                 "its trigger never fired: it waits for {}, and the count reached {seen}",
                 step.trigger.describe()
@@ -87,7 +93,7 @@ impl ProcessFaults {
             scheduler.set_effect(step.fault, false, why);
         }
         mem::take(&mut self.active).into_iter().for_each(|fault| self.end(fault, scheduler, instances));
-        for (_, owner, _) in self.held.drain(..) {
+        for HeldProcess { owner, .. } in self.held.drain(..) {
             owner.signal(Signal::Resume);
             owner.release();
         }
@@ -98,8 +104,9 @@ impl ProcessFaults {
         let kind = step.action.fault;
         let name = step.action.process.as_deref();
         let lasts = step.lasts.is_some();
-        let is_target =
-            |it: &&mut Instance| it.owner.is_named(name) && (name.is_some() || it.spec.role != Role::Helper);
+        // A fault that names no process spares the helpers.
+        let is_spared = |it: &Instance| name.is_none() && it.spec.role == Role::Helper;
+        let is_target = |it: &&mut Instance| it.owner.is_named(name) && !is_spared(it);
         let mut targets = Vec::new();
         for instance in instances.iter_mut().filter(is_target) {
             let is_affected = match kind {
@@ -113,7 +120,10 @@ impl ProcessFaults {
                 _ if !is_affected => continue,
                 Kill | Stop => instance.held_down += 1,
                 Pause => instance.paused += 1,
-                Restart => (instance.state, instance.held_down) = (State::Due(now), 0),
+                Restart => {
+                    instance.state = State::Due(now);
+                    instance.held_down = 0;
+                }
                 _ => {}
             }
             targets.push(Rc::clone(&instance.owner));

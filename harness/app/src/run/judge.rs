@@ -1,9 +1,9 @@
 //! Computes the verdict of an application's run from its recording, its processes and its checks.
 
+use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, RunOutput, Stall, evaluate};
 use ferret_events::{History, Nanos};
 use ferret_model::application::ProtocolEvent;
-use ferret_reports::{ApplicationRecord, InvariantResult, InvariantVerdict, MessageLedger};
-use ferret_run::{RawRun, RunOptions, RunOutput};
+use ferret_record::{ApplicationRecord, InvariantResult, InvariantVerdict, MessageLedger};
 
 use super::{AppRun, checks::CheckRun, traffic::Stream};
 use crate::{
@@ -16,7 +16,6 @@ use crate::{
     pauses::standstills,
     recording::{ExitCause, Recording},
     services::instance::Instance,
-    topology::Topology,
 };
 
 pub struct Judged {
@@ -40,7 +39,8 @@ pub struct Observations {
 impl AppRun<'_> {
     /// Judges the run. `raw` has the cluster's history and the faults. With `interim`, the run goes on, so the
     /// processes and the checks are not judged.
-    pub fn judge(&self, mut raw: RawRun, (seed, options): (u64, &RunOptions), interim: Option<Ending>) -> Judged {
+    #[doc(hidden)]
+    pub fn evaluate(&self, mut raw: RawRun, seed: u64, options: &RunOptions, interim: Option<Ending>) -> Judged {
         let mut conclusion = match (interim, &self.conclusion) {
             (None, Some(conclusion)) => conclusion.clone(),
             (interim, _) => Conclusion::at(interim.unwrap_or(self.ending(true))),
@@ -53,7 +53,7 @@ impl AppRun<'_> {
         let recording = &*self.recorder.read();
         let exports = self.interceptor.exports.borrow();
         let disturbances = &Disturbances::of(&raw.faults, &raw.history);
-        let evidence = Evidence { recording, topology: Topology::of(recording, &exports, disturbances), disturbances };
+        let evidence = Evidence::new(recording, &exports, disturbances);
         let ledger = Ledger::of(&evidence);
 
         let mut application = ApplicationRecord::default();
@@ -81,9 +81,11 @@ impl AppRun<'_> {
         raw.history = History { clients, queues, events, ..raw.history };
         raw.stopped |= !self.is_complete;
         let standstills = standstills(recording, Nanos(conclusion.ending.at));
-        let stall = findings.longest_stall.map(|it| (it.length, recording.queue(it.queue).to_string()));
-        let mut output =
-            ferret_run::evaluate_stalled_application(self.scenario, seed, options, raw, standstills, stall);
+        let longest_stall = findings
+            .longest_stall
+            .map(|it| Stall { length_ns: it.length, queue: recording.queue(it.queue).to_string() });
+        let clients = Clients::Application { standstills, longest_stall };
+        let mut output = evaluate(Evaluation { scenario: self.scenario, seed, options, raw, clients });
         if self.services.start_failure.is_some() {
             // The other reasons only say that nothing happened.
             output.record.reasons.truncate(1);

@@ -77,8 +77,8 @@ impl Limits {
 
     /// Returns whether Ferret gives up on a source that publishes at `at`, with this many messages since the load.
     pub fn is_source_endless(&self, at: Time, late_publishes: usize) -> bool {
-        let is_affordable =
-            self.has_virtual_time && late_publishes <= LATE_PUBLISHES_MAX && at < self.load_ended + LONG_WAIT;
+        let is_within_limits = late_publishes <= LATE_PUBLISHES_MAX && at < self.load_ended + LONG_WAIT;
+        let is_affordable = self.has_virtual_time && is_within_limits;
         at >= self.sources_due() && !is_affordable
     }
 

@@ -21,10 +21,9 @@ use std::{
     time::Duration,
 };
 
+use ferret_engine::{BuiltinClients, Faults, PhaseResult, WorkloadState};
 use ferret_events::{Nanos, nanos};
 use ferret_model::{Scenario, application::Application};
-use ferret_run::engine::{BuiltinClients, Faults, PhaseResult};
-use ferret_workload::WorkloadState;
 
 pub use self::judge::{Judged, Observations};
 use self::{
@@ -46,7 +45,7 @@ use crate::{
     },
     recording::{Recorder, TOOLS, Time},
     services::{Services, launcher::Launcher},
-    topology::{Definitions, Exports},
+    topology::{Definitions, Exports, PolicyWatch},
 };
 
 /// The drain waits at least this long for a missing message, even with a shorter `liveness`.
@@ -106,7 +105,7 @@ impl<'a> AppRun<'a> {
         let recorder = Recorder::new(host.clock(), run.unwrap_or(1), run.is_none());
         let export = host.definitions().await.or_else(|| Some(scenario.definitions_file().ok()??.0));
         let before = export.map(|export| Rc::new(Definitions::read(export, &mut recorder.write())));
-        host.watch_policies(crate::PolicyWatch::new(&recorder));
+        host.watch_policies(PolicyWatch::new(&recorder));
         let interceptor = Interceptor::new(&recorder, Exports { before, after: None });
         let proxy =
             |name, is_one| Proxy { interceptor: Rc::clone(&interceptor), owner: Owner::new(name, name, is_one) };
@@ -138,7 +137,7 @@ impl<'a> AppRun<'a> {
         let mut builtin = None;
         if scenario.has_builtin_clients() && !application.processes.is_empty() {
             // The proxy records these clients like any other, so their own history is not used.
-            let history = ferret_run::empty_history(scenario);
+            let history = ferret_engine::empty_history(scenario);
             let clock = host.clock();
             let unused = ferret_events::recorder::Recorder::new(history, move || Nanos(clock()), |_| {});
             let state = builtin.insert(BuiltinClients::initial_state(scenario, &Rc::new(unused)));
@@ -171,10 +170,12 @@ impl<'a> AppRun<'a> {
     ///
     /// # Errors
     /// The host's error.
-    pub async fn wait<H: Host>(
+    #[doc(hidden)]
+    pub async fn wait_until<H: Host>(
         &mut self,
         host: &mut H,
-        (limit, faults): (Duration, Faults),
+        limit: Duration,
+        faults: Faults,
         mut done: impl FnMut(&mut Self, &mut H) -> bool,
     ) -> PhaseResult<H::Error> {
         let end = self.recorder.now().saturating_add(nanos(limit));
@@ -193,20 +194,22 @@ impl<'a> AppRun<'a> {
         }
     }
 
-    /// Like [`Self::wait`], but also ends if the run is interrupted or cannot succeed.
+    /// Like [`Self::wait_until`], but also ends if the run is interrupted or cannot succeed.
     async fn wait_while_viable<H: Host>(
         &mut self,
         host: &mut H,
-        how: (Duration, Faults),
+        limit: Duration,
+        faults: Faults,
         mut done: impl FnMut(&mut Self, &mut H) -> bool,
     ) -> PhaseResult<H::Error> {
-        self.wait(host, how, |run, host| !run.is_viable() || done(run, host)).await
+        self.wait_until(host, limit, faults, |run, host| !run.is_viable() || done(run, host)).await
     }
 
     fn is_viable(&mut self) -> bool {
         // An interruption is the normal end of the load of `--serve`.
         self.is_complete &= !self.stop.load(Ordering::Relaxed) || self.serves();
-        self.is_complete && self.services.start_failure.is_none() && self.recorder.read().amqp_1_client.is_none()
+        let cannot_be_tested = self.services.start_failure.is_some() || self.recorder.read().amqp_1_client.is_some();
+        self.is_complete && !cannot_be_tested
     }
 
     fn serves(&self) -> bool {
@@ -254,7 +257,7 @@ impl<'a> AppRun<'a> {
             drain.run(&exports, &disturbances, nanos(grace)).await;
             flag.set(true);
         }));
-        self.wait(host, (Duration::MAX, Faults::Off), |_, _| is_drained.get()).await
+        self.wait_until(host, Duration::MAX, Faults::Off, |_, _| is_drained.get()).await
     }
 }
 

@@ -5,12 +5,16 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
+use ferret_engine::{Faults, Halt, PhaseResult, Workload, clients::Phase};
 use ferret_events::{Nanos, nanos};
 use ferret_model::application::{Check, Role};
-use ferret_run::engine::{Faults, Halt, PhaseResult, Workload};
-use ferret_workload::Phase;
 
-use super::{AppRun, checks::CheckRun, limits::LATE_PUBLISHES_MAX, quiet::Activity};
+use super::{
+    AppRun,
+    checks::{CheckError, CheckRun},
+    limits::LATE_PUBLISHES_MAX,
+    quiet::Activity,
+};
 use crate::{
     Host, Variables,
     findings::Conclusion,
@@ -37,9 +41,9 @@ impl<H: Host> Workload<H> for AppRun<'_> {
         // A trigger that has fired holds a process until the timeline has begun.
         let must_begin = |run: &mut Self| run.faults.is_holding() || (run.needs_attention)() || run.has_command_ended();
         let is_ready = |run: &mut Self, _: &mut H| must_begin(run) || run.services.are_ready();
-        self.wait_while_viable(host, (Duration::MAX, Faults::Off), is_ready).await?;
+        self.wait_while_viable(host, Duration::MAX, Faults::Off, is_ready).await?;
         let is_active = |run: &mut Self, _: &mut H| must_begin(run) || run.has_started_work() || run.have_all_ended();
-        self.wait_while_viable(host, (H::START_TIMEOUT, Faults::Off), is_active).await?;
+        self.wait_while_viable(host, H::START_TIMEOUT, Faults::Off, is_active).await?;
         self.builtin.iter().for_each(|state| state.load_began.set(Some(Nanos(self.recorder.now()))));
         Ok(())
     }
@@ -66,12 +70,12 @@ impl<H: Host> Workload<H> for AppRun<'_> {
             let have_exited = |run: &mut Self, _: &mut H| {
                 !run.services.instances.iter().any(|it| matches!(it.state, State::Stopping(_)))
             };
-            self.wait(host, (SHUTDOWN_TIMEOUT, Faults::Off), have_exited).await?;
+            self.wait_until(host, SHUTDOWN_TIMEOUT, Faults::Off, have_exited).await?;
         }
         self.services.instances.iter().for_each(|instance| _ = instance.owner.signal(crate::Signal::Kill));
         let are_gone =
             |run: &mut Self, _: &mut H| run.serves() || run.recorder.read().consumers.iter().all(|it| it.end.is_some());
-        self.wait(host, (SHUTDOWN_TIMEOUT, Faults::Off), are_gone).await
+        self.wait_until(host, SHUTDOWN_TIMEOUT, Faults::Off, are_gone).await
     }
 
     async fn drain(&mut self, host: &mut H) -> PhaseResult<H::Error> {
@@ -93,9 +97,10 @@ impl AppRun<'_> {
             Some(_) => run.has_command_ended(),
             // As in a live run, a fault that comes after the command's exit must not count.
             None if is_command && run.services.under_test().all(|it| it.state == State::Finished) => true,
-            None => run.load_left(host).is_zero() || !host.scheduler().has_timed_work() && run.has_finished_early(),
+            None if run.load_left(host).is_zero() => true,
+            None => !host.scheduler().has_timed_work() && run.has_finished_early(),
         };
-        self.wait_while_viable(host, (Duration::MAX, Faults::On), is_over).await
+        self.wait_while_viable(host, Duration::MAX, Faults::On, is_over).await
     }
 
     /// Stops the sources of load, and ends the faults of processes.
@@ -112,7 +117,7 @@ impl AppRun<'_> {
         if let Some(command) = self.services.command() {
             command.retire(now);
             let has_exited = |run: &mut Self, _: &mut H| run.services.command().is_none_or(|it| it.is_over());
-            self.wait(host, (Duration::MAX, Faults::On), has_exited).await?;
+            self.wait_until(host, Duration::MAX, Faults::On, has_exited).await?;
         } else if self.interceptor.is_armed() || self.faults.is_holding() {
             self.wait_for_triggers(host).await?;
         }
@@ -123,17 +128,22 @@ impl AppRun<'_> {
     /// An event comes earlier or later from run to run, so its step is not limited by `duration`.
     async fn wait_for_triggers<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
         let may_fire = |run: &mut Self, host: &mut H| {
-            run.interceptor.is_armed() && !host.scheduler().has_active_fault() && run.activity() == Activity::Working
+            let awaits_event = run.interceptor.is_armed() && !host.scheduler().has_active_fault();
+            awaits_event && run.activity() == Activity::Working
         };
         let is_over = |run: &mut Self, host: &mut H| !host.scheduler().has_timed_work() && !may_fire(run, host);
         loop {
             self.quiet.limits.has_virtual_time = host.has_virtual_time();
             let grace = Duration::from_nanos(self.quiet.limits.grace());
             let unfired = self.interceptor.armed_steps();
-            self.wait_while_viable(host, (grace, Faults::On), is_over).await?;
+            self.wait_while_viable(host, grace, Faults::On, is_over).await?;
             // A step that has just fired gets its time too.
             let has_fired = self.interceptor.armed_steps() < unfired && host.scheduler().has_timed_work();
-            if !self.is_viable() || !(has_fired || may_fire(self, host)) {
+            if !self.is_viable() {
+                return Ok(());
+            }
+            let needs_more_time = has_fired || may_fire(self, host);
+            if !needs_more_time {
                 return Ok(());
             }
         }
@@ -146,9 +156,9 @@ impl AppRun<'_> {
 
     fn has_command_ended(&mut self) -> bool {
         let Some(attached) = &self.attached else { return false };
-        attached.lasts.is_some_and(|lasts| Duration::from_nanos(self.recorder.now() - self.began) >= lasts)
-            || self.stop.load(Ordering::Relaxed)
-            || self.services.command().is_some_and(|command| command.is_over())
+        let elapsed = || Duration::from_nanos(self.recorder.now() - self.began);
+        let must_stop = attached.lasts.is_some_and(|lasts| elapsed() >= lasts) || self.stop.load(Ordering::Relaxed);
+        must_stop || self.services.command().is_some_and(|command| command.is_over())
     }
 
     /// Returns whether the application uses the broker, and no process is still loading its code.
@@ -160,7 +170,8 @@ impl AppRun<'_> {
     }
 
     fn have_all_ended(&self) -> bool {
-        self.attached.is_none() && self.builtin.is_none() && self.services.under_test().all(Instance::is_over)
+        let has_other_clients = self.attached.is_some() || self.builtin.is_some();
+        !has_other_clients && self.services.under_test().all(Instance::is_over)
     }
 
     /// Returns whether a process has finished, and all that are left are consumers with nothing to do.
@@ -170,11 +181,13 @@ impl AppRun<'_> {
             instance.is_over()
                 || recording.consumers.iter().any(|it| recording.client_name(it.channel) == instance.owner.name)
         };
-        self.have_all_ended()
-            || self.builtin.is_none()
-                && self.services.under_test().any(|instance| instance.state == State::Finished)
-                && self.services.under_test().all(only_consumes)
-                && self.activity() == Activity::Finished
+        if self.have_all_ended() {
+            return true;
+        }
+        let has_one_finished = self.services.under_test().any(|instance| instance.state == State::Finished);
+        let has_only_consumers =
+            self.builtin.is_none() && has_one_finished && self.services.under_test().all(only_consumes);
+        has_only_consumers && self.activity() == Activity::Finished
     }
 
     fn activity(&mut self) -> Activity {
@@ -193,7 +206,7 @@ impl AppRun<'_> {
         let is_quiet = |run: &mut Self, _: &mut H| run.activity() != Activity::Working;
         loop {
             self.quiet.limits.has_virtual_time = host.has_virtual_time();
-            self.wait_while_viable(host, (self.scenario.run.liveness, Faults::Off), is_quiet).await?;
+            self.wait_while_viable(host, self.scenario.run.liveness, Faults::Off, is_quiet).await?;
             self.final_activity = self.activity();
             self.waited_until = self.recorder.now();
             if !self.is_viable() || self.final_activity != Activity::Working {
@@ -217,7 +230,8 @@ impl AppRun<'_> {
             let pause = LONG_RECHECK.max(self.longest_sleep() + self.application.quiet);
             let has_changed = host.has_virtual_time() && self.recheck(host, pause).await?;
             let new = self.recorder.read().publishes.len() - publishes;
-            if !has_changed || new == 0 || new >= LATE_PUBLISHES_MAX {
+            let is_worth_repeating = has_changed && (1..LATE_PUBLISHES_MAX).contains(&new);
+            if !is_worth_repeating {
                 break;
             }
         }
@@ -241,11 +255,10 @@ impl AppRun<'_> {
         }
         let publishes_max = self.recorder.read().publishes.len() + LATE_PUBLISHES_MAX;
         let is_costly = |run: &mut Self, _: &mut H| run.recorder.read().publishes.len() >= publishes_max;
-        self.wait_while_viable(host, (pause, Faults::Off), is_costly).await?;
+        self.wait_while_viable(host, pause, Faults::Off, is_costly).await?;
         let earlier = std::mem::take(&mut self.checks);
         self.run_all_checks(host).await?;
-        let differs = |(one, other): (&CheckRun, &CheckRun)| one.status != other.status || one.text() != other.text();
-        Ok(self.checks.iter().zip(&earlier).any(differs))
+        Ok(self.checks.iter().zip(&earlier).any(|(now, earlier)| !now.has_same_result(earlier)))
     }
 
     async fn run_all_checks<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
@@ -262,18 +275,16 @@ impl AppRun<'_> {
         let connections = self.recorder.read().clients.len();
         let launch = self.services.launcher.prepare(&check.name, &check.command, &Variables::new(), &output);
         let child = match self.is_viable() {
-            true => spawn(host, launch),
-            false if self.services.start_failure.is_some() => {
-                Err("the check did not run, because the application did not start".to_owned())
-            }
-            false => Err("the check did not run, because the run ended early".to_owned()),
+            true => spawn(host, launch).map_err(CheckError::Spawn),
+            false if self.services.start_failure.is_some() => Err(CheckError::NoApplication),
+            false => Err(CheckError::Skipped),
         };
         let status = match child {
             Ok(child) => {
-                self.wait_while_viable(host, (check.timeout, Faults::Off), |_, _| child.status().is_some()).await?;
+                self.wait_while_viable(host, check.timeout, Faults::Off, |_, _| child.status().is_some()).await?;
                 child.status().ok_or_else(|| match self.is_viable() {
-                    true => format!("the check did not finish within {:?}: raise its `timeout`", check.timeout),
-                    false => "the run ended before the check had finished".to_owned(),
+                    true => CheckError::Timeout(check.timeout),
+                    false => CheckError::Interrupted,
                 })
             }
             Err(why) => Err(why),

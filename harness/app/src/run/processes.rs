@@ -1,7 +1,7 @@
 //! The findings about the application's processes: whether they start, crash and finish.
 
 use ferret_model::findings::Severity;
-use ferret_reports::{InvariantResult, InvariantVerdict};
+use ferret_record::{InvariantResult, InvariantVerdict};
 
 use super::{AppRun, checks::CheckRun, quiet::Activity, traffic::Endless};
 use crate::{
@@ -58,12 +58,12 @@ impl AppRun<'_> {
         }
         let explains = |finding: &InvariantResult| {
             let severity = conclusion.severities.get(&finding.name).copied().or(Severity::default_of(&finding.name));
-            finding.verdict == InvariantVerdict::Violated && severity != Some(Severity::Warn)
-                || finding.verdict == InvariantVerdict::Undecided
+            let fails_run = finding.verdict == InvariantVerdict::Violated && severity != Some(Severity::Warn);
+            fails_run || finding.verdict == InvariantVerdict::Undecided
         };
-        let is_reported = self.checks.iter().any(CheckRun::has_failed)
-            || matches!(self.final_activity, Activity::Endless(_)) && !self.checks.is_empty()
-            || findings.iter().any(explains);
+        let checks_ran_too_early = matches!(self.final_activity, Activity::Endless(_)) && !self.checks.is_empty();
+        let is_reported =
+            self.checks.iter().any(CheckRun::has_failed) || checks_ran_too_early || findings.iter().any(explains);
         match conclusion.unfinished.clone().filter(|_| !is_reported) {
             Some(why) => {
                 let sentences: Vec<_> = [why].into_iter().chain(causes(evidence, None)).collect();
@@ -92,7 +92,7 @@ impl AppRun<'_> {
         let instances = &self.services.instances;
         let unit = if instances.len() > 1 { "commands" } else { "command" };
         let result = holds(COMMAND, "the command exits successfully", instances.len().max(1), unit);
-        let failure = self.services.start_failure.clone().or_else(|| {
+        let failure = self.services.start_failure.as_ref().map(ToString::to_string).or_else(|| {
             let instance = self.failed_instance()?;
             let process = instance.owner.process();
             let mut sentences = vec![instance.failure.clone()?];

@@ -19,7 +19,6 @@ use crate::{
     proxy::interceptor::Interceptor,
     recording::{MILLISECOND, Recording, SECOND, Time},
     services::{Services, instance::Instance},
-    topology::Topology,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,7 +69,7 @@ impl Activity {
             Self::Repeating(message) => {
                 format!("Ferret stopped waiting because {message} had come back more than {ROUNDS_MAX} times")
             }
-            Self::Endless(Endless::Source(client, address)) => format!(
+            Self::Endless(Endless::Source { client, address }) => format!(
                 "The application never became quiet: {client} kept publishing to {address}. Give a process that \
                  publishes forever `role = \"load\"`. If it does end, raise `duration` under `[run]`"
             ),
@@ -191,7 +190,7 @@ impl QuietDetector {
         let recording = &*interceptor.recorder.read();
         let exports = interceptor.exports.borrow();
         let disturbances = &Disturbances::default();
-        let evidence = &Evidence { recording, topology: Topology::of(recording, &exports, disturbances), disturbances };
+        let evidence = &Evidence::new(recording, &exports, disturbances);
         let Self { traffic, limits, expected, .. } = self;
         Search { evidence, services, traffic, limits, expected, now: interceptor.recorder.now() }.run()
     }

@@ -20,7 +20,7 @@ use crate::{
     message::Properties,
     recording::{Address, Delivery, Recording, Seen, Time},
     services::instance::Instance,
-    topology::{Exports, Topology},
+    topology::{Exports, Topology, Window},
 };
 
 /// A message that has come back this often is in a loop. RabbitMQ's default delivery limit is lower.
@@ -51,8 +51,8 @@ pub struct Stream {
 /// A source of work that does not stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Endless {
-    /// The client keeps publishing new messages. The second field is their address.
-    Source(String, String),
+    /// The client keeps publishing new messages.
+    Source { client: String, address: String },
     /// Each message to this address causes another one.
     Chain(String),
     /// Producers outside the proxy keep filling this queue.
@@ -171,24 +171,29 @@ impl Traffic {
         }
         let stream = Stream { client: recording.owner(publish.channel), address: Rc::clone(&publish.address) };
         let is_overdue = publish.at >= limits.sources_due();
-        if is_overdue && descent.generation == 0 && !self.lingering.contains(&stream) {
-            let has_ended = |(other, last): (&Stream, &Time)| *other != stream && last + limits.liveness <= publish.at;
-            if self.last_publishes.iter().any(has_ended) && self.last_publishes.contains_key(&stream) {
-                self.lingering.insert(stream.clone());
-            }
+        let is_new_work = descent.generation == 0;
+        let may_linger = is_overdue && is_new_work && !self.lingering.contains(&stream);
+        if may_linger && self.has_outlasted_another(&stream, publish.at, limits) {
+            self.lingering.insert(stream.clone());
         }
-        self.late_publishes += usize::from(descent.generation == 0 && publish.at >= limits.load_ended);
+        self.late_publishes += usize::from(is_new_work && publish.at >= limits.load_ended);
         let has_backlog = self.slow_ack_at.is_some_and(|at| at + limits.liveness > publish.at);
         if self.lingering.contains(&stream) && !has_backlog {
             return Class::Lingering(publish.at);
         }
-        if descent.generation == 0 && limits.is_source_endless(publish.at, self.late_publishes) {
-            self.endless = Some(Endless::Source(stream.client.clone(), stream.address.to_string()));
+        if is_new_work && limits.is_source_endless(publish.at, self.late_publishes) {
+            self.endless = Some(Endless::Source { client: stream.client.clone(), address: stream.address.to_string() });
         } else if is_overdue && descent.generation > GENERATIONS_MAX {
             self.endless = Some(Endless::Chain(stream.address.to_string()));
         }
         self.last_publishes.insert(stream, publish.at);
         Class::Progress
+    }
+
+    /// Returns whether `stream` has published before, and another stream has been silent for `liveness` at `now`.
+    fn has_outlasted_another(&self, stream: &Stream, now: Time, limits: &Limits) -> bool {
+        let mut others = self.last_publishes.iter().filter(|(other, _)| *other != stream);
+        others.any(|(_, last)| last + limits.liveness <= now) && self.last_publishes.contains_key(stream)
     }
 
     fn reaches_lasting_queue(
@@ -205,10 +210,10 @@ impl Traffic {
         *self.lasting.entry(Rc::clone(&publish.address)).or_insert_with_key(|address| {
             let disturbances = Disturbances::default();
             let topology = Topology::of(recording, exports, &disturbances);
-            let route =
-                topology.route(&address.exchange, &[&address.key], &properties.headers, (publish.at, publish.at));
+            let route = topology.route(&address.exchange, &[&address.key], &properties.headers, Window::at(publish.at));
             let is_lasting = |queue: &QueueId| !topology.rules(*queue, publish.at).is_temporary();
-            route.is_incomplete || route.may_use_headers || route.queues.keys().any(is_lasting)
+            let may_have_other_queues = route.is_incomplete || route.may_use_headers;
+            may_have_other_queues || route.queues.keys().any(is_lasting)
         })
     }
 

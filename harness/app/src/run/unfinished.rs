@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     ledger::{Account, Entry, Evidence, Ledger, Outcome},
-    recording::{Answer, Consumer, End, ExitCause, NEVER, Time},
+    recording::{Answer, Consumer, EndCause, ExitCause, NEVER, Publish, Time},
     services::{
         Services,
         instance::{Instance, State},
@@ -79,7 +79,9 @@ impl Search<'_> {
             State::Running if instance.spec.role == Role::Helper || process.is_none() => return None,
             State::Running => instance.lives.last()?.from_ns,
         };
-        let interrupted = |end: &Option<(Time, End)>| end.as_ref().filter(|it| it.1 != End::ByClient).map(|it| it.0);
+        let interrupted = |end: &Option<(Time, EndCause)>| {
+            end.as_ref().filter(|(_, cause)| *cause != EndCause::ByClient).map(|(at, _)| *at)
+        };
         let connections = || recording.connections.iter().filter(|connection| connection.process == process);
         let lost = connections().filter_map(|connection| interrupted(&connection.end)).fold(started, Time::max);
         let is_connected = connections().any(|connection| connection.opened >= lost);
@@ -102,7 +104,8 @@ impl Search<'_> {
         let publishes = of_this_life.filter(|(_, publish)| recording.client_name(publish.channel) == name);
         let answers = publishes.clone().filter(|(index, _)| !self.traffic.is_background(*index));
         let answers = answers.filter_map(|(_, publish)| publish.answer);
-        let failed = answers.filter(|(_, it)| matches!(it, Answer::Nacked | Answer::Interrupted)).map(|it| it.0).max();
+        let failed =
+            answers.filter(|(_, it)| matches!(it, Answer::Nacked | Answer::Interrupted)).map(|(at, _)| at).max();
         if failed.is_some_and(|failed| publishes.clone().all(|(_, publish)| publish.at <= failed)) {
             let what = format!("{name} had not published again after a failed publish");
             return Some(Unfinished::required(what, Patience::Recovery));
@@ -121,8 +124,8 @@ impl Search<'_> {
 
     fn unconfirmed(&self) -> Option<Unfinished> {
         let mut publishes = self.evidence.recording.publishes.iter().enumerate();
-        let (index, _) =
-            publishes.find(|(index, it)| it.awaited.is_some() && it.answer.is_none() && self.is_awaited(*index))?;
+        let is_unanswered = |publish: &Publish| publish.awaited.is_some() && publish.answer.is_none();
+        let (index, _) = publishes.find(|(index, publish)| is_unanswered(publish) && self.is_awaited(*index))?;
         let what = format!("{} was not confirmed", self.evidence.recording.message_name(index));
         Some(Unfinished::required(what, Patience::Recovery))
     }
@@ -146,7 +149,7 @@ impl Search<'_> {
         let waiting = ledger.entries().filter(|(account, entry)| is_waiting(account, entry));
         let waiting = waiting.filter(|(account, _)| self.is_awaited(account.index)).filter_map(|(account, entry)| {
             let queue = entry.queue?;
-            let delay = self.evidence.delay(account, entry).or(entry.entered.0.checked_sub(self.now));
+            let delay = self.evidence.delay(account, entry).or(entry.entered.earliest.checked_sub(self.now));
             let patience = match (delay, readers.get(&queue)) {
                 (Some(delay), _) if !self.limits.is_out_of_reach(delay) => Some(Patience::Long),
                 // The queue that dead-letters the message can take longer than the message's TTL.
@@ -172,7 +175,7 @@ impl Search<'_> {
         let polls = recording.gets.iter().map(|get| (get.queue, get.channel, Patience::Long));
         let subscriptions = recording.consumers.iter().map(|consumer| {
             let exit = recording.next_exit(consumer.channel, consumer.asked);
-            let is_paused = matches!(consumer.end, Some((_, End::ByClient)))
+            let is_paused = matches!(consumer.end, Some((_, EndCause::ByClient)))
                 && exit.is_none_or(|exit| exit.cause == ExitCause::Finished);
             (consumer.queue, consumer.channel, if is_paused { Patience::Long } else { Patience::Recovery })
         });
@@ -195,5 +198,6 @@ impl Search<'_> {
 /// Before the drain, a message that is in its queue looks like one that is missing.
 fn is_waiting(account: &Account<'_>, entry: &Entry) -> bool {
     let may_be_accepted = account.publish.confirmed().is_some() || !account.publish.confirms || entry.deliveries > 0;
-    may_be_accepted && entry.settled == NEVER && matches!(entry.outcome, Outcome::Lost(_) | Outcome::Unchecked(_))
+    let looks_missing = entry.settled == NEVER && matches!(entry.outcome, Outcome::Lost(_) | Outcome::Unchecked(_));
+    may_be_accepted && looks_missing
 }

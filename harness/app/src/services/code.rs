@@ -124,8 +124,8 @@ impl CodeVersion {
         if self.sources != other.sources {
             return Some("the source code".to_owned());
         }
-        let differs = |(name, hash): &(&String, &String)| other.programs.get(*name).is_some_and(|other| other != *hash);
-        self.programs.iter().find(differs).map(|(name, _)| format!("the program {name}"))
+        let differs = |name: &str, hash: &str| other.programs.get(name).is_some_and(|other| other != hash);
+        self.programs.iter().find(|(name, hash)| differs(name, hash)).map(|(name, _)| format!("the program {name}"))
     }
 
     /// Adds the programs that only `other` has.
@@ -168,11 +168,13 @@ impl Tree {
         let path = self.root.join(name).canonicalize().ok().filter(|_| !name.is_empty())?;
         // A path that leaves the working directory from the root, such as /usr/bin/python3, belongs to the machine.
         let from_root = relative_path(&self.root, &path);
-        let is_outside = from_root.is_absolute() || Path::new(name).is_absolute() && !path.starts_with(&self.root);
+        let is_absolute_elsewhere = Path::new(name).is_absolute() && !path.starts_with(&self.root);
+        let is_outside = from_root.is_absolute() || is_absolute_elsewhere;
         let is_in = |is_kind: fn(&Path) -> bool| {
             from_root.ancestors().filter(|it| it.file_name().is_some()).any(|it| is_kind(&self.root.join(it)))
         };
-        if is_in(is_library_folder) || is_outside && !has_source_name(&path) {
+        let is_system_file = is_outside && !has_source_name(&path);
+        if is_in(is_library_folder) || is_system_file {
             return None;
         }
         let is_built = is_in(is_build_folder);
@@ -184,7 +186,8 @@ impl Tree {
             self.sources.insert(path.clone());
             return path.parent().map(Path::to_owned);
         }
-        if is_code || is_executable(&path) || has_extension(&path, &NAMED_EXTENSIONS) {
+        let is_program = is_code || is_executable(&path) || has_extension(&path, &NAMED_EXTENSIONS);
+        if is_program {
             self.programs.insert(path);
         }
         None
@@ -197,7 +200,8 @@ impl Tree {
         paths.sort();
         let (mut subfolders, files): (Vec<_>, Vec<_>) = paths.into_iter().partition(|path| path.is_dir());
         self.sources.extend(files.into_iter().filter(|file| has_source_name(file) || is_script(file)));
-        subfolders.retain(|it| !is_library_folder(it) && !is_build_folder(it) && !is_result_folder(it));
+        let is_generated = |it: &Path| is_library_folder(it) || is_build_folder(it) || is_result_folder(it);
+        subfolders.retain(|it| !is_generated(it));
         subfolders.iter().filter_map(|it| it.canonicalize().ok()).collect()
     }
 
@@ -227,10 +231,9 @@ fn has_source_name(file: &Path) -> bool {
 
 fn is_script(file: &Path) -> bool {
     let mut start = [0; 2];
-    file.extension().is_none()
-        && file.is_file()
-        && File::open(file).and_then(|mut file| file.read_exact(&mut start)).is_ok()
-        && start == *b"#!"
+    let may_be_script = file.extension().is_none() && file.is_file();
+    let has_shebang = |mut file: File| file.read_exact(&mut start).is_ok() && start == *b"#!";
+    may_be_script && File::open(file).is_ok_and(has_shebang)
 }
 
 fn is_executable(file: &Path) -> bool {

@@ -4,13 +4,14 @@ use std::{ffi::OsString, process::ExitStatus, rc::Rc};
 
 use ferret_events::nanos;
 use ferret_model::application::{Process, Ready, Restart, Role};
-use ferret_reports::{ProcessLife, ProcessRecord};
+use ferret_record::{ProcessLife, ProcessRecord};
 
 use super::launcher::{Launcher, SharedOutput, describe_exit, spawn};
 use crate::{
-    Host, Signal, Sleep, Variables,
+    Host, Signal, Variables,
+    host::Sleep,
     proxy::{interceptor::Owner, relay::Ending},
-    recording::{End, Exit, ExitCause, Recording, SECOND, Time},
+    recording::{EndCause, Exit, ExitCause, Recording, SECOND, Time},
 };
 
 /// A process is killed this long after SIGTERM.
@@ -98,7 +99,8 @@ impl Instance {
     /// Returns whether the process has failed repeatedly without progress, and has not stayed up since.
     pub fn is_looping(&self, now: Time) -> bool {
         let is_young = self.lives.last().is_some_and(|life| life.to_ns.is_some() || now < life.from_ns + BACKOFF_MAX);
-        self.failures >= FAILURES_MAX / 2 && !self.is_over() && is_young
+        let keeps_failing = self.failures >= FAILURES_MAX / 2 && !self.is_over();
+        keeps_failing && is_young
     }
 
     pub fn sleeps(&self) -> Vec<Sleep> {
@@ -146,7 +148,10 @@ impl Instance {
                 self.state = State::Running;
                 self.progress_at_start = self.owner.progress.get();
             }
-            Err(why) => (self.state, self.failure) = (State::Down, Some(why)),
+            Err(error) => {
+                self.state = State::Down;
+                self.failure = Some(error.to_string());
+            }
         }
     }
 
@@ -180,9 +185,10 @@ impl Instance {
         let mut of_this_life = recording.consumers.iter().rev().take_while(|consumer| consumer.asked >= started);
         let last_consumer = of_this_life.find(|consumer| recording.client_name(consumer.channel) == self.owner.name);
         let was_interrupted =
-            last_consumer.and_then(|it| it.end.as_ref()).is_some_and(|(_, end)| *end != End::ByClient);
+            last_consumer.and_then(|it| it.end.as_ref()).is_some_and(|(_, end)| *end != EndCause::ByClient);
         let is_server = last_consumer.is_some() || self.spec.role == Role::Helper || self.spec.ready != Ready::Started;
-        was_interrupted || is_server && self.spec.restart == Restart::Always
+        let should_stay_up = is_server && self.spec.restart == Restart::Always;
+        was_interrupted || should_stay_up
     }
 
     fn exited(&mut self, now: Time, status: ExitStatus, is_calm: bool) {
@@ -194,8 +200,8 @@ impl Instance {
         let has_failed = self.state == State::Running && !status.success();
         let is_looping = has_failed && self.owner.progress.get() == self.progress_at_start;
         // During a fault the count still grows, for the backoff, but stays well below the limit.
-        self.failures =
-            if is_looping { (self.failures + 1).min(if is_calm { FAILURES_MAX } else { FAILURES_MAX / 2 }) } else { 0 };
+        let failures_max = if is_calm { FAILURES_MAX } else { FAILURES_MAX / 2 };
+        self.failures = if is_looping { failures_max.min(self.failures + 1) } else { 0 };
         let by_policy = match self.spec.restart {
             Restart::Never => false,
             Restart::OnFailure => !status.success(),

@@ -1,7 +1,7 @@
 //! Starts the scenario's commands with their variables, and collects their output.
 
 use std::{
-    cell::RefCell, env, ffi::OsString, os::unix::process::ExitStatusExt, path::PathBuf, process::ExitStatus, rc::Rc,
+    cell::RefCell, env, ffi::OsString, io, os::unix::process::ExitStatusExt, path::PathBuf, process::ExitStatus, rc::Rc,
 };
 
 use ferret_model::application::Command;
@@ -45,10 +45,19 @@ impl Launcher {
     }
 }
 
-/// Starts a command. The error is a message for the user.
-pub fn spawn(host: &mut impl Host, launch: Launch) -> Result<Rc<dyn Child>, String> {
-    let what = format!("cannot start `{}` for {}", launch.words[0].display(), launch.name);
-    host.spawn(launch).map_err(|error| format!("{what}: {error}"))
+#[derive(Debug, thiserror::Error)]
+#[error("cannot start `{}` for {name}: {source}", program.display())]
+pub struct SpawnError {
+    program: OsString,
+    /// The process or the check that the command belongs to.
+    name: String,
+    source: io::Error,
+}
+
+pub fn spawn(host: &mut impl Host, launch: Launch) -> Result<Rc<dyn Child>, SpawnError> {
+    let program = launch.words[0].clone();
+    let name = launch.name.clone();
+    host.spawn(launch).map_err(|source| SpawnError { program, name, source })
 }
 
 /// Describes an exit as a predicate: "exited with status 1".

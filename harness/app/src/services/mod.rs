@@ -9,14 +9,14 @@ pub mod launcher;
 mod output;
 pub mod programs;
 
-use std::{ffi::OsString, ops::Range, rc::Rc};
+use std::{ffi::OsString, ops::Range, process::ExitStatus, rc::Rc};
 
 use ferret_model::application::{Application, Command, Process, Ready, Role};
-use ferret_reports::ProcessRecord;
+use ferret_record::ProcessRecord;
 
 use self::{
     instance::{Instance, State},
-    launcher::{Launcher, SharedOutput, describe_exit, spawn},
+    launcher::{Launcher, SharedOutput, SpawnError, describe_exit, spawn},
 };
 use crate::{
     Child, Host, Variables,
@@ -31,11 +31,26 @@ use crate::{
 const READY_TIMEOUT: Time = 120 * SECOND;
 const PROBE_INTERVAL: Time = 100 * MILLISECOND;
 
+/// Why the application could not start. Each `output` is a sentence with the last lines of output, or empty.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Spawn(#[from] SpawnError),
+    /// A process failed before its group was ready. `failure` is its [`Instance::failure`].
+    #[error("{failure}{output}")]
+    ProcessFailed { failure: String, output: String },
+    #[error("{name} was not ready after {} s{output}", READY_TIMEOUT / SECOND)]
+    Timeout { name: String, output: String },
+    #[error("the setup of {name} {}{output}", describe_exit(*status))]
+    SetupFailed { name: String, status: ExitStatus, output: String },
+    #[error("{name} exited before it was ready{output}")]
+    Exited { name: String, output: String },
+}
+
 pub struct Services {
     pub launcher: Launcher,
     pub instances: Vec<Instance>,
-    /// Why the application could not start.
-    pub start_failure: Option<String>,
+    pub start_failure: Option<StartError>,
     /// One for each of the scenario's processes, then one for the application's setup, then one for a command.
     groups: Vec<Group>,
 }
@@ -149,7 +164,7 @@ impl Services {
         self.groups.iter_mut().for_each(|group| group.stage = Stage::Ready);
     }
 
-    fn next_stage(&mut self, host: &mut impl Host, index: usize) -> Result<Stage, String> {
+    fn next_stage(&mut self, host: &mut impl Host, index: usize) -> Result<Stage, StartError> {
         let now = self.launcher.recorder.now();
         let may_start = self.groups[index].depends_on.iter().all(|it| matches!(self.groups[*it].stage, Stage::Ready));
         let Group { name, instances, setup, setup_output, ready, stage, deadline, .. } = &mut self.groups[index];
@@ -158,14 +173,14 @@ impl Services {
         let own = members.iter().take(1).flat_map(|it| it.variables.clone()).filter(|(it, _)| !it.starts_with("AMQP"));
         let own: Variables = own.collect();
         let mut run = |command, output: &SharedOutput| spawn(host, self.launcher.prepare(name, command, &own, output));
-        if let Some(failure) = members.iter().find_map(|member| Some(member.failure.clone()? + &member.failure_output))
-        {
-            return Err(failure);
+        if let Some(member) = members.iter().find(|member| member.failure.is_some()) {
+            let failure = member.failure.clone().unwrap_or_default();
+            return Err(StartError::ProcessFailed { failure, output: member.failure_output.clone() });
         }
         if now > *deadline {
             let output =
                 members.first().filter(|it| it.state != State::Waiting).map_or(&*setup_output, |it| &it.output);
-            return Err(format!("{name} was not ready after {} s{}", READY_TIMEOUT / SECOND, output.borrow().tail()));
+            return Err(StartError::Timeout { name: name.clone(), output: output.borrow().tail() });
         }
         let start = |members: &mut [Instance]| {
             members.iter_mut().filter(|it| it.state == State::Waiting).for_each(|it| it.state = State::Due(now));
@@ -182,11 +197,8 @@ impl Services {
             (Stage::SettingUp(child), _) => match child.status() {
                 Some(status) if status.success() => start(members),
                 Some(status) => {
-                    return Err(format!(
-                        "the setup of {name} {}{}",
-                        describe_exit(status),
-                        setup_output.borrow().tail()
-                    ));
+                    let output = setup_output.borrow().tail();
+                    return Err(StartError::SetupFailed { name: name.clone(), status, output });
                 }
                 None => stage.clone(),
             },
@@ -200,7 +212,7 @@ impl Services {
             },
             (Stage::Starting(_), _) if members.iter().all(|member| is_ready(member, &self.launcher)) => Stage::Ready,
             (Stage::Starting(_), _) if members.iter().all(Instance::is_over) => {
-                return Err(format!("{name} exited before it was ready{}", members[0].output.borrow().tail()));
+                return Err(StartError::Exited { name: name.clone(), output: members[0].output.borrow().tail() });
             }
             _ => stage.clone(),
         })
@@ -221,9 +233,8 @@ fn is_ready(instance: &Instance, launcher: &Launcher) -> bool {
         Ready::Started => true,
         Ready::Output(_) => instance.output.borrow().awaited.is_none(),
         Ready::Consumes(queue) => recording.consumers.iter().any(|consumer| {
-            consumer.attached.is_some()
-                && *recording.queue(consumer.queue).name == **queue
-                && recording.client_name(consumer.channel) == instance.owner.name
+            let is_subscribed = consumer.attached.is_some() && *recording.queue(consumer.queue).name == **queue;
+            is_subscribed && recording.client_name(consumer.channel) == instance.owner.name
         }),
         Ready::Command(_) => false,
     }

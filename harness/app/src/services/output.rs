@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, mem, rc::Rc};
 
-use ferret_reports::OutputLine;
+use ferret_record::OutputLine;
 use ferret_text::visible::escape_line;
 
 use crate::{passwords::Secrets, recording::Time};
@@ -17,11 +17,18 @@ const LINE_BYTES_MAX: usize = 4_096;
 #[derive(Default)]
 pub struct Output {
     secrets: Rc<Secrets>,
-    lines: VecDeque<(Time, Vec<u8>)>,
+    lines: VecDeque<RawLine>,
     omitted: u64,
-    partial: (Time, Vec<u8>),
+    partial: RawLine,
     /// A text that the process has not printed yet.
     pub awaited: Option<String>,
+}
+
+#[derive(Default)]
+struct RawLine {
+    /// When the last of its bytes arrived.
+    at: Time,
+    bytes: Vec<u8>,
 }
 
 impl Output {
@@ -31,7 +38,7 @@ impl Output {
 
     pub fn write(&mut self, now: Time, bytes: &[u8]) {
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
-            let (at, line) = &mut self.partial;
+            let RawLine { at, bytes: line } = &mut self.partial;
             *at = now;
             line.extend_from_slice(&part[..part.len().min(LINE_BYTES_MAX - line.len())]);
             self.awaited.take_if(|text| without_styles(line).contains(text.as_str()));
@@ -42,7 +49,7 @@ impl Output {
     }
 
     pub fn end_line(&mut self) {
-        if !self.partial.1.is_empty() {
+        if !self.partial.bytes.is_empty() {
             self.lines.push_back(mem::take(&mut self.partial));
         }
         if self.lines.len() > HEAD_LINES + TAIL_LINES {
@@ -53,7 +60,7 @@ impl Output {
 
     /// Returns the lines without control characters and secrets.
     pub fn lines(&self) -> Vec<OutputLine> {
-        let line = |(at, bytes): &(Time, Vec<u8>)| {
+        let line = |RawLine { at, bytes }: &RawLine| {
             // The ellipsis also lets `mask` find a secret that the cut has split.
             let ellipsis = if bytes.len() == LINE_BYTES_MAX { "…" } else { "" };
             let text = format!("{}{ellipsis}", without_styles(bytes).trim_end());
@@ -61,10 +68,10 @@ impl Output {
             let cut = text.char_indices().nth(LINE_CHARS_MAX).map(|(end, _)| format!("{}…", &text[..end]));
             OutputLine { at_ns: *at, text: escape_line(&cut.unwrap_or(text)) }
         };
-        let partial = Some(&self.partial).filter(|(_, bytes)| !bytes.is_empty());
+        let partial = Some(&self.partial).filter(|line| !line.bytes.is_empty());
         let mut lines: Vec<OutputLine> = self.lines.iter().chain(partial).map(line).collect();
         if self.omitted > 0 {
-            let text = format!("[{} lines omitted]", ferret_reports::grouped(self.omitted));
+            let text = format!("[{} lines omitted]", ferret_record::grouped(self.omitted));
             lines.insert(HEAD_LINES, OutputLine { at_ns: lines[HEAD_LINES].at_ns, text });
         }
         lines

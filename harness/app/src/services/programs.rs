@@ -11,6 +11,19 @@ use std::{
 use ferret_model::Scenario;
 use xxhash_rust::xxh3::Xxh3;
 
+/// Why a command of the scenario at `path` cannot start.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ProgramError {
+    #[error("{path} needs its programs: write an example with `ferret new shop --template services`")]
+    BuiltinScenario { path: String },
+    #[error("{path}: there is no folder {}. Correct `folder` under `[application]`", folder.display())]
+    NoFolder { path: String, folder: PathBuf },
+    /// `program` has its passwords masked.
+    #[error("{path}: there is no program `{program}`. {remedy}")]
+    NoProgram { path: String, program: String, remedy: String },
+}
+
 /// Returns the file that a command in `folder` would run.
 pub fn find_program(program: &OsStr, folder: &Path) -> Option<PathBuf> {
     let directories = match program.as_encoded_bytes().contains(&b'/') {
@@ -23,22 +36,23 @@ pub fn find_program(program: &OsStr, folder: &Path) -> Option<PathBuf> {
 /// Checks that the scenario's commands can start, as far as that is known before the run.
 ///
 /// # Errors
-/// A message for the user.
-pub fn check_programs(scenario: &Scenario) -> Result<(), String> {
+/// If the working directory or a program does not exist.
+pub fn check_programs(scenario: &Scenario) -> Result<(), ProgramError> {
     let application = scenario.application();
     let folder = scenario.working_directory();
-    let path = &scenario.path;
+    let path = scenario.path.clone();
     if application.commands().next().is_some() && !folder.is_dir() {
         return Err(match path.starts_with("builtin:") {
-            true => format!("{path} needs its programs: write an example with `ferret new shop --template services`"),
-            false => format!("{path}: there is no folder {}. Correct `folder` under `[application]`", folder.display()),
+            true => ProgramError::BuiltinScenario { path },
+            false => ProgramError::NoFolder { path, folder },
         });
     }
     let has_setup = application.setup.is_some() || application.processes.iter().any(|it| it.setup.is_some());
     for command in application.commands() {
         let program = &command.words[0];
-        let may_appear =
-            program.contains("${") || command.env.contains_key("PATH") || has_setup && program.contains('/');
+        let is_resolved_later = program.contains("${") || command.env.contains_key("PATH");
+        let may_be_built = has_setup && program.contains('/');
+        let may_appear = is_resolved_later || may_be_built;
         if !may_appear && find_program(program.as_ref(), &folder).is_none() {
             let remedy = match program {
                 _ if program.contains(' ') => {
@@ -47,7 +61,7 @@ pub fn check_programs(scenario: &Scenario) -> Result<(), String> {
                 _ if folder.join(program).is_file() => format!("Write `./{program}`"),
                 _ => format!("Install it, or give its path from {}", folder.display()),
             };
-            return Err(format!("{path}: there is no program `{}`. {remedy}", crate::mask_urls_in(program)));
+            return Err(ProgramError::NoProgram { path, program: crate::mask_urls_in(program), remedy });
         }
     }
     Ok(())

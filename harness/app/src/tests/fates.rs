@@ -3,12 +3,12 @@
 
 use amq_protocol::protocol::{AMQPClass, queue, tx::AMQPMethod as Tx};
 use ferret_events::QueueId;
-use ferret_reports::Fate::*;
+use ferret_record::Fate::*;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::script::{Script, bind, declare_exchange, select_confirms};
-use crate::tracker::Origin;
+use crate::{drain::DrainError, recording::Drained, tracker::Origin};
 
 #[test]
 fn a_delivered_message_that_was_never_acked_must_still_exist() {
@@ -182,7 +182,8 @@ fn an_unknown_route_is_undecided_until_a_delivery_or_the_definitions_show_it() {
 #[test]
 fn a_failed_drain_leaves_missing_messages_unchecked() {
     let mut script = Script::with_queue(json!({}));
-    script.publish(1).recorder.write().drained.insert(QueueId(0), (0, Err("403".to_owned())));
+    let failed = Drained { at: 0, error: Some(DrainError::UnseenConsumers) };
+    script.publish(1).recorder.write().drained.insert(QueueId(0), failed);
     assert_eq!(script.fates(), [Unchecked]);
 }
 

@@ -1,6 +1,6 @@
 //! Tests each incident with a script that has it, and with similar ones that do not.
 
-use ferret_reports::FaultRecord;
+use ferret_record::FaultRecord;
 use serde_json::{Value, json};
 
 use super::script::Script;

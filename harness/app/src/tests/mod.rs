@@ -1,8 +1,7 @@
-//! Tests of the ledger and the findings: scripted conversations, and generated applications on a real Warren node.
+//! Tests of the ledger and the findings: scripted conversations between clients and a broker.
 
 mod fates;
 mod findings;
-mod generated;
 mod incidents;
 mod policies;
 pub(crate) mod script;

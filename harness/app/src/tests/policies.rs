@@ -1,10 +1,10 @@
 //! Tests of policies that are set and removed within a run.
 
-use ferret_reports::Fate::{self, Lost, Unchecked};
+use ferret_record::Fate::{self, Lost, Unchecked};
 use serde_json::{Value, json};
 
 use super::script::Script;
-use crate::PolicyWatch;
+use crate::topology::PolicyWatch;
 
 fn policy(pattern: &str, definition: &Value) -> Value {
     json!({ "vhost": "/", "pattern": pattern, "apply-to": "queues", "definition": definition })

@@ -11,18 +11,18 @@ use amq_protocol::{
     types::{AMQPValue, FieldTable},
 };
 use ferret_events::QueueId;
-use ferret_reports::{Fate, InvariantResult, InvariantVerdict};
+use ferret_record::{Fate, InvariantResult, InvariantVerdict};
 use serde_json::{Value, json};
-use warren::amqp::codec;
+use warren_codec as codec;
 use warren_platform::NodeId;
 
 use crate::{
     findings::{Conclusion, Ending, Wait, findings},
-    intervals::{Disturbances, Outage},
+    intervals::{Disturbances, NodeFailure, Outage},
     ledger::{Account, Evidence, Ledger},
     mark,
-    recording::{Exit, ExitCause, MILLISECOND, Process, Recorder, SECOND, Time},
-    topology::{Definitions, Exports, Topology},
+    recording::{Drained, Exit, ExitCause, MILLISECOND, Process, Recorder, SECOND, Time},
+    topology::{Definitions, Exports},
     tracker::{Origin, Tracker, next_frame},
 };
 
@@ -125,18 +125,17 @@ pub struct Script {
 
 impl Script {
     pub fn new(sees_all_clients: bool) -> Self {
-        let (current, forwarded, trackers, tag, faults, exports) = Default::default();
         let recorder = Recorder::new(Box::new(|| 0), 7, sees_all_clients);
         let mut script = Self {
             recorder,
-            current,
-            forwarded,
-            trackers,
+            current: 0,
+            forwarded: Vec::new(),
+            trackers: Vec::new(),
             now: 10 * SECOND,
-            tag,
-            faults,
+            tag: 0,
+            faults: Vec::new(),
             outages: Vec::new(),
-            exports,
+            exports: Exports::default(),
             ended: None,
             conclude: Box::new(|_| {}),
         };
@@ -365,20 +364,20 @@ impl Script {
     pub fn judge<T>(&self, read: impl FnOnce(&Ledger<'_>) -> T) -> T {
         let queues = self.recorder.read().queues.len() as u32;
         for queue in (0..queues).map(QueueId) {
-            self.recorder.write().drained.entry(queue).or_insert((self.now, Ok(())));
+            self.recorder.write().drained.entry(queue).or_insert(Drained { at: self.now, error: None });
         }
         let recording = &*self.recorder.read();
         let disturbances = &Disturbances {
             of_cluster: self.outages.iter().map(|outage| (outage.from, outage.to)).collect(),
             outages: self.outages.clone(),
-            node_failures: self.outages.iter().map(|outage| (outage.node, outage.from)).collect(),
+            node_failures: self
+                .outages
+                .iter()
+                .map(|outage| NodeFailure { node: outage.node, at: outage.from })
+                .collect(),
             ..Disturbances::during(self.faults.iter().copied().collect())
         };
-        read(&Ledger::of(&Evidence {
-            recording,
-            topology: Topology::of(recording, &self.exports, disturbances),
-            disturbances,
-        }))
+        read(&Ledger::of(&Evidence::new(recording, &self.exports, disturbances)))
     }
 
     pub fn fates(&self) -> Vec<Fate> {

@@ -7,7 +7,7 @@ use amq_protocol::protocol::{
     tx::AMQPMethod as Tx,
 };
 use ferret_model::{Scenario, findings::Severity};
-use ferret_reports::Fate;
+use ferret_record::Fate;
 use serde_json::{Value, json};
 
 use super::script::{Script, ack, declare_queue};

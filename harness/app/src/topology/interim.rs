@@ -50,7 +50,7 @@ impl PolicyWatch {
             |policy: &Value| json!({ "component": "operator_policy", "vhost": policy["vhost"], "value": policy });
         let parameters: Vec<Value> = operator_policies.iter().map(parameter).collect();
         let export = json!({ "policies": policies, "parameters": parameters });
-        let window = (self.last_read, self.recorder.now().max(asked));
+        let window = Window::new(self.last_read, self.recorder.now().max(asked));
         let changes = &mut self.recorder.write().policy_changes;
         if changes.last().is_none_or(|last| last.export != export) {
             changes.push(PolicyChange { export, window });
@@ -61,8 +61,8 @@ impl PolicyWatch {
 
 /// Returns when each of `changes` may have been in force.
 pub(super) fn windows(changes: &[PolicyChange]) -> Vec<Window> {
-    let ends = changes.iter().skip(1).map(|next| next.window.1 + APPLY_DELAY).chain([NEVER]);
-    changes.iter().map(|change| change.window.0).zip(ends).collect()
+    let ends = changes.iter().skip(1).map(|next| next.window.latest + APPLY_DELAY).chain([NEVER]);
+    changes.iter().zip(ends).map(|(change, end)| Window::new(change.window.earliest, end)).collect()
 }
 
 /// The time that a missing message spent in a queue.
@@ -103,22 +103,24 @@ impl Topology<'_> {
     }
 
     fn may_have_dropped(&self, residence: &Residence) -> bool {
-        let entered = residence.entered.0;
-        let steady = self.rules(residence.queue, residence.entered.1);
-        steady.interim.iter().any(|((from, to), rules)| {
-            if *from > residence.gone {
+        let entered = residence.entered.earliest;
+        let steady = self.rules(residence.queue, residence.entered.latest);
+        steady.interim.iter().any(|(in_force, rules)| {
+            if in_force.earliest > residence.gone {
                 return false;
             }
             // A queue that has expired stays deleted after the policy has ended.
             let may_be_deleted = rules.expires.is_some() && rules.expires != steady.expires;
-            let may_expire =
-                rules.ttl != steady.ttl && rules.ttl.is_some_and(|ttl| entered + ttl <= residence.gone.min(*to));
+            let may_expire = rules.ttl != steady.ttl
+                && rules.ttl.is_some_and(|ttl| entered + ttl <= residence.gone.min(in_force.latest));
             let may_be_exhausted = rules.delivery_limit != steady.delivery_limit
                 && rules.delivery_limit.is_some_and(|limit| residence.deliveries >= limit);
             // The publisher gets a nack for a message that a full queue refuses.
             let was_accepted = rules.refuses && residence.is_confirmed && residence.source.is_none();
             let may_overflow = !was_accepted && self.is_newly_limited(rules, steady);
-            may_be_deleted || entered <= *to && (may_expire || may_be_exhausted || may_overflow)
+            let may_be_discarded = may_expire || may_be_exhausted || may_overflow;
+            let was_discarded_in_time = entered <= in_force.latest && may_be_discarded;
+            may_be_deleted || was_discarded_in_time
         })
     }
 
@@ -132,17 +134,18 @@ impl Topology<'_> {
         let overflows_differently = rules.refuses != steady.refuses;
         let length_changed = overflows_differently || rules.length_max != steady.length_max;
         let bytes_changed = overflows_differently || rules.bytes_max != steady.bytes_max;
-        length_changed && rules.length_max.is_some_and(is_too_long)
-            || bytes_changed && rules.bytes_max.is_some_and(is_too_large)
+        let exceeds_length = length_changed && rules.length_max.is_some_and(is_too_long);
+        let exceeds_bytes = || bytes_changed && rules.bytes_max.is_some_and(is_too_large);
+        exceeds_length || exceeds_bytes()
     }
 
     /// Returns whether `source` may have sent its dead letters elsewhere, or nowhere, within the window.
-    fn may_have_redirected(&self, source: QueueId, (earliest, latest): Window) -> bool {
-        let steady = self.rules(source, earliest);
-        steady.interim.iter().any(|((from, to), rules)| {
+    fn may_have_redirected(&self, source: QueueId, window: Window) -> bool {
+        let steady = self.rules(source, window.earliest);
+        steady.interim.iter().any(|(in_force, rules)| {
             let has_other_route = rules.dead_letter_exchange != steady.dead_letter_exchange
                 || rules.dead_letter_key != steady.dead_letter_key;
-            has_other_route && *from <= latest && earliest <= *to
+            has_other_route && in_force.overlaps(window.earliest, window.latest)
         })
     }
 }

@@ -3,7 +3,27 @@
 use crate::recording::{NEVER, Time};
 
 /// The earliest and the latest time of an event.
-pub type Window = (Time, Time);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Window {
+    pub earliest: Time,
+    pub latest: Time,
+}
+
+impl Window {
+    pub const fn new(earliest: Time, latest: Time) -> Self {
+        Self { earliest, latest }
+    }
+
+    /// Returns the window of an event whose time is known exactly.
+    pub const fn at(time: Time) -> Self {
+        Self::new(time, time)
+    }
+
+    /// Returns whether the event can have happened within `from..=to`.
+    pub fn overlaps(self, from: Time, to: Time) -> bool {
+        self.earliest <= to && self.latest >= from
+    }
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Certainty {
@@ -15,7 +35,7 @@ pub enum Certainty {
 }
 
 /// The creation window of an object that appears only in the broker's final export.
-pub const UNOBSERVED: Window = (0, NEVER);
+pub const UNOBSERVED: Window = Window::new(0, NEVER);
 
 pub struct Lifetime<T> {
     created: Window,
@@ -35,25 +55,30 @@ impl<T> Default for Lifetimes<T> {
 impl<T> Lifetimes<T> {
     /// Begins a lifetime, unless one is under way. Returns its value.
     pub fn create(&mut self, created: Window, value: T) -> &mut T {
-        match self.0.last_mut().filter(|last| last.removed.0 == NEVER) {
-            Some(last) => last.created.1 = last.created.1.min(created.1),
-            None => self.0.push(Lifetime { created, removed: (NEVER, NEVER), value }),
+        match self.0.last_mut().filter(|last| last.removed.earliest == NEVER) {
+            Some(last) => last.created.latest = last.created.latest.min(created.latest),
+            None => self.0.push(Lifetime { created, removed: Window::at(NEVER), value }),
         }
         &mut self.0.last_mut().expect("there is one now").value
     }
 
-    pub fn remove(&mut self, (earliest, latest): Window) {
-        for life in self.0.iter_mut().rev().take_while(|life| life.removed.1 > latest || life.removed.0 == NEVER) {
-            life.removed = (life.removed.0.min(earliest), latest);
+    pub fn remove(&mut self, window: Window) {
+        let Window { earliest, latest } = window;
+        for life in
+            self.0.iter_mut().rev().take_while(|life| life.removed.latest > latest || life.removed.earliest == NEVER)
+        {
+            life.removed = Window::new(life.removed.earliest.min(earliest), latest);
         }
     }
 
     /// Whether the object existed when an event in `window` happened.
-    pub fn during(&self, (from, to): Window) -> Option<Certainty> {
-        let life = self.started_by(to).filter(|life| life.removed.1 >= from)?;
+    pub fn during(&self, window: Window) -> Option<Certainty> {
+        let life = self.started_by(window.latest).filter(|life| life.removed.latest >= window.earliest)?;
+        let existed_throughout =
+            life.created.latest <= window.earliest && window.latest.min(NEVER) <= life.removed.earliest;
         Some(match life.created {
             UNOBSERVED => Certainty::Unobserved,
-            (_, created) if created <= from && to.min(NEVER) <= life.removed.0 => Certainty::Certain,
+            _ if existed_throughout => Certainty::Certain,
             _ => Certainty::Racing,
         })
     }
@@ -68,6 +93,6 @@ impl<T> Lifetimes<T> {
     }
 
     fn started_by(&self, at: Time) -> Option<&Lifetime<T>> {
-        self.0[..self.0.partition_point(|life| life.created.0 <= at)].last()
+        self.0[..self.0.partition_point(|life| life.created.earliest <= at)].last()
     }
 }

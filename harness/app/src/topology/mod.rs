@@ -181,6 +181,11 @@ pub struct Topology<'a> {
 }
 
 impl Topology<'_> {
+    /// Returns whether this topology was built from `recording`.
+    pub fn is_of(&self, recording: &Recording) -> bool {
+        std::ptr::eq(self.recording, recording)
+    }
+
     pub fn rules(&self, queue: QueueId, at: Time) -> &QueueRules {
         self.queues[queue.0 as usize].lifetimes.value(at).unwrap_or(&self.unknown_rules)
     }
@@ -196,10 +201,8 @@ impl Topology<'_> {
     }
 
     /// Whether the application may have removed an unknown binding to `queue` within the window.
-    pub fn may_have_unbound(&self, queue: QueueId, (from, to): Window) -> bool {
-        let deletes = |removal: &Removal| {
-            removal.cause != RemovalCause::Purge && removal.window.0 <= to && removal.window.1 >= from
-        };
+    pub fn may_have_unbound(&self, queue: QueueId, from: Time, to: Time) -> bool {
+        let deletes = |removal: &Removal| removal.cause != RemovalCause::Purge && removal.window.overlaps(from, to);
         self.unbinds.range(from..=to).next().is_some() || self.removals(queue).iter().any(deletes)
     }
 }

@@ -11,15 +11,15 @@ use super::{
 };
 use crate::{
     intervals::Disturbances,
-    recording::{DIRECT_REPLY, End, NEVER, Recording, Request, Time},
+    recording::{DIRECT_REPLY, EndCause, NEVER, Recording, Request, Time},
 };
 
 enum Event<'a> {
     Request(&'a Request),
     Get(QueueId),
     Attach(QueueId),
-    Detach(QueueId, &'a End),
-    Disconnect(ClientId, &'a End),
+    Detach(QueueId, &'a EndCause),
+    Disconnect(ClientId, &'a EndCause),
 }
 
 #[derive(Clone, Copy, Default)]
@@ -58,7 +58,7 @@ impl<'a> Topology<'a> {
         let usage = vec![Usage::default(); recording.queues.len()];
         let mut replay = Replay { topology, disturbances, usage, owned: BTreeMap::new(), attached: BTreeMap::new() };
         for change in exports.before.iter().flat_map(|definitions| &definitions.changes) {
-            replay.apply(change, (0, 0), None);
+            replay.apply(change, Window::at(0), None);
         }
         for (at, event) in events(recording) {
             replay.handle(at, &event);
@@ -96,19 +96,19 @@ impl<'a> Replay<'a> {
         match *event {
             Event::Request(request) => {
                 if let Some(change) = &request.change {
-                    self.apply(change, (at, request.answered), Some(request));
+                    self.apply(change, Window::new(at, request.answered), Some(request));
                 }
             }
             Event::Get(queue) => self.touch(queue, at),
             Event::Attach(queue) => {
-                self.observe(queue, (at, at));
+                self.observe(queue, Window::at(at));
                 self.usage[queue.0 as usize].consumers += 1;
             }
             Event::Detach(queue, end) => {
                 let left = self.departure(at, end);
                 let usage = &mut self.usage[queue.0 as usize];
-                usage.consumers = usage.consumers - 1;
-                usage.last_used = Some(left.window.0);
+                usage.consumers -= 1;
+                usage.last_used = Some(left.window.earliest);
                 if usage.consumers == 0 && self.topology.rules(queue, at).auto_delete {
                     self.delete(queue, left);
                 }
@@ -129,11 +129,11 @@ impl<'a> Replay<'a> {
             Change::DeclareQueue(None, _) => {}
             Change::DeclareQueue(Some(queue), None) => self.observe(queue, window),
             Change::DeclareQueue(Some(queue), Some(ref spec)) => {
-                self.touch(queue, window.0);
+                self.touch(queue, window.earliest);
                 if let Some(request) = request.filter(|_| spec.exclusive) {
                     // The broker can give the name to a new owner before the proxy sees the old connection end.
                     if self.usage[queue.0 as usize].owner.is_some_and(|owner| owner != request.client) {
-                        self.delete(queue, self.departure(window.0, &End::ConnectionLost));
+                        self.delete(queue, self.departure(window.earliest, &EndCause::ConnectionLost));
                     }
                     self.usage[queue.0 as usize].owner = Some(request.client);
                     self.owned.entry(request.client).or_default().push(queue);
@@ -153,7 +153,7 @@ impl<'a> Replay<'a> {
             Change::DeleteExchange(ref name) => {
                 self.topology.exchanges.entry(name.clone()).or_default().lifetimes.remove(window);
                 self.unbind_all(&Destination::Exchange(name.clone()), window);
-                self.topology.unbinds.insert(window.0);
+                self.topology.unbinds.insert(window.earliest);
             }
             Change::Bind(ref binding) => {
                 let index = self.index_of(binding);
@@ -168,7 +168,7 @@ impl<'a> Replay<'a> {
             Change::Unbind(ref binding) => {
                 let index = self.index_of(binding);
                 self.topology.bindings[index].remove(window);
-                self.topology.unbinds.insert(window.0);
+                self.topology.unbinds.insert(window.earliest);
             }
         }
     }
@@ -198,8 +198,8 @@ impl<'a> Replay<'a> {
 
     /// A request has shown that the queue exists.
     fn observe(&mut self, queue: QueueId, window: Window) {
-        self.touch(queue, window.0);
-        let mut rules = self.topology.rules(queue, window.0).clone();
+        self.touch(queue, window.earliest);
+        let mut rules = self.topology.rules(queue, window.earliest).clone();
         rules.exclusive |= &*self.topology.recording.queue(queue).name == DIRECT_REPLY;
         // A temporary queue can still be found while the broker deletes it.
         let lifetimes = &mut self.topology.queues[queue.0 as usize].lifetimes;
@@ -219,17 +219,17 @@ impl<'a> Replay<'a> {
             && let Some(due) = self.topology.rules(queue, now).expires.map(|expires| used + expires)
             && due <= now
         {
-            self.delete(queue, Removal { window: (due, now), cause: RemovalCause::Unused, messages: None });
+            self.delete(queue, Removal { window: Window::new(due, now), cause: RemovalCause::Unused, messages: None });
         }
     }
 
-    fn departure(&self, at: Time, end: &End) -> Removal {
+    fn departure(&self, at: Time, end: &EndCause) -> Removal {
         let (earliest, cause) = match end {
-            End::ByClient if self.disturbances.felt.around(at).is_none() => (at, RemovalCause::OwnerLeft),
-            End::ByClient => (self.disturbances.earliest(at), RemovalCause::OwnerLeft),
+            EndCause::ByClient if self.disturbances.felt.around(at).is_none() => (at, RemovalCause::OwnerLeft),
+            EndCause::ByClient => (self.disturbances.earliest(at), RemovalCause::OwnerLeft),
             _ => (self.disturbances.earliest(at), RemovalCause::OwnerLost),
         };
-        Removal { window: (earliest, self.disturbances.latest(at)), cause, messages: None }
+        Removal { window: Window::new(earliest, self.disturbances.latest(at)), cause, messages: None }
     }
 
     fn delete(&mut self, queue: QueueId, removal: Removal) {

@@ -123,12 +123,12 @@ impl Topology<'_> {
             );
         }
         let lifetimes = &self.exchanges.get(name)?.lifetimes;
-        lifetimes.during(window).and(lifetimes.value(window.1)).cloned()
+        lifetimes.during(window).and(lifetimes.value(window.latest)).cloned()
     }
 
     /// The subscribers that an unroutable message missed. `None` if the exchange's bindings are not known.
     pub fn subscribers(&self, Address { exchange, key }: &Address, window: Window) -> Option<Subscribers> {
-        let is_temporary = |queue| self.rules(queue, window.0).is_temporary();
+        let is_temporary = |queue| self.rules(queue, window.earliest).is_temporary();
         if exchange.name.is_empty() {
             let is_reply =
                 key.starts_with("amq.") || self.recording.find_queue(&exchange.sibling(key)).is_some_and(is_temporary);
@@ -151,7 +151,8 @@ impl Topology<'_> {
 
 fn matches(kind: ExchangeKind, pattern: &str, arguments: &Table, key: &str, headers: &Table) -> bool {
     let mode = arguments.get("x-match").and_then(Value::as_str).unwrap_or("all");
-    let counts = |name: &str| name != "x-match" && (mode.ends_with("-with-x") || !name.starts_with("x-"));
+    let is_ignored = |name: &str| name.starts_with("x-") && !mode.ends_with("-with-x");
+    let counts = |name: &str| name != "x-match" && !is_ignored(name);
     let wanted = arguments.iter().filter(|(name, _)| counts(name));
     let hits = wanted.map(|(name, wanted)| headers.get(name).is_some_and(|value| wanted.is_null() || value == wanted));
     binding_matches(kind, pattern, key, mode.starts_with("any"), hits)

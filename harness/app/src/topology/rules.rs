@@ -150,7 +150,8 @@ impl Policies {
     pub fn queue(&self, name: &Name, spec: &QueueSpec) -> QueueRules {
         let QueueSpec { durable, exclusive, auto_delete, ref arguments } = *spec;
         let argument = |key: &str| arguments.get(&format!("x-{key}")).unwrap_or(&Value::Null);
-        let inherited = self.default_types.get(&*name.vhost).filter(|_| durable && !exclusive && !auto_delete);
+        let inherits_type = durable && !exclusive && !auto_delete;
+        let inherited = self.default_types.get(&*name.vhost).filter(|_| inherits_type);
         let kind = argument("queue-type").as_str().or(inherited.map(String::as_str));
         let targets = match kind {
             Some("quorum") => ["queues", "quorum_queues"],
@@ -190,9 +191,9 @@ impl Policies {
     /// The definition of the one policy that applies, or null.
     fn definition(&self, export: usize, operator: bool, name: &Name, targets: &[&str]) -> &Value {
         let applies = |policy: &&Policy| {
-            (policy.export, policy.operator, policy.vhost.as_str()) == (export, operator, &*name.vhost)
-                && (policy.applies_to == "all" || targets.contains(&policy.applies_to.as_str()))
-                && policy.pattern.is_match(&*name.name).unwrap_or(false)
+            let is_in_scope = policy.export == export && policy.operator == operator && policy.vhost == *name.vhost;
+            let fits_type = policy.applies_to == "all" || targets.contains(&policy.applies_to.as_str());
+            is_in_scope && fits_type && policy.pattern.is_match(&*name.name).unwrap_or(false)
         };
         self.policies
             .iter()

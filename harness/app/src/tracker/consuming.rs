@@ -15,7 +15,7 @@ use ferret_events::{EventKind, Nanos, QueueId, Settle};
 use super::{Context, declaring::Declaring, take_tags};
 use crate::{
     message::Properties,
-    recording::{Consumer, Delivery, End, Get, Seen, Settlement, Time},
+    recording::{Consumer, Delivery, EndCause, Get, Seen, Settlement, Time},
 };
 
 /// The class id of `basic`.
@@ -32,13 +32,20 @@ pub struct Consuming {
     incoming: Option<Delivery>,
     /// By delivery tag.
     pub(super) unsettled: BTreeMap<u64, usize>,
-    /// The tag, delivery and settlement of each settle in the open transaction, in transaction mode.
-    transaction: Option<Vec<(u64, usize, Settlement)>>,
+    /// The settlements of the open transaction, in transaction mode.
+    transaction: Option<Vec<UncommittedSettlement>>,
     /// The deliveries that each unanswered `tx.commit` settles.
     committing: VecDeque<Vec<usize>>,
     /// The deliveries that were settled since the client first used an unknown delivery tag. The broker closes the
     /// channel at that tag, and ignores all later frames.
     after_unknown_tag: Option<Vec<usize>>,
+}
+
+struct UncommittedSettlement {
+    tag: u64,
+    /// The index of the delivery.
+    index: usize,
+    how: Settlement,
 }
 
 impl Consuming {
@@ -54,7 +61,7 @@ impl Consuming {
                 let queue = names.queue(cx, consume.queue.as_str());
                 self.consume(cx, queue, consume);
             }
-            AMQPClass::Basic(Basic::Cancel(cancel)) => self.cancel(cx, cancel, End::ByClient),
+            AMQPClass::Basic(Basic::Cancel(cancel)) => self.cancel(cx, cancel, EndCause::ByClient),
             AMQPClass::Basic(Basic::Get(get)) => {
                 let queue = names.queue(cx, get.queue.as_str());
                 let no_ack = get.no_ack;
@@ -73,7 +80,7 @@ impl Consuming {
             AMQPClass::Tx(Tx::Commit(_)) => {
                 // Like an ack, a commit may have taken effect although the connection broke before its answer.
                 let mut settled = Vec::new();
-                for (_, index, how) in self.transaction.iter_mut().flat_map(mem::take) {
+                for UncommittedSettlement { index, how, .. } in self.transaction.iter_mut().flat_map(mem::take) {
                     cx.recording.deliveries[index].settled = Some((cx.now, how));
                     settled.push(index);
                 }
@@ -92,7 +99,7 @@ impl Consuming {
                     self.attach(cx, index, ok.consumer_tag.as_str());
                 }
             }
-            AMQPClass::Basic(Basic::Cancel(cancel)) => self.cancel(cx, cancel, End::Cancelled),
+            AMQPClass::Basic(Basic::Cancel(cancel)) => self.cancel(cx, cancel, EndCause::Cancelled),
             AMQPClass::Tx(Tx::CommitOk(_)) => _ = self.committing.pop_front(),
             AMQPClass::Basic(reply @ (Basic::GetOk(_) | Basic::GetEmpty(_))) => {
                 let Some(index) = self.getting.pop_front() else { return };
@@ -120,16 +127,14 @@ impl Consuming {
         let channel = cx.channel;
         let prefetch = self.prefetch;
         let no_ack = consume.no_ack;
-        let asked = cx.now;
-        let last_delivery = cx.now;
         cx.recording.consumers.push(Consumer {
             channel,
             queue,
             prefetch,
             no_ack,
-            asked,
+            asked: cx.now,
             attached: None,
-            last_delivery,
+            last_delivery: cx.now,
             end: None,
         });
         cx.record(EventKind::Subscribe { channel, queue, prefetch, no_ack });
@@ -147,11 +152,11 @@ impl Consuming {
         cx.record(EventKind::Subscribed { channel: cx.channel, queue: cx.recording.consumers[index].queue });
     }
 
-    fn cancel(&self, cx: &mut Context<'_>, cancel: &basic::Cancel, end: End) {
+    fn cancel(&self, cx: &mut Context<'_>, cancel: &basic::Cancel, end: EndCause) {
         let Some(index) = self.consumers.get(cancel.consumer_tag.as_str()) else { return };
         let Consumer { channel, queue, .. } = cx.recording.consumers[*index];
         cx.record(match end {
-            End::ByClient => EventKind::Cancel { channel, queue },
+            EndCause::ByClient => EventKind::Cancel { channel, queue },
             _ => EventKind::Unsubscribed { channel, queue },
         });
         cx.recording.consumers[*index].end.get_or_insert((cx.now, end));
@@ -195,7 +200,8 @@ impl Consuming {
         if cx.recording.channel(cx.channel).end.is_some() {
             return;
         }
-        let is_known = self.unsettled.contains_key(&tag) || multiple && tag == 0;
+        let covers_all = multiple && tag == 0;
+        let is_known = self.unsettled.contains_key(&tag) || covers_all;
         if !is_known {
             self.after_unknown_tag.get_or_insert_default();
         }
@@ -204,7 +210,7 @@ impl Consuming {
                 doubtful.push(index);
             }
             match &mut self.transaction {
-                Some(transaction) => transaction.push((tag, index, how)),
+                Some(transaction) => transaction.push(UncommittedSettlement { tag, index, how }),
                 None => cx.recording.deliveries[index].settled = Some((cx.now, how)),
             }
         }
@@ -220,7 +226,7 @@ impl Consuming {
         self.getting.drain(..).for_each(|index| cx.recording.gets[index].answered = Some(cx.now));
     }
 
-    pub(super) fn finish(&mut self, cx: &mut Context<'_>, at: Time, end: &End) {
+    pub(super) fn finish(&mut self, cx: &mut Context<'_>, at: Time, end: &EndCause) {
         self.roll_back();
         self.requeue_all(cx);
         for index in self.consumers.values().chain(&self.attaching) {
@@ -229,7 +235,7 @@ impl Consuming {
     }
 
     fn roll_back(&mut self) {
-        self.unsettled.extend(self.transaction.iter_mut().flat_map(mem::take).map(|(tag, index, _)| (tag, index)));
+        self.unsettled.extend(self.transaction.iter_mut().flat_map(mem::take).map(|it| (it.tag, it.index)));
     }
 
     fn requeue_all(&mut self, cx: &mut Context<'_>) {

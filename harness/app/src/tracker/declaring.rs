@@ -22,8 +22,20 @@ const CLASSES: [u16; 2] = [40, 50];
 pub struct Declaring {
     /// The queue that an empty name stands for.
     last_queue: String,
-    /// Requests that the broker can still refuse, each with its `nowait` flag.
-    pending: VecDeque<(usize, bool)>,
+    pending: VecDeque<PendingRequest>,
+}
+
+/// A request that the broker can still refuse.
+struct PendingRequest {
+    /// Its position among the recorded requests.
+    index: usize,
+    nowait: bool,
+}
+
+struct ParsedRequest {
+    /// `None` if the request changes nothing.
+    change: Option<Change>,
+    nowait: bool,
 }
 
 impl Declaring {
@@ -38,8 +50,8 @@ impl Declaring {
             AMQPClass::Exchange(method) => exchange_change(cx, method),
             _ => None,
         };
-        let Some((change, nowait)) = request else { return };
-        self.pending.push_back((cx.recording.requests.len(), nowait));
+        let Some(ParsedRequest { change, nowait }) = request else { return };
+        self.pending.push_back(PendingRequest { index: cx.recording.requests.len(), nowait });
         let client = cx.recording.channel(cx.channel).client;
         let answered = if nowait { cx.now } else { NEVER };
         cx.recording.requests.push(Request { client, change, asked: cx.now, answered, messages: None });
@@ -49,7 +61,8 @@ impl Declaring {
         if !matches!(method, AMQPClass::Queue(_) | AMQPClass::Exchange(_)) {
             return;
         }
-        let Some((index, _)) = std::iter::from_fn(|| self.pending.pop_front()).find(|(_, nowait)| !nowait) else {
+        let answered = std::iter::from_fn(|| self.pending.pop_front()).find(|request| !request.nowait);
+        let Some(PendingRequest { index, .. }) = answered else {
             return;
         };
         cx.recording.requests[index].answered = cx.now;
@@ -69,7 +82,7 @@ impl Declaring {
 
     /// The broker has closed the channel because of a method of this class.
     pub(super) fn refused(&mut self, cx: &mut Context<'_>, class: u16) {
-        for (index, nowait) in self.pending.drain(..) {
+        for PendingRequest { index, nowait } in self.pending.drain(..) {
             let request = &mut cx.recording.requests[index];
             if !nowait {
                 request.change = None;
@@ -79,8 +92,7 @@ impl Declaring {
         }
     }
 
-    /// The change that a request makes, and its `nowait` flag.
-    fn queue_change(&mut self, cx: &mut Context<'_>, method: &Queue) -> Option<(Option<Change>, bool)> {
+    fn queue_change(&mut self, cx: &mut Context<'_>, method: &Queue) -> Option<ParsedRequest> {
         let mut binding = |queue: &ShortString, exchange: &ShortString, key: &ShortString, arguments: &FieldTable| {
             // With an empty queue name, an empty key also stands for the last queue.
             let key =
@@ -102,19 +114,21 @@ impl Declaring {
                     self.last_queue = name.to_owned();
                     self.queue(cx, name)
                 });
-                let durable = declare.durable;
-                let exclusive = declare.exclusive;
-                let auto_delete = declare.auto_delete;
-                let spec = QueueSpec { durable, exclusive, auto_delete, arguments: table(&declare.arguments) };
+                let spec = QueueSpec {
+                    durable: declare.durable,
+                    exclusive: declare.exclusive,
+                    auto_delete: declare.auto_delete,
+                    arguments: table(&declare.arguments),
+                };
                 (Change::DeclareQueue(queue, (!declare.passive).then_some(spec)), declare.nowait)
             }
             _ => return None,
         };
-        Some((Some(change), nowait))
+        Some(ParsedRequest { change: Some(change), nowait })
     }
 }
 
-fn exchange_change(cx: &Context<'_>, method: &Exchange) -> Option<(Option<Change>, bool)> {
+fn exchange_change(cx: &Context<'_>, method: &Exchange) -> Option<ParsedRequest> {
     let binding = |to: &ShortString, from: &ShortString, key: &ShortString, arguments: &FieldTable| {
         Binding::new(
             cx.name(from.as_str()),
@@ -124,7 +138,9 @@ fn exchange_change(cx: &Context<'_>, method: &Exchange) -> Option<(Option<Change
         )
     };
     let (change, nowait) = match method {
-        Exchange::Declare(declare) if declare.passive => return Some((None, declare.nowait)),
+        Exchange::Declare(declare) if declare.passive => {
+            return Some(ParsedRequest { change: None, nowait: declare.nowait });
+        }
         Exchange::Declare(declare) => {
             let spec = ExchangeSpec { kind: declare.kind.to_string(), arguments: table(&declare.arguments) };
             (Change::DeclareExchange(cx.name(declare.exchange.as_str()), spec), declare.nowait)
@@ -138,5 +154,5 @@ fn exchange_change(cx: &Context<'_>, method: &Exchange) -> Option<(Option<Change
         }
         _ => return None,
     };
-    Some((Some(change), nowait))
+    Some(ParsedRequest { change: Some(change), nowait })
 }

@@ -6,11 +6,10 @@ use amq_protocol::protocol::{AMQPClass, basic::AMQPMethod as Basic, tx::AMQPMeth
 use bytes::Bytes;
 use ferret_events::{ChannelId, QueueId};
 use ferret_model::MessageCounter::{self, Acked, Confirmed, Delivered, Published};
-use warren::amqp::codec::{self, FrequentMethod};
+use warren_codec::{self as codec, FrequentMethod};
 
-use super::{FIXED_BYTES, METHOD, Tracker, covered_tags, parts};
+use super::{FIXED_BYTES, METHOD, RawFrame, Tracker, covered_tags};
 use crate::{
-    mark,
     proxy::relay::Side,
     recording::{Address, Name},
 };
@@ -34,7 +33,7 @@ impl PendingEvent {
 impl Tracker {
     /// Returns the events of a command. An ack with `multiple` has one for each message.
     pub fn events_of(&self, from: Side, frames: &[Bytes]) -> Vec<PendingEvent> {
-        let (kind, number, payload) = parts(&frames[0]);
+        let RawFrame { kind, channel: number, payload } = RawFrame::of(&frames[0]);
         let Some(open) = self.channels.get(&number).filter(|_| kind == METHOD) else { return Vec::new() };
         let recording = self.recorder.read();
         let event = |kind, publish: Option<usize>, queue, redelivered| {
@@ -43,8 +42,9 @@ impl Tracker {
         };
         let confirm = |index: &usize| event(Confirmed, Some(*index), None, false);
         let delivery = |queue, redelivered| {
-            let marked = frames.get(1).and_then(|header| mark::take(parts(header).2.get(FIXED_BYTES..)?));
-            vec![event(Delivered, marked.and_then(|(mark, _)| self.recorder.publish_of(mark)), queue, redelivered)]
+            let properties = frames.get(1).and_then(|header| RawFrame::of(header).payload.get(FIXED_BYTES..));
+            let publish = properties.and_then(|properties| self.recorder.publish_marked_in(properties));
+            vec![event(Delivered, publish, queue, redelivered)]
         };
         match (from, FrequentMethod::parse(payload)) {
             (Side::Client, Some(FrequentMethod::Publish { exchange, key, .. })) => {
@@ -87,16 +87,16 @@ impl Tracker {
     /// Returns the channel and the tag of each active consumer of `queue`, or of any queue.
     pub fn consumers(&self, queue: Option<&str>) -> Vec<(u16, String)> {
         let recording = self.recorder.read();
-        let is_wanted = |(tag, index): &(&String, &usize)| {
-            let consumer = &recording.consumers[**index];
-            !tag.is_empty()
-                && consumer.attached.is_some()
-                && consumer.end.is_none()
-                && queue.is_none_or(|name| *recording.queue(consumer.queue).name == *name)
+        let is_wanted = |tag: &str, index: usize| {
+            let consumer = &recording.consumers[index];
+            let is_active = consumer.attached.is_some() && consumer.end.is_none();
+            let is_of_queue = queue.is_none_or(|name| *recording.queue(consumer.queue).name == *name);
+            !tag.is_empty() && is_active && is_of_queue
         };
         let open = self.channels.iter().filter(|(_, open)| recording.channel(open.id).end.is_none());
         open.flat_map(|(number, open)| {
-            open.consuming.consumers.iter().filter(is_wanted).map(|(tag, _)| (*number, tag.clone()))
+            let wanted = open.consuming.consumers.iter().filter(|(tag, index)| is_wanted(tag, **index));
+            wanted.map(|(tag, _)| (*number, tag.clone()))
         })
         .collect()
     }

@@ -11,7 +11,7 @@ use ferret_events::{Nanos, PublishOutcome};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Context, take_tags};
-use crate::recording::{Address, Answer, Body, End, Publish, Seen};
+use crate::recording::{Address, Answer, Body, EndCause, Publish, Seen};
 
 /// Reports show this much of a body.
 const PREVIEW_BYTES: usize = 40;
@@ -136,10 +136,10 @@ impl Publishing {
         }
     }
 
-    pub(super) fn finish(&mut self, cx: &mut Context<'_>, end: &End) {
+    pub(super) fn finish(&mut self, cx: &mut Context<'_>, end: &EndCause) {
         let Self { unconfirmed, committing, transaction, .. } = mem::take(self);
         answer(cx, unconfirmed.into_values().chain(committing.into_iter().flatten()), Answer::Interrupted);
-        let uncommitted = if *end == End::ByClient { Answer::RolledBack } else { Answer::Interrupted };
+        let uncommitted = if *end == EndCause::ByClient { Answer::RolledBack } else { Answer::Interrupted };
         answer(cx, transaction.unwrap_or_default(), uncommitted);
     }
 }
@@ -154,7 +154,7 @@ fn answer(cx: &mut Context<'_>, publishes: impl IntoIterator<Item = usize>, answ
         let publish = &mut cx.recording.publishes[index];
         publish.answer = Some((cx.now, answer));
         // A returned message is confirmed too, but the return is its outcome.
-        if !(publish.returned && publish.mandatory) {
+        if !publish.was_returned_to_publisher() {
             cx.recording.seen.push((Nanos(cx.now), Seen::Outcome { index, outcome }));
         }
     }

@@ -54,7 +54,7 @@ pub struct LocalChild {
     watchdog: Child,
     /// The environment entry of [`MARK`].
     mark: String,
-    pipes: Vec<(Rc<OutputPipe>, AbortHandle)>,
+    pipes: Vec<PipeTask>,
 }
 
 impl LocalChild {
@@ -118,7 +118,7 @@ impl ferret_app::Child for LocalChild {
 
     fn status(&self) -> Option<ExitStatus> {
         let status = self.child.borrow_mut().try_wait().ok().flatten()?;
-        self.pipes.iter().for_each(|(pipe, _)| _ = pipe.read());
+        self.pipes.iter().for_each(|reading| _ = reading.pipe.read());
         Some(status)
     }
 
@@ -132,8 +132,10 @@ impl Drop for LocalChild {
     fn drop(&mut self) {
         ferret_app::Child::signal(self, ferret_app::Signal::Kill);
         // Both may have exited already.
-        let _ = (self.watchdog.kill(), self.watchdog.wait(), self.child.get_mut().wait());
-        self.pipes.iter().for_each(|(_, task)| task.abort());
+        let _ = self.watchdog.kill();
+        let _ = self.watchdog.wait();
+        let _ = self.child.get_mut().wait();
+        self.pipes.iter().for_each(|reading| reading.task.abort());
     }
 }
 
@@ -163,9 +165,15 @@ struct OutputPipe {
     echo: Echo,
 }
 
+/// A pipe, and the task that reads it.
+struct PipeTask {
+    pipe: Rc<OutputPipe>,
+    task: AbortHandle,
+}
+
 impl OutputPipe {
     /// Returns the end for the command, and the other end with the task that reads it.
-    fn open(sink: &OutputSink, echo: Echo) -> io::Result<(io::PipeWriter, (Rc<Self>, AbortHandle))> {
+    fn open(sink: &OutputSink, echo: Echo) -> io::Result<(io::PipeWriter, PipeTask)> {
         let (reader, writer) = io::pipe()?;
         let pipe =
             Rc::new(Self { reader: Receiver::from_owned_fd(OwnedFd::from(reader))?, sink: Rc::clone(sink), echo });
@@ -176,7 +184,7 @@ impl OutputPipe {
                 tokio::task::yield_now().await;
             }
         });
-        Ok((writer, (pipe, task)))
+        Ok((writer, PipeTask { pipe, task }))
     }
 
     /// Empties the pipe, without blocking.

@@ -15,6 +15,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, sync::oneshot};
 
+use super::step::StepError;
 use crate::real::spawn;
 
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -30,14 +31,22 @@ pub enum ControlRequest {
     End,
 }
 
-/// The JSON reply to a control request, or the reason why the request is invalid.
-pub type Answer = Result<Value, String>;
+/// The JSON reply to a control request, or the reason why the request is refused.
+pub type Answer = Result<Value, StepError>;
 
-/// Sends the reply to the HTTP handler. The outer error is a failure that aborts the run.
-type ReplySender = oneshot::Sender<Result<Answer, String>>;
+pub enum Reply {
+    Answer(Answer),
+    /// The request has aborted the run, with this message.
+    Aborted(String),
+}
 
-/// The unanswered requests, each with its reply channel.
-type PendingRequests = Rc<RefCell<Vec<(ControlRequest, ReplySender)>>>;
+pub struct PendingRequest {
+    pub request: ControlRequest,
+    /// Sends the reply to the HTTP handler.
+    pub responder: oneshot::Sender<Reply>,
+}
+
+type PendingRequests = Rc<RefCell<Vec<PendingRequest>>>;
 
 pub struct Control {
     /// `http://127.0.0.1:PORT`.
@@ -75,7 +84,7 @@ impl Control {
     }
 
     /// Removes and returns the oldest pending request.
-    pub fn next(&self) -> Option<(ControlRequest, ReplySender)> {
+    pub fn next(&self) -> Option<PendingRequest> {
         let mut waiting = self.waiting.borrow_mut();
         (!waiting.is_empty()).then(|| waiting.remove(0))
     }
@@ -111,12 +120,12 @@ async fn respond(request: Request<Incoming>, host: &str, waiting: &PendingReques
         refused.headers_mut().extend(allowed.as_str().parse().map(|allowed| (ALLOW, allowed)));
         return refused;
     }
-    let (sender, answer) = oneshot::channel();
-    waiting.borrow_mut().push((command, sender));
+    let (responder, answer) = oneshot::channel();
+    waiting.borrow_mut().push(PendingRequest { request: command, responder });
     match answer.await {
-        Ok(Ok(Ok(answer))) => reply(StatusCode::OK, &answer),
-        Ok(Ok(Err(why))) => reply(StatusCode::UNPROCESSABLE_ENTITY, &json!({ "error": why })),
-        Ok(Err(why)) => reply(StatusCode::INTERNAL_SERVER_ERROR, &json!({ "error": why })),
+        Ok(Reply::Answer(Ok(answer))) => reply(StatusCode::OK, &answer),
+        Ok(Reply::Answer(Err(why))) => reply(StatusCode::UNPROCESSABLE_ENTITY, &json!({ "error": why.to_string() })),
+        Ok(Reply::Aborted(why)) => reply(StatusCode::INTERNAL_SERVER_ERROR, &json!({ "error": why })),
         Err(_) => reply(StatusCode::SERVICE_UNAVAILABLE, &json!({ "error": "the run is over" })),
     }
 }

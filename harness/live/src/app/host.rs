@@ -9,12 +9,12 @@ use std::{
     time::Duration,
 };
 
-use ferret_app::{Child, Host, Launch, Network, PolicyWatch, Stream, Variables, amqp_variables, proxy::Proxy};
+use ferret_app::{
+    Child, Host, Launch, Network, Stream, Variables, amqp_variables, internal::PolicyWatch, proxy::Proxy,
+};
+use ferret_engine::{Backend, Faults, LocalBoxFuture, PhaseResult, Scheduler, WorkloadState};
 use ferret_events::{History, nanos, recorder::Recorder};
-use ferret_reports::FaultRecord;
-use ferret_run::engine::{Backend, Faults, PhaseResult, Scheduler};
-use ferret_sim::LocalBoxFuture;
-use ferret_workload::WorkloadState;
+use ferret_record::FaultRecord;
 use serde_json::Value;
 use tokio::net::TcpStream;
 use warren_platform::NodeId;
@@ -58,15 +58,19 @@ impl LiveHost {
     fn listen(&self, proxy: &Proxy, node: NodeId) -> io::Result<u16> {
         let mut listener = self.backend.cluster.open_port(node)?;
         let port = listener.number();
-        let shared = (proxy.clone(), self.network(), self.tls.clone());
+        let proxy = proxy.clone();
+        let network = self.network();
+        let tls = self.tls.clone();
         spawn(async move {
-            while let Ok((client, from)) = listener.accept(|| shared.0.port_is_closed()).await {
-                let (proxy, network, tls) = shared.clone();
+            while let Ok((client, from)) = listener.accept(|| proxy.port_is_closed()).await {
+                let proxy = proxy.clone();
+                let network = Rc::clone(&network);
+                let tls = tls.clone();
                 spawn(async move {
                     // This fails only for a closed stream, which the first read reports.
                     let _ = client.set_nodelay(true);
                     let find_process = move || process::connected(from.port(), port);
-                    proxy.serve(tls.accept(client).await, (network, node), find_process).await;
+                    proxy.relay(tls.accept(client).await, network, node, find_process).await;
                 });
             }
         });
@@ -105,10 +109,10 @@ impl Host for LiveHost {
             endpoints.values().zip(&ports).map(|(it, port)| it.url(&format!("127.0.0.1:{port}"))).collect();
         let secure: Vec<String> = urls.iter().map(|url| url.replacen("amqp://", "amqps://", 1)).collect();
         let mut variables = amqp_variables(&urls, ports[0]);
-        let values =
-            [secure[0].clone(), secure.join(","), self.tls.authority.display().to_string(), self.control_url.clone()];
-        variables
-            .extend(["AMQPS_URL", "AMQPS_URLS", "AMQPS_CA", "FERRET_URL"].map(str::to_owned).into_iter().zip(values));
+        variables.insert("AMQPS_URL".to_owned(), secure[0].clone());
+        variables.insert("AMQPS_URLS".to_owned(), secure.join(","));
+        variables.insert("AMQPS_CA".to_owned(), self.tls.authority.display().to_string());
+        variables.insert("FERRET_URL".to_owned(), self.control_url.clone());
         Ok(variables)
     }
 

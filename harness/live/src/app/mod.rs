@@ -19,9 +19,9 @@ use std::{
     time::Duration,
 };
 
-use ferret_app::{AppRun, Attached, Judged, check_programs, find_program, mask_urls_in};
+use ferret_app::{AppRun, Attached, Judged, find_program, internal::check_programs, mask_urls_in};
+use ferret_engine::{progress::Progress, run_phases};
 use ferret_model::Scenario;
-use ferret_run::{engine::run_phases, progress::Progress};
 
 use self::{control::Control, host::LiveHost, session::Session, tls::Tls};
 use super::{Broker, LiveError, backend::LiveBackend};
@@ -53,10 +53,11 @@ pub fn check_commands(scenario: &Scenario, app: Option<&App<'_>>) -> Result<(), 
 }
 
 /// Runs the application under the timeline of the backend's scenario, and judges the run. Returns the healed backend.
-pub async fn play(
+pub async fn run_application(
     backend: LiveBackend,
     seed: u64,
-    (broker, folder): (&Broker, &Path),
+    broker: &Broker,
+    folder: &Path,
     app: Option<&App<'_>>,
     stop: &AtomicBool,
 ) -> Result<(Judged, LiveBackend), LiveError> {

@@ -2,7 +2,7 @@
 
 use std::{mem, time::Duration};
 
-use ferret_app::PolicyWatch;
+use ferret_app::internal::PolicyWatch;
 
 use crate::{
     management::Management,
@@ -31,7 +31,8 @@ pub(super) async fn watch(management: Management, is_shared: bool, mut watch: Po
         // A client can set a policy, publish a batch and remove the policy, all within one interval.
         let was_idle = mem::replace(&mut publishes, watch.publishes()) == publishes;
         let began = now();
-        while began.elapsed() < interval && !(was_idle && watch.publishes() > publishes) {
+        let has_resumed = || was_idle && watch.publishes() > publishes;
+        while began.elapsed() < interval && !has_resumed() {
             sleep(if was_idle { REACTION_TIME } else { interval }).await;
         }
     }

@@ -3,18 +3,15 @@
 use std::time::Duration;
 
 use ferret_app::{AppRun, Ending, Host, Judged};
+use ferret_engine::{Backend, Faults, Halt, PhaseResult, RawRun, RunOptions, Workload};
 use ferret_model::{Action, Partition, Scenario};
-use ferret_reports::InvariantVerdict;
-use ferret_run::{
-    RawRun, RunOptions,
-    engine::{Backend, Faults, Halt, PhaseResult, Workload},
-};
+use ferret_record::InvariantVerdict;
 use serde_json::{Value, json};
 
 use super::{
-    control::{Answer, Control, ControlRequest},
+    control::{Answer, Control, ControlRequest, PendingRequest, Reply},
     host::LiveHost,
-    step,
+    step::{self, StepError},
 };
 use crate::{Broker, LiveError, backend::POLL_INTERVAL, real};
 
@@ -37,14 +34,14 @@ impl Workload<LiveHost> for Session<'_> {
     async fn load(&mut self, host: &mut LiveHost) -> PhaseResult<LiveError> {
         loop {
             self.run.run_load(host).await?;
-            let Some((request, responder)) = self.control.next() else { break };
+            let Some(PendingRequest { request, responder }) = self.control.next() else { break };
             let is_last = request == ControlRequest::End;
             // A send fails if the caller has disconnected.
             match self.handle_request(host, request).await {
-                Ok(answer) => _ = responder.send(Ok(answer)),
+                Ok(answer) => _ = responder.send(Reply::Answer(answer)),
                 Err(Halt::Interrupted) => break,
                 Err(Halt::Failed(error)) => {
-                    let _ = responder.send(Err(error.to_string()));
+                    let _ = responder.send(Reply::Aborted(error.to_string()));
                     // Lets the HTTP task write the response before the runtime shuts down.
                     real::sleep(POLL_INTERVAL).await;
                     return Err(error.into());
@@ -104,24 +101,24 @@ impl Session<'_> {
             !matches!(step.action, Action::Heal | Action::Partition(Partition::Ring) | Action::Client { .. });
         // A restart is preceded by a kill that only makes the timeline valid.
         let drawn = scenario.draw(self.seed).into_iter().find(|drawn| drawn.step + 1 == scenario.steps.len());
-        let Some(drawn) = drawn else { return Ok(Err("the step begins after the end of the run".to_owned())) };
+        let Some(drawn) = drawn else { return Ok(Err(StepError::TooLate)) };
         let fault = host.scheduler().add((step, details), drawn);
 
         // The fault must be in effect, or armed, when the application gets the response.
         let has_begun = |host: &LiveHost| waits_for_event || host.backend.injector.has_begun(fault);
-        self.run.wait(host, (FAULT_START_TIMEOUT, Faults::On), |_, host| has_begun(host)).await?;
+        self.run.wait_until(host, FAULT_START_TIMEOUT, Faults::On, |_, host| has_begun(host)).await?;
         let record = host.scheduler().record(fault).clone();
         let refusal = if waits_for_event {
             return Ok(Ok(json!({ "fault": written, "armed": true })));
         } else if !has_begun(host) {
-            Some("the fault did not start: the queue's leader is unknown".to_owned())
+            Some(StepError::UnknownLeader)
         } else if names_nodes && record.nodes.is_empty() {
-            Some("the fault hit no node: its queue has no leader. Has a client declared the queue?".to_owned())
+            Some(StepError::NoTarget)
         } else if targets_process {
-            (record.ended_ns.is_some() && !record.bit).then(|| format!("it did {}", record.effect))
+            (record.ended_ns.is_some() && !record.bit).then(|| StepError::NoEffect { effect: record.effect.clone() })
         } else {
-            let nothing = host.backend.injector.end_if_ineffective(fault, &mut host.backend.cluster)?;
-            nothing.map(|nothing| format!("it did {nothing}"))
+            let effect = host.backend.injector.end_if_ineffective(fault, &mut host.backend.cluster)?;
+            effect.map(|effect| StepError::NoEffect { effect })
         };
         Ok(refusal
             .inspect(|_| host.scheduler().withdraw(fault))
@@ -132,7 +129,7 @@ impl Session<'_> {
     pub fn judge(&self, host: &LiveHost, interim: Option<Ending>) -> Judged {
         let (history, faults) = host.snapshot();
         let raw = RawRun { history, faults, from_outside: true, ..RawRun::default() };
-        let mut judged = self.run.judge(raw, (self.seed, &RunOptions::default()), interim);
+        let mut judged = self.run.evaluate(raw, self.seed, &RunOptions::default(), interim);
         judged.output.record.broker = Some(host.backend.broker.clone());
         judged.output.record.timeline.leaders = host.backend.leaders.since(host.backend.zero);
         host.backend.standstills.explain(&mut judged.output.record, host.backend.zero);

@@ -82,7 +82,12 @@ pub(super) fn changes(journal: &[u8], now: u64) -> Vec<Change<'_>> {
         rest = tail;
         // Zeros may be a hole or preallocated space, where a write allocates blocks.
         let allocates = || at + bytes > length || old.iter().all(|byte| *byte == 0);
-        if kind == entry::TRUNCATE || kind == entry::WRITE && allocates() {
+        let resizes = match kind {
+            entry::TRUNCATE => true,
+            entry::WRITE => allocates(),
+            _ => false,
+        };
+        if resizes {
             resized.insert(inode, offset);
         }
         let extent = Extent { at, bytes, length, old };

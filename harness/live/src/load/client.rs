@@ -19,7 +19,27 @@ pub const BODY_BYTES_MIN: usize = 8;
 /// The timestamp of backlog messages, whose latency is not measured.
 const NO_TIMESTAMP: u64 = u64::MAX;
 
-pub(super) type Client = Pin<Box<dyn Future<Output = Result<(), String>>>>;
+/// Why a connection of the benchmark failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ClientError {
+    #[error("{reason}")]
+    Connect { reason: String },
+    /// The broker closed the connection or the channel.
+    #[error("{reason}")]
+    Closed { reason: String },
+    /// The broker refused to declare or delete a queue.
+    #[error("{reason}")]
+    Refused { reason: String },
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
+pub(super) async fn connect(platform: &RealPlatform, url: &str, setup: &LinkSetup) -> Result<NativeLink, ClientError> {
+    NativeLink::open(platform, url, setup).await.map_err(|reason| ClientError::Connect { reason })
+}
+
+pub(super) type Client = Pin<Box<dyn Future<Output = Result<(), ClientError>>>>;
 
 /// The workload of one publisher.
 #[derive(Clone, Copy)]
@@ -34,13 +54,13 @@ pub(super) struct PublisherLoad {
 }
 
 /// Runs all clients concurrently, and returns at the first error.
-pub(super) async fn run_all(clients: Vec<Client>) -> Result<(), String> {
-    let mut running: tokio::task::JoinSet<Result<(), String>> = tokio::task::JoinSet::new();
+pub(super) async fn run_all(clients: Vec<Client>) -> Result<(), ClientError> {
+    let mut running: tokio::task::JoinSet<Result<(), ClientError>> = tokio::task::JoinSet::new();
     for client in clients {
         running.spawn_local(client);
     }
     while let Some(ended) = running.join_next().await {
-        ended.map_err(|error| error.to_string())??;
+        ended??;
     }
     Ok(())
 }
@@ -50,10 +70,10 @@ pub(super) async fn publish(
     platform: RealPlatform,
     url: String,
     setup: LinkSetup,
-    tally: Rc<LoadStats>,
+    stats: Rc<LoadStats>,
     work: PublisherLoad,
-) -> Result<(), String> {
-    let mut link = NativeLink::open(&platform, &url, &setup).await?;
+) -> Result<(), ClientError> {
+    let mut link = connect(&platform, &url, &setup).await?;
     let route = Route { exchange: String::new(), key: setup.queue, mandatory: false };
     let mut body = vec![b'.'; work.body.max(BODY_BYTES_MIN)];
     // The scheduled send time of each unconfirmed publish. The first entry has the delivery tag `settled + 1`.
@@ -63,11 +83,12 @@ pub(super) async fn publish(
     let mut sent = 0_u64;
     let mut blocked: Option<Duration> = None;
     let mut blocked_for = Duration::ZERO;
-    tally.start().await;
+    stats.start().await;
     loop {
-        let now = tally.elapsed();
-        let over = work.until.is_some_and(|until| now >= until);
-        if over || (work.messages == Some(sent) && waiting == 0) {
+        let now = stats.elapsed();
+        let is_over = work.until.is_some_and(|until| now >= until);
+        let has_finished = work.messages == Some(sent) && waiting == 0;
+        if is_over || has_finished {
             break;
         }
         let may_send = |waiting: usize, sent: u64| {
@@ -80,8 +101,8 @@ pub(super) async fn publish(
             body[..BODY_BYTES_MIN].copy_from_slice(&stamp.to_le_bytes());
             link.publish(&route, persistent(), &body);
             unconfirmed.push_back(Some(due));
-            waiting = waiting + 1;
-            sent = sent + 1;
+            waiting += 1;
+            sent += 1;
         }
         let next = due(sent).filter(|_| may_send(waiting, sent)).or(work.until).unwrap_or(Duration::MAX);
         let event = tokio::select! {
@@ -95,8 +116,8 @@ pub(super) async fn publish(
                 if let Some(due) = slot.and_then(Option::take) {
                     waiting -= 1;
                     match outcome {
-                        PublishOutcome::Confirmed => tally.confirmed(tally.elapsed(), due),
-                        _ => tally.refused(),
+                        PublishOutcome::Confirmed => stats.confirmed(stats.elapsed(), due),
+                        _ => stats.refused(),
                     }
                 }
                 while unconfirmed.front() == Some(&None) {
@@ -104,17 +125,17 @@ pub(super) async fn publish(
                     settled += 1;
                 }
             }
-            LinkEvent::Blocked => blocked = blocked.or(Some(tally.elapsed())),
+            LinkEvent::Blocked => blocked = blocked.or(Some(stats.elapsed())),
             LinkEvent::Unblocked => {
-                blocked_for += blocked.take().map_or(Duration::ZERO, |since| tally.elapsed() - since);
+                blocked_for += blocked.take().map_or(Duration::ZERO, |since| stats.elapsed() - since);
             }
-            LinkEvent::Closed(reason) | LinkEvent::ChannelClosed(reason) => return Err(reason),
+            LinkEvent::Closed(reason) | LinkEvent::ChannelClosed(reason) => return Err(ClientError::Closed { reason }),
             _ => {}
         }
     }
-    let now = tally.elapsed();
-    unconfirmed.into_iter().flatten().for_each(|due| tally.unconfirmed_at_end(now, due));
-    tally.blocked_for(blocked_for + blocked.map_or(Duration::ZERO, |since| now - since));
+    let now = stats.elapsed();
+    unconfirmed.into_iter().flatten().for_each(|due| stats.unconfirmed_at_end(now, due));
+    stats.blocked_for(blocked_for + blocked.map_or(Duration::ZERO, |since| now - since));
     Ok(())
 }
 
@@ -123,14 +144,14 @@ pub(super) async fn consume(
     platform: RealPlatform,
     url: String,
     setup: LinkSetup,
-    tally: Rc<LoadStats>,
+    stats: Rc<LoadStats>,
     until: Duration,
-) -> Result<(), String> {
-    let mut link = NativeLink::open(&platform, &url, &setup).await?;
-    tally.start().await;
+) -> Result<(), ClientError> {
+    let mut link = connect(&platform, &url, &setup).await?;
+    stats.start().await;
     link.consume(0, &setup.queue, false);
     loop {
-        let now = tally.elapsed();
+        let now = stats.elapsed();
         let event = tokio::select! {
             biased;
             event = link.next() => event,
@@ -140,13 +161,13 @@ pub(super) async fn consume(
             LinkEvent::Delivered(message) => {
                 link.settle(message.tag, Settle::Ack { multiple: false });
                 let stamp = message.body.first_chunk::<BODY_BYTES_MIN>().map(|stamp| u64::from_le_bytes(*stamp));
-                tally
-                    .delivered(tally.elapsed(), stamp.filter(|stamp| *stamp != NO_TIMESTAMP).map(Duration::from_nanos));
+                stats
+                    .delivered(stats.elapsed(), stamp.filter(|stamp| *stamp != NO_TIMESTAMP).map(Duration::from_nanos));
             }
-            LinkEvent::Closed(reason) | LinkEvent::ChannelClosed(reason) => return Err(reason),
+            LinkEvent::Closed(reason) | LinkEvent::ChannelClosed(reason) => return Err(ClientError::Closed { reason }),
             _ => {}
         }
-        if tally.elapsed() >= until {
+        if stats.elapsed() >= until {
             return Ok(());
         }
     }

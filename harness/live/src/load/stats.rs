@@ -65,11 +65,16 @@ impl Series {
         })
     }
 
-    /// Returns the event count of each whole second, and the longest gap in nanoseconds. The gap after the last event
-    /// counts too.
-    fn finish(&mut self, duration: Duration) -> (Vec<u64>, u64) {
-        self.seconds.resize(duration.as_secs() as usize, 0);
-        (self.seconds.clone(), nanos(self.gap.max(duration.saturating_sub(self.last))))
+    /// Returns the event count of each whole second within `duration`.
+    fn per_second(&self, duration: Duration) -> Vec<u64> {
+        let mut seconds = self.seconds.clone();
+        seconds.resize(duration.as_secs() as usize, 0);
+        seconds
+    }
+
+    /// Returns the longest gap. The gap between the last event and the end of `duration` counts too.
+    fn longest_gap_ns(&self, duration: Duration) -> u64 {
+        nanos(self.gap.max(duration.saturating_sub(self.last)))
     }
 }
 
@@ -130,10 +135,14 @@ impl LoadStats {
     /// Writes the results into `turn`. `duration` is the length of the measurement.
     pub(super) fn fill(&self, turn: &mut LoadRound, duration: Duration) {
         turn.duration_ns = nanos(duration);
-        (turn.confirmed, turn.confirm_gap_ns) = self.confirms.borrow_mut().finish(duration);
-        (turn.delivered, turn.delivery_gap_ns) = self.deliveries.borrow_mut().finish(duration);
-        turn.confirm = self.confirms.borrow().latency();
-        turn.end_to_end = self.deliveries.borrow().latency();
+        let confirms = self.confirms.borrow();
+        turn.confirmed = confirms.per_second(duration);
+        turn.confirm_gap_ns = confirms.longest_gap_ns(duration);
+        turn.confirm = confirms.latency();
+        let deliveries = self.deliveries.borrow();
+        turn.delivered = deliveries.per_second(duration);
+        turn.delivery_gap_ns = deliveries.longest_gap_ns(duration);
+        turn.end_to_end = deliveries.latency();
         turn.blocked_ns = nanos(self.blocked.get());
         turn.refused = self.refused.get();
     }

@@ -90,7 +90,7 @@ impl Tracker {
     }
 
     fn read_log_line(&mut self, node: NodeId, line: &str) {
-        let Some((timestamp, vhost, queue)) = election(line) else { return };
+        let Some(Election { timestamp, vhost, queue }) = election(line) else { return };
         let last = self.elections.entry((vhost.to_owned(), queue.to_owned())).or_default();
         if last.as_str() <= timestamp {
             timestamp.clone_into(last);
@@ -109,11 +109,11 @@ impl Tracker {
             let mut voters: Vec<NodeId> = leader.into_iter().chain(others).collect();
             voters.sort_unstable();
             voters.dedup();
-            let key = (row.vhost, row.name);
-            if !self.elections.contains_key(&key) {
-                self.update(&key.0, &key.1, leader, voters);
+            let has_logged_election = self.elections.contains_key(&(row.vhost.clone(), row.name.clone()));
+            if !has_logged_election {
+                self.update(&row.vhost, &row.name, leader, voters);
             } else if !row.members.is_empty() {
-                self.update(&key.0, &key.1, None, voters);
+                self.update(&row.vhost, &row.name, None, voters);
             }
         }
         stale.is_empty()
@@ -129,12 +129,18 @@ impl Tracker {
     }
 }
 
-/// The timestamp, virtual host and queue of a log line in which a node becomes a leader.
-fn election(line: &str) -> Option<(&str, &str, &str)> {
+struct Election<'a> {
+    timestamp: &'a str,
+    vhost: &'a str,
+    queue: &'a str,
+}
+
+/// Parses a log line in which a node becomes a leader.
+fn election(line: &str) -> Option<Election<'_>> {
     let (subject, _) = line.split_once("': candidate -> leader in term")?;
     let (timestamp, subject) = subject.split_once("queue '")?;
     let (queue, vhost) = subject.rsplit_once("' in vhost '")?;
-    Some((timestamp, vhost, queue))
+    Some(Election { timestamp, vhost, queue })
 }
 
 /// Parses a name such as `n2@localhost`.

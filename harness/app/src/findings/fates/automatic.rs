@@ -9,9 +9,9 @@ use ferret_events::ChannelId;
 
 use super::table::Exposure;
 use crate::{
-    intervals::LAG,
+    intervals::TRANSIT_TIME_MAX,
     ledger::Evidence,
-    recording::{Delivery, End, Exit, ExitCause, SECOND, Time},
+    recording::{Delivery, EndCause, Exit, ExitCause, SECOND, Time},
 };
 
 const PROCESSING_TIME: Time = SECOND;
@@ -29,14 +29,16 @@ impl AutomaticAcks {
         let mut exposures = BTreeMap::new();
         for (channel, deliveries) in by_channel {
             let end = recording.channel(channel).end.as_ref();
-            let cut = end.filter(|(_, end)| *end == End::ConnectionLost).map(|(at, _)| *at);
+            let cut = end.filter(|(_, end)| *end == EndCause::ConnectionLost).map(|(at, _)| *at);
             let exit = recording.next_exit(channel, deliveries[0].at).filter(|exit| exit.at <= ended);
             let killed = exit.filter(|exit| exit.cause.is_abrupt()).map(|exit| exit.at);
             // A consumer that exits in order can still drop what its library has buffered. A get buffers nothing.
             let is_orderly = |exit: &Exit| matches!(exit.cause, ExitCause::Stopped | ExitCause::Finished);
             let stopped = exit.filter(|exit| is_orderly(exit) && !deliveries[0].by_get).map(|exit| exit.at);
             // A channel that the client had closed before its exit holds no more work.
-            let was_open = |at: Time| end.is_none_or(|(closed, end)| *end != End::ByClient || closed + LAG >= at);
+            let was_open = |at: Time| {
+                end.is_none_or(|(closed, end)| *end != EndCause::ByClient || closed + TRANSIT_TIME_MAX >= at)
+            };
             let mut finished = 0;
             for (position, delivery) in deliveries.iter().enumerate() {
                 finished = finished.max(delivery.at) + PROCESSING_TIME;

@@ -7,10 +7,11 @@ use ferret_events::{ChannelId, QueueId};
 use super::table::{Consumer, Holding, NoConsumer, Situation};
 use crate::{
     findings::{Conclusion, Wait, recovery::AbandonedQueues},
-    intervals::LAG,
+    intervals::TRANSIT_TIME_MAX,
     ledger::{Account, Entry, Evidence, Ledger, Outcome},
     message::Table,
-    recording::{Delivery, End, ExitCause, Process, Time},
+    recording::{Delivery, EndCause, ExitCause, Process, Time},
+    topology::Window,
 };
 
 /// A queue that the application reads.
@@ -125,7 +126,9 @@ impl<'a> Leftovers<'a> {
         let Conclusion { ending, wait, recent_from, .. } = *self.conclusion;
         // The setup may publish the application's input, but a check comes too late for that.
         let is_of_tool = !recording.connection(account.publish.channel).is_of_application();
-        if account.publish.at >= ending.at || is_of_tool && account.publish.at >= recent_from {
+        let is_recent = account.publish.at >= recent_from;
+        let is_from_check = is_of_tool && is_recent;
+        if account.publish.at >= ending.at || is_from_check {
             return Situation::InFlight;
         }
         if was_ack_lost(account, queue, self.evidence) {
@@ -134,7 +137,6 @@ impl<'a> Leftovers<'a> {
         if let Some(held) = self.held(account, queue) {
             return held;
         }
-        let is_recent = account.publish.at >= recent_from;
         match self.readers.get(&queue) {
             Some(Readers { state: Consumer::Running | Consumer::Released, .. }) if is_recent => Situation::InFlight,
             Some(Readers { state: Consumer::Running, held: Some(_), .. }) => Situation::Held(Holding::Behind, wait),
@@ -152,7 +154,7 @@ impl<'a> Leftovers<'a> {
     /// Returns whether the message was published just before Ferret stopped the load that consumed its queue.
     fn came_after_exit(&self, account: &Account<'_>, channel: ChannelId) -> bool {
         let exit = self.evidence.recording.next_exit(channel, account.publish.at);
-        exit.is_some_and(|exit| exit.cause == ExitCause::Retired && exit.at <= account.publish.at + LAG)
+        exit.is_some_and(|exit| exit.cause == ExitCause::Retired && exit.at <= account.publish.at + TRANSIT_TIME_MAX)
     }
 
     fn without_consumer(&self, account: &Account<'_>, entry: &Entry) -> NoConsumer {
@@ -191,7 +193,7 @@ impl<'a> Leftovers<'a> {
 pub fn was_ack_lost(account: &Account<'_>, queue: QueueId, evidence: &Evidence<'_>) -> bool {
     let recording = evidence.recording;
     account.consumed_from(queue, recording).next_back().is_some_and(|last| {
-        let was_refused = matches!(recording.channel(last.channel).end, Some((_, End::ChannelError { .. })));
+        let was_refused = matches!(recording.channel(last.channel).end, Some((_, EndCause::ChannelError { .. })));
         last.acked().is_some() && !was_refused
     })
 }
@@ -203,7 +205,7 @@ fn dead_letter_queues(evidence: &Evidence<'_>, at: Time) -> BTreeSet<QueueId> {
         let rules = evidence.topology.rules(queue, at);
         if let Some(exchange) = &rules.dead_letter_exchange {
             let key = rules.dead_letter_key.as_deref().unwrap_or(&name.name);
-            targets.extend(evidence.topology.route(exchange, &[key], &Table::new(), (at, at)).queues.into_keys());
+            targets.extend(evidence.topology.route(exchange, &[key], &Table::new(), Window::at(at)).queues.into_keys());
         }
     }
     targets

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use ferret_events::QueueId;
 use ferret_model::findings::Severity;
-use ferret_reports::{InvariantResult, InvariantVerdict};
+use ferret_record::{InvariantResult, InvariantVerdict};
 
 pub(super) use self::{
     automatic::automatic_deliveries,

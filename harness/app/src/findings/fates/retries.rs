@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::table::Retry;
 use crate::{
     findings::{Conclusion, Wait},
-    intervals::LAG,
+    intervals::TRANSIT_TIME_MAX,
     ledger::{Account, Ledger, Outcome},
     recording::{Address, Answer, ExitCause, Process, Time},
 };
@@ -77,7 +77,7 @@ impl<'a> Copies<'a> {
             return LaterCopy::Found(index);
         }
         // After a return or a nack, a publisher may choose another address.
-        let was_refused = publish.returned && publish.mandatory || matches!(publish.answer, Some((_, Answer::Nacked)));
+        let was_refused = publish.was_returned_to_publisher() || matches!(publish.answer, Some((_, Answer::Nacked)));
         let address = match self.last_by_body.get(&publish.body.hash) {
             Some(last) if was_refused => &self.ledger.accounts[*last].publish.address,
             _ => &publish.address,
@@ -99,11 +99,12 @@ impl<'a> Copies<'a> {
         let confirmed = self.confirmed.get(&(process, &publish.address)).map_or(&[][..], Vec::as_slice);
         let first_after = |time: Time| confirmed.get(confirmed.partition_point(|at| *at <= time)).copied();
         // A process that publishes other messages for a while has had its chance to retry.
-        let went_on = first_after(learned.unwrap_or(publish.at) + LAG);
+        let went_on = first_after(learned.unwrap_or(publish.at) + TRANSIT_TIME_MAX);
         let exit = recording.next_exit(publish.channel, publish.at).filter(|exit| exit.at < ending.at);
         let exit = exit.filter(|exit| went_on.is_none_or(|went_on| exit.at < went_on));
         let waits_forever = conclusion.wait == Wait::Complete && publish.at < conclusion.recent_from;
-        let had_no_time = ending.is_cut_short && !waits_forever && learned.is_none_or(|at| at + LAG >= ending.at);
+        let had_no_time =
+            ending.is_cut_short && !waits_forever && learned.is_none_or(|at| at + TRANSIT_TIME_MAX >= ending.at);
         match (self.later_copy(account), exit.map(|exit| exit.cause)) {
             (LaterCopy::Found(_), _) => Retry::Resent,
             (LaterCopy::Unrecognisable, _) if is_silent => Retry::Unrecognisable,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ferret_events::QueueId;
-use ferret_reports::Fate;
+use ferret_record::Fate;
 
 use super::{
     Copies,
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     findings::{Conclusion, Wait, causes::missed_heartbeats, recovery::AbandonedQueues},
-    intervals::LAG,
+    intervals::TRANSIT_TIME_MAX,
     ledger::{self, Account, Discard, Entry, Ledger, Outcome},
     lineage::Lineage,
     recording::{Delivery, NEVER},
@@ -47,7 +47,7 @@ impl<'a> Situations<'a> {
         let recording = ledger.evidence.recording;
         let crashed = recording.consumers.iter().filter(|consumer| {
             let exit = recording.next_exit(consumer.channel, consumer.asked);
-            exit.is_some_and(|exit| exit.cause.is_abrupt() && exit.at <= consumer.until() + LAG)
+            exit.is_some_and(|exit| exit.cause.is_abrupt() && exit.at <= consumer.until() + TRANSIT_TIME_MAX)
         });
         Self {
             ledger,
@@ -64,7 +64,7 @@ impl<'a> Situations<'a> {
         if self.is_expected(account, entry) {
             return Situation::Expected;
         }
-        let queue = || entry.queue.expect("this outcome is that of a queue");
+        let queue = || entry.queue.expect("only an entry with a queue has this outcome");
         match entry.outcome {
             Outcome::Acked => self.acked(account, queue()),
             Outcome::Queued | Outcome::Discarded(_) | Outcome::Removed(_) if self.is_poison(account, entry) => {
@@ -122,7 +122,7 @@ impl<'a> Situations<'a> {
     }
 
     fn rules(&self, entry: &Entry) -> Option<&QueueRules> {
-        Some(self.ledger.evidence.topology.rules(entry.queue?, entry.entered.1))
+        Some(self.ledger.evidence.topology.rules(entry.queue?, entry.entered.latest))
     }
 
     fn acked(&self, account: &Account<'_>, queue: QueueId) -> Situation {
@@ -172,11 +172,14 @@ impl<'a> Situations<'a> {
             Outcome::Queued | Outcome::Removed(_) => {
                 let has_exit = rules.dead_letter_exchange.is_some()
                     && rules.delivery_limit.is_some_and(|limit| entry.deliveries as u64 <= limit.saturating_add(1));
-                let circulates = entry.is_dead_letter && (entry.queue == consumed.queue || rules.ttl.is_some());
+                let returns_to_consumer = entry.queue == consumed.queue || rules.ttl.is_some();
+                let circulates = entry.is_dead_letter && returns_to_consumer;
                 let rounds = account.entries.iter().filter(|other| other.queue == consumed.queue).count();
                 let is_repeated =
                     entry.deliveries >= POISON_DELIVERIES || self.takebacks(account, entry) >= TAKEBACKS_MAX;
-                is_repeated && !has_exit || circulates && rounds >= 2 * POISON_DELIVERIES
+                let is_redelivered_forever = is_repeated && !has_exit;
+                let is_dead_lettered_forever = circulates && rounds >= 2 * POISON_DELIVERIES;
+                is_redelivered_forever || is_dead_lettered_forever
             }
             _ => false,
         }
@@ -188,7 +191,7 @@ impl<'a> Situations<'a> {
         let deliveries = entry.queue.into_iter().flat_map(|queue| account.consumed_from(queue, recording));
         let was_taken_back = |delivery: &&Delivery| {
             let is_timeout =
-                recording.channel(delivery.channel).end.as_ref().is_some_and(|it| it.1.is_consumer_timeout());
+                recording.channel(delivery.channel).end.as_ref().is_some_and(|(_, end)| end.is_consumer_timeout());
             is_timeout
                 || missed_heartbeats(recording.connection(delivery.channel), self.ledger.evidence.disturbances)
                     .is_some()
@@ -252,12 +255,14 @@ impl<'a> Situations<'a> {
         // A queue that is not durable ends with its node, so later messages to it are lost too.
         let since = if rules.durable { account.publish.at } else { 0 };
         let was_disturbed = self.ledger.evidence.disturbances.of_cluster.overlapping(since, NEVER).next().is_some();
-        was_disturbed && !(rules.durable && account.persistent)
+        let is_on_disk = rules.durable && account.persistent;
+        was_disturbed && !is_on_disk
     }
 
     /// Background traffic continues while Ferret stops the processes.
     fn was_sent_during_shutdown(&self, account: &Account<'_>) -> bool {
         let Conclusion { wait, ending, .. } = self.conclusion;
-        *wait != Wait::Skipped && ending.is_cut_short && account.publish.at + LAG >= ending.at
+        let was_stopped_after_wait = *wait != Wait::Skipped && ending.is_cut_short;
+        was_stopped_after_wait && account.publish.at + TRANSIT_TIME_MAX >= ending.at
     }
 }

@@ -18,7 +18,7 @@ use crate::{
         quoted, were,
     },
     ledger::{Account, Entry, Outcome},
-    recording::{Delivery, End, NEVER, Recording, Seen},
+    recording::{Delivery, EndCause, NEVER, Recording, Seen},
 };
 
 const USE_MANUAL_ACKS: &str = "Turn off automatic acks, and ack after the work";
@@ -101,7 +101,7 @@ impl Wording<'_, '_> {
             Subject::Foreign(delivery) => return self.automatic_ack(delivery),
         };
         let recording = self.recording();
-        let of_publish = || Case::of_message(self.situations.ledger, (account, entry));
+        let of_publish = || Case::of_message(self.situations.ledger, account, entry);
         let Some(queue) = entry.queue else { return of_publish() };
         let mut deliveries = account.consumed_from(queue, recording);
         let ended = self.situations.conclusion.ending.at;
@@ -145,13 +145,13 @@ impl Wording<'_, '_> {
     fn automatic_ack(&self, delivery: &Delivery) -> Case {
         let recording = self.recording();
         let end = recording.channel(delivery.channel).end.as_ref();
-        let cut = end.filter(|(_, end)| *end == End::ConnectionLost).map(|(at, _)| (*at, "lost its connection"));
+        let cut = end.filter(|(_, end)| *end == EndCause::ConnectionLost).map(|(at, _)| (*at, "lost its connection"));
         let exit = recording.next_exit(delivery.channel, delivery.at).map(|exit| (exit.at, "its process ended"));
         let is_recent = self.situations.automatic.exposure(delivery) == Some(Exposure::Recent);
         let interruption = if is_recent {
             cut.or(exit)
         } else {
-            exit.filter(|it| it.0 < self.situations.conclusion.ending.at).or(cut)
+            exit.filter(|(at, _)| *at < self.situations.conclusion.ending.at).or(cut)
         };
         let rest =
             interruption.map(|(at, how)| format!(", and {how} {} later", duration(at.saturating_sub(delivery.at))));
@@ -232,9 +232,9 @@ impl Wording<'_, '_> {
 
     fn has_lost_dead_letter(&self, entry: &Entry) -> bool {
         let topology = &self.situations.ledger.evidence.topology;
-        let rules = entry.queue.map(|queue| topology.rules(queue, entry.entered.1));
-        matches!(entry.outcome, Outcome::Discarded(_))
-            && rules.is_some_and(|it| it.dead_letter_exchange.is_some() && !it.refuses)
+        let rules = entry.queue.map(|queue| topology.rules(queue, entry.entered.latest));
+        let dead_letters = rules.is_some_and(|it| it.dead_letter_exchange.is_some() && !it.refuses);
+        matches!(entry.outcome, Outcome::Discarded(_)) && dead_letters
     }
 
     /// Returns whether the consumer sent an ack for a delivery that it still holds, which only a transaction allows.
@@ -244,7 +244,8 @@ impl Wording<'_, '_> {
             let Seen::Event(EventKind::Settle { channel, tag, settle: Settle::Ack { multiple } }) = *seen else {
                 return false;
             };
-            channel == delivery.channel && (tag == delivery.tag || multiple && tag > delivery.tag)
+            let covers_delivery = if multiple { tag >= delivery.tag } else { tag == delivery.tag };
+            channel == delivery.channel && covers_delivery
         })
     }
 

@@ -3,6 +3,8 @@
 //! The ledger must account for every message without a finding. A message that is then removed without passing through
 //! the proxy must be reported as lost.
 
+mod methods;
+
 use std::{cell::Cell, collections::BTreeMap, net::TcpListener, rc::Rc, time::Duration};
 
 use amq_protocol::protocol::{
@@ -11,30 +13,21 @@ use amq_protocol::protocol::{
     exchange, queue,
     tx::AMQPMethod as Tx,
 };
-use bytes::Bytes;
-use ferret_reports::{Fate, InvariantVerdict};
-use ferret_sim::LocalBoxFuture;
+use ferret_app::{
+    Ending, Network, Stream,
+    internal::{Client, ClientError, Received, StandaloneRecorder},
+};
+use ferret_engine::LocalBoxFuture;
+use ferret_record::{Fate, InvariantVerdict};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 use serde_json::{Value, json};
 use warren::node::Config;
 use warren_platform::NodeId;
 
-use super::script::{ack, bind, declare_exchange, declare_queue, fields, publish, reject, select_confirms};
-use crate::{
-    Network, Stream,
-    client::{Client, Failure, Login},
-    drain::Drain,
-    findings::{Conclusion, Ending, findings},
-    intervals::Disturbances,
-    ledger::{Evidence, Ledger},
-    mark, proxy,
-    recording::{Recorder, SECOND},
-    sleep,
-    topology::{Exports, Topology},
-    tracker::{Origin, Tracker},
-};
+use self::methods::{ack, bind, declare_exchange, declare_queue, fields, publish, reject, select_confirms};
 
+const SECOND: u64 = 1_000_000_000;
 const APPLICATIONS: u64 = 1000;
 const AT_ONCE: usize = 40;
 const KEYS: [&str; 4] = ["a", "b", "a.b", "b.c.a"];
@@ -57,25 +50,15 @@ impl Network for OneNode {
     }
 }
 
-fn network(address: &str) -> Rc<dyn Network> {
-    Rc::new(OneNode(address.to_owned()))
-}
-
+/// Starts a recording of clients of the node at `address`.
 #[expect(clippy::disallowed_methods, reason = "the node is real")]
-fn clock() -> Box<dyn Fn() -> u64> {
+fn start_recording(run: u32, address: &str) -> StandaloneRecorder {
     let began = std::time::Instant::now();
-    Box::new(move || ferret_events::nanos(began.elapsed()))
+    let clock = Box::new(move || ferret_events::nanos(began.elapsed()));
+    StandaloneRecorder::new(clock, run, Rc::new(OneNode(address.to_owned())), "amqp://guest:guest@localhost")
 }
 
-fn login() -> Login {
-    Login::of_url("amqp://guest:guest@localhost")
-}
-
-async fn connect(recorder: &Rc<Recorder>, origin: Origin, address: &str) -> Result<Client, Failure> {
-    Client::open(proxy::connect(Tracker::new(recorder, NodeId(1), origin), &network(address)), &login(), "app").await
-}
-
-async fn get(client: &mut Client, queue: &str, no_ack: bool) -> Result<Option<(u64, Bytes)>, Failure> {
+async fn get(client: &mut Client, queue: &str, no_ack: bool) -> Result<Option<Received>, ClientError> {
     client.call(AMQPClass::Basic(Basic::Get(basic::Get { queue: queue.into(), no_ack }))).await?;
     Ok(client.received.pop_front())
 }
@@ -104,7 +87,12 @@ impl Application {
         json!({"size": self.pick(&[1, 2]), "colour": self.pick(&["red", "blue"])})
     }
 
-    async fn add_queue(&mut self, name: &str, mut arguments: Value, dead_letters: Option<&str>) -> Result<(), Failure> {
+    async fn add_queue(
+        &mut self,
+        name: &str,
+        mut arguments: Value,
+        dead_letters: Option<&str>,
+    ) -> Result<(), ClientError> {
         arguments["x-queue-type"] = json!("quorum");
         if let Some(queue) = dead_letters {
             arguments["x-dead-letter-exchange"] = json!("");
@@ -114,7 +102,7 @@ impl Application {
         self.client.call(declare_queue(name, &arguments)).await.map(drop)
     }
 
-    async fn declare_queues(&mut self) -> Result<(), Failure> {
+    async fn declare_queues(&mut self) -> Result<(), ClientError> {
         let dead = format!("{}-dead", self.prefix);
         self.add_queue(&dead, json!({}), None).await?;
         for number in 0..self.random.random_range(1..4) {
@@ -137,7 +125,7 @@ impl Application {
     }
 
     /// The first exchange takes every message, and is the alternate exchange of the others.
-    async fn declare_exchanges(&mut self) -> Result<(), Failure> {
+    async fn declare_exchanges(&mut self) -> Result<(), ClientError> {
         for number in 0..self.random.random_range(1..4) {
             let name = format!("{}-x{number}", self.prefix);
             let kind = if number == 0 { "fanout" } else { self.pick(&["direct", "topic", "headers", "fanout"]) };
@@ -164,7 +152,7 @@ impl Application {
         Ok(())
     }
 
-    async fn publish(&mut self, exchange: &str, key: &str, headers: &Value) -> Result<(), Failure> {
+    async fn publish(&mut self, exchange: &str, key: &str, headers: &Value) -> Result<(), ClientError> {
         self.published += 1;
         let properties = BasicProperties::default().with_headers(fields(headers));
         let frames = publish(exchange, key, self.random.random(), properties, &self.published.to_string());
@@ -179,14 +167,14 @@ impl Application {
         self.commit().await
     }
 
-    async fn commit(&mut self) -> Result<(), Failure> {
+    async fn commit(&mut self) -> Result<(), ClientError> {
         if self.transactions {
             self.client.call(AMQPClass::Tx(Tx::Commit(Default::default()))).await?;
         }
         Ok(())
     }
 
-    async fn step(&mut self) -> Result<(), Failure> {
+    async fn step(&mut self) -> Result<(), ClientError> {
         let queue = self.any_queue();
         let mut headers = self.headers();
         let copy = self.pick(&["CC", "BCC", "other"]);
@@ -206,7 +194,7 @@ impl Application {
                 self.publish(&exchange, key, &headers).await
             }
             choice => {
-                let Some((tag, _)) = get(&mut self.client, &queue, false).await? else { return Ok(()) };
+                let Some(Received { tag, .. }) = get(&mut self.client, &queue, false).await? else { return Ok(()) };
                 self.client.send(if choice < 15 { ack(tag) } else { reject(tag, choice < 17) }).await?;
                 self.commit().await
             }
@@ -215,19 +203,19 @@ impl Application {
 
     /// Publishes one more message, and removes it from its queue over an unrecorded connection. Returns the index of
     /// the publish.
-    async fn lose_one(&mut self, recorder: &Recorder, address: &str) -> Result<usize, Failure> {
+    async fn lose_one(&mut self, recorder: &StandaloneRecorder, address: &str) -> Result<usize, ClientError> {
         let lasting: Vec<_> = self.queues.iter().filter(|(_, lasts)| *lasts).map(|(name, _)| name.clone()).collect();
         let exchange = self.pick(&self.exchanges.clone());
         let key = self.pick(&KEYS);
         let headers = self.headers();
-        let mut thief = connect(&Recorder::new(clock(), 0, true), Origin::Drain, address).await?;
+        let mut thief = start_recording(0, address).connect_as_drain().await?;
         let fallback = self.pick(&lasting);
         for (exchange, key) in [(exchange.as_str(), key), ("", &fallback)] {
             self.publish(exchange, key, &headers).await?;
             for queue in lasting.iter().rev() {
-                if let Some((_, properties)) = get(&mut thief, queue, true).await? {
+                if let Some(Received { properties, .. }) = get(&mut thief, queue, true).await? {
                     thief.close().await?;
-                    return Ok(recorder.publish_of(mark::take(&properties).unwrap().0).unwrap());
+                    return Ok(recorder.publish_marked_in(&properties).unwrap());
                 }
             }
         }
@@ -236,30 +224,18 @@ impl Application {
 }
 
 /// Drains and judges until `expected` are the only lost messages. Dead letters may still be under way at first.
-async fn assert_lost(seed: u64, recorder: &Rc<Recorder>, address: &str, expected: &[usize]) -> BTreeMap<Fate, u64> {
-    let exports = Exports::default();
-    let disturbances = &Disturbances::default();
+async fn assert_lost(seed: u64, recorder: &StandaloneRecorder, expected: &[usize]) -> BTreeMap<Fate, u64> {
     let ending = Ending { at: recorder.now(), is_cut_short: false, liveness: 600 * SECOND };
     loop {
-        Drain { recorder: Rc::clone(recorder), node: NodeId(1), network: network(address), login: login() }
-            .run(&exports, disturbances, 0)
-            .await;
-        let recording = &*recorder.read();
-        let evidence = Evidence { recording, topology: Topology::of(recording, &exports, disturbances), disturbances };
-        let ledger = Ledger::of(&evidence);
-        let lost: Vec<_> = ledger
-            .accounts
-            .iter()
-            .filter(|account| account.fate() == Fate::Lost)
-            .map(|account| account.index)
-            .collect();
+        let accounting = recorder.drain_and_judge(ending).await;
+        let lost = accounting.lost;
         if lost.len() > expected.len() && recorder.now() < ending.at + 30 * SECOND {
             continue;
         }
-        let table = ledger.table();
-        let mut found = findings(&ledger, &Conclusion::at(ending)).results;
+        let table = accounting.ledger;
+        let mut found = accounting.results;
         assert_eq!(lost, expected, "seed {seed}: {table:#?}");
-        assert_eq!(table.fates.values().sum::<u64>(), recording.publishes.len() as u64);
+        assert_eq!(table.fates.values().sum::<u64>(), accounting.publishes as u64);
         // These applications discard and leave messages on purpose, which is a warning.
         found.retain(|result| matches!(result.verdict, InvariantVerdict::Violated | InvariantVerdict::Undecided));
         let names: Vec<_> = found.iter().map(|result| &result.name).collect();
@@ -268,10 +244,10 @@ async fn assert_lost(seed: u64, recorder: &Rc<Recorder>, address: &str, expected
     }
 }
 
-async fn run(seed: u64, address: &str) -> Result<BTreeMap<Fate, u64>, Failure> {
+async fn run(seed: u64, address: &str) -> Result<BTreeMap<Fate, u64>, ClientError> {
     let mut random = Pcg64::seed_from_u64(seed);
-    let recorder = Recorder::new(clock(), 1, true);
-    let mut client = connect(&recorder, Origin::Application(Box::new(|| None)), address).await?;
+    let recorder = start_recording(1, address);
+    let mut client = recorder.connect().await?;
     let transactions = random.random_bool(0.4);
     client.call(if transactions { AMQPClass::Tx(Tx::Select(Default::default())) } else { select_confirms() }).await?;
     let mut app = Application {
@@ -288,19 +264,20 @@ async fn run(seed: u64, address: &str) -> Result<BTreeMap<Fate, u64>, Failure> {
     for _ in 0..app.random.random_range(5..25) {
         app.step().await?;
     }
-    let fates = assert_lost(seed, &recorder, address, &[]).await;
+    let fates = assert_lost(seed, &recorder, &[]).await;
     let removed = app.lose_one(&recorder, address).await?;
     app.client.close().await?;
-    assert_lost(seed, &recorder, address, &[removed]).await;
+    assert_lost(seed, &recorder, &[removed]).await;
     Ok(fates)
 }
 
 /// Returns the fates of all messages of the correct applications.
+#[expect(clippy::disallowed_methods, reason = "the node is real")]
 async fn run_all(address: String) -> BTreeMap<Fate, u64> {
-    let probe = Recorder::new(clock(), 0, true);
-    while let Err(failure) = connect(&probe, Origin::Drain, &address).await {
+    let probe = start_recording(0, &address);
+    while let Err(failure) = probe.connect_as_drain().await {
         assert!(probe.now() < 120 * SECOND, "{failure:?}");
-        sleep(Duration::from_millis(50)).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let next = Rc::new(Cell::new(0));
     let mut workers = tokio::task::JoinSet::new();

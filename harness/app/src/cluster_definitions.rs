@@ -9,12 +9,21 @@ const GUEST: &str = "guest";
 /// The fields of a user that must not be printed.
 const SECRETS: [&str; 2] = ["password", "password_hash"];
 
-/// Returns the definitions to import, and a line for each entry that was left out.
-pub fn for_test_cluster(file: &Value) -> (Value, Vec<String>) {
-    let mut definitions = file.clone();
-    let removed = remove_remote_links(&mut definitions);
-    grant_guest_access(&mut definitions);
-    (definitions, removed)
+/// A definitions file as a test cluster imports it.
+#[non_exhaustive]
+pub struct TestDefinitions {
+    pub definitions: Value,
+    /// A line for each entry of the file that was left out.
+    pub skipped: Vec<String>,
+}
+
+impl TestDefinitions {
+    pub fn of(file: &Value) -> Self {
+        let mut definitions = file.clone();
+        let skipped = remove_remote_links(&mut definitions);
+        grant_guest_access(&mut definitions);
+        Self { definitions, skipped }
+    }
 }
 
 /// Returns the entries that the broker's response to an import lists as skipped.

@@ -1,0 +1,20 @@
+//! Items for Ferret's own crates. This module is not a stable interface.
+
+pub use crate::{
+    capabilities::{describe_unsupported, explain_unsupported, refusal, unsupported_steps, unsupported_thresholds},
+    existing::EndpointError,
+    http_api::{ApiError, ApiUrlError},
+    load::{
+        benchmark::{Benchmark, LoadError, run_benchmark},
+        client::ClientError,
+    },
+    management::{ApiCheckError, check_api},
+    rabbitmq::{
+        installation::{in_home as rabbitmq_in, version as rabbitmq_version},
+        unsupported,
+    },
+    requirements::{ProbeError, erlang_release, output_of, preload_library},
+    runner::{LiveOutcome, LiveRun},
+    supported_scenario,
+    warren::{NodeError, run_node},
+};

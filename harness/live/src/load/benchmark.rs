@@ -1,0 +1,220 @@
+//! Starts the brokers of a benchmark, and measures each of them in turn.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    rc::Rc,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use amq_protocol::types::FieldTable;
+use ferret_reports::{LoadRound, LoadedBroker};
+use ferret_workload::{
+    link::{LinkEvent, LinkSetup},
+    native::{NativeLink, Request},
+};
+use tokio::task::LocalSet;
+use warren::platform::real::RealPlatform;
+use warren_platform::NodeId;
+
+use super::{
+    Load, Subject,
+    client::{Client, ClientError, PublisherLoad, connect, consume, publish, run_all},
+    stats::LoadStats,
+};
+use crate::{Cluster, LiveError};
+
+/// The initial period that is not measured, while connections and caches warm up.
+const WARM_UP: Duration = Duration::from_secs(1);
+
+/// How often the stop flag is polled.
+const STOP_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The prefix of the benchmark's queue names.
+const QUEUE_PREFIX: &str = "ferret-load";
+
+/// A comparison of brokers under the same load.
+#[derive(Clone, Copy)]
+pub struct Benchmark<'a> {
+    pub subjects: &'a [Subject],
+    pub load: &'a Load,
+    /// The number of nodes of each broker that is not already running.
+    pub nodes: u32,
+    /// How often each broker is measured.
+    pub rounds: u32,
+    /// Receives the data of the started nodes.
+    pub folder: &'a Path,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LoadError {
+    #[error("cannot start the clients: {0}")]
+    Runtime(io::Error),
+    #[error("{}: {error}", folder.display())]
+    Folder { folder: PathBuf, error: io::Error },
+    #[error(transparent)]
+    Cluster(#[from] LiveError),
+    #[error("{broker}: {error}")]
+    Client { broker: String, error: ClientError },
+    #[error("stopped before the end")]
+    Stopped,
+}
+
+/// A broker that is ready for its turns.
+struct RunningBroker {
+    results: LoadedBroker,
+    /// `None` if the broker was already running.
+    cluster: Option<Cluster>,
+    urls: Vec<String>,
+}
+
+/// Benchmarks each broker in turn, and calls `done` after each turn.
+///
+/// # Errors
+/// If a cluster fails to start, a broker refuses a request, a connection closes, or `stop` is set.
+pub fn run_benchmark(
+    benchmark: Benchmark<'_>,
+    stop: &AtomicBool,
+    done: impl FnMut(&Subject, u32, &LoadRound),
+) -> Result<Vec<LoadedBroker>, LoadError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(LoadError::Runtime)?;
+    let measured = LocalSet::new().block_on(&runtime, async {
+        let stopped = async {
+            while !stop.load(Ordering::Relaxed) {
+                crate::sleep(STOP_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            measured = run_rounds(benchmark, done) => measured,
+            () = stopped => Err(LoadError::Stopped),
+        }
+    });
+    runtime.shutdown_background();
+    measured
+}
+
+async fn run_rounds(
+    benchmark: Benchmark<'_>,
+    mut done: impl FnMut(&Subject, u32, &LoadRound),
+) -> Result<Vec<LoadedBroker>, LoadError> {
+    let Benchmark { subjects, load, nodes, rounds, folder } = benchmark;
+    let platform = RealPlatform::new(NodeId(0), &folder.join("clients"));
+    let platform = platform.map_err(|error| LoadError::Folder { folder: folder.to_owned(), error })?;
+    let mut brokers = Vec::new();
+    for (number, Subject { name, broker }) in subjects.iter().enumerate() {
+        let folder = folder.join(format!("{}", number + 1));
+        let (cluster, endpoints) = crate::start(broker, nodes, &folder).await?;
+        let urls: Vec<String> = endpoints.iter().map(|endpoint| endpoint.url(&endpoint.address)).collect();
+        let link = connect(&platform, &urls[0], &setup(load, String::new())).await;
+        let product = link.map_err(|error| LoadError::Client { broker: name.clone(), error })?.product().to_owned();
+        let results = LoadedBroker { name: name.clone(), product, turns: Vec::new() };
+        brokers.push(RunningBroker { results, cluster, urls });
+    }
+    for round in 1..=rounds {
+        for (subject, RunningBroker { results, cluster, urls }) in subjects.iter().zip(&mut brokers) {
+            let turn = run_turn(&platform, urls, load, cluster.as_ref()).await;
+            let turn = turn.map_err(|error| LoadError::Client { broker: subject.name.clone(), error })?;
+            done(subject, round, &turn);
+            results.turns.push(turn);
+        }
+    }
+    Ok(brokers.into_iter().map(|broker| broker.results).collect())
+}
+
+/// Measures one broker once, on fresh queues that are deleted afterwards.
+async fn run_turn(
+    platform: &RealPlatform,
+    urls: &[String],
+    load: &Load,
+    cluster: Option<&Cluster>,
+) -> Result<LoadRound, ClientError> {
+    let queues: Vec<String> = (1..=load.queues).map(|number| format!("{QUEUE_PREFIX}-{number}")).collect();
+    let mut admin = connect(platform, &urls[0], &setup(load, String::new())).await?;
+    for queue in &queues {
+        // Delete any queue left by an earlier run.
+        send_request(&mut admin, Request::DeleteQueue { queue: queue.clone(), if_empty: false, if_unused: false })
+            .await?;
+        send_request(&mut admin, Request::DeclareQueue(setup(load, queue.clone()))).await?;
+    }
+    let measured = run_clients(platform, urls, load, &queues, cluster).await;
+    for queue in queues {
+        send_request(&mut admin, Request::DeleteQueue { queue, if_empty: false, if_unused: false }).await?;
+    }
+    admin.close().await;
+    measured
+}
+
+/// Fills the backlog, then runs and measures the publishers and consumers. Clients are assigned to nodes round-robin.
+async fn run_clients(
+    platform: &RealPlatform,
+    urls: &[String],
+    load: &Load,
+    queues: &[String],
+    cluster: Option<&Cluster>,
+) -> Result<LoadRound, ClientError> {
+    let mut turn = LoadRound::default();
+    let queue = |number: u32| queues[number as usize % queues.len()].clone();
+    let url = |number: u32| urls[number as usize % urls.len()].clone();
+    let publishers = |stats: &Rc<LoadStats>, work: PublisherLoad| -> Vec<Client> {
+        let publisher = |number| -> Client {
+            let setup = setup(load, queue(number));
+            Box::pin(publish(platform.clone(), url(number), setup, Rc::clone(stats), work))
+        };
+        (0..load.publishers).map(publisher).collect()
+    };
+    let work = PublisherLoad {
+        messages: None,
+        interval: load.rate.map(|rate| Duration::from_secs_f64(f64::from(load.publishers) / rate)),
+        in_flight: load.in_flight,
+        body: load.body,
+        until: Some(WARM_UP + load.duration),
+    };
+    if load.backlog > 0 {
+        let share = load.backlog.div_ceil(load.publishers.into());
+        let stats = Rc::new(LoadStats::new(load.publishers as usize, Duration::ZERO));
+        run_all(publishers(&stats, PublisherLoad { messages: Some(share), interval: None, until: None, ..work }))
+            .await?;
+        turn.backlog = share * u64::from(load.publishers);
+        turn.backlog_per_second = Some(turn.backlog as f64 / stats.elapsed().as_secs_f64());
+    }
+    let stats = Rc::new(LoadStats::new((load.publishers + load.consumers) as usize, WARM_UP));
+    let mut clients = publishers(&stats, work);
+    clients.extend((0..load.consumers).map(|number| -> Client {
+        let setup = setup(load, queue(number));
+        let stats = Rc::clone(&stats);
+        Box::pin(consume(platform.clone(), url(number), setup, stats, WARM_UP + load.duration))
+    }));
+    run_all(clients).await?;
+    stats.fill(&mut turn, load.duration);
+    turn.memory_bytes = cluster.map(Cluster::memory);
+    Ok(turn)
+}
+
+fn setup(load: &Load, queue: String) -> LinkSetup {
+    LinkSetup {
+        queue,
+        declare: false,
+        kind: load.kind,
+        group_size: None,
+        arguments: FieldTable::default(),
+        tells_attached: false,
+        confirms: true,
+        shares_prefetch: false,
+        transactions: false,
+        prefetch: load.prefetch,
+    }
+}
+
+async fn send_request(link: &mut NativeLink, request: Request) -> Result<(), ClientError> {
+    link.ask(&request);
+    loop {
+        match link.next().await {
+            LinkEvent::Changed => return Ok(()),
+            LinkEvent::Refused(reason) => return Err(ClientError::Refused { reason }),
+            LinkEvent::Closed(reason) => return Err(ClientError::Closed { reason }),
+            _ => {}
+        }
+    }
+}
