@@ -3,11 +3,12 @@
 pub use crate::{
     client::{Client, ClientError, Received},
     cluster_definitions::{TestDefinitions, mask_secrets, remove_secrets, skipped_entries},
-    host::Sleep,
-    passwords::{Secrets, UnmaskError, mask_copy, unmask_copy},
+    host::{Host, Sleep},
+    passwords::{Secrets, UnmaskError, mask_copy, mask_scenario, unmask_copy},
+    run::Judged,
     services::{
         code::CodeVersion,
-        programs::{ProgramError, check_programs},
+        programs::{ProgramError, check_programs, programs_hash},
     },
     standalone::{Accounting, StandaloneRecorder},
     topology::PolicyWatch,
