@@ -4,12 +4,10 @@
 use std::hint::black_box;
 
 use divan::{Bencher, counter::ItemsCount};
-use ferret::{
-    check::{CheckConfig, Invariant, check, fifo, sample},
-    history::{
-        ChannelId, ClientId, Connection, Delivery, Event, EventKind, History, MessageId, Nanos, PublishOutcome,
-        QueueId, Settle,
-    },
+use ferret_check::{CheckConfig, Invariant, check, fifo, sample};
+use ferret_events::{
+    ChannelId, ClientId, Connection, Delivery, Event, EventKind, History, MessageId, Nanos, PublishOutcome, QueueId,
+    Settle,
 };
 use warren::platform::{GroupId, LogIndex, NodeId, Observation, Term};
 

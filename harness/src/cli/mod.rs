@@ -20,6 +20,8 @@ use commands::{
     baseline, bench, check, completions, demo, diff, doctor, explain, explore, export, faults, gate, hunt, judge, live,
     load, man, merge, new, replay, run, schema, serve, shrink,
 };
+/// The old name of `RunOptions`, kept for compatibility.
+pub use ferret_run::RunOptions as Request;
 use ferret_text::workflow::WithoutCommands;
 pub use files::builtin::register_builtin_scenarios;
 use files::{build_id, writing};
@@ -35,8 +37,6 @@ use terminal::{refusal, streams::MessageFormat};
 
 #[doc(hidden)]
 pub use crate::compat::cli::*;
-/// The old name of `RunOptions`, kept for compatibility.
-pub use crate::run::RunOptions as Request;
 
 const ABOUT: &str = "Tests whether services on RabbitMQ lose messages when nodes, networks, disks or processes fail.";
 
@@ -137,7 +137,7 @@ pub fn main<S: Simulate>(
                 if error.use_stderr() { (streams.err, streams.err_style) } else { (streams.out, streams.out_style) };
             let text = if style.colour { error.render().ansi().to_string() } else { error.render().to_string() };
             // An error quotes the argument, which can be a URL.
-            let text = if error.use_stderr() { crate::live::mask_urls_in(&text) } else { text };
+            let text = if error.use_stderr() { ferret_live::mask_urls_in(&text) } else { text };
             // Ignore errors: if the stream is closed, they cannot be reported.
             let _ = write!(target, "{text}");
             return u8::try_from(error.exit_code()).unwrap_or(exit::USAGE);

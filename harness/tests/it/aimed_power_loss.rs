@@ -2,13 +2,10 @@
 
 use std::sync::atomic::AtomicBool;
 
-use ferret::{
-    progress::Progress,
-    run::{RunOptions, RunOutput, run},
-    scenario::Scenario,
-    sim::TraceKind,
-};
+use ferret_model::Scenario;
 use ferret_reports::Verdict;
+use ferret_run::{RunOptions, RunOutput, progress::Progress, run};
+use ferret_sim::TraceKind;
 
 fn run_with_body(body: &str) -> RunOutput {
     let text = format!(

@@ -103,7 +103,7 @@ fn user_facing_text_has_no_banned_words() {
     for (path, text) in crate::manual::pages() {
         text.lines().zip(1..).for_each(|(text, line)| scan(format!("{}:{line}", path.display()), text));
     }
-    for (what, schema) in [("scenario", ferret::scenario::schema()), ("gate", ferret::gate::schema())] {
+    for (what, schema) in [("scenario", ferret_model::schema()), ("gate", ferret_search::gate::schema())] {
         scan(format!("ferret schema {what}"), &serde_json::to_string(&schema).expect("it is JSON"));
     }
     assert!(found.is_empty(), "replace these banned words:\n{}", found.join("\n"));

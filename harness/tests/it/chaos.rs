@@ -2,11 +2,13 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use ferret::scenario::Scenario;
+use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
 use warren::platform::Chaos;
 
-use crate::fixture::{self, TestScenario};
+use crate::fixture::{
+    TestScenario, {self},
+};
 
 fn hunt_scenarios() -> Vec<Scenario> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/hunt");

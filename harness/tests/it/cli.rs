@@ -11,17 +11,16 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use ferret::{
-    cli::{self, Interrupt, Simulate, Simulated, Streams, Style, exit},
-    history::{Event, EventKind, History, Nanos},
-    progress::Progress,
-    run::{Bare, RunOptions},
-    scenario::Scenario,
+use ferret::cli::{
+    Interrupt, Simulate, Simulated, Streams, Style, exit, {self},
 };
+use ferret_events::{Event, EventKind, History, Nanos};
+use ferret_model::Scenario;
 use ferret_reports::{
     FaultRecord, InvariantResult, InvariantVerdict, Latency, MessageCounts, Quantiles, RECORD_VERSION, RunRecord,
     ScenarioInfo, SometimesResult, Timeline, Verdict, WitnessEvent, WitnessKind,
 };
+use ferret_run::{Bare, RunOptions, progress::Progress};
 use tempfile::TempDir;
 
 pub const SCENARIO: &str = r#"version = 1

@@ -3,11 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use ferret::{
-    history::{Change, ChangeOutcome, EventKind, PublishOutcome, Settle},
-    run::RunOutput,
-};
+use ferret_events::{Change, ChangeOutcome, EventKind, PublishOutcome, Settle};
 use ferret_reports::Verdict;
+use ferret_run::RunOutput;
 use warren::platform::Observation;
 
 use super::fixture::{SECOND, TestScenario, parse, run};

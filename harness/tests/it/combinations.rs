@@ -3,12 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use ferret::{
-    history::{Change, EventKind, Settle},
-    scenario::{Action, OnCancel, Request, Scenario},
-    search::hunt::scenario_of,
-};
+use ferret_events::{Change, EventKind, Settle};
+use ferret_model::{Action, OnCancel, Request, Scenario};
 use ferret_reports::Verdict;
+use ferret_search::hunt::scenario_of;
 
 use super::{
     fixture::{TestScenario, parse, run},

@@ -1,7 +1,9 @@
 //! Tests of `ferret doctor`, on this machine and with parts of it replaced.
 
 use std::{
-    fs::{self, Permissions},
+    fs::{
+        Permissions, {self},
+    },
     os::unix::fs::PermissionsExt,
     path::Path,
     process::Command,

@@ -2,15 +2,14 @@
 
 use std::{sync::atomic::AtomicBool, time::Duration};
 
-use ferret::{
-    history::{EventKind, PublishOutcome},
-    progress::Progress,
-    run::{self, RunOptions, RunOutput},
-    scenario::Scenario,
-};
+use ferret_events::{EventKind, PublishOutcome};
+use ferret_model::Scenario;
 use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Verdict};
+use ferret_run::{RunOptions, RunOutput, progress::Progress};
 
-use super::fixture::{self, TestScenario};
+use super::fixture::{
+    TestScenario, {self},
+};
 
 const PARTITION: &str = r#"{ at = "1s..1.5s", partition = { isolate = "leader:orders" }, for = "2s" }"#;
 
@@ -86,7 +85,7 @@ fn a_stopped_run_is_incomplete_and_keeps_partial_results() {
     let play = TestScenario::with_steps(PARTITION);
     let stop = AtomicBool::new(true);
     let progress = Progress::default();
-    let output = run::run(&play.scenario(), 1, &RunOptions::default(), &stop, &progress);
+    let output = ferret_run::run(&play.scenario(), 1, &RunOptions::default(), &stop, &progress);
     assert_eq!(output.record.verdict.exit_code(), 5);
     assert_eq!(output.record.reasons, ["the run was stopped before its end"]);
     let fault = &output.record.faults[0];

@@ -11,19 +11,18 @@ use std::{
     sync::{Mutex, atomic::AtomicBool},
 };
 
-use ferret::{
-    check::Invariant,
-    cli::{self, Interrupt, Simulate, Simulated, Streams, Style, exit},
-    explain::Narrator,
-    history::{
-        ChannelId, ClientId, Connection, Delivery, Event, EventKind, History, MessageId, Nanos, NodeDown,
-        PublishOutcome, QueueId, Settle, Stray,
-    },
-    progress::Progress,
-    run::{self, Bare, RunOptions},
-    scenario::Scenario,
+use ferret::cli::{
+    Interrupt, Simulate, Simulated, Streams, Style, exit, {self},
 };
+use ferret_check::Invariant;
+use ferret_events::{
+    ChannelId, ClientId, Connection, Delivery, Event, EventKind, History, MessageId, Nanos, NodeDown, PublishOutcome,
+    QueueId, Settle, Stray,
+};
+use ferret_explain::Narrator;
+use ferret_model::Scenario;
 use ferret_reports::{ChaosRecord, FaultRecord, InvariantVerdict, RunRecord, SometimesResult, ThresholdResult};
+use ferret_run::{Bare, RunOptions, progress::Progress};
 use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
 use tempfile::TempDir;
 use warren::{
@@ -88,7 +87,7 @@ fn build_record(scenario: &Scenario, seed: u64, history: &History) -> RunRecord 
         may_miss: false,
     };
     let faults = if history.faults.is_empty() { Vec::new() } else { vec![fault] };
-    let mut record = run::evaluate_history(&scenario, seed, &RunOptions::default(), history.clone(), faults);
+    let mut record = ferret_run::evaluate_history(&scenario, seed, &RunOptions::default(), history.clone(), faults);
     record.wall_seconds = 0.5;
     record
 }

@@ -11,7 +11,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret::cli::{self, Interrupt, Simulation, Streams, Style, exit};
+use ferret::cli::{
+    Interrupt, Simulation, Streams, Style, exit, {self},
+};
 use ferret_reports::RunRecord;
 use tempfile::TempDir;
 

@@ -1,6 +1,6 @@
 //! Tests the recorded and the observable effect of each timeline action, and that a fault without effect is reported.
 
-use ferret::history::EventKind;
+use ferret_events::EventKind;
 use ferret_reports::{FaultRecord, Verdict};
 
 use super::fixture::{

@@ -8,11 +8,9 @@ mod real_processes;
 
 use std::{fs, path::Path};
 
-use ferret::{
-    cli::{Interrupt, Style, exit, render_problem},
-    gate::{Baseline, Policy},
-};
+use ferret::cli::{Interrupt, Style, exit, render_problem};
 use ferret_reports::{GateRecord, Verdict};
+use ferret_search::gate::{Baseline, Policy};
 
 use crate::{
     cli::{FakeSimulator, named},

@@ -1,9 +1,12 @@
 //! Tests for the measurement of memory, disk usage and queue depth, and for their thresholds.
 
-use ferret::{history::EventKind, run::RunOutput};
+use ferret_events::EventKind;
 use ferret_reports::{Growth, Verdict};
+use ferret_run::RunOutput;
 
-use super::fixture::{self, TestScenario};
+use super::fixture::{
+    TestScenario, {self},
+};
 
 /// A publisher of 30 messages of 10 KiB per second, with no consumer.
 const PUBLISHER: &str = "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\nrate = 30\nbody = \"10KiB\"";

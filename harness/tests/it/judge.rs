@@ -5,13 +5,12 @@ mod malformed;
 
 use std::{ffi::OsString, fs, sync::atomic::AtomicBool};
 
-use ferret::{
-    cli::{self, Interrupt, Simulate, Simulated, Streams, Style},
-    judge::{self, Format, ModelKind, Options, Verdict},
-    progress::Progress,
-    run::{Bare, RunOptions},
-    scenario::Scenario,
+use ferret::cli::{
+    Interrupt, Simulate, Simulated, Streams, Style, {self},
 };
+use ferret_judge::{Format, ModelKind, Options, Verdict};
+use ferret_model::Scenario;
+use ferret_run::{Bare, RunOptions, progress::Progress};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -77,8 +76,10 @@ fn line(process: u32, operation: &str, value: Value, start: u64, end: Option<u64
 }
 
 fn verdict(history: &str, options: &Options) -> Verdict {
-    let read = judge::read("history", history, judge::detect(history)).expect("a history");
-    judge::judge("history", history, &read, options, &AtomicBool::new(false)).expect("operations of the model").verdict
+    let read = ferret_judge::read("history", history, ferret_judge::detect(history)).expect("a history");
+    ferret_judge::judge("history", history, &read, options, &AtomicBool::new(false))
+        .expect("operations of the model")
+        .verdict
 }
 
 fn default_verdict(history: &str) -> Verdict {
@@ -308,8 +309,8 @@ const JEPSEN: &str = r#"[{:type :invoke, :f :read, :value nil, :process 0, :time
 
 #[test]
 fn a_jepsen_history_is_recognized_and_judged() {
-    assert_eq!(judge::detect(JEPSEN), Format::JepsenEdn);
-    let read = judge::read("history.edn", JEPSEN, Format::JepsenEdn).expect("a history");
+    assert_eq!(ferret_judge::detect(JEPSEN), Format::JepsenEdn);
+    let read = ferret_judge::read("history.edn", JEPSEN, Format::JepsenEdn).expect("a history");
     let shown: Vec<String> =
         (0..read.operations.len()).map(|index| format!("{} ({})", read.describe(index), read.when(index))).collect();
     assert_eq!(
@@ -333,11 +334,11 @@ fn keyed_values_are_distinguished_from_plain_pairs() {
     let keyed = "{:type :invoke :f :write :value [1 5] :process 0} {:type :ok :f :write :value [1 5] :process 0}
         {:type :invoke :f :cas :value [2 [nil 6]] :process 0} {:type :ok :f :cas :value [2 [nil 6]] :process 0}
         {:type :invoke :f :read :value [1 nil] :process 0} {:type :ok :f :read :value [1 5] :process 0}";
-    let read = judge::read("history.edn", keyed, Format::JepsenEdn).expect("a history");
+    let read = ferret_judge::read("history.edn", keyed, Format::JepsenEdn).expect("a history");
     assert_eq!(read.keys, ["1", "2"]);
     assert_eq!(default_verdict(keyed), Verdict::Holds);
     let plain = "{:type :invoke :f :cas :value [nil 5] :process 0} {:type :ok :f :cas :value [nil 5] :process 0}";
-    assert!(judge::read("history.edn", plain, Format::JepsenEdn).expect("a history").keys.is_empty());
+    assert!(ferret_judge::read("history.edn", plain, Format::JepsenEdn).expect("a history").keys.is_empty());
 }
 
 const LOG: &str = "INFO  jepsen.core - starting\nINFO  jepsen.util - 0\t:invoke\t:read\tnil
@@ -353,7 +354,7 @@ INFO  jepsen.util - 3\t:fail\t:cas\t[2 1]
 
 #[test]
 fn a_compare_and_set_that_fails_in_a_log_has_found_another_value() {
-    assert_eq!(judge::detect(LOG), Format::Porcupine);
+    assert_eq!(ferret_judge::detect(LOG), Format::Porcupine);
     let (code, out, _) = ferret(LOG, &[]);
     assert_eq!(code, 100);
     insta::assert_snapshot!(out);
@@ -383,7 +384,7 @@ fn porcupine_map_values_start_as_empty_strings() {
 {:process 0, :type :invoke, :f :get, :key \"0\", :value nil}
 {:process 0, :type :ok, :f :get, :key \"0\", :value \"x 2 yx 1 y\"}
 ";
-    assert_eq!(judge::detect(log), Format::Porcupine);
+    assert_eq!(ferret_judge::detect(log), Format::Porcupine);
     assert_eq!(default_verdict(log), Verdict::Holds);
     assert_eq!(default_verdict(&log.replace("\"x 2 yx 1 y\"", "\"x 2 y\"")), Verdict::Violated);
 }

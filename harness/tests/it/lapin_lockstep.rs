@@ -11,9 +11,9 @@ use std::{
     time::Duration,
 };
 
-use ferret::{
-    sim::{SimError, SimPlatform, TraceEvent, TraceMode, WorldConfig, first_difference, run_isolated},
-    workload::lapin::{self as lock_step, Connection, Options},
+use ferret_sim::{SimError, SimPlatform, TraceEvent, TraceMode, WorldConfig, first_difference, run_isolated};
+use ferret_workload::lapin::{
+    Connection, Options, {self as lock_step},
 };
 use lapin::{
     Channel, ErrorKind, PublisherConfirm,
@@ -462,9 +462,9 @@ fn config(seed: u64) -> WorldConfig {
 }
 
 /// Returns TCP timeouts long enough that the heartbeat timeout always fires first.
-fn long_tcp_timeouts() -> ferret::sim::StreamConfig {
+fn long_tcp_timeouts() -> ferret_sim::StreamConfig {
     let timeout = seconds(1000);
-    ferret::sim::StreamConfig { user_timeout: timeout, keep_alive_idle: timeout, ..Default::default() }
+    ferret_sim::StreamConfig { user_timeout: timeout, keep_alive_idle: timeout, ..Default::default() }
 }
 
 /// Runs `client` to completion against a broker that follows `script`, and returns the events of both.

@@ -4,7 +4,9 @@ mod clusters;
 
 use std::{
     collections::BTreeMap,
-    fs::{self, Permissions},
+    fs::{
+        Permissions, {self},
+    },
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
     ops::{Deref, DerefMut},
@@ -15,23 +17,22 @@ use std::{
 };
 
 use amq_protocol::{protocol::BasicProperties, types::FieldTable};
-use ferret::{
-    cli::exit,
-    history::PublishOutcome,
-    scenario::QueueKind,
-    workload::{
-        link::{LinkEvent, LinkSetup, Route},
-        native::{NativeLink, Request},
-    },
-};
+use ferret::cli::exit;
+use ferret_events::PublishOutcome;
+use ferret_model::QueueKind;
 use ferret_reports::RunRecord;
+use ferret_workload::{
+    link::{LinkEvent, LinkSetup, Route},
+    native::{NativeLink, Request},
+};
 use tempfile::TempDir;
 use tokio::task::LocalSet;
 use tokio_rustls::{
     TlsConnector,
     rustls::{
-        self, ClientConfig, RootCertStore,
+        ClientConfig, RootCertStore,
         pki_types::{CertificateDer, ServerName, pem::PemObject},
+        {self},
     },
 };
 use warren::platform::{NodeId, real::RealPlatform};

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use ferret::{
-    history::{EventKind, Settle},
-    run::RunOutput,
-    scenario::Scenario,
-};
+use ferret_events::{EventKind, Settle};
+use ferret_model::Scenario;
 use ferret_reports::{InvariantResult, InvariantVerdict, Verdict};
+use ferret_run::RunOutput;
 use warren::platform::Sabotage;
 
-use super::fixture::{self, TestScenario};
+use super::fixture::{
+    TestScenario, {self},
+};
 
 const GETTERS: &str = r#"
 [[lockers]]

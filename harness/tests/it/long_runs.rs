@@ -3,19 +3,18 @@
 
 use std::{fs, io::Read, sync::atomic::AtomicBool};
 
-use ferret::{
-    check::{self, CheckConfig, Invariant},
-    cli::exit,
-    history::{Event, EventKind, History, Nanos},
-    progress::Progress,
-    run::{self, RunOptions, RunOutput},
-};
+use ferret::cli::exit;
+use ferret_check::{CheckConfig, Invariant};
+use ferret_events::{Event, EventKind, History, Nanos};
 use ferret_reports::{InvariantResult, InvariantVerdict, Verdict};
+use ferret_run::{RunOptions, RunOutput, progress::Progress};
 use flate2::read::MultiGzDecoder;
 use warren::platform::{Observation, Sabotage};
 
 use crate::{
-    fixture::{self, SECOND},
+    fixture::{
+        SECOND, {self},
+    },
     reproducer::ferret,
 };
 
@@ -51,7 +50,13 @@ thresholds = {{ "throughput.min" = ">= 0", "unavailable.max" = "< 10s" }}
 
 fn run(seconds: u64, hold: Option<usize>, sabotage: Option<Sabotage>) -> RunOutput {
     let options = RunOptions { hold, sabotage, ..RunOptions::default() };
-    run::run(&fixture::parse(&scenario_text(seconds)), 1, &options, &AtomicBool::new(false), &Progress::default())
+    ferret_run::run(
+        &fixture::parse(&scenario_text(seconds)),
+        1,
+        &options,
+        &AtomicBool::new(false),
+        &Progress::default(),
+    )
 }
 
 fn verdicts(results: &[InvariantResult]) -> Vec<(&str, InvariantVerdict, Option<&str>)> {
@@ -59,7 +64,7 @@ fn verdicts(results: &[InvariantResult]) -> Vec<(&str, InvariantVerdict, Option<
 }
 
 fn violated(history: &History) -> Vec<String> {
-    let results = check::check(history, &CheckConfig::default(), &Invariant::ALL).into_iter();
+    let results = ferret_check::check(history, &CheckConfig::default(), &Invariant::ALL).into_iter();
     results.filter(|result| result.verdict == InvariantVerdict::Violated).map(|result| result.name).collect()
 }
 
@@ -104,11 +109,11 @@ fn an_early_violation_is_kept_and_pruning_continues() {
 /// Asserts that the invariant is violated in both the full and the pruned history.
 fn assert_found_after_pruning(history: &History, name: Invariant) {
     assert!(violated(history).contains(&name.name().to_owned()));
-    let left = check::pruned_history(history, &CheckConfig::default(), HOLD);
-    let result = check::check(&left, &CheckConfig::default(), &[name]).remove(0);
+    let left = ferret_check::pruned_history(history, &CheckConfig::default(), HOLD);
+    let result = ferret_check::check(&left, &CheckConfig::default(), &[name]).remove(0);
     let printed = result.explanation.unwrap_or_default();
     assert!(result.verdict == InvariantVerdict::Violated && printed.contains("settled before"), "{name:?}: {printed}");
-    let count = check::check(&left, &CheckConfig::default(), &[Invariant::DeliveryCount]).remove(0);
+    let count = ferret_check::check(&left, &CheckConfig::default(), &[Invariant::DeliveryCount]).remove(0);
     assert_eq!(count.verdict, InvariantVerdict::Undecided, "the earlier requeue count was pruned");
 }
 
@@ -116,7 +121,7 @@ fn assert_found_after_pruning(history: &History, name: Invariant) {
 #[ignore = "second tier: slow"]
 fn a_pruned_message_that_reappears_is_a_violation() {
     let history = run(80, None, None).history;
-    assert_eq!(violated(&check::pruned_history(&history, &CheckConfig::default(), HOLD)), [""; 0]);
+    assert_eq!(violated(&ferret_check::pruned_history(&history, &CheckConfig::default(), HOLD)), [""; 0]);
     let from = |second: u64| history.events.partition_point(|event| event.at < Nanos(second * SECOND));
     let early = &history.events[from(12)..];
     let late = from(78);
@@ -162,7 +167,7 @@ timeline = { steps = [{ at = "30s", partition = { isolate = "leader:orders" }, f
 "#;
     let history = fixture::run(&fixture::parse(text), 1).history;
     assert_eq!(violated(&history), ["settle-applied"]);
-    assert_eq!(violated(&check::pruned_history(&history, &CheckConfig::default(), 1_000)), ["settle-applied"]);
+    assert_eq!(violated(&ferret_check::pruned_history(&history, &CheckConfig::default(), 1_000)), ["settle-applied"]);
 }
 
 #[test]

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ferret::{
-    history::EventKind,
-    run::{self, RunOptions, RunOutput},
-    scenario::{Action, Scenario, Target},
-};
+use ferret_events::EventKind;
+use ferret_model::{Action, Scenario, Target};
 use ferret_reports::{FaultRecord, Verdict};
+use ferret_run::{RunOptions, RunOutput};
 use warren::platform::{GroupId, NodeId, Observation, Sabotage};
 
 use super::fixture::{SECOND, began, ended, leader, parse};
@@ -253,7 +251,7 @@ fn a_heal_neither_cancels_a_removal_nor_restarts_the_node() {
     let [_, heal] = &output.record.faults[..] else { panic!("two steps: {:?}", output.record.faults) };
     assert!(began(heal) < ended(fault), "{heal:?}");
     assert!(!heal.bit, "there was nothing to heal: {heal:?}");
-    let starts = |event: &&ferret::history::Event| event.kind == EventKind::NodeUp { node: NodeId(4) };
+    let starts = |event: &&ferret_events::Event| event.kind == EventKind::NodeUp { node: NodeId(4) };
     assert_eq!(output.history.events.iter().filter(starts).count(), 1, "n4 began once, and left");
     assert_passed(&output);
 }
@@ -325,7 +323,8 @@ fn planted_membership_bugs_are_caught_without_false_positives() {
         let scenario = Scenario::parse(&path, &file).expect("it is valid");
         let violated = |sabotage: Option<Sabotage>, seed| {
             let options = RunOptions { sabotage, ..RunOptions::default() };
-            let output = run::run(&scenario, seed, &options, &false.into(), &ferret::progress::Progress::default());
+            let output =
+                ferret_run::run(&scenario, seed, &options, &false.into(), &ferret_run::progress::Progress::default());
             output.record.verdict == Verdict::Violated
         };
         assert!(!violated(None, 1), "{name}");

@@ -2,12 +2,9 @@
 
 use std::sync::atomic::AtomicBool;
 
-use ferret::{
-    progress::Progress,
-    run::{RunOptions, run},
-    scenario::Scenario,
-};
+use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
+use ferret_run::{RunOptions, progress::Progress, run};
 use warren::platform::Sabotage;
 
 fn simulate(rest: &str, options: RunOptions) -> RunRecord {
@@ -75,8 +72,8 @@ fn the_final_drain_does_not_wait_for_expired_messages() {
 #[test]
 fn a_live_run_cannot_pass_an_invariant_that_needs_the_simulation() {
     let scenario = Scenario::parse("model.toml", include_str!("../../scenarios/hunt/model.toml")).unwrap();
-    let history = ferret::run::empty_history(&scenario);
-    let (record, _) = ferret::run::evaluate_live_run(&scenario, 1, history, Vec::new(), false);
+    let history = ferret_run::empty_history(&scenario);
+    let (record, _) = ferret_run::evaluate_live_run(&scenario, 1, history, Vec::new(), false);
     let is_vacuous = record.reasons.iter().any(|reason| reason.starts_with("amqp-model had nothing to check"));
     assert!(is_vacuous, "{:?}", record.reasons);
 }

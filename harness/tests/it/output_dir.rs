@@ -2,7 +2,9 @@
 
 use std::{ffi::OsString, fs, path::Path};
 
-use ferret::cli::{self, Interrupt, Streams, Style, exit};
+use ferret::cli::{
+    Interrupt, Streams, Style, exit, {self},
+};
 use ferret_reports::Verdict;
 
 use crate::{

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ferret::{
-    history::{EventKind, PublishOutcome},
-    run::RunOutput,
-    scenario::{Invariant, Scenario},
-};
+use ferret_events::{EventKind, PublishOutcome};
+use ferret_model::{Invariant, Scenario};
 use ferret_reports::{InvariantVerdict, Verdict};
+use ferret_run::RunOutput;
 use warren::platform::{Observation, Sabotage};
 
 use super::fixture::{TestScenario, began, ended, fault, parse, run};

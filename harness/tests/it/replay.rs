@@ -1,10 +1,8 @@
 //! Tests the messages of `ferret replay` and `ferret shrink`, with a fake simulator. Only a passing run counts as
 //! evidence of a fix.
 
-use ferret::{
-    cli::{Interrupt, exit},
-    scenario::Scenario,
-};
+use ferret::cli::{Interrupt, exit};
+use ferret_model::Scenario;
 use ferret_reports::Verdict;
 
 use crate::{

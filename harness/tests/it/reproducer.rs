@@ -7,13 +7,12 @@ use std::{
     sync::atomic::AtomicBool,
 };
 
-use ferret::{
-    cli::{self, Interrupt, Simulation, Streams, Style, exit},
-    progress::Progress,
-    run::{self, RunOptions, RunOutput},
-    scenario::Scenario,
+use ferret::cli::{
+    Interrupt, Simulation, Streams, Style, exit, {self},
 };
+use ferret_model::Scenario;
 use ferret_reports::Verdict;
+use ferret_run::{RunOptions, RunOutput, progress::Progress};
 use tempfile::TempDir;
 
 const SCENARIO: &str = r#"
@@ -161,7 +160,7 @@ type RunSummary = (Vec<(Option<u64>, Vec<String>)>, String);
 fn concrete_and_drawn(text: &str, seed: u64) -> [RunSummary; 2] {
     let scenario = Scenario::parse("greedy.toml", text).expect("the scenario is valid");
     let run = |scenario: &Scenario| {
-        run::run(scenario, seed, &RunOptions::default(), &AtomicBool::new(false), &Progress::default())
+        ferret_run::run(scenario, seed, &RunOptions::default(), &AtomicBool::new(false), &Progress::default())
     };
     let drawn = run(&scenario);
     let concrete = scenario.concrete(seed, &drawn.history);

@@ -13,7 +13,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret::cli::{self, Interrupt, Streams, Style, exit};
+use ferret::cli::{
+    Interrupt, Streams, Style, exit, {self},
+};
 use ferret_reports::{PAGE_POLICY, Verdict};
 use tempfile::TempDir;
 

@@ -7,7 +7,9 @@ use std::{
     process::{Command, Output},
 };
 
-use ferret::cli::{self, Interrupt, Simulation, Streams, Style};
+use ferret::cli::{
+    Interrupt, Simulation, Streams, Style, {self},
+};
 
 /// Runs `ferret ARGS` in-process, asserts success and returns stdout.
 fn ferret(args: &[&str]) -> String {

@@ -8,10 +8,8 @@ use std::{
     time::Duration,
 };
 
-use ferret::{
-    check::Invariant,
-    scenario::{Action, AdminAction, MachineFault, Request, Scenario, SwarmKind, Target},
-};
+use ferret_check::Invariant;
+use ferret_model::{Action, AdminAction, MachineFault, Request, Scenario, SwarmKind, Target};
 use ferret_reports::Verdict;
 
 use super::fixture::{TestScenario, parse, run};
@@ -234,7 +232,7 @@ fn generated_steps_do_not_conflict_with_explicit_membership_steps() {
 #[test]
 fn all_but_three_actions_can_be_generated() {
     let known: BTreeSet<&str> = SwarmKind::ALL.into_iter().map(SwarmKind::name).collect();
-    let listed: BTreeSet<&str> = ferret::faults::CATALOGUE.iter().map(|listed| listed.kind).collect();
+    let listed: BTreeSet<&str> = ferret_run::faults::CATALOGUE.iter().map(|listed| listed.kind).collect();
     assert_eq!(&listed - &known, BTreeSet::from(["disk-fill", "heal", "restart"]));
     assert_eq!(&known - &listed, BTreeSet::new());
 }

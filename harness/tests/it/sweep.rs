@@ -2,10 +2,14 @@
 
 use std::{
     ffi::OsString,
-    io::{self, Write},
+    io::{
+        Write, {self},
+    },
 };
 
-use ferret::cli::{self, Interrupt, Streams, Style, exit};
+use ferret::cli::{
+    Interrupt, Streams, Style, exit, {self},
+};
 use ferret_reports::{SweepRecord, Verdict};
 
 use crate::{

@@ -1,6 +1,6 @@
 //! Tests the start times of triggered and repeated timeline steps.
 
-use ferret::history::{Event, EventKind, PublishOutcome, Settle};
+use ferret_events::{Event, EventKind, PublishOutcome, Settle};
 use ferret_reports::Verdict;
 use warren::platform::Observation;
 

@@ -2,13 +2,10 @@
 
 use std::{fs, process::Command, sync::atomic::AtomicBool};
 
-use ferret::{
-    cli::exit,
-    progress::Progress,
-    run::{RunOptions, run},
-    scenario::Scenario,
-};
+use ferret::cli::exit;
+use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
+use ferret_run::{RunOptions, progress::Progress, run};
 
 use crate::cli::{FakeSimulator, ferret};
 

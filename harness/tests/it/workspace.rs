@@ -6,7 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret::cli::{self, Streams, Style};
+use ferret::cli::{
+    Streams, Style, {self},
+};
 use tempfile::TempDir;
 
 use crate::cli::FakeSimulator;

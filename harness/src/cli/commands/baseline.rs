@@ -4,27 +4,25 @@ use std::{io, path::PathBuf};
 
 use clap::{Args, Subcommand};
 use ferret_reports::Verdict;
+use ferret_search::gate::{Baseline, Tolerance, baseline, comparison, edits::Edits};
 
-use crate::{
-    cli::{
-        commands::{
-            gate::{
-                existing::check_no_overrides,
-                inputs::{ErrorOutput, read_baseline},
-                table,
-            },
-            merge,
+use crate::cli::{
+    commands::{
+        gate::{
+            existing::check_no_overrides,
+            inputs::{ErrorOutput, read_baseline},
+            table,
         },
-        exit,
-        files::{artifacts::overwrite_error, writing::write_file},
-        terminal::{
-            escape::Shown,
-            invalid::pluralize,
-            outcome::verdict_name,
-            streams::{MessageFormat, Streams},
-        },
+        merge,
     },
-    gate::{Baseline, Tolerance, baseline, comparison, edits::Edits},
+    exit,
+    files::{artifacts::overwrite_error, writing::write_file},
+    terminal::{
+        escape::Shown,
+        invalid::pluralize,
+        outcome::verdict_name,
+        streams::{MessageFormat, Streams},
+    },
 };
 
 const EXAMPLES: &str = "\
@@ -156,8 +154,9 @@ fn describe_size(saved: &Baseline) -> String {
 
 #[cfg(test)]
 mod tests {
+    use ferret_search::gate::baseline::{BASELINE_VERSION, BaselineRun, METRICS};
+
     use super::*;
-    use crate::gate::baseline::{BASELINE_VERSION, BaselineRun, METRICS};
 
     #[test]
     fn unmeasured_metrics_are_not_counted() {

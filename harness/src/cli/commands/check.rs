@@ -8,25 +8,24 @@ use std::{
 use clap::Args;
 use ferret_model::{Scenario, findings::Severity};
 use ferret_reports::Verdict;
+use ferret_search::gate;
+use ferret_text::visible;
 use warren_types::text::quoted;
 
-use crate::{
-    cli::{
-        commands::gate::{
-            entries,
-            inputs::{ErrorOutput, read_policy},
-        },
-        exit,
-        files::paths::Selection,
-        terminal::{
-            escape::Shown,
-            invalid::{NOTHING_FOUND, pluralize, report_invalid},
-            refusal::refuse,
-            streams::{MessageFormat, Streams},
-            style::wrapped,
-        },
+use crate::cli::{
+    commands::gate::{
+        entries,
+        inputs::{ErrorOutput, read_policy},
     },
-    gate, visible,
+    exit,
+    files::paths::Selection,
+    terminal::{
+        escape::Shown,
+        invalid::{NOTHING_FOUND, pluralize, report_invalid},
+        refusal::refuse,
+        streams::{MessageFormat, Streams},
+        style::wrapped,
+    },
 };
 
 const EXAMPLES: &str = "\

@@ -9,7 +9,9 @@ use std::{
     env,
     ffi::OsString,
     fs,
-    io::{self, Write},
+    io::{
+        Write, {self},
+    },
     num::NonZeroUsize,
     path::{Path, PathBuf},
     time::Duration,

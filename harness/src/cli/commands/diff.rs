@@ -4,20 +4,18 @@ use std::{io, path::PathBuf};
 
 use clap::Args;
 use ferret_events::History;
+use ferret_explain::Narrator;
 use ferret_reports::{Difference, Divergence, Quantiles, RunRecord, ThresholdResult, WitnessEvent, grouped};
 
-use crate::{
-    cli::{
-        exit,
-        files::run_folder::RunFolder,
-        runner::{
-            interrupt::Interrupt,
-            loader::{LoadError, Loader},
-            simulate::Simulate,
-        },
-        terminal::{outcome::verdict_name, streams::Streams},
+use crate::cli::{
+    exit,
+    files::run_folder::RunFolder,
+    runner::{
+        interrupt::Interrupt,
+        loader::{LoadError, Loader},
+        simulate::Simulate,
     },
-    explain::Narrator,
+    terminal::{outcome::verdict_name, streams::Streams},
 };
 
 const EXAMPLES: &str = "\

@@ -4,18 +4,16 @@ use std::{io, path::PathBuf};
 
 use clap::Args;
 use ferret_events::Nanos;
+use ferret_explain::{Lifecycle, Narrator, Replica, Story};
 
-use crate::{
-    cli::{
-        exit,
-        files::run_folder::RunFolder,
-        runner::{hold::HoldArg, interrupt::Interrupt, loader::Loader, simulate::Simulate},
-        terminal::{
-            streams::Streams,
-            style::{Style, wrapped},
-        },
+use crate::cli::{
+    exit,
+    files::run_folder::RunFolder,
+    runner::{hold::HoldArg, interrupt::Interrupt, loader::Loader, simulate::Simulate},
+    terminal::{
+        streams::Streams,
+        style::{Style, wrapped},
     },
-    explain::{Lifecycle, Narrator, Replica, Story},
 };
 
 const EXAMPLES: &str = "\

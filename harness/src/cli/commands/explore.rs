@@ -10,46 +10,46 @@ use std::{
 };
 
 use clap::{Args, ValueHint, value_parser};
+use ferret_live::{Broker, Commands, HttpApi};
 use ferret_model::Scenario;
 use ferret_reports::{PlannedRun, RunRecord, SWEEP_VERSION, SkippedRuns, SweepRecord, SweptScenario, Verdict};
+use ferret_search::results;
 use warren_types::text::quoted;
 
-use crate::{
-    cli::{
-        commands::{
-            live::{
-                broker_arg::BrokerArg,
-                masked::{Masked, scenario_path},
-            },
-            options::budget_parser,
+use crate::cli::{
+    commands::{
+        live::{
+            broker_arg::BrokerArg,
+            masked::{Masked, scenario_path},
         },
-        exit,
-        files::{
-            artifacts::{Artifacts, Keep, Summary},
-            build_id,
-            layout::REPORT_FILE,
-            paths::Selection,
-        },
-        runner::{
-            explorer::{Exploration, Explorer},
-            interrupt::Interrupt,
-            simulate::Simulate,
-            simulation, sweep,
-            ticker::{Ticker, now},
-            trials::{self, Backend, Trials},
-        },
-        terminal::{
-            escape::CLEAR_LINE,
-            exploration::exploration,
-            invalid::{pluralize, report_invalid_as},
-            outcome,
-            refusal::refuse,
-            run_object::run_object,
-            streams::{MessageFormat, Streams},
+        options::budget_parser,
+    },
+    exit,
+    files::{
+        artifacts::{Artifacts, Keep, Summary},
+        build_id,
+        layout::REPORT_FILE,
+        paths::Selection,
+    },
+    runner::{
+        explorer::{Exploration, Explorer},
+        interrupt::Interrupt,
+        simulate::Simulate,
+        simulation, sweep,
+        ticker::{Ticker, now},
+        trials::{
+            Backend, Trials, {self},
         },
     },
-    live::{self, Broker, Commands, HttpApi},
-    search::results,
+    terminal::{
+        escape::CLEAR_LINE,
+        exploration::exploration,
+        invalid::{pluralize, report_invalid_as},
+        outcome,
+        refusal::refuse,
+        run_object::run_object,
+        streams::{MessageFormat, Streams},
+    },
 };
 
 const EXAMPLES: &str = "\
@@ -199,11 +199,12 @@ impl ExploreArgs {
         let commands = Commands { kill: self.kill.clone(), start: self.start.clone(), ..Commands::default() };
         let mut broker = chosen.broker(commands, None).map_err(|error| error.to_string())??;
         if let Broker::Existing(endpoints, _) = &mut broker {
-            self.api.as_ref().map_or(Ok(()), live::check_api)?;
+            self.api.as_ref().map_or(Ok(()), ferret_live::check_api)?;
             endpoints.iter_mut().for_each(|endpoint| endpoint.set_api(self.api.clone()));
         }
-        let refusal =
-            chosen.node_count_error(slice::from_ref(scenario)).or_else(|| live::unsupported(scenario, &broker, true));
+        let refusal = chosen
+            .node_count_error(slice::from_ref(scenario))
+            .or_else(|| ferret_live::unsupported(scenario, &broker, true));
         refusal.map_or(Ok(broker), Err)
     }
 
@@ -213,7 +214,7 @@ impl ExploreArgs {
         let options = [("broker", &broker), ("api", &api), ("kill", &self.kill), ("start", &self.start)].into_iter();
         let words: String =
             options.filter_map(|(flag, value)| Some(format!(" --{flag} {}", quoted(value.as_ref()?)))).collect();
-        crate::app::mask_command(&words)
+        ferret_app::mask_command(&words)
     }
 }
 

@@ -2,31 +2,31 @@
 
 use std::{
     fs,
-    io::{self, BufWriter, Write},
+    io::{
+        BufWriter, Write, {self},
+    },
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
 use clap::{Args, ValueEnum};
+use ferret_explain::export::{history, openmetrics, pcap, perfetto};
 use ferret_reports::grouped;
 
-use crate::{
-    cli::{
-        exit,
-        files::{
-            artifacts::render_report,
-            layout::{PER_RUN_FILES, RUN_FILE, SUMMARY_FILES, SWEEP_FILE},
-            run_folder::RunFolder,
-            writing::{create_file, ensure_writable, io_context},
-        },
-        runner::{
-            interrupt::Interrupt,
-            loader::{LoadedRun, Loader},
-            simulate::Simulate,
-        },
-        terminal::{escape::Shown, streams::Streams},
+use crate::cli::{
+    exit,
+    files::{
+        artifacts::render_report,
+        layout::{PER_RUN_FILES, RUN_FILE, SUMMARY_FILES, SWEEP_FILE},
+        run_folder::RunFolder,
+        writing::{create_file, ensure_writable, io_context},
     },
-    export::{history, openmetrics, pcap, perfetto},
+    runner::{
+        interrupt::Interrupt,
+        loader::{LoadedRun, Loader},
+        simulate::Simulate,
+    },
+    terminal::{escape::Shown, streams::Streams},
 };
 
 const EXAMPLES: &str = "\

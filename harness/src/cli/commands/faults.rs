@@ -5,14 +5,12 @@ use std::io;
 
 use clap::Args;
 use ferret_model::{TRIGGER_EVENTS, application::ProcessFault, schema};
+use ferret_run::faults::{CATALOGUE, CatalogueEntry, TRIGGERS};
 use serde_json::Value;
 
-use crate::{
-    cli::{
-        exit,
-        terminal::{streams::Streams, style::wrapped},
-    },
-    faults::{CATALOGUE, CatalogueEntry, TRIGGERS},
+use crate::cli::{
+    exit,
+    terminal::{streams::Streams, style::wrapped},
 };
 
 const EXAMPLES: &str = "\

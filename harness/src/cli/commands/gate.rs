@@ -20,42 +20,8 @@ use std::{
 use clap::{Args, ValueEnum};
 use ferret_model::Scenario;
 use ferret_reports::{RunRecord, SkippedRuns, Slice, Stopped, SweepRecord, Verdict};
-use warren::platform::Sabotage;
-
-use crate::{
-    cli::{
-        commands::{
-            gate::{
-                existing::{import_runs, import_units, load_existing_runs},
-                inputs::{ErrorOutput, read_baseline, read_policy, select, select_all},
-                more_seeds::{FinalComparison, MoreSeeds},
-                planted::HuntTarget,
-                unit_runner::UnitRunner,
-            },
-            options::sabotage_parser,
-        },
-        exit,
-        files::{
-            artifacts::{Artifacts, Keep, Summary},
-            build_id,
-        },
-        runner::{
-            detection,
-            detection::ExpectedDetection,
-            hold::HoldArg,
-            interrupt::Interrupt,
-            limits::Limits,
-            pool,
-            simulate::Simulate,
-            simulation, sweep,
-            sweep::{Sweep, SweepResult},
-        },
-        terminal::{
-            escape::Shown,
-            refusal::refuse,
-            streams::{MessageFormat, Streams},
-        },
-    },
+use ferret_run::RunOptions;
+use ferret_search::{
     gate::{
         Baseline, Policy, comparison,
         comparison::Comparison,
@@ -64,8 +30,42 @@ use crate::{
         judge::{Evidence, PlantedBugResult},
         unit::Unit,
     },
-    run::RunOptions,
-    search::plan::{SeedRange, Seeds, seed_range},
+    plan::{SeedRange, Seeds, seed_range},
+};
+use warren::platform::Sabotage;
+
+use crate::cli::{
+    commands::{
+        gate::{
+            existing::{import_runs, import_units, load_existing_runs},
+            inputs::{ErrorOutput, read_baseline, read_policy, select, select_all},
+            more_seeds::{FinalComparison, MoreSeeds},
+            planted::HuntTarget,
+            unit_runner::UnitRunner,
+        },
+        options::sabotage_parser,
+    },
+    exit,
+    files::{
+        artifacts::{Artifacts, Keep, Summary},
+        build_id,
+    },
+    runner::{
+        detection,
+        detection::ExpectedDetection,
+        hold::HoldArg,
+        interrupt::Interrupt,
+        limits::Limits,
+        pool,
+        simulate::Simulate,
+        simulation, sweep,
+        sweep::{Sweep, SweepResult},
+    },
+    terminal::{
+        escape::Shown,
+        refusal::refuse,
+        streams::{MessageFormat, Streams},
+    },
 };
 
 const EXAMPLES: &str = "\

@@ -18,27 +18,25 @@ use std::{
 use clap::Args;
 use ferret_model::Scenario;
 use ferret_reports::Verdict;
+use ferret_run::RunOptions;
+use ferret_search::hunt::{
+    ControlSummary, HuntResult, Limits, Run, {self},
+};
 use serde_json::json;
 use warren::platform::Sabotage;
 
-use crate::{
-    cli::{
-        commands::options::{budget_parser, sabotage_parser},
-        exit,
-        files::paths::Selection,
-        runner::{
-            determinism, hold::HoldArg, interrupt::Interrupt, pool, simulate::Simulate, trial_runner::PanicSilencer,
-        },
-        terminal::{
-            escape::{CLEAR_LINE, Shown},
-            invalid::{NOTHING_FOUND, report_invalid_as},
-            refusal::refuse,
-            streams::{MessageFormat, Streams},
-            style::Style,
-        },
+use crate::cli::{
+    commands::options::{budget_parser, sabotage_parser},
+    exit,
+    files::paths::Selection,
+    runner::{determinism, hold::HoldArg, interrupt::Interrupt, pool, simulate::Simulate, trial_runner::PanicSilencer},
+    terminal::{
+        escape::{CLEAR_LINE, Shown},
+        invalid::{NOTHING_FOUND, report_invalid_as},
+        refusal::refuse,
+        streams::{MessageFormat, Streams},
+        style::Style,
     },
-    run::RunOptions,
-    search::hunt::{self, ControlSummary, HuntResult, Limits, Run},
 };
 
 const EXAMPLES: &str = "\

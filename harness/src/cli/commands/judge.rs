@@ -2,7 +2,9 @@
 
 use std::{
     fs,
-    io::{self, BufRead as _, BufReader, Read as _, Write},
+    io::{
+        BufRead as _, BufReader, Read as _, Write, {self},
+    },
     path::{Path, PathBuf},
 };
 
@@ -10,6 +12,7 @@ use clap::{
     Args, ValueEnum,
     builder::{PossibleValuesParser, TypedValueParser},
 };
+use ferret_judge::{BUDGET, Format, History, Judgement, ModelKind, Options, Verdict};
 use ferret_model::Problem;
 use ferret_reports::{
     HistoryOperation, HistoryRecord, InvariantVerdict, grouped, is_history_html, render_history_html,
@@ -17,16 +20,11 @@ use ferret_reports::{
 use flate2::read::MultiGzDecoder;
 use serde_json::{Value, json};
 
-use crate::{
-    cli::{
-        exit,
-        files::{artifacts::Artifacts, layout::REPORT_FILE, writing::write_file},
-        runner::interrupt::Interrupt,
-        terminal::{
-            escape::Shown, invalid::problem_messages, problem::render_problem, streams::Streams, style::wrapped,
-        },
-    },
-    judge::{self, BUDGET, Format, History, Judgement, ModelKind, Options, Verdict},
+use crate::cli::{
+    exit,
+    files::{artifacts::Artifacts, layout::REPORT_FILE, writing::write_file},
+    runner::interrupt::Interrupt,
+    terminal::{escape::Shown, invalid::problem_messages, problem::render_problem, streams::Streams, style::wrapped},
 };
 
 /// The display name of a history read from standard input.
@@ -166,7 +164,7 @@ fn format_parser() -> impl TypedValueParser<Value = Format> {
 }
 
 fn json_value(text: &str) -> Result<Value, String> {
-    if judge::inexact(text).is_some() {
+    if ferret_judge::inexact(text).is_some() {
         return Err("this number would be rounded: write it as text, in the history too".to_owned());
     }
     serde_json::from_str(text).map_err(|_| "write JSON, such as 0, null or '\"text\"'".to_owned())
@@ -200,9 +198,9 @@ pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Strea
             return Ok(exit::INVALID_SCENARIO);
         }
     };
-    let format = args.format.unwrap_or_else(|| judge::detect(&text));
+    let format = args.format.unwrap_or_else(|| ferret_judge::detect(&text));
     let options = Options { model: args.model, initial: args.initial.clone(), budget: args.budget };
-    let read = judge::read(&path, &text, format);
+    let read = ferret_judge::read(&path, &text, format);
     if let (Ok(history), Some(_)) = (&read, &args.initial)
         && let model = history.model(args.model)
         && !model.has_initial()
@@ -211,7 +209,7 @@ pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Strea
         return Ok(exit::USAGE);
     }
     let judged = read.and_then(|history| {
-        let judgement = judge::judge(&path, &text, &history, &options, interrupt.flag())?;
+        let judgement = ferret_judge::judge(&path, &text, &history, &options, interrupt.flag())?;
         Ok((history, judgement))
     });
     let (history, judgement) = match judged {

@@ -10,8 +10,10 @@ mod reproduce;
 
 use std::{collections::BTreeSet, io, path::Path};
 
+use ferret_live::App;
 use ferret_model::Scenario;
 use ferret_reports::{PlannedRun, RunRecord, SWEEP_VERSION, SkippedRun, SkippedRuns, SweepRecord, Verdict};
+use ferret_search::results;
 use warren_types::text::quoted;
 
 pub(crate) use self::{
@@ -23,32 +25,28 @@ use self::{
     brokers::{Trial, trials},
     repeated::summarize_repeats,
 };
-use crate::{
-    cli::{
-        exit,
-        files::{
-            artifacts::{Artifacts, Keep, Summary},
-            build_id,
-            layout::folder_names,
-            paths::Selection,
-        },
-        runner::{
-            interrupt::Interrupt,
-            sweep, trials,
-            trials::{Backend, Outcome, Trials},
-        },
-        terminal::{
-            application::application_summary,
-            invalid::{NOTHING_FOUND, report_invalid_as},
-            metrics::format_metrics,
-            outcome,
-            refusal::refuse,
-            streams::{MessageFormat, Streams},
-            style::Style,
-        },
+use crate::cli::{
+    exit,
+    files::{
+        artifacts::{Artifacts, Keep, Summary},
+        build_id,
+        layout::folder_names,
+        paths::Selection,
     },
-    live::App,
-    search::results,
+    runner::{
+        interrupt::Interrupt,
+        sweep, trials,
+        trials::{Backend, Outcome, Trials},
+    },
+    terminal::{
+        application::application_summary,
+        invalid::{NOTHING_FOUND, report_invalid_as},
+        metrics::format_metrics,
+        outcome,
+        refusal::refuse,
+        streams::{MessageFormat, Streams},
+        style::Style,
+    },
 };
 
 /// Runs `ferret live`. `find_seed` searches for a seed that reproduces a live run's violation in the simulator.

@@ -3,6 +3,12 @@
 use std::{fmt::Write as _, io, path::PathBuf, thread, time::Duration};
 
 use clap::{Args, ValueEnum};
+use ferret_live::{
+    Commands,
+    load::{
+        BODY_BYTES_MIN, Load, Subject, {self},
+    },
+};
 use ferret_model::{QueueKind, parse_size};
 use ferret_reports::{LOAD_VERSION, LoadRecord, LoadRound, LoadedBroker, grouped, load_comparison, render_load_html};
 use warren_types::table::align;
@@ -11,19 +17,15 @@ use super::{
     live::{broker_arg::BrokerArg, masked::Masked},
     options::budget_parser,
 };
-use crate::{
-    cli::{
-        exit,
-        files::writing::{make_folder, write_file},
-        runner::interrupt::Interrupt,
-        terminal::{
-            escape::Shown,
-            refusal::refuse,
-            streams::{MessageFormat, Streams},
-        },
+use crate::cli::{
+    exit,
+    files::writing::{make_folder, write_file},
+    runner::interrupt::Interrupt,
+    terminal::{
+        escape::Shown,
+        refusal::refuse,
+        streams::{MessageFormat, Streams},
     },
-    live::Commands,
-    load::{self, BODY_BYTES_MIN, Load, Subject},
 };
 
 const EXAMPLES: &str = "\

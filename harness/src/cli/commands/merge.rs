@@ -7,34 +7,40 @@ use std::{
 
 use clap::Args;
 use ferret_reports::{RunRecord, SkippedRuns, SweepRecord, Verdict};
+use ferret_search::{
+    gate::unit::{
+        Unit, {self},
+    },
+    parts::{
+        Part, {self},
+    },
+    results,
+};
 
-use crate::{
-    cli::{
-        commands::gate::{
-            table::format_checks,
-            unit_files::{self, SweepFile},
-        },
-        exit,
-        files::{
-            artifacts::{Artifacts, Summary},
-            code_versions::CodeVersions,
-            layout::{self, folder_names},
-            reading,
-            run_folder::history_error,
-            writing::{io_context, make_folder},
-        },
-        runner::{detection::ExpectedDetection, sometimes, sweep},
-        terminal::{
-            escape::Shown,
-            invalid::pluralize,
-            outcome,
-            streams::{MessageFormat, Streams},
+use crate::cli::{
+    commands::gate::{
+        table::format_checks,
+        unit_files::{
+            SweepFile, {self},
         },
     },
-    gate::unit::{self, Unit},
-    search::{
-        parts::{self, Part},
-        results,
+    exit,
+    files::{
+        artifacts::{Artifacts, Summary},
+        code_versions::CodeVersions,
+        layout::{
+            folder_names, {self},
+        },
+        reading,
+        run_folder::history_error,
+        writing::{io_context, make_folder},
+    },
+    runner::{detection::ExpectedDetection, sometimes, sweep},
+    terminal::{
+        escape::Shown,
+        invalid::pluralize,
+        outcome,
+        streams::{MessageFormat, Streams},
     },
 };
 

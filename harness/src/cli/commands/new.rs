@@ -2,28 +2,28 @@
 
 use std::{
     fs::File,
-    io::{self, Write},
+    io::{
+        Write, {self},
+    },
     path::{Component, Path, PathBuf, absolute},
 };
 
 use clap::{Args, ValueEnum};
 use ferret_model::Scenario;
+use ferret_search::gate;
 use warren_types::text::quoted;
 
-use crate::{
-    cli::{
-        exit,
-        files::{
-            reading::read_text,
-            writing::{io_context, make_folder},
-        },
-        terminal::{
-            escape::Shown,
-            refusal::refuse,
-            streams::{MessageFormat, Streams},
-        },
+use crate::cli::{
+    exit,
+    files::{
+        reading::read_text,
+        writing::{io_context, make_folder},
     },
-    gate,
+    terminal::{
+        escape::Shown,
+        refusal::refuse,
+        streams::{MessageFormat, Streams},
+    },
 };
 
 const EXAMPLES: &str = "\

@@ -4,24 +4,21 @@ use std::{io, path::PathBuf, time::Duration};
 
 use clap::Args;
 use ferret_events::Nanos;
+use ferret_explain::Narrator;
 use ferret_model::{Repro, duration};
 use ferret_reports::Verdict;
+use ferret_run::{RunOptions, progress::Progress};
 
-use crate::{
-    cli::{
-        exit,
-        files::{build_id::build_id, paths::Selection},
-        runner::{
-            interrupt::Interrupt,
-            run_thread::simulate_on_new_thread,
-            simulate::{Simulate, Simulated},
-            simulation,
-        },
-        terminal::{escape::Shown, invalid::report_invalid, outcome, outcome::verdict_name, streams::Streams},
+use crate::cli::{
+    exit,
+    files::{build_id::build_id, paths::Selection},
+    runner::{
+        interrupt::Interrupt,
+        run_thread::simulate_on_new_thread,
+        simulate::{Simulate, Simulated},
+        simulation,
     },
-    explain::Narrator,
-    progress::Progress,
-    run::RunOptions,
+    terminal::{escape::Shown, invalid::report_invalid, outcome, outcome::verdict_name, streams::Streams},
 };
 
 const EXAMPLES: &str = "\
@@ -121,7 +118,7 @@ pub(crate) fn replay<S: Simulate>(
         || simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &progress).0.record.trace_hash;
     let trace = &simulated.record.trace_hash;
     let application_change = match scenario.application().programs_hash {
-        Some(hash) if hash != crate::app::programs_hash(scenario) => Some("the application's code has changed since"),
+        Some(hash) if hash != ferret_app::programs_hash(scenario) => Some("the application's code has changed since"),
         // The hash covers neither libraries nor the environment. A change there gives a new trace that repeats.
         Some(_)
             if *trace != repro.trace

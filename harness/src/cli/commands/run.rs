@@ -2,7 +2,9 @@
 //! disk.
 
 use std::{
-    io::{self, Write},
+    io::{
+        Write, {self},
+    },
     num::NonZeroUsize,
     path::{Path, PathBuf},
     time::Duration,
@@ -14,42 +16,40 @@ use clap::{
 };
 use ferret_model::{ClientKind, Scenario};
 use ferret_reports::Slice;
+use ferret_run::RunOptions;
+use ferret_search::{
+    filter::Filter,
+    plan::{SeedRange, Seeds, parse_seed, seed_range},
+};
 use warren::platform::Sabotage;
 
-use crate::{
-    cli::{
-        commands::{
-            options::{budget_parser, client_parser, unsupported_step_error},
-            shrink,
-        },
-        exit,
-        files::{
-            artifacts::{Artifacts, Keep, Summary},
-            builtin, failing_seeds,
-            paths::{Selection, no_match_message},
-        },
-        runner::{
-            detection::{ExpectedDetection, MATCHING},
-            hold::HoldArg,
-            interrupt::Interrupt,
-            limits::Limits,
-            pool,
-            simulate::Simulate,
-            simulation, sweep,
-            sweep::{Sweep, SweepResult},
-        },
-        terminal::{
-            invalid::{NOTHING_FOUND, report_invalid_as},
-            outcome,
-            problem::render_problem,
-            refusal::{print_json_error, refuse},
-            streams::{MessageFormat, Streams},
-        },
+use crate::cli::{
+    commands::{
+        options::{budget_parser, client_parser, unsupported_step_error},
+        shrink,
     },
-    run::RunOptions,
-    search::{
-        filter::Filter,
-        plan::{SeedRange, Seeds, parse_seed, seed_range},
+    exit,
+    files::{
+        artifacts::{Artifacts, Keep, Summary},
+        builtin, failing_seeds,
+        paths::{Selection, no_match_message},
+    },
+    runner::{
+        detection::{ExpectedDetection, MATCHING},
+        hold::HoldArg,
+        interrupt::Interrupt,
+        limits::Limits,
+        pool,
+        simulate::Simulate,
+        simulation, sweep,
+        sweep::{Sweep, SweepResult},
+    },
+    terminal::{
+        invalid::{NOTHING_FOUND, report_invalid_as},
+        outcome,
+        problem::render_problem,
+        refusal::{print_json_error, refuse},
+        streams::{MessageFormat, Streams},
     },
 };
 

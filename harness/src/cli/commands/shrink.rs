@@ -14,36 +14,32 @@ use ferret_model::{
     ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds, findings::is_finding,
 };
 use ferret_reports::{RunRecord, Verdict};
+use ferret_run::{RunOptions, progress::Progress};
+use ferret_search::{
+    shrink,
+    shrink::{Goal, Reproduction, ShrinkHints},
+};
 use ferret_text::problem::suggestion;
 use warren::platform::Sabotage;
 
-use crate::{
-    cli::{
-        commands::options::{budget_parser, client_parser, sabotage_parser, unsupported_step_error},
-        exit,
-        files::{
-            artifacts::overwrite_error,
-            build_id::build_id,
-            paths::Selection,
-            writing::{ensure_writable, write_file},
-        },
-        runner::{
-            interrupt::Interrupt,
-            pool,
-            run_thread::simulate_on_new_thread,
-            simulate::Simulate,
-            simulation,
-            trial_runner::{PanicSilencer, TrialRunner},
-        },
-        terminal::{escape::Shown, invalid::report_invalid, outcome::verdict_name, streams::Streams, style::wrapped},
+use crate::cli::{
+    commands::options::{budget_parser, client_parser, sabotage_parser, unsupported_step_error},
+    exit,
+    files::{
+        artifacts::overwrite_error,
+        build_id::build_id,
+        paths::Selection,
+        writing::{ensure_writable, write_file},
     },
-    progress::Progress,
-    run,
-    run::RunOptions,
-    search::{
-        shrink,
-        shrink::{Goal, Reproduction, ShrinkHints},
+    runner::{
+        interrupt::Interrupt,
+        pool,
+        run_thread::simulate_on_new_thread,
+        simulate::Simulate,
+        simulation,
+        trial_runner::{PanicSilencer, TrialRunner},
     },
+    terminal::{escape::Shown, invalid::report_invalid, outcome::verdict_name, streams::Streams, style::wrapped},
 };
 
 const EXAMPLES: &str = "\
@@ -170,7 +166,7 @@ pub(crate) fn shrink<S: Simulate>(
     if args.swarm || changed.swarm.is_none() && changed.has_processes() && passes(&changed) {
         changed.enable_swarm();
     }
-    let found_by = run::replay_command(&changed, seed, args.sabotage, args.client);
+    let found_by = ferret_run::replay_command(&changed, seed, args.sabotage, args.client);
     // Turn the swarm's faults for this seed into fixed steps, so that shrinking does not generate new ones.
     let changed = Scenario { swarm: None, ..changed.drawn_by_swarm(seed) };
     let search = Search {

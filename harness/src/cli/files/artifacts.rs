@@ -13,7 +13,9 @@
 //! ```
 
 use std::{
-    fs::{self, File},
+    fs::{
+        File, {self},
+    },
     io,
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, OnceLock, PoisonError},
@@ -28,27 +30,27 @@ use ferret_reports::{
     render_exploration_html, render_exploration_junit, render_exploration_summary, render_gate_html, render_gate_junit,
     render_gate_summary, render_junit, render_markdown, render_overview_html, render_run_html,
 };
+use ferret_run::event_log;
 
-use crate::{
-    cli::{
-        commands::gate::unit_files::{StoredUnits, SweepFile},
-        exit,
-        files::{
-            code_versions::CodeVersions,
-            layout::{EXPLORATION_FILE, HISTORY_FILE, PER_RUN_FILES, REPORT_FILE, RUN_FILE, SWEEP_FILE, seed_folder},
-            out_lock::OutLock,
-            previous_output::PreviousOutput,
-            reading::{read_text, read_verbatim},
-            run_id,
-            writing::{self, io_context, make_folder, write_file},
-        },
-        terminal::{
-            escape::Shown,
-            refusal::refuse,
-            streams::{MessageFormat, Streams},
+use crate::cli::{
+    commands::gate::unit_files::{StoredUnits, SweepFile},
+    exit,
+    files::{
+        code_versions::CodeVersions,
+        layout::{EXPLORATION_FILE, HISTORY_FILE, PER_RUN_FILES, REPORT_FILE, RUN_FILE, SWEEP_FILE, seed_folder},
+        out_lock::OutLock,
+        previous_output::PreviousOutput,
+        reading::{read_text, read_verbatim},
+        run_id,
+        writing::{
+            io_context, make_folder, write_file, {self},
         },
     },
-    run::event_log,
+    terminal::{
+        escape::Shown,
+        refusal::refuse,
+        streams::{MessageFormat, Streams},
+    },
 };
 
 /// A run's events: the in-memory history and, if events were evicted from it, the complete spool on disk.

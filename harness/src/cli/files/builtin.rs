@@ -5,12 +5,14 @@
 //! by running other scenarios.
 
 use std::{
-    io::{self, ErrorKind},
+    io::{
+        ErrorKind, {self},
+    },
     path::{Path, PathBuf},
     sync::OnceLock,
 };
 
-use crate::gate;
+use ferret_search::gate;
 
 const PREFIX: &str = "builtin:";
 

@@ -2,21 +2,23 @@
 
 use std::{
     collections::BTreeMap,
-    io::{self, Write},
+    io::{
+        Write, {self},
+    },
     path::{Path, PathBuf},
 };
 
 use ferret_reports::RunRecord;
+use ferret_search::regressions::{
+    StoredSeed, {self},
+};
 
-use crate::{
-    cli::{
-        files::{
-            reading::read_text,
-            writing::{make_folder, write_file},
-        },
-        terminal::escape::Shown,
+use crate::cli::{
+    files::{
+        reading::read_text,
+        writing::{make_folder, write_file},
     },
-    search::regressions::{self, StoredSeed},
+    terminal::escape::Shown,
 };
 
 /// Adds the failing seeds of `records` to their scenarios' regression files, and reports them on `err`. Vacuous and

@@ -7,16 +7,21 @@
 use std::{
     env,
     ffi::OsString,
-    fs::{self, File, OpenOptions, TryLockError},
-    io::{self, ErrorKind, Read, Write},
+    fs::{
+        File, OpenOptions, TryLockError, {self},
+    },
+    io::{
+        ErrorKind, Read, Write, {self},
+    },
     os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     process,
 };
 
+use ferret_live::mask_passwords;
 use warren_types::text::quoted;
 
-use crate::{cli::files::writing::io_context, live::mask_passwords};
+use crate::cli::files::writing::io_context;
 
 const LOCK_FILE: &str = ".ferret.lock";
 /// The maximum length of the lock holder's command line in error messages.
@@ -84,7 +89,7 @@ fn describe_process(arguments: impl Iterator<Item = OsString>) -> String {
         let argument = argument.to_string_lossy();
         format!(" {}", quoted(&mask_passwords(&argument)))
     });
-    let command: String = format!("`ferret{}", crate::app::mask_command(&arguments.collect::<String>()));
+    let command: String = format!("`ferret{}", ferret_app::mask_command(&arguments.collect::<String>()));
     let shown: String = command.chars().take(COMMAND_CHARACTERS_MAX).collect();
     let rest = if shown.len() < command.len() { "…" } else { "" };
     format!("{shown}{rest}` (process {})", process::id())

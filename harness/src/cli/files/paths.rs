@@ -7,12 +7,9 @@ use std::{
 };
 
 use ferret_model::{Problem, Scenario};
+use ferret_search::{filter::Filter, gate, regressions};
 
-use crate::{
-    cli::files::{builtin, reading::read_text},
-    gate,
-    search::{filter::Filter, regressions},
-};
+use crate::cli::files::{builtin, reading::read_text};
 
 /// The scenarios loaded from the command line's paths, and any errors found.
 #[derive(Default)]

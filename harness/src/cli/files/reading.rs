@@ -5,8 +5,12 @@
 //! is the exception: it reads from standard input or any path.
 
 use std::{
-    fs::{self, File},
-    io::{self, ErrorKind},
+    fs::{
+        File, {self},
+    },
+    io::{
+        ErrorKind, {self},
+    },
     path::Path,
 };
 

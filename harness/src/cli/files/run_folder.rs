@@ -2,24 +2,24 @@
 
 use std::{
     fs,
-    io::{self, BufRead, BufReader},
+    io::{
+        BufRead, BufReader, {self},
+    },
     path::{Path, PathBuf},
 };
 
 use ferret_events::{Event, History, Publishing, QueueId, QueueRules};
+use ferret_explain::Excerpt;
 use ferret_reports::{RunRecord, Verdict};
 use flate2::read::MultiGzDecoder;
 use serde::{Deserialize, de::DeserializeOwned};
 
-use crate::{
-    cli::{
-        files::{
-            layout::{HISTORY_FILE, REPORT_FILE, RUN_FILE},
-            reading,
-        },
-        terminal::escape::Shown,
+use crate::cli::{
+    files::{
+        layout::{HISTORY_FILE, REPORT_FILE, RUN_FILE},
+        reading,
     },
-    explain::Excerpt,
+    terminal::escape::Shown,
 };
 
 /// The path and record of a stored run.

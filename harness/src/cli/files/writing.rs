@@ -3,8 +3,12 @@
 use std::{
     error::Error,
     fmt,
-    fs::{self, File, OpenOptions},
-    io::{self, ErrorKind, Write},
+    fs::{
+        File, OpenOptions, {self},
+    },
+    io::{
+        ErrorKind, Write, {self},
+    },
     path::{Path, PathBuf},
 };
 

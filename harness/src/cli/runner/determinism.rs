@@ -2,21 +2,18 @@
 
 use std::{fmt::Display, time::Duration};
 
+use ferret_app::Observations;
+use ferret_bridge::mark_unreplayable;
 use ferret_events::{Event, History};
 use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
+use ferret_run::{RunOptions, progress::Progress};
+use ferret_search::hunt;
 
-use crate::{
-    app::Observations,
-    bridge::mark_unreplayable,
-    cli::runner::{
-        interrupt::Interrupt,
-        run_thread::{observe_on_new_thread, simulate_on_new_thread},
-        simulate::{Simulate, Simulated},
-    },
-    progress::Progress,
-    run::RunOptions,
-    search::hunt,
+use crate::cli::runner::{
+    interrupt::Interrupt,
+    run_thread::{observe_on_new_thread, simulate_on_new_thread},
+    simulate::{Simulate, Simulated},
 };
 
 /// Events shown before the first difference.

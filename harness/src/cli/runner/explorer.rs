@@ -3,20 +3,18 @@
 use std::{io, path::Path};
 
 use ferret_app::Observations;
+use ferret_live::{LiveError, unsupported_thresholds};
 use ferret_model::{Scenario, application::Application, faults::Capability};
 use ferret_reports::{ExplorationRecord, FailurePoint, RunRecord, SkippedPoint, Verdict, traffic::Traffic};
+use ferret_search::explore::{Coverage, FailedRun, Planner, Point, causes, warnings};
 use warren_types::text::quoted;
 
-use crate::{
-    cli::{
-        files::{
-            layout::seed_folder,
-            writing::{make_folder, write_file},
-        },
-        runner::trials::{Backend, Trial, Trials},
+use crate::cli::{
+    files::{
+        layout::seed_folder,
+        writing::{make_folder, write_file},
     },
-    live::{LiveError, unsupported_thresholds},
-    search::explore::{Coverage, FailedRun, Planner, Point, causes, warnings},
+    runner::trials::{Backend, Trial, Trials},
 };
 
 /// The file in a run's folder that repeats the run.
@@ -112,7 +110,7 @@ impl Explorer<'_> {
 
     fn save(&self, scenario: &Scenario, folder: &Path) -> io::Result<()> {
         make_folder(folder)?;
-        let point = crate::visible::escape_line(&scenario.description);
+        let point = ferret_text::visible::escape_line(&scenario.description);
         write_file(
             &folder.join(SCENARIO_FILE),
             format!(

@@ -3,14 +3,11 @@
 use std::sync::atomic::AtomicBool;
 
 use clap::Args;
+use ferret_app::Observations;
 use ferret_model::Scenario;
+use ferret_run::{Bare, RunOptions, progress::Progress};
 
-use crate::{
-    app::Observations,
-    cli::runner::simulate::{Simulate, Simulated},
-    progress::Progress,
-    run::{Bare, RunOptions},
-};
+use crate::cli::runner::simulate::{Simulate, Simulated};
 
 /// The minimum value of `--hold`. With a lower limit, the checkers would process the same events repeatedly.
 const EVENTS_MIN: usize = 1_000;

@@ -6,27 +6,24 @@ use ferret_app::Observations;
 use ferret_events::History;
 use ferret_model::{ClientKind, Scenario};
 use ferret_reports::{RunRecord, Verdict};
+use ferret_run::{RunOptions, progress::Progress};
+use ferret_sim::Packet;
 use warren::platform::Sabotage;
 
-use crate::{
-    cli::{
-        exit,
-        files::{
-            artifacts::read_observations,
-            paths::Selection,
-            run_folder::{LoadRunError, RunFolder},
-        },
-        runner::{
-            interrupt::Interrupt,
-            run_thread::observe_on_new_thread,
-            simulate::{Simulate, Simulated},
-            simulation,
-        },
-        terminal::{escape::Shown, invalid::report_invalid, streams::Streams},
+use crate::cli::{
+    exit,
+    files::{
+        artifacts::read_observations,
+        paths::Selection,
+        run_folder::{LoadRunError, RunFolder},
     },
-    progress::Progress,
-    run::RunOptions,
-    sim::Packet,
+    runner::{
+        interrupt::Interrupt,
+        run_thread::observe_on_new_thread,
+        simulate::{Simulate, Simulated},
+        simulation,
+    },
+    terminal::{escape::Shown, invalid::report_invalid, streams::Streams},
 };
 
 pub(crate) struct Loader<'a, S> {

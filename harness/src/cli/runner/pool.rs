@@ -15,28 +15,25 @@ use std::{
 
 use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
+use ferret_run::{RunOptions, progress::Progress};
+use ferret_search::results::slim;
 use warren::platform::Sabotage;
 
-use crate::{
-    cli::{
-        files::{
-            artifacts,
-            artifacts::{Artifacts, Keep},
-            writing::{copy_for_folder, write_file},
-        },
-        runner::{
-            detection::ExpectedDetection,
-            determinism::{Verify, simulate_and_verify},
-            interrupt::Interrupt,
-            limits::Limits,
-            simulate::Simulate,
-            sometimes,
-            ticker::Ticker,
-        },
+use crate::cli::{
+    files::{
+        artifacts,
+        artifacts::{Artifacts, Keep},
+        writing::{copy_for_folder, write_file},
     },
-    progress::Progress,
-    run::RunOptions,
-    search::results::slim,
+    runner::{
+        detection::ExpectedDetection,
+        determinism::{Verify, simulate_and_verify},
+        interrupt::Interrupt,
+        limits::Limits,
+        simulate::Simulate,
+        sometimes,
+        ticker::Ticker,
+    },
 };
 
 /// How often progress is shown.

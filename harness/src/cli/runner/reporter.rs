@@ -4,7 +4,9 @@ use std::{
     cell::RefCell,
     collections::BTreeSet,
     fmt::Write as _,
-    io::{self, Write},
+    io::{
+        Write, {self},
+    },
     time::{Duration, Instant},
 };
 

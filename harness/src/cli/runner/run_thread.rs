@@ -3,19 +3,16 @@
 
 use std::{any::Any, thread, time::Duration};
 
+use ferret_app::Observations;
 use ferret_events::History;
 use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
+use ferret_run::{RunOptions, progress::Progress};
+use ferret_search::thread_cpu;
 
-use crate::{
-    app::Observations,
-    cli::runner::{
-        interrupt::Interrupt,
-        simulate::{Simulate, Simulated},
-    },
-    progress::Progress,
-    run::{self, RunOptions},
-    search::thread_cpu,
+use crate::cli::runner::{
+    interrupt::Interrupt,
+    simulate::{Simulate, Simulated},
 };
 
 /// The stack size of a simulation thread. Its futures are large, and the checkers recurse deeply.
@@ -78,6 +75,6 @@ fn internal_error_record(scenario: &Scenario, seed: u64, request: &RunOptions, r
         trace_hash: "0".repeat(16),
         verdict: Verdict::Internal,
         reasons: vec![reason],
-        ..run::blank_record(&scenario, seed, request)
+        ..ferret_run::blank_record(&scenario, seed, request)
     }
 }

@@ -2,16 +2,12 @@
 
 use std::{sync::atomic::AtomicBool, time::Duration};
 
+use ferret_app::Observations;
 use ferret_events::{History, Spool};
 use ferret_model::Scenario;
 use ferret_reports::RunRecord;
-
-use crate::{
-    app::Observations,
-    progress::Progress,
-    run::{Bare, RunOptions},
-    sim::{LogLine, Packet},
-};
+use ferret_run::{Bare, RunOptions, progress::Progress};
+use ferret_sim::{LogLine, Packet};
 
 /// A finished run.
 #[derive(Debug)]

@@ -2,16 +2,12 @@
 
 use std::sync::atomic::AtomicBool;
 
+use ferret_app::{Judged, Observations};
 use ferret_model::Scenario;
+use ferret_run::{Bare, RunOptions, RunOutput, progress::Progress};
+use ferret_sim::TraceEvent;
 
-use crate::{
-    app::{Judged, Observations},
-    bridge,
-    cli::runner::simulate::{Simulate, Simulated},
-    progress::Progress,
-    run::{self, Bare, RunOptions, RunOutput},
-    sim::TraceEvent,
-};
+use crate::cli::runner::simulate::{Simulate, Simulated};
 
 /// Simulates complete Warren clusters. Most command-line tests use a scripted fake instead.
 pub struct Simulation;
@@ -39,17 +35,17 @@ impl Simulate for Simulation {
         progress: &Progress,
     ) -> (Simulated<TraceEvent>, Option<Observations>) {
         let (output, observations) = if scenario.has_processes() {
-            let Judged { output, observations } = bridge::run(scenario, seed, request, stop, progress);
+            let Judged { output, observations } = ferret_bridge::run(scenario, seed, request, stop, progress);
             (output, Some(observations))
         } else {
-            (run::run(scenario, seed, request, stop, progress), None)
+            (ferret_run::run(scenario, seed, request, stop, progress), None)
         };
         let RunOutput { record, trace, packets, machines, history, spool, log, cpu } = output;
         (Simulated { record, trace, packets, machines, history, spool, log, cpu }, observations)
     }
 
     fn bare(&self, scenario: &Scenario, simulated: &Simulated<TraceEvent>) -> Option<Bare> {
-        run::bare(scenario, &simulated.trace, simulated.machines.len()).ok()
+        ferret_run::bare(scenario, &simulated.trace, simulated.machines.len()).ok()
     }
 
     fn describe(event: &TraceEvent, machines: &[String]) -> String {
@@ -59,5 +55,7 @@ impl Simulate for Simulation {
 
 /// Returns a message if this program, or this machine, cannot simulate the scenario.
 pub(crate) fn refusal(scenario: &Scenario) -> Option<String> {
-    run::release_of(scenario).err().or_else(|| scenario.has_processes().then(|| bridge::check_support(scenario))?.err())
+    ferret_run::release_of(scenario)
+        .err()
+        .or_else(|| scenario.has_processes().then(|| ferret_bridge::check_support(scenario))?.err())
 }

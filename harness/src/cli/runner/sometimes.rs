@@ -2,7 +2,9 @@
 
 use ferret_reports::{PlannedRun, RunRecord, Verdict};
 
-use crate::cli::files::artifacts::{self, Artifacts};
+use crate::cli::files::artifacts::{
+    Artifacts, {self},
+};
 
 /// Checks the `sometimes` conditions of every scenario in a finished sweep, and rewrites changed records on disk.
 /// `records` is parallel to `plan`, and `folders` is indexed by scenario.

@@ -9,35 +9,35 @@ use ferret_reports::{
     PlannedRun, RunRecord, SWEEP_VERSION, SkippedRun, SkippedRuns, Slice, Stopped, SweepRecord, SweptRun,
     SweptScenario, Verdict, grouped,
 };
+use ferret_run::RunOptions;
+use ferret_search::{
+    plan::{
+        Order, Seeds, {self},
+    },
+    results,
+};
 use warren::platform::Sabotage;
 
-use crate::{
-    cli::{
-        files::{
-            artifacts::{Artifacts, Keep},
-            build_id,
-            layout::{folder_names, seed_folder},
-        },
-        runner::{
-            detection::{ExpectedDetection, MATCHING},
-            determinism::Verify,
-            interrupt::Interrupt,
-            limits::Limits,
-            pool::{Job, Pool},
-            reporter,
-            simulate::Simulate,
-            sometimes,
-        },
-        terminal::{
-            outcome::verdict_name,
-            streams::{MessageFormat, Streams},
-            style::wrapped,
-        },
+use crate::cli::{
+    files::{
+        artifacts::{Artifacts, Keep},
+        build_id,
+        layout::{folder_names, seed_folder},
     },
-    run::RunOptions,
-    search::{
-        plan::{self, Order, Seeds},
-        results,
+    runner::{
+        detection::{ExpectedDetection, MATCHING},
+        determinism::Verify,
+        interrupt::Interrupt,
+        limits::Limits,
+        pool::{Job, Pool},
+        reporter,
+        simulate::Simulate,
+        sometimes,
+    },
+    terminal::{
+        outcome::verdict_name,
+        streams::{MessageFormat, Streams},
+        style::wrapped,
     },
 };
 
@@ -365,8 +365,9 @@ pub(crate) fn build_plan(seeds: &[Seeds], limited: bool) -> Result<Vec<PlannedRu
 
 #[cfg(test)]
 mod tests {
+    use ferret_run::RunOptions;
+
     use super::*;
-    use crate::run::{self, RunOptions};
 
     #[test]
     fn slices_are_numbered_from_one() {
@@ -380,7 +381,7 @@ mod tests {
         let text = "version = 1\nname = \"a\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 1 }\n\
                     queues = [{ name = \"q\" }]\npublishers = [{ name = \"pub\", queue = \"q\", rate = 1 }]\n";
         let scenario = Scenario::parse("a.toml", text).expect("the scenario is valid");
-        run::blank_record(&scenario, 1, &RunOptions::default())
+        ferret_run::blank_record(&scenario, 1, &RunOptions::default())
     }
 
     #[test]

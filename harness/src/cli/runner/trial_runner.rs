@@ -9,16 +9,13 @@ use std::{
 };
 
 use ferret_model::Scenario;
+use ferret_run::{RunOptions, progress::Progress};
+use ferret_search::shrink::{Goal, Reproduction, ShrinkHints, Size, Trials};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    cli::{
-        runner::{interrupt::Interrupt, run_thread::simulate_on_new_thread, simulate::Simulate},
-        terminal::{escape::CLEAR_LINE, streams::Streams},
-    },
-    progress::Progress,
-    run::RunOptions,
-    search::shrink::{Goal, Reproduction, ShrinkHints, Size, Trials},
+use crate::cli::{
+    runner::{interrupt::Interrupt, run_thread::simulate_on_new_thread, simulate::Simulate},
+    terminal::{escape::CLEAR_LINE, streams::Streams},
 };
 
 /// The interval for checking the time budget and Ctrl-C.

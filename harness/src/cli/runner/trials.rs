@@ -11,22 +11,21 @@ use std::{
 
 use ferret_app::Observations;
 use ferret_events::History;
+use ferret_live::{App, Broker, LiveError, Runner};
 use ferret_model::Scenario;
 use ferret_reports::RunRecord;
+use ferret_run::{RunOptions, progress::Progress};
 
-use crate::{
-    cli::{
-        files::artifacts::{self, Artifacts, Keep},
-        runner::{
-            determinism::{Verify, simulate_and_verify},
-            interrupt::Interrupt,
-            pool,
-            simulate::Simulate,
-        },
+use crate::cli::{
+    files::artifacts::{
+        Artifacts, Keep, {self},
     },
-    live::{self, App, Broker, LiveError, Runner},
-    progress::Progress,
-    run::RunOptions,
+    runner::{
+        determinism::{Verify, simulate_and_verify},
+        interrupt::Interrupt,
+        pool,
+        simulate::Simulate,
+    },
 };
 
 /// The stack size of a run's thread. Client futures are large, and the checkers recurse deeply.
@@ -145,7 +144,7 @@ impl Trials<'_> {
                     Some(kept) => kept,
                     None => kept.insert((broker, Runner::new(broker)?)),
                 };
-                let scenario = live::supported_scenario(trial.scenario, broker, self.app.is_some());
+                let scenario = ferret_live::supported_scenario(trial.scenario, broker, self.app.is_some());
                 let nodes = trial.folder.join("nodes");
                 let (live, observations) =
                     runner.run_and_clean_up((&scenario, trial.seed), &nodes, self.app, self.interrupt.flag())?;

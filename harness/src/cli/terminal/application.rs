@@ -3,12 +3,10 @@
 use std::fmt::Write;
 
 use ferret_app::Observations;
+use ferret_live::{UNCONFIRMED, were};
 use ferret_reports::{Fate, InvariantResult, InvariantVerdict, MessageLedger, RunRecord, grouped, took};
 
-use crate::{
-    cli::terminal::style::{Style, wrapped},
-    live::{UNCONFIRMED, were},
-};
+use crate::cli::terminal::style::{Style, wrapped};
 
 /// Formats the outcomes of the application's messages, its longest stall, and any caveats to a passing verdict.
 pub(crate) fn application_summary(

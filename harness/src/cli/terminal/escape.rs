@@ -6,11 +6,13 @@
 //! text.
 
 use std::{
-    io::{self, Write},
+    io::{
+        Write, {self},
+    },
     path::Path,
 };
 
-use crate::visible::{escape_char, escape_line};
+use ferret_text::visible::{escape_char, escape_line};
 
 /// The escape sequence that erases the progress line.
 pub(crate) const CLEAR_LINE: &str = "\r\x1b[K";

@@ -4,13 +4,11 @@
 use std::{collections::BTreeMap, fmt::Write};
 
 use ferret_reports::{ExplorationRecord, ExplorationWarning, FailureCause, MatrixCell, PointOutcome, describe_fault};
+use ferret_text::visible::escape_line;
 
-use crate::{
-    cli::terminal::{
-        invalid::pluralize,
-        style::{Style, wrapped},
-    },
-    visible::escape_line,
+use crate::cli::terminal::{
+    invalid::pluralize,
+    style::{Style, wrapped},
 };
 
 /// The width of the widest mark of a cell.

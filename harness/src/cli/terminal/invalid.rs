@@ -3,19 +3,16 @@
 use std::{io, path::PathBuf};
 
 use ferret_model::{Problem, is_unrelated_file};
+use ferret_search::{gate, regressions};
 use serde_json::{Value, json};
 
-use crate::{
-    cli::{
-        files::paths::Selection,
-        terminal::{
-            escape::Shown,
-            problem::render_problem,
-            streams::{MessageFormat, Streams},
-        },
+use crate::cli::{
+    files::paths::Selection,
+    terminal::{
+        escape::Shown,
+        problem::render_problem,
+        streams::{MessageFormat, Streams},
     },
-    gate,
-    search::regressions,
 };
 
 /// The maximum number of errors shown per file. A lower limit applies to a file that does not look like a scenario.

@@ -3,11 +3,9 @@
 
 use ferret_model::{Metric, Quantile};
 use ferret_reports::{RunRecord, ThresholdResult};
+use ferret_run::{Measured, measured};
 
-use crate::{
-    cli::terminal::style::{Style, wrapped},
-    run::{Measured, measured},
-};
+use crate::cli::terminal::style::{Style, wrapped};
 
 /// Formats the worst value of each metric over `records`. Returns an empty string if nothing was measured.
 pub(crate) fn format_metrics(records: &[&RunRecord], style: Style) -> String {
@@ -60,9 +58,9 @@ fn format_met_threshold(threshold: &ThresholdResult, records: &[&RunRecord]) -> 
 mod tests {
     use ferret_model::Scenario;
     use ferret_reports::{Quantiles, Verdict};
+    use ferret_run::{RunOptions, blank_record};
 
     use super::*;
-    use crate::run::{RunOptions, blank_record};
 
     fn record(ms: u64) -> RunRecord {
         let text = "version = 1\nname = \"a\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 1 }\n\

@@ -6,13 +6,11 @@ use std::{
     fmt::Write,
 };
 
+use ferret_check::Invariant;
 use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, ScenarioWarning, Verdict, grouped, remarks};
+use ferret_text::visible;
 
-use crate::{
-    check::Invariant,
-    cli::terminal::style::{Style, wrapped},
-    visible,
-};
+use crate::cli::terminal::style::{Style, wrapped};
 
 /// Formats a run's result line: verdict, scenario, seed, trace hash, time and message count. A second line has any
 /// remarks that are not violations, such as overlapping lock holders.
@@ -251,8 +249,9 @@ fn ratio(simulated: f64, wall: f64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use ferret_run::sample_record;
+
     use super::*;
-    use crate::run::sample_record;
 
     #[test]
     fn unknown_outcomes_are_in_the_line_of_a_run_and_in_the_summary() {

@@ -2,14 +2,11 @@
 
 use std::{collections::BTreeMap, fs, sync::atomic::AtomicBool};
 
-use ferret::{
-    cli::exit,
-    progress::Progress,
-    run::{self, RunOptions},
-    scenario::Scenario,
-    sim::{PacketOutcome, TraceKind},
-};
+use ferret::cli::exit;
+use ferret_model::Scenario;
 use ferret_reports::Verdict;
+use ferret_run::{RunOptions, progress::Progress};
+use ferret_sim::{PacketOutcome, TraceKind};
 
 use super::{FAULTY_SCENARIO, RunFixture, ferret, path_str};
 
@@ -205,7 +202,7 @@ fn capturing_changes_nothing_and_matches_the_trace() {
     let scenario = Scenario::parse("rough.toml", FAULTY_SCENARIO).expect("the scenario is valid");
     let play = |packets: bool| {
         let options = RunOptions { packets, record_trace: true, ..RunOptions::default() };
-        run::run(&scenario, 3, &options, &AtomicBool::new(false), &Progress::default())
+        ferret_run::run(&scenario, 3, &options, &AtomicBool::new(false), &Progress::default())
     };
     let without = play(false);
     let with = play(true);

@@ -106,7 +106,7 @@ fn a_scenario_missing_from_either_side_is_reported() {
 #[test]
 fn a_baseline_matches_despite_crlf_line_endings() {
     let workspace = workspace();
-    let hash = |text: &str| ferret::search::results::text_hash(text);
+    let hash = |text: &str| ferret_search::results::text_hash(text);
     let text = named("first");
     let old = workspace.read("base.json").replace(&hash(&text), &hash(&text.replace('\n', "\r\n")));
     workspace.write("base.json", &old);

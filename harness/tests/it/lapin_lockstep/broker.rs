@@ -5,7 +5,7 @@ use amq_protocol::{
     protocol::{AMQPClass, BasicProperties, basic, channel, confirm, connection, queue},
     types::FieldTable,
 };
-use ferret::sim::{SimPlatform, SimStream};
+use ferret_sim::{SimPlatform, SimStream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use warren::platform::{Listener, Platform};
 

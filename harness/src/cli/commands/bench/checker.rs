@@ -2,13 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use ferret_check::{fifo, sample};
 use ferret_reports::grouped;
 use serde_json::{Value, json};
 
-use crate::{
-    check::{fifo, sample},
-    cli::commands::bench::memory,
-};
+use crate::cli::commands::bench::memory;
 
 pub(crate) const OPERATIONS: [u64; 2] = [100_000, 1_000_000];
 

@@ -7,20 +7,17 @@ use std::{
 
 use ferret_model::{ClientKind, Scenario};
 use ferret_reports::{RunRecord, Verdict, grouped};
+use ferret_run::{Bare, RunOptions, progress::Progress};
 use serde_json::{Value, json};
 
-use crate::{
-    cli::{
-        commands::bench::memory,
-        runner::{
-            interrupt::Interrupt,
-            run_thread::simulate_on_new_thread,
-            simulate::{Simulate, Simulated},
-        },
-        terminal::outcome::verdict_name,
+use crate::cli::{
+    commands::bench::memory,
+    runner::{
+        interrupt::Interrupt,
+        run_thread::simulate_on_new_thread,
+        simulate::{Simulate, Simulated},
     },
-    progress::Progress,
-    run::{Bare, RunOptions},
+    terminal::outcome::verdict_name,
 };
 
 const SAMPLE: (&str, &str) = ("scenarios/bench/sample.toml", include_str!("../../../../scenarios/bench/sample.toml"));

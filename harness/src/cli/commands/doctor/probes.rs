@@ -7,12 +7,9 @@ use std::{
     process::Command,
 };
 
+use ferret_live::probe;
+
 use super::{Diagnosis, Feature};
-use crate::{
-    bridge,
-    live::{self, probe},
-    sim,
-};
 
 const INSTALL_RABBITMQ: &str = "install RabbitMQ with its Erlang. This needs no root:
 micromamba create -y -p ~/rabbitmq -c conda-forge rabbitmq-server=4.2.5
@@ -45,7 +42,7 @@ fn temporary_folder() -> Result<(), Failure> {
 
 fn simulation() -> Result<Diagnosis, Failure> {
     let remedy = "use a build that is linked dynamically with glibc, such as the tarball";
-    sim::run_isolated(0, || ok("the simulator controls its clocks and randomness"))
+    ferret_sim::run_isolated(0, || ok("the simulator controls its clocks and randomness"))
         .map_err(|error| (error.to_string(), remedy))
 }
 
@@ -57,7 +54,7 @@ fn virtual_time() -> Result<Diagnosis, Failure> {
     } else {
         "use an x86-64 machine, or test your processes in real time with `ferret live`"
     };
-    let caveats = bridge::probe().map_err(|why| (why, remedy))?;
+    let caveats = ferret_bridge::probe().map_err(|why| (why, remedy))?;
     if caveats.is_empty() {
         return Ok(ok("a program slept for an hour of virtual time"));
     }
@@ -88,7 +85,7 @@ fn rabbitmq() -> Result<Diagnosis, Failure> {
     let wrong_home = env::var_os("RABBITMQ_HOME")
         .filter(|home| !home.is_empty() && probe::rabbitmq_in(home.as_ref()).is_none())
         .map(|home| format!("RABBITMQ_HOME is {}, which has no rabbitmq-server", home.display()));
-    let Some(server) = live::rabbitmq_installed() else {
+    let Some(server) = ferret_live::rabbitmq_installed() else {
         return Err(match wrong_home {
             Some(why) => (why, CORRECT_HOME),
             None => ("no rabbitmq-server is in RABBITMQ_HOME, PATH or /usr/lib/rabbitmq".to_owned(), INSTALL_RABBITMQ),

@@ -3,28 +3,28 @@
 use std::{io, path::Path};
 
 use ferret_app::CodeVersion;
+use ferret_live::{Broker, Commands};
 use ferret_model::Scenario;
 use ferret_reports::FileError;
-use serde_json::json;
-
-use crate::{
-    cli::{
-        commands::{
-            gate::inputs::{ErrorOutput, validate},
-            live::broker_arg::BrokerArg,
-        },
-        exit,
-        files::{layout::folder_names, paths::Selection},
-        terminal::{escape::Shown, refusal::refuse, streams::Streams},
-    },
+use ferret_search::{
     gate::{
         Policy,
         entry::{Entry, EntryBroker, Mode},
         unit::{Unit, UnitState},
     },
-    live::{self, Broker, Commands},
-    search::results::text_hash,
-    visible::escape_line,
+    results::text_hash,
+};
+use ferret_text::visible::escape_line;
+use serde_json::json;
+
+use crate::cli::{
+    commands::{
+        gate::inputs::{ErrorOutput, validate},
+        live::broker_arg::BrokerArg,
+    },
+    exit,
+    files::{layout::folder_names, paths::Selection},
+    terminal::{escape::Shown, refusal::refuse, streams::Streams},
 };
 
 /// One scenario of an entry.
@@ -153,13 +153,13 @@ impl Task<'_> {
             )),
         }
         found.extend(
-            live::unsupported_thresholds(scenario)
+            ferret_live::unsupported_thresholds(scenario)
                 .map(|limit| format!("{path}: a live run cannot measure {}. Remove the limit", limit.metric.name())),
         );
         found.extend(
             scenario.from.iter().map(|from| format!("{path} begins with Warren {from}: use `ferret live --from`")),
         );
-        found.extend(live::unsupported(scenario, broker, has_app).map(|why| format!("{path}: {why}")));
+        found.extend(ferret_live::unsupported(scenario, broker, has_app).map(|why| format!("{path}: {why}")));
         found
     }
 
@@ -179,12 +179,12 @@ fn live_obstacles(scenario: &Scenario, command: &[String], broker: &Broker) -> V
         }
         Some(program) if ferret_app::find_program(program.as_ref(), Path::new(".")).is_none() => found.push(format!(
             "there is no program `{}`. Install it, or give its path from the current folder",
-            live::mask_urls_in(program)
+            ferret_live::mask_urls_in(program)
         )),
         _ => {}
     }
     found.extend(scenario.steps.iter().filter_map(|step| {
-        let why = live::refusal(scenario, step, broker, !command.is_empty())?;
+        let why = ferret_live::refusal(scenario, step, broker, !command.is_empty())?;
         Some(format!("{path}:{}: not possible with this broker: {why}. Remove the step", step.line))
     }));
     if scenario.swarm.is_some() {

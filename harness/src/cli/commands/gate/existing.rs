@@ -9,29 +9,33 @@ use std::{
 use ferret_app::CodeVersion;
 use ferret_model::Scenario;
 use ferret_reports::{SweepRecord, SweptScenario};
-use warren_types::text::quoted;
-
-use super::{entries::Task, unit_files};
-use crate::{
-    cli::{
-        commands::merge::{self, StoredRuns},
-        files::{
-            artifacts::{Artifacts, update_record},
-            build_id,
-            layout::folder_names,
-            writing::{copy_for_folder, write_file},
-        },
-        runner::{
-            sometimes,
-            sweep::{self, Sweep, SweepResult},
-        },
-        terminal::escape::Shown,
-    },
+use ferret_search::{
     gate::{
         Policy,
         unit::{Unit, UnitState},
     },
-    search::results,
+    results,
+};
+use warren_types::text::quoted;
+
+use super::{entries::Task, unit_files};
+use crate::cli::{
+    commands::merge::{
+        StoredRuns, {self},
+    },
+    files::{
+        artifacts::{Artifacts, update_record},
+        build_id,
+        layout::folder_names,
+        writing::{copy_for_folder, write_file},
+    },
+    runner::{
+        sometimes,
+        sweep::{
+            Sweep, SweepResult, {self},
+        },
+    },
+    terminal::escape::Shown,
 };
 
 /// The `ferret run` options that do not change the behaviour of a run.
@@ -137,7 +141,7 @@ pub(super) fn import_runs(sweep: &Sweep<'_>, stored: StoredRuns, from: &Path, ar
     let mut unmade = sweep.skipped_runs(&missing, earlier.stopped);
     let edited: Vec<String> = edited.into_iter().collect();
     if !edited.is_empty() {
-        let since = crate::gate::judge::edited_since(&edited);
+        let since = ferret_search::gate::judge::edited_since(&edited);
         unmade.why = match earlier.stopped {
             Some(_) => format!("{}; {since}", unmade.why),
             None => since,

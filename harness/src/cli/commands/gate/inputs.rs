@@ -8,25 +8,23 @@ use std::{
 
 use ferret_model::Problem;
 use ferret_reports::{FileError, render_file_errors};
+use ferret_search::gate::{Baseline, Policy, entry::Entry};
 use ferret_text::workflow::write_own_commands;
 use serde_json::json;
 
-use crate::{
-    cli::{
-        exit,
-        files::{
-            paths::{Selection, no_match_message},
-            reading::read_text,
-        },
-        terminal::{
-            escape::Shown,
-            invalid::{NOTHING_FOUND, problem_messages, report_invalid_as},
-            problem::render_problem,
-            refusal::refuse,
-            streams::{MessageFormat, Streams},
-        },
+use crate::cli::{
+    exit,
+    files::{
+        paths::{Selection, no_match_message},
+        reading::read_text,
     },
-    gate::{Baseline, Policy, entry::Entry},
+    terminal::{
+        escape::Shown,
+        invalid::{NOTHING_FOUND, problem_messages, report_invalid_as},
+        problem::render_problem,
+        refusal::refuse,
+        streams::{MessageFormat, Streams},
+    },
 };
 
 /// Selects the machine-readable formats in which input errors are reported, in addition to standard error.

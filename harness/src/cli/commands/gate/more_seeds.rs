@@ -14,19 +14,18 @@ use std::{
 
 use ferret_model::Scenario;
 use ferret_reports::RunRecord;
-
-use crate::{
-    cli::runner::{
-        interrupt::Interrupt, limits::Limits, run_thread::simulate_on_new_thread, simulate::Simulate,
-        trial_runner::PanicSilencer,
-    },
+use ferret_run::{RunOptions, progress::Progress};
+use ferret_search::{
     gate::{
         Baseline, Tolerance,
         comparison::{Comparison, KnownTexts, compare_runs},
     },
-    progress::Progress,
-    run::RunOptions,
-    search::results::slim,
+    results::slim,
+};
+
+use crate::cli::runner::{
+    interrupt::Interrupt, limits::Limits, run_thread::simulate_on_new_thread, simulate::Simulate,
+    trial_runner::PanicSilencer,
 };
 
 /// The number of extra seeds per scenario in the first round. This is usually enough to rule out a regression.

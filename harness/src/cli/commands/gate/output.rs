@@ -3,25 +3,26 @@
 use std::io;
 
 use ferret_reports::{GATE_VERSION, GateRecord, RunRecord, render_annotations};
-use ferret_text::workflow::write_own_commands;
+use ferret_search::{
+    explore::warning_examples,
+    gate::{
+        Policy,
+        unit::{
+            Unit, {self},
+        },
+    },
+};
+use ferret_text::{visible::escape_line, workflow::write_own_commands};
 use serde_json::json;
 
 use super::{Annotate, GateArgs, table, unit_files};
-use crate::{
-    cli::{
-        runner::sweep::{Sweep, SweepResult},
-        terminal::{
-            exploration::exploration,
-            outcome,
-            streams::{MessageFormat, Streams},
-        },
+use crate::cli::{
+    runner::sweep::{Sweep, SweepResult},
+    terminal::{
+        exploration::exploration,
+        outcome,
+        streams::{MessageFormat, Streams},
     },
-    gate::{
-        Policy,
-        unit::{self, Unit},
-    },
-    search::explore::warning_examples,
-    visible::escape_line,
 };
 
 pub(super) fn print_verdict(

@@ -3,28 +3,32 @@
 use std::{
     sync::{
         atomic::{AtomicUsize, Ordering},
-        mpsc::{self, RecvTimeoutError},
+        mpsc::{
+            RecvTimeoutError, {self},
+        },
     },
     thread,
 };
 
 use ferret_model::Scenario;
 use ferret_reports::Stopped;
-
-use crate::{
-    cli::{
-        runner::{
-            determinism, interrupt::Interrupt, limits::Limits, pool::TICK, reporter::HEARTBEAT, simulate::Simulate,
-            ticker::Ticker, trial_runner::PanicSilencer,
-        },
-        terminal::{escape::CLEAR_LINE, streams::Streams},
-    },
+use ferret_run::RunOptions;
+use ferret_search::{
     gate::{
-        judge::{self, PlantedBugResult},
+        judge::{
+            PlantedBugResult, {self},
+        },
         policy::Planted,
     },
-    run::RunOptions,
-    search::hunt,
+    hunt,
+};
+
+use crate::cli::{
+    runner::{
+        determinism, interrupt::Interrupt, limits::Limits, pool::TICK, reporter::HEARTBEAT, simulate::Simulate,
+        ticker::Ticker, trial_runner::PanicSilencer,
+    },
+    terminal::{escape::CLEAR_LINE, streams::Streams},
 };
 
 /// A planted bug and the scenarios to run it in.

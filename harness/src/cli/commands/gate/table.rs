@@ -33,7 +33,7 @@ pub(crate) fn format_checks(checks: &[GateCheck], style: Style) -> String {
     for check in checks {
         let word = format!("{:<17}", verdict_name(check.verdict));
         let lead = format!("  {word} {:<width$}  ", check.name);
-        let line = wrapped(&lead, &crate::visible::escape_line(&check.finding), style.width.max(lead.len() + 40));
+        let line = wrapped(&lead, &ferret_text::visible::escape_line(&check.finding), style.width.max(lead.len() + 40));
         let painted = if check.verdict == Verdict::Pass { style.good(&word) } else { style.bad(&word) };
         let _ = writeln!(text, "{}", line.replacen(&word, &painted, 1));
         if check.verdict != Verdict::Pass

@@ -6,22 +6,22 @@
 use std::path::Path;
 
 use ferret_reports::{RunRecord, SkippedRun, SweepRecord, SweptRun, SweptScenario, Verdict};
+use ferret_search::{
+    gate::unit::Unit,
+    results::{results_hash, text_hash},
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::{
-    cli::{
-        commands::merge::copy_run,
-        files::{
-            artifacts::{Artifacts, update_record},
-            code_versions::CodeVersions,
-            layout::seed_folder,
-        },
-        runner::sometimes,
+use crate::cli::{
+    commands::merge::copy_run,
+    files::{
+        artifacts::{Artifacts, update_record},
+        code_versions::CodeVersions,
+        layout::seed_folder,
     },
-    gate::unit::Unit,
-    search::results::{results_hash, text_hash},
+    runner::sometimes,
 };
 
 /// The contents of `sweep.json`.

@@ -9,41 +9,39 @@ use std::{
     time::Duration,
 };
 
+use ferret_live::{App, Broker, LiveError};
 use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
+use ferret_search::gate::{
+    entry::Mode,
+    unit::{Unit, UnitState},
+};
 use warren_types::text::quoted;
 
-use crate::{
-    cli::{
-        commands::gate::entries::Task,
-        files::{
-            artifacts::{Artifacts, Keep},
-            layout::REPORT_FILE,
-            writing::io_context,
-        },
-        runner::{
-            explorer::{Exploration, Explorer},
-            interrupt::Interrupt,
-            limits::Limits,
-            reporter::HEARTBEAT,
-            simulate::Simulate,
-            sweep::Sweep,
-            ticker::Ticker,
-            trials::{Backend, Trial, Trials, simulator},
-        },
-        terminal::{
-            escape::CLEAR_LINE,
-            exploration::exploration,
-            outcome,
-            run_object::run_object,
-            streams::{MessageFormat, Streams},
-        },
+use crate::cli::{
+    commands::gate::entries::Task,
+    files::{
+        artifacts::{Artifacts, Keep},
+        layout::REPORT_FILE,
+        writing::io_context,
     },
-    gate::{
-        entry::Mode,
-        unit::{Unit, UnitState},
+    runner::{
+        explorer::{Exploration, Explorer},
+        interrupt::Interrupt,
+        limits::Limits,
+        reporter::HEARTBEAT,
+        simulate::Simulate,
+        sweep::Sweep,
+        ticker::Ticker,
+        trials::{Backend, Trial, Trials, simulator},
     },
-    live::{self, App, Broker, LiveError},
+    terminal::{
+        escape::CLEAR_LINE,
+        exploration::exploration,
+        outcome,
+        run_object::run_object,
+        streams::{MessageFormat, Streams},
+    },
 };
 
 pub(super) struct UnitRunner<'a, S> {
@@ -171,7 +169,7 @@ impl<S: Simulate> UnitRunner<'_, S> {
             let full = io_context("write the nodes' data to", self.artifacts.folder());
             self.artifacts.record_write(Err(full(io::ErrorKind::StorageFull.into())));
         }
-        UnitState::Error(live::mask_urls_in(&error.to_string()))
+        UnitState::Error(ferret_live::mask_urls_in(&error.to_string()))
     }
 
     fn trials<'a>(&'a self, workers: usize, is_spent: &'a (dyn Fn() -> bool + Sync)) -> Trials<'a> {
@@ -209,5 +207,5 @@ fn rerun_command(task: &Task<'_>, command: &[String], seed: u64) -> String {
     let mut words = vec![format!("ferret live {} --seed {seed}{}", quoted(&task.scenario.path), task.broker_options())];
     words.extend(command.first().map(|_| "--".to_owned()));
     words.extend(command.iter().map(|word| quoted(word)));
-    crate::app::mask_command(&words.join(" "))
+    ferret_app::mask_command(&words.join(" "))
 }

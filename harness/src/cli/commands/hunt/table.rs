@@ -3,12 +3,10 @@
 
 use std::{fmt::Write as _, io, path::Path};
 
+use ferret_search::hunt::{ControlSummary, HuntResult};
 use warren::platform::Sabotage;
 
-use crate::{
-    cli::files::{reading::read_verbatim, writing::write_file},
-    search::hunt::{ControlSummary, HuntResult},
-};
+use crate::cli::files::{reading::read_verbatim, writing::write_file};
 
 /// The marker lines that enclose the table.
 const BEGIN: &str = "<!-- ferret hunt: begin -->";
@@ -108,8 +106,9 @@ fn replace_table(text: &str, table: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use ferret_search::hunt::Detection;
+
     use super::*;
-    use crate::search::hunt::Detection;
 
     fn hunted(bug: Sabotage, by: &[&str], cpu_seconds: f64) -> HuntResult {
         let by: Vec<String> = by.iter().map(|&name| name.to_owned()).collect();

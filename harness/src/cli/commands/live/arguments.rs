@@ -8,15 +8,13 @@ use std::{
 };
 
 use clap::{Args, ValueHint};
+use ferret_live::{HttpApi, VARIABLES, mask_passwords};
 
 use super::{
     broker_arg::BrokerArg,
     masked::{Masked, scenario_path},
 };
-use crate::{
-    cli::commands::options::budget_parser,
-    live::{HttpApi, VARIABLES, mask_passwords},
-};
+use crate::cli::commands::options::budget_parser;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::live::NodeEndpoint;
+use ferret_live::NodeEndpoint;
 
 /// The value of `--broker`.
 #[derive(Clone, Debug)]

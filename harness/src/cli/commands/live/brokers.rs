@@ -2,14 +2,12 @@
 
 use std::{io, path::PathBuf};
 
+use ferret_live::{Broker, Commands, Program};
 use ferret_model::{Action, Scenario, Step};
 use warren_types::text::quoted;
 
 use super::{arguments::LiveArgs, broker_arg::BrokerArg};
-use crate::{
-    cli::terminal::escape::Shown,
-    live::{self, Broker, Commands, Program},
-};
+use crate::cli::terminal::escape::Shown;
 
 impl BrokerArg {
     /// Resolves the argument to a broker. `commands` control the nodes of an existing cluster. `older` is the binary
@@ -25,7 +23,7 @@ impl BrokerArg {
         let program = |path| Program { path, older };
         Ok(match self {
             Self::Warren => Ok(Broker::Warren(program(std::env::current_exe()?))),
-            Self::RabbitMq => live::rabbitmq_installed().map(program).map(Broker::RabbitMq).ok_or_else(|| {
+            Self::RabbitMq => ferret_live::rabbitmq_installed().map(program).map(Broker::RabbitMq).ok_or_else(|| {
                 "no rabbitmq-server is installed here: install the package `rabbitmq-server`, or set RABBITMQ_HOME to \
                  RabbitMQ's folder"
                     .to_owned()
@@ -104,7 +102,7 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
         if brokers.iter().filter(|broker_arg| matches!(broker_arg, BrokerArg::Existing(_))).count() != 1 {
             return Ok(Err("--api needs exactly one running cluster: name it with --broker URL,URL,URL".to_owned()));
         }
-        if let Err(why) = live::check_api(api) {
+        if let Err(why) = ferret_live::check_api(api) {
             return Ok(Err(why));
         }
     }
@@ -122,10 +120,10 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
         }
         for scenario in scenarios {
             impossible.extend(scenario.steps.iter().filter_map(|step| {
-                let why = live::refusal(scenario, step, &broker, has_app)?;
+                let why = ferret_live::refusal(scenario, step, &broker, has_app)?;
                 Some(format!("  {}:{}: {why}", scenario.path.shown(), step.line))
             }));
-            let limits = live::unsupported_thresholds(scenario);
+            let limits = ferret_live::unsupported_thresholds(scenario);
             impossible.extend(
                 limits.map(|limit| format!("  {}: the limit on {}", scenario.path.shown(), limit.metric.name())),
             );
@@ -136,11 +134,11 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
             let again = rerun_command(scenario, broker_arg, args);
             let simulated = (matches!(broker_arg, BrokerArg::Warren) && !has_app && !scenario.has_processes())
                 .then(|| scenario.clone());
-            let mut scenario = live::supported_scenario(scenario, &broker, has_app);
+            let mut scenario = ferret_live::supported_scenario(scenario, &broker, has_app);
             if brokers.len() > 1 {
                 scenario.name = format!("{}.{}", scenario.name, broker_arg.label());
             }
-            let unsupported = live::unsupported(&scenario, &broker, has_app || scenario.has_processes());
+            let unsupported = ferret_live::unsupported(&scenario, &broker, has_app || scenario.has_processes());
             trials.push(Trial { scenario, broker: broker.clone(), simulated, rerun_command: again, unsupported });
         }
     }
@@ -155,7 +153,7 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
 
 fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -> String {
     if let Some(command) = &args.rerun_with {
-        return crate::app::mask_command(command);
+        return ferret_app::mask_command(command);
     }
     let mut words = vec!["ferret live".to_owned(), quoted(&scenario.path)];
     let broker = (!matches!(broker_arg, BrokerArg::Warren)).then(|| broker_arg.to_string());
@@ -180,7 +178,7 @@ fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -
         words.push("--".to_owned());
         words.extend(args.command.iter().map(|word| quoted(&word.to_string_lossy())));
     }
-    crate::app::mask_command(&words.join(" "))
+    ferret_app::mask_command(&words.join(" "))
 }
 
 /// Adds `--seed` to a rerun command, before the application's own arguments. Seed 1 is the default.

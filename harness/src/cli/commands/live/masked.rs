@@ -7,8 +7,7 @@ use clap::{
     builder::{PathBufValueParser, TypedValueParser},
     error::{ContextKind, ContextValue},
 };
-
-use crate::live::mask_passwords;
+use ferret_live::mask_passwords;
 
 /// Wraps a value parser, and masks passwords in the value that its errors quote.
 #[derive(Clone)]

@@ -3,17 +3,15 @@
 use std::{io, path::PathBuf, time::Duration};
 
 use clap::Args;
+use ferret_live::NodePlan;
 use warren::platform::NodeId;
 
-use crate::{
-    cli::{
-        exit,
-        terminal::{
-            refusal::refuse,
-            streams::{MessageFormat, Streams},
-        },
+use crate::cli::{
+    exit,
+    terminal::{
+        refusal::refuse,
+        streams::{MessageFormat, Streams},
     },
-    live::{self, NodePlan},
 };
 
 /// Run one Warren node (`ferret live` starts them)
@@ -49,7 +47,7 @@ pub(crate) fn node(args: NodeArgs, streams: &mut Streams<'_>) -> io::Result<u8> 
     let peers = peers.into_iter().collect();
     let consumer_timeout = consumer_timeout.map(Duration::from_millis);
     let plan = NodePlan { node: NodeId(node), clients, cluster, peers, data, definitions, consumer_timeout, memory };
-    match live::run_node(plan) {
+    match ferret_live::run_node(plan) {
         Ok(()) => Ok(exit::PASS),
         Err(why) => refuse(&why, exit::INTERNAL, MessageFormat::Human, streams),
     }

@@ -4,9 +4,10 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use ferret_model::{Metric, Quantile};
 use ferret_reports::{RunRecord, Verdict};
+use ferret_run::metric_time;
 use warren_types::text::quoted;
 
-use crate::{cli::terminal::escape::Shown, run::metric_time};
+use crate::cli::terminal::escape::Shown;
 
 /// Formats a line for each scenario that ran more than once: the failure count, the violated invariants, and the median
 /// and worst metrics. `folder` returns a run's output folder.
@@ -47,9 +48,9 @@ pub(super) fn summarize_repeats(records: &[RunRecord], folder: impl Fn(&RunRecor
 #[cfg(test)]
 mod tests {
     use ferret_reports::Quantiles;
+    use ferret_run::sample_record;
 
     use super::*;
-    use crate::run::sample_record;
 
     #[test]
     fn summary_shows_failure_count_median_and_worst() {

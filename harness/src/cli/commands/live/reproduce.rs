@@ -4,12 +4,9 @@ use std::time::{Duration, Instant};
 
 use ferret_model::Scenario;
 use ferret_reports::RunRecord;
+use ferret_run::{RunOptions, progress::Progress};
 
-use crate::{
-    cli::runner::{interrupt::Interrupt, run_thread::simulate_on_new_thread, simulate::Simulate},
-    progress::Progress,
-    run::RunOptions,
-};
+use crate::cli::runner::{interrupt::Interrupt, run_thread::simulate_on_new_thread, simulate::Simulate};
 
 /// The maximum number of seeds to try. `BUDGET` also limits the wall time of the search.
 const SEEDS: u64 = 30;
@@ -41,12 +38,10 @@ mod tests {
 
     use ferret_events::History;
     use ferret_reports::{InvariantResult, InvariantVerdict};
+    use ferret_run::{Bare, blank_record};
 
     use super::*;
-    use crate::{
-        cli::runner::simulate::Simulated,
-        run::{Bare, blank_record},
-    };
+    use crate::cli::runner::simulate::Simulated;
 
     fn violating(scenario: &Scenario, name: &str) -> RunRecord {
         let mut record = blank_record(scenario, 1, &RunOptions::default());

@@ -24,7 +24,9 @@ use http_body_util::Full;
 use hyper::{
     Method, Request, Response, StatusCode,
     body::{Bytes, Incoming},
-    header::{self, HeaderValue},
+    header::{
+        HeaderValue, {self},
+    },
     server::conn::http1,
     service::service_fn,
 };

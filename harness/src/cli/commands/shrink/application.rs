@@ -10,18 +10,15 @@ use std::{
 
 use ferret_model::{Repro, Scenario, Spread, Step, Trigger};
 use ferret_reports::{RunRecord, Verdict};
+use ferret_run::{RunOptions, progress::Progress};
+use ferret_search::shrink::shrink_steps;
 use warren_types::text::quoted;
 
 use super::{Search, unshrinkable_reason};
-use crate::{
-    cli::{
-        files::{build_id::build_id, writing::write_file},
-        runner::{interrupt::Interrupt, run_thread::simulate_on_new_thread, simulate::Simulate, ticker::now},
-        terminal::{escape::Shown, invalid::pluralize, streams::Streams, style::wrapped},
-    },
-    progress::Progress,
-    run::RunOptions,
-    search::shrink::shrink_steps,
+use crate::cli::{
+    files::{build_id::build_id, writing::write_file},
+    runner::{interrupt::Interrupt, run_thread::simulate_on_new_thread, simulate::Simulate, ticker::now},
+    terminal::{escape::Shown, invalid::pluralize, streams::Streams, style::wrapped},
 };
 
 impl Search<'_> {
