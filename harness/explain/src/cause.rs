@@ -5,7 +5,7 @@ use ferret_events::EventKind;
 use ferret_reports::{InvariantResult, WitnessEvent};
 use warren_platform::{GroupId, NodeId, Observation};
 
-use crate::Narrator;
+use crate::narrator::Narrator;
 
 /// Maximum time to detect a lost client connection, in nanoseconds: two heartbeat intervals plus the cleanup that
 /// follows.

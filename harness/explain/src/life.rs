@@ -8,7 +8,9 @@ use std::{
 
 use ferret_check::evidence::{
     ledger::{Attempt, Position, Receipt},
-    pairing::{self, AssignmentId},
+    pairing::{
+        AssignmentId, {self},
+    },
 };
 use ferret_events::{EventKind, MessageId, Nanos, PublishOutcome, Settle};
 use ferret_reports::WitnessEvent;
@@ -16,7 +18,11 @@ use warren_platform::{GroupId, LogIndex, NodeId, Observation, Reason, Term};
 
 #[doc(hidden)]
 pub use crate::compat::life::*;
-use crate::{MessageName, Narrator, Received, replicas::Replica};
+use crate::{
+    MessageName,
+    narrator::{Narrator, Received},
+    replicas::Replica,
+};
 
 /// An entry appended more than this many nanoseconds after a confirm is not assumed to contain the confirmed message.
 const APPEND_WINDOW_NS: u64 = 1_000_000_000;
@@ -144,7 +150,9 @@ impl Narrator<'_> {
         }
         let mut given_up = None;
         let mut settled = None;
-        if let (Some(group), Some(number)) = (group, number) {
+        if let Some(group) = group
+            && let Some(number) = number
+        {
             let facts = ledger.applied_log().queues.get(&group).map(|log| &log.effects[..]).unwrap_or_default();
             for fact in facts {
                 match *fact.observation {
@@ -245,8 +253,8 @@ impl Narrator<'_> {
     /// one message under that number.
     pub(super) fn message_by_number(&self, group: GroupId, number: u64) -> Option<MessageName> {
         let mut names = self.received().get(&(group, number))?.iter();
-        let (Some(&(publisher, sequence)), None) = (names.next(), names.next()) else { return None };
-        Some(self.name(MessageId { publisher, sequence, attempt: 1 }))
+        let &(publisher, sequence) = names.next()?;
+        names.next().is_none().then(|| self.name(MessageId { publisher, sequence, attempt: 1 }))
     }
 
     /// Returns the names of the messages that a log entry enqueued and that a client received. If `term` is `None`, the
@@ -352,7 +360,8 @@ impl Narrator<'_> {
             |entry: &AppliedEntry| states.get(&(entry.index, entry.term)).is_some_and(|states| states.len() == 1);
         let known = self.entries(group).into_iter().filter(agreed).filter(|entry| {
             let numbers_nothing = !numbering.contains(&(entry.index, entry.term));
-            numbers_nothing || (!entry.numbers.is_empty() && entry.numbers.clone().all(unrelated))
+            let numbers_only_others = || !entry.numbers.is_empty() && entry.numbers.clone().all(unrelated);
+            numbers_nothing || numbers_only_others()
         });
         others.extend(known.map(|entry| (entry.index, entry.term)));
         others

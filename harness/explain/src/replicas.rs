@@ -7,7 +7,7 @@ use ferret_check::evidence::verdict::describe_exit;
 use ferret_events::{EventKind, Nanos};
 use warren_platform::{NodeId, Observation};
 
-use crate::{Narrator, life::Entry};
+use crate::{life::Entry, narrator::Narrator};
 
 /// The progress of one entry of a queue's log on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,9 +159,7 @@ impl Replica {
                     self.record(at, format!("installed a snapshot that {what} (up to {})", index.0), self.lost);
                 }
             }
-            Observation::Recovered(ref state)
-                if state.group == entry.group && (self.appended.is_some() || self.covered) =>
-            {
+            Observation::Recovered(ref state) if state.group == entry.group && self.has_held_entry() => {
                 let last = state.last.0.max(state.snapshot.0);
                 self.lost = match last.cmp(&entry.index) {
                     Ordering::Less => true,
@@ -190,6 +188,11 @@ impl Replica {
 
     fn has_entry(&self) -> bool {
         self.appended.is_some() && !self.lost
+    }
+
+    /// Returns whether the entry has been in the log or in a snapshot at some time.
+    fn has_held_entry(&self) -> bool {
+        self.appended.is_some() || self.covered
     }
 
     /// Returns whether few enough events are recorded to add another. Later events are unlikely to be relevant to the

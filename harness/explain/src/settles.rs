@@ -7,7 +7,7 @@ use ferret_check::evidence::ledger::{Position, Receipt};
 use ferret_events::{EventKind, Settle};
 use warren_platform::Observation;
 
-use crate::{MessageName, Narrator};
+use crate::{MessageName, narrator::Narrator};
 
 /// An ack, or a reject without requeue.
 pub(crate) struct ClientSettle<'a> {

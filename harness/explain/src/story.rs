@@ -1,6 +1,6 @@
 //! Explains an invariant violation in prose.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use ferret_check::{
     Invariant,
@@ -14,8 +14,9 @@ use ferret_events::{ClientId, Nanos, PublishOutcome, QueueId, Victim};
 use ferret_reports::{FaultRecord, InvariantResult, RunRecord};
 
 use crate::{
-    Lifecycle, MessageName, Narrator,
+    Lifecycle, MessageName,
     life::EntryLookup,
+    narrator::Narrator,
     settles::{ClientSettle, Commit},
 };
 
@@ -45,7 +46,8 @@ pub struct Story {
 impl Story {
     /// Explains `message` if it is given. Otherwise explains the first violation in `record` of an invariant that the
     /// scenario requires.
-    pub fn of(narrator: &Narrator<'_>, record: &RunRecord, message: Option<&MessageName>) -> Self {
+    #[doc(hidden)]
+    pub fn explain(narrator: &Narrator<'_>, record: &RunRecord, message: Option<&MessageName>) -> Self {
         let mut others: Vec<_> = record.violated().collect();
         let broken = (!others.is_empty()).then(|| others.remove(primary_violation(&others)).clone());
         let names = match message {
@@ -58,15 +60,18 @@ impl Story {
         let faults = (0..).zip(&record.faults).filter(|(index, fault)| may_affect(narrator, *index, fault, &parties));
         let faults: Vec<FaultRecord> = match span {
             Some(span) => {
-                faults.filter(|(_, fault)| is_relevant(fault, span)).map(|(_, fault)| fault.clone()).collect()
+                faults.filter(|(_, fault)| is_relevant(fault, &span)).map(|(_, fault)| fault.clone()).collect()
             }
             None => faults.filter(|(_, fault)| fault.began_ns.is_some()).map(|(_, fault)| fault.clone()).collect(),
         };
         let mut prose: Vec<String> = Vec::new();
-        if let (None, Some(result)) = (message, &broken) {
+        if message.is_none()
+            && let Some(result) = &broken
+        {
             prose.extend(narrator.causes(result));
         }
-        if let (true, Some(result)) = (lives.is_empty(), &broken)
+        if lives.is_empty()
+            && let Some(result) = &broken
             && !result.name.starts_with("app-")
         {
             // If the witness mentions publishers, consider only their messages.
@@ -92,7 +97,8 @@ impl Story {
         }
         prose.extend(lives.iter().map(|life| describe_lifecycle(narrator, life)));
         prose.extend(faults.iter().map(describe_fault));
-        let fired = record.chaos.iter().filter(|point| point.fired > 0 && message.is_none() && broken.is_some());
+        let explains_violation = message.is_none() && broken.is_some();
+        let fired = record.chaos.iter().filter(|point| explains_violation && point.fired > 0);
         let fired: Vec<String> = fired.map(|point| format!("{} ({})", point.point, point.fired)).collect();
         if !fired.is_empty() {
             prose.push(format!("Chaos points that fired in this run: {}.", fired.join(", ")));
@@ -209,16 +215,16 @@ fn last_confirmed(
 }
 
 /// Returns the time range that covers all events of the messages and of the witness.
-fn span(lives: &[Lifecycle], broken: Option<&InvariantResult>) -> Option<(u64, u64)> {
+fn span(lives: &[Lifecycle], broken: Option<&InvariantResult>) -> Option<RangeInclusive<u64>> {
     let of_lives = lives.iter().flat_map(|life| [life.span.0.0, life.span.1.0]);
     let witness = broken.into_iter().flat_map(InvariantResult::deeds);
     let times: Vec<u64> = of_lives.chain(witness.map(|event| event.at_ns)).collect();
-    Some((*times.iter().min()?, *times.iter().max()?))
+    Some(*times.iter().min()?..=*times.iter().max()?)
 }
 
-fn is_relevant(fault: &FaultRecord, (first, last): (u64, u64)) -> bool {
+fn is_relevant(fault: &FaultRecord, span: &RangeInclusive<u64>) -> bool {
     let ended = fault.ended_ns.unwrap_or(u64::MAX).saturating_add(FAULT_RELEVANCE_NS);
-    fault.began_ns.is_some_and(|began| began <= last && ended >= first)
+    fault.began_ns.is_some_and(|began| began <= *span.end() && ended >= *span.start())
 }
 
 /// Describes the lifecycle of a message in a few sentences.

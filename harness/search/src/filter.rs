@@ -66,14 +66,15 @@ impl Filter {
         }
     }
 
-    pub fn picks(&self, scenario: &Scenario) -> bool {
+    #[doc(hidden)]
+    pub fn matches(&self, scenario: &Scenario) -> bool {
         match self {
             Self::Tag(pattern) => scenario.tags.iter().any(|tag| pattern.equals(tag)),
             Self::Name(pattern) => pattern.is_in(&scenario.name),
             Self::Path(pattern) => pattern.is_in(&scenario.path),
-            Self::Not(filter) => !filter.picks(scenario),
-            Self::And(one, other) => one.picks(scenario) && other.picks(scenario),
-            Self::Or(one, other) => one.picks(scenario) || other.picks(scenario),
+            Self::Not(filter) => !filter.matches(scenario),
+            Self::And(one, other) => one.matches(scenario) && other.matches(scenario),
+            Self::Or(one, other) => one.matches(scenario) || other.matches(scenario),
         }
     }
 }
@@ -288,7 +289,7 @@ mod tests {
     }
 
     fn picks(filter: &str, scenario: &Scenario) -> bool {
-        Filter::parse(filter).expect(filter).picks(scenario)
+        Filter::parse(filter).expect(filter).matches(scenario)
     }
 
     #[test]

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use ferret_model::{Scenario, findings::is_finding};
+use ferret_model::findings::is_finding;
 use ferret_reports::{RunRecord, Verdict};
 use serde::Serialize;
 use warren_platform::Sabotage;
 
-#[doc(hidden)]
 pub use crate::compat::hunt::*;
 
 /// The name of the check that runs a seed twice to detect nondeterminism.
@@ -21,19 +20,6 @@ pub fn needs_two_runs(bug: Sabotage) -> bool {
 /// Returns whether the bug appears only in a cluster that starts on an older Warren version.
 pub fn needs_an_upgrade(bug: Sabotage) -> bool {
     bug == Sabotage::NewTooSoon
-}
-
-/// Returns the scenario to run with `seed`, which counts from 1. Scenarios are used round-robin. Scenarios that
-/// generate random combinations differ with every seed, so they get all even seeds.
-pub fn scenario_of(scenarios: &[Scenario], seed: u64) -> &Scenario {
-    let combines = |scenario: &&Scenario| scenario.swarm.as_ref().is_some_and(|swarm| swarm.combinations);
-    let (generated, fixed): (Vec<&Scenario>, Vec<&Scenario>) = scenarios.iter().partition(combines);
-    let before = usize::try_from(seed - 1).unwrap_or(usize::MAX);
-    if generated.is_empty() || fixed.is_empty() {
-        return &scenarios[before % scenarios.len()];
-    }
-    let candidates = if seed.is_multiple_of(2) { generated } else { fixed };
-    candidates[before / 2 % candidates.len()]
 }
 
 /// The budget for detecting one planted bug.

@@ -18,6 +18,29 @@ pub mod parts;
 pub mod plan;
 pub mod regressions;
 pub mod results;
+mod rotation;
+mod seed_syntax;
 pub mod shrink;
 
 pub use ferret_run::thread_cpu;
+
+/// Items for Ferret's own crates. This is not a stable interface.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        explore::{
+            advice::FailedRun,
+            causes::causes,
+            coverage::Coverage,
+            planner::Planner,
+            warnings::{warning_examples, warnings},
+        },
+        gate::{
+            baseline_syntax::{BaselineError, NotPercent, parse_baseline, parse_percent},
+            checks::{crosses_threshold, judge},
+        },
+        rotation::scenario_of,
+        seed_syntax::{SeedError, parse_seed, seed_range},
+        shrink::shrinker::{Reproduction, Trials, shrink},
+    };
+}

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 
 use ferret_reports::{PlannedRun, Slice};
 
+pub use crate::compat::plan::*;
+
 /// Maximum number of runs in a plan, which is days of work. An open-ended plan is truncated to this length, and a
 /// longer finite plan is rejected.
 pub const RUNS_MAX: usize = 100_000;
@@ -37,34 +39,6 @@ impl SeedRange {
     pub fn is_open(self) -> bool {
         self.last.is_none()
     }
-}
-
-/// Parses a single seed.
-///
-/// # Errors
-/// Fails if `text` is not a number. If it is a range, the error suggests `--seeds`.
-pub fn parse_seed(text: &str) -> Result<u64, String> {
-    let several = || format!("this option takes one seed; for several, write --seeds {text}");
-    text.parse().map_err(|_| if text.contains("..") { several() } else { "seeds are numbers".to_owned() })
-}
-
-/// Parses a seed range such as `1..100` or `7..`.
-///
-/// # Errors
-/// Fails if the range is malformed or reversed. The error shows the correct form.
-pub fn seed_range(text: &str) -> Result<SeedRange, String> {
-    let (first, last) = text.split_once("..").ok_or("write two numbers with `..` between them, such as 1..100")?;
-    let number =
-        |text: &str| text.trim().parse::<u64>().map_err(|_| format!("`{text}` is not a seed: seeds are numbers"));
-    let first = number(first)?;
-    let last = match last.trim_start_matches('=').trim() {
-        "" => None,
-        last => Some(number(last)?),
-    };
-    if let Some(last) = last.filter(|last| first > *last) {
-        return Err(format!("the range ends before it begins: write {last}..{first}"));
-    }
-    Ok(SeedRange { first, last })
 }
 
 /// The order of the runs in a sweep.

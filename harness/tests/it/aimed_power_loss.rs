@@ -2,9 +2,10 @@
 
 use std::sync::atomic::AtomicBool;
 
+use ferret_engine::{RunOptions, RunOutput, progress::Progress};
 use ferret_model::Scenario;
 use ferret_reports::Verdict;
-use ferret_run::{RunOptions, RunOutput, progress::Progress, run};
+use ferret_run::internal::run;
 use ferret_sim::TraceKind;
 
 fn run_with_body(body: &str) -> RunOutput {

@@ -1,8 +1,8 @@
 //! Tests that downtime and recovery time are measured separately for each queue.
 
+use ferret_engine::RunOutput;
 use ferret_model::Scenario;
 use ferret_reports::{Verdict, lock_overlaps, render_junit, render_markdown};
-use ferret_run::RunOutput;
 
 use super::fixture;
 

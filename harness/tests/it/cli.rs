@@ -11,16 +11,20 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use ferret::cli::{
-    Interrupt, Simulate, Simulated, Streams, Style, exit, {self},
+use ferret::{
+    cli::{
+        Interrupt, Streams, Style, exit, {self},
+    },
+    internal::{RunRequest, Simulate, Simulated},
 };
+use ferret_engine::progress::Progress;
 use ferret_events::{Event, EventKind, History, Nanos};
 use ferret_model::Scenario;
 use ferret_reports::{
     FaultRecord, InvariantResult, InvariantVerdict, Latency, MessageCounts, Quantiles, RECORD_VERSION, RunRecord,
     ScenarioInfo, SometimesResult, Timeline, Verdict, WitnessEvent, WitnessKind,
 };
-use ferret_run::{Bare, RunOptions, progress::Progress};
+use ferret_run::Bare;
 use tempfile::TempDir;
 
 pub const SCENARIO: &str = r#"version = 1
@@ -82,14 +86,8 @@ impl Default for FakeSimulator {
 impl Simulate for FakeSimulator {
     type Event = String;
 
-    fn simulate(
-        &self,
-        scenario: &Scenario,
-        seed: u64,
-        request: &RunOptions,
-        stop: &AtomicBool,
-        _: &Progress,
-    ) -> Simulated<String> {
+    fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, _: &Progress) -> Simulated<String> {
+        let RunRequest { scenario, seed, options } = request;
         assert!(!self.panics, "the script panics");
         self.ran.lock().expect("the mutex is not poisoned").push(seed);
         let mut record = passing_record(scenario, seed);
@@ -106,10 +104,10 @@ impl Simulate for FakeSimulator {
         if self.draws {
             record.scenario.text = scenario.clone().drawn_by_swarm(seed).text;
         }
-        record.sabotage = request.sabotage.map(|sabotage| sabotage.name().to_owned());
+        record.sabotage = options.sabotage.map(|sabotage| sabotage.name().to_owned());
         if let Some((bad, verdict)) = self.bad
             && bad == seed
-            && (request.sabotage.is_some() || !self.planted)
+            && (options.sabotage.is_some() || !self.planted)
         {
             record.verdict = verdict;
             if verdict == Verdict::Violated {
@@ -130,7 +128,7 @@ impl Simulate for FakeSimulator {
             record.verdict = Verdict::Incomplete;
         }
         let mut trace = Vec::new();
-        if request.record_trace {
+        if options.record_trace {
             let wavers = self.nondeterministic && self.second.swap(true, Ordering::SeqCst);
             let third = if wavers { "n1 sends to n3" } else { "n1 sends to n2" };
             trace = ["n1 starts", "n2 starts", third, "n2 receives"].map(str::to_owned).to_vec();
@@ -140,7 +138,7 @@ impl Simulate for FakeSimulator {
         Simulated { trace, ..Simulated::of(record, history) }
     }
 
-    fn bare(&self, _: &Scenario, _: &Simulated<String>) -> Option<Bare> {
+    fn bare(&self, _: &Scenario, _: Simulated<String>) -> Option<Bare> {
         None
     }
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use ferret_engine::RunOutput;
 use ferret_events::{Change, ChangeOutcome, EventKind, PublishOutcome, Settle};
 use ferret_reports::Verdict;
-use ferret_run::RunOutput;
 use warren::platform::Observation;
 
 use super::fixture::{SECOND, TestScenario, parse, run};

@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ferret_engine::RunOutput;
 use ferret_events::{EventKind, PublishOutcome};
 use ferret_model::application::ProcessFault;
 use ferret_reports::{FaultRecord, Verdict};
-use ferret_run::{
-    RunOutput,
-    faults::{CATALOGUE, TRIGGERS},
-};
+use ferret_run::faults::{CATALOGUE, TRIGGERS};
 use warren::platform::NodeId;
 
 use super::fixture::{SECOND, TestScenario, began, confirms, down_intervals, ended, fault, leader, parse, reconnected};

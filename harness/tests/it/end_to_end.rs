@@ -2,10 +2,10 @@
 
 use std::{sync::atomic::AtomicBool, time::Duration};
 
+use ferret_engine::{RunOptions, RunOutput, progress::Progress};
 use ferret_events::{EventKind, PublishOutcome};
 use ferret_model::Scenario;
 use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Verdict};
-use ferret_run::{RunOptions, RunOutput, progress::Progress};
 
 use super::fixture::{
     TestScenario, {self},
@@ -85,7 +85,7 @@ fn a_stopped_run_is_incomplete_and_keeps_partial_results() {
     let play = TestScenario::with_steps(PARTITION);
     let stop = AtomicBool::new(true);
     let progress = Progress::default();
-    let output = ferret_run::run(&play.scenario(), 1, &RunOptions::default(), &stop, &progress);
+    let output = ferret_run::internal::run(&play.scenario(), 1, &RunOptions::default(), &stop, &progress);
     assert_eq!(output.record.verdict.exit_code(), 5);
     assert_eq!(output.record.reasons, ["the run was stopped before its end"]);
     let fault = &output.record.faults[0];

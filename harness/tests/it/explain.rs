@@ -11,18 +11,20 @@ use std::{
     sync::{Mutex, atomic::AtomicBool},
 };
 
-use ferret::cli::{
-    Interrupt, Simulate, Simulated, Streams, Style, exit, {self},
+use ferret::{
+    cli::{Interrupt, Streams, Style, exit},
+    internal::{RunRequest, Simulate, Simulated, execute},
 };
 use ferret_check::Invariant;
+use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, client_roles, evaluate, progress::Progress};
 use ferret_events::{
     ChannelId, ClientId, Connection, Delivery, Event, EventKind, History, MessageId, Nanos, NodeDown, PublishOutcome,
     QueueId, Settle, Stray,
 };
-use ferret_explain::Narrator;
+use ferret_explain::internal::Narrator;
 use ferret_model::Scenario;
 use ferret_reports::{ChaosRecord, FaultRecord, InvariantVerdict, RunRecord, SometimesResult, ThresholdResult};
-use ferret_run::{Bare, RunOptions, progress::Progress};
+use ferret_run::Bare;
 use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
 use tempfile::TempDir;
 use warren::{
@@ -48,20 +50,13 @@ struct CannedHistories(Mutex<Vec<History>>);
 impl Simulate for CannedHistories {
     type Event = String;
 
-    fn simulate(
-        &self,
-        scenario: &Scenario,
-        seed: u64,
-        _: &RunOptions,
-        _: &AtomicBool,
-        _: &Progress,
-    ) -> Simulated<String> {
+    fn simulate(&self, request: RunRequest<'_>, _: &AtomicBool, _: &Progress) -> Simulated<String> {
         let history = self.0.lock().expect("the mutex is not poisoned").remove(0);
-        let record = build_record(scenario, seed, &history);
+        let record = build_record(request.scenario, request.seed, &history);
         Simulated::of(record, history)
     }
 
-    fn bare(&self, _: &Scenario, _: &Simulated<String>) -> Option<Bare> {
+    fn bare(&self, _: &Scenario, _: Simulated<String>) -> Option<Bare> {
         None
     }
 
@@ -87,7 +82,9 @@ fn build_record(scenario: &Scenario, seed: u64, history: &History) -> RunRecord 
         may_miss: false,
     };
     let faults = if history.faults.is_empty() { Vec::new() } else { vec![fault] };
-    let mut record = ferret_run::evaluate_history(&scenario, seed, &RunOptions::default(), history.clone(), faults);
+    let raw = RawRun { history: history.clone(), faults, roles: client_roles(&scenario), ..RawRun::default() };
+    let options = &RunOptions::default();
+    let mut record = evaluate(Evaluation { scenario: &scenario, seed, options, raw, clients: Clients::Builtin }).record;
     record.wall_seconds = 0.5;
     record
 }
@@ -133,7 +130,9 @@ impl HistoryBuilder {
     fn open(&mut self, ms: u64, client: u32, node: u64, channel: u64) {
         let from = format!("{}:50000", self.0.clients[client as usize]);
         self.node(ms, node, Observation::ChannelOpened { channel, client: from });
-        let (client, channel, node) = (ClientId(client), ChannelId(client), NodeId(node));
+        let channel = ChannelId(client);
+        let client = ClientId(client);
+        let node = NodeId(node);
         self.at(ms, EventKind::ChannelOpened { client, channel, node, connection: Connection::New });
     }
 
@@ -187,7 +186,7 @@ fn message(sequence: u64) -> MessageId {
 }
 
 /// Returns the observation of a restart with a log that ends at `index` and `term`.
-fn recovered((index, term): (u64, u64)) -> Observation {
+fn recovered(index: u64, term: u64) -> Observation {
     Observation::Recovered(Box::new(RecoveredState {
         group: GROUP,
         term: Term(1),
@@ -207,13 +206,13 @@ fn loss() -> History {
     builder.at(1_050, EventKind::FaultBegan { fault: 0 });
     builder.at(1_050, EventKind::NodeDown { node: NodeId(2), how: NodeDown::Killed });
     builder.at(1_050, EventKind::NodeDown { node: NodeId(1), how: NodeDown::PowerLost });
-    builder.at(1_500, EventKind::NodeUp { node: NodeId(2) }).node(1_520, 2, recovered((0, 0)));
+    builder.at(1_500, EventKind::NodeUp { node: NodeId(2) }).node(1_520, 2, recovered(0, 0));
     builder.node(2_000, 3, Observation::BecameLeader { group: GROUP, term: Term(2) });
     builder.appended(2_010, 3, 1, 2).appended(2_020, 2, 1, 2);
     // This fsync covers the replacement entry, so it must not appear in the lost message's explanation.
     builder.node(2_030, 2, Observation::Persisted { group: GROUP, last: LogIndex(1) });
     builder.at(3_050, EventKind::FaultEnded { fault: 0 }).at(3_050, EventKind::NodeUp { node: NodeId(1) });
-    builder.node(3_080, 1, recovered((0, 0)));
+    builder.node(3_080, 1, recovered(0, 0));
     builder.end()
 }
 
@@ -268,7 +267,7 @@ fn call(verb: &str, args: &[&str], script: &CannedHistories) -> (u8, String) {
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let verb = ["ferret", verb];
         let args = verb.iter().chain(args).map(OsString::from);
-        cli::main(args, script, &Interrupt::default(), &mut streams)
+        execute(args, script, &Interrupt::default(), &mut streams).code()
     };
     (code, String::from_utf8_lossy(&out).into_owned() + &String::from_utf8_lossy(&err))
 }

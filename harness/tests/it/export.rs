@@ -11,8 +11,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret::cli::{
-    Interrupt, Simulation, Streams, Style, exit, {self},
+use ferret::{
+    cli::{Interrupt, Simulation, Streams, Style, exit},
+    internal::execute,
 };
 use ferret_reports::RunRecord;
 use tempfile::TempDir;
@@ -54,7 +55,7 @@ fn ferret(args: &[&str]) -> (u8, Vec<u8>, String) {
         let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let args = ["ferret"].iter().chain(args).map(OsString::from);
-        cli::main(args, &Simulation, &Interrupt::default(), &mut streams)
+        execute(args, &Simulation, &Interrupt::default(), &mut streams).code()
     };
     (code, out, String::from_utf8_lossy(&err).into_owned())
 }

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::AtomicBool;
 
+use ferret_engine::{RunOptions, RunOutput, progress::Progress};
 use ferret_events::{EventKind, Nanos, PublishOutcome};
 use ferret_model::Scenario;
 use ferret_reports::{ConnectionSpan, FaultRecord};
-use ferret_run::{RunOptions, RunOutput, progress::Progress};
 
 pub const SECOND: u64 = 1_000_000_000;
 
@@ -78,7 +78,7 @@ pub fn parse(text: &str) -> Scenario {
 }
 
 pub fn run(scenario: &Scenario, seed: u64) -> RunOutput {
-    ferret_run::run(scenario, seed, &RunOptions::default(), &AtomicBool::new(false), &Progress::default())
+    ferret_run::internal::run(scenario, seed, &RunOptions::default(), &AtomicBool::new(false), &Progress::default())
 }
 
 /// Returns the run's only fault with its start and end time. Panics unless the fault has started and ended.

@@ -10,7 +10,7 @@ use std::{fs, path::Path};
 
 use ferret::cli::{Interrupt, Style, exit, render_problem};
 use ferret_reports::{GateRecord, Verdict};
-use ferret_search::gate::{Baseline, Policy};
+use ferret_search::gate::Policy;
 
 use crate::{
     cli::{FakeSimulator, named},
@@ -317,7 +317,8 @@ fn the_policy_in_the_tree_is_valid_and_so_is_its_baseline() {
     let text = fs::read_to_string(&path).expect("it can be read");
     let policy = Policy::parse(&path.to_string_lossy(), &text).expect("the policy is valid");
     let baseline = policy.baseline.expect("it has a baseline").what.file;
-    Baseline::parse(&fs::read_to_string(baseline).expect("it can be read")).expect("it is a baseline");
+    ferret_search::internal::parse_baseline(&fs::read_to_string(baseline).expect("it can be read"))
+        .expect("it is a baseline");
     assert!(!policy.planted.is_empty(), "a gate that plants no bug may not be able to fail");
 }
 

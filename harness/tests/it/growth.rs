@@ -1,8 +1,8 @@
 //! Tests for the measurement of memory, disk usage and queue depth, and for their thresholds.
 
+use ferret_engine::RunOutput;
 use ferret_events::EventKind;
 use ferret_reports::{Growth, Verdict};
-use ferret_run::RunOutput;
 
 use super::fixture::{
     TestScenario, {self},

@@ -5,12 +5,16 @@ mod malformed;
 
 use std::{ffi::OsString, fs, sync::atomic::AtomicBool};
 
-use ferret::cli::{
-    Interrupt, Simulate, Simulated, Streams, Style, {self},
+use ferret::{
+    cli::{
+        Interrupt, Streams, Style, {self},
+    },
+    internal::{RunRequest, Simulate, Simulated, execute},
 };
+use ferret_engine::progress::Progress;
 use ferret_judge::{Format, ModelKind, Options, Verdict};
 use ferret_model::Scenario;
-use ferret_run::{Bare, RunOptions, progress::Progress};
+use ferret_run::Bare;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -20,11 +24,11 @@ struct NoSimulator;
 impl Simulate for NoSimulator {
     type Event = String;
 
-    fn simulate(&self, _: &Scenario, _: u64, _: &RunOptions, _: &AtomicBool, _: &Progress) -> Simulated<String> {
+    fn simulate(&self, _: RunRequest<'_>, _: &AtomicBool, _: &Progress) -> Simulated<String> {
         unreachable!("judging simulates nothing")
     }
 
-    fn bare(&self, _: &Scenario, _: &Simulated<String>) -> Option<Bare> {
+    fn bare(&self, _: &Scenario, _: Simulated<String>) -> Option<Bare> {
         None
     }
 
@@ -40,7 +44,7 @@ fn run_cli(arguments: &[OsString]) -> (u8, String, String) {
     let mut streams =
         Streams { out: &mut out, err: &mut err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
     let line = ["ferret".into()].into_iter().chain(arguments.iter().cloned());
-    let code = cli::main(line, &NoSimulator, &Interrupt::default(), &mut streams);
+    let code = execute(line, &NoSimulator, &Interrupt::default(), &mut streams).code();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text");
     (code, text(out), text(err))
 }
@@ -412,7 +416,7 @@ fn a_missing_file_and_a_wrong_option_have_their_exit_codes() {
         progress: false,
     };
     let line = ["ferret", "judge", "there/is/no/such/file"].map(OsString::from);
-    assert_eq!(cli::main(line, &NoSimulator, &Interrupt::default(), &mut streams), 3);
+    assert_eq!(execute(line, &NoSimulator, &Interrupt::default(), &mut streams).code(), 3);
 }
 
 #[test]

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use ferret_engine::RunOutput;
 use ferret_events::{EventKind, Settle};
 use ferret_model::Scenario;
 use ferret_reports::{InvariantResult, InvariantVerdict, Verdict};
-use ferret_run::RunOutput;
 use warren::platform::Sabotage;
 
 use super::fixture::{

@@ -5,9 +5,9 @@ use std::{fs, io::Read, sync::atomic::AtomicBool};
 
 use ferret::cli::exit;
 use ferret_check::{CheckConfig, Invariant};
+use ferret_engine::{RunOptions, RunOutput, progress::Progress};
 use ferret_events::{Event, EventKind, History, Nanos};
 use ferret_reports::{InvariantResult, InvariantVerdict, Verdict};
-use ferret_run::{RunOptions, RunOutput, progress::Progress};
 use flate2::read::MultiGzDecoder;
 use warren::platform::{Observation, Sabotage};
 
@@ -50,7 +50,7 @@ thresholds = {{ "throughput.min" = ">= 0", "unavailable.max" = "< 10s" }}
 
 fn run(seconds: u64, hold: Option<usize>, sabotage: Option<Sabotage>) -> RunOutput {
     let options = RunOptions { hold, sabotage, ..RunOptions::default() };
-    ferret_run::run(
+    ferret_run::internal::run(
         &fixture::parse(&scenario_text(seconds)),
         1,
         &options,

@@ -21,6 +21,7 @@ mod growth;
 mod installed;
 mod judge;
 mod lapin_lockstep;
+mod library;
 mod live;
 mod locks;
 mod long_runs;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use ferret_engine::{RunOptions, RunOutput};
 use ferret_events::EventKind;
 use ferret_model::{Action, Scenario, Target};
 use ferret_reports::{FaultRecord, Verdict};
-use ferret_run::{RunOptions, RunOutput};
 use warren::platform::{GroupId, NodeId, Observation, Sabotage};
 
 use super::fixture::{SECOND, began, ended, leader, parse};
@@ -323,8 +323,13 @@ fn planted_membership_bugs_are_caught_without_false_positives() {
         let scenario = Scenario::parse(&path, &file).expect("it is valid");
         let violated = |sabotage: Option<Sabotage>, seed| {
             let options = RunOptions { sabotage, ..RunOptions::default() };
-            let output =
-                ferret_run::run(&scenario, seed, &options, &false.into(), &ferret_run::progress::Progress::default());
+            let output = ferret_run::internal::run(
+                &scenario,
+                seed,
+                &options,
+                &false.into(),
+                &ferret_engine::progress::Progress::default(),
+            );
             output.record.verdict == Verdict::Violated
         };
         assert!(!violated(None, 1), "{name}");

@@ -2,9 +2,10 @@
 
 use std::sync::atomic::AtomicBool;
 
+use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, client_roles, evaluate, progress::Progress};
 use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
-use ferret_run::{RunOptions, progress::Progress, run};
+use ferret_run::internal::run;
 use warren::platform::Sabotage;
 
 fn simulate(rest: &str, options: RunOptions) -> RunRecord {
@@ -72,8 +73,10 @@ fn the_final_drain_does_not_wait_for_expired_messages() {
 #[test]
 fn a_live_run_cannot_pass_an_invariant_that_needs_the_simulation() {
     let scenario = Scenario::parse("model.toml", include_str!("../../scenarios/hunt/model.toml")).unwrap();
-    let history = ferret_run::empty_history(&scenario);
-    let (record, _) = ferret_run::evaluate_live_run(&scenario, 1, history, Vec::new(), false);
+    let history = ferret_engine::empty_history(&scenario);
+    let raw = RawRun { history, roles: client_roles(&scenario), from_outside: true, ..RawRun::default() };
+    let options = &ferret_engine::RunOptions::default();
+    let record = evaluate(Evaluation { scenario: &scenario, seed: 1, options, raw, clients: Clients::Builtin }).record;
     let is_vacuous = record.reasons.iter().any(|reason| reason.starts_with("amqp-model had nothing to check"));
     assert!(is_vacuous, "{:?}", record.reasons);
 }

@@ -2,8 +2,9 @@
 
 use std::{ffi::OsString, fs, path::Path};
 
-use ferret::cli::{
-    Interrupt, Streams, Style, exit, {self},
+use ferret::{
+    cli::{Interrupt, Streams, Style, exit},
+    internal::execute,
 };
 use ferret_reports::Verdict;
 
@@ -21,7 +22,7 @@ fn ferret(args: &[&str], script: &FakeSimulator) -> (u8, String) {
         let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let interrupt = script.interrupted.clone().unwrap_or_default();
-        cli::main(["ferret"].iter().chain(args).map(OsString::from), script, &interrupt, &mut streams)
+        execute(["ferret"].iter().chain(args).map(OsString::from), script, &interrupt, &mut streams).code()
     };
     (code, String::from_utf8(err).expect("output is text"))
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use ferret_engine::RunOutput;
 use ferret_events::{EventKind, PublishOutcome};
 use ferret_model::{Invariant, Scenario};
 use ferret_reports::{InvariantVerdict, Verdict};
-use ferret_run::RunOutput;
 use warren::platform::{Observation, Sabotage};
 
 use super::fixture::{TestScenario, began, ended, fault, parse, run};

@@ -7,12 +7,13 @@ use std::{
     sync::atomic::AtomicBool,
 };
 
-use ferret::cli::{
-    Interrupt, Simulation, Streams, Style, exit, {self},
+use ferret::{
+    cli::{Interrupt, Simulation, Streams, Style, exit},
+    internal::execute,
 };
+use ferret_engine::{RunOptions, RunOutput, progress::Progress};
 use ferret_model::Scenario;
 use ferret_reports::Verdict;
-use ferret_run::{RunOptions, RunOutput, progress::Progress};
 use tempfile::TempDir;
 
 const SCENARIO: &str = r#"
@@ -56,7 +57,7 @@ pub fn ferret(args: &[&str]) -> (u8, String) {
         let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let args = ["ferret"].iter().chain(args).map(OsString::from);
-        cli::main(args, &Simulation, &Interrupt::default(), &mut streams)
+        execute(args, &Simulation, &Interrupt::default(), &mut streams).code()
     };
     (code, String::from_utf8_lossy(&out).into_owned() + &String::from_utf8_lossy(&err))
 }
@@ -160,7 +161,7 @@ type RunSummary = (Vec<(Option<u64>, Vec<String>)>, String);
 fn concrete_and_drawn(text: &str, seed: u64) -> [RunSummary; 2] {
     let scenario = Scenario::parse("greedy.toml", text).expect("the scenario is valid");
     let run = |scenario: &Scenario| {
-        ferret_run::run(scenario, seed, &RunOptions::default(), &AtomicBool::new(false), &Progress::default())
+        ferret_run::internal::run(scenario, seed, &RunOptions::default(), &AtomicBool::new(false), &Progress::default())
     };
     let drawn = run(&scenario);
     let concrete = scenario.concrete(seed, &drawn.history);

@@ -13,8 +13,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ferret::cli::{
-    Interrupt, Streams, Style, exit, {self},
+use ferret::{
+    cli::{Interrupt, Streams, Style, exit},
+    internal::execute,
 };
 use ferret_reports::{PAGE_POLICY, Verdict};
 use tempfile::TempDir;
@@ -57,7 +58,7 @@ fn ferret(args: Vec<OsString>, script: &FakeSimulator) {
     let out = &mut printed;
     let err = &mut err;
     let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-    cli::main(args, script, &Interrupt::default(), &mut streams);
+    execute(args, script, &Interrupt::default(), &mut streams);
 }
 
 struct Server {

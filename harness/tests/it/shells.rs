@@ -7,8 +7,11 @@ use std::{
     process::{Command, Output},
 };
 
-use ferret::cli::{
-    Interrupt, Simulation, Streams, Style, {self},
+use ferret::{
+    cli::{
+        Interrupt, Simulation, Streams, Style, {self},
+    },
+    internal::execute,
 };
 
 /// Runs `ferret ARGS` in-process, asserts success and returns stdout.
@@ -20,7 +23,7 @@ fn ferret(args: &[&str]) -> String {
         let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let args = ["ferret"].iter().chain(args).map(OsString::from);
-        cli::main(args, &Simulation, &Interrupt::default(), &mut streams)
+        execute(args, &Simulation, &Interrupt::default(), &mut streams).code()
     };
     assert_eq!((code, String::from_utf8_lossy(&err).as_ref()), (0, ""));
     String::from_utf8(out).expect("it is text")

@@ -97,3 +97,79 @@ fn simulated_code_does_not_use_tokio_randomness() {
         );
     }
 }
+
+/// Returns the text after the tuple at the start of `text`, or `None` if no tuple is there.
+fn skip_tuple(text: &str) -> Option<&str> {
+    let mut characters = text.strip_prefix('(')?.char_indices();
+    let mut depth = 1;
+    let mut has_comma = false;
+    let mut is_in_string = false;
+    while let Some((index, character)) = characters.next() {
+        match character {
+            '\\' => _ = characters.next(),
+            '"' => is_in_string = !is_in_string,
+            _ if is_in_string => {}
+            '(' | '[' | '{' => depth += 1,
+            ')' | ']' | '}' if depth == 1 => return has_comma.then(|| text[index + 2..].trim_start()),
+            ')' | ']' | '}' => depth -= 1,
+            ',' => has_comma |= depth == 1,
+            _ => {}
+        }
+    }
+    None
+}
+
+/// Returns the line numbers of statements that bind a tuple pattern to a tuple expression.
+fn paired_bindings(text: &str) -> Vec<usize> {
+    let after_value = |statement| {
+        let rest = skip_tuple(str::trim_start(statement).strip_prefix("let ")?)?;
+        let rest = rest.strip_prefix(": ").map_or(Some(rest), skip_tuple)?;
+        skip_tuple(rest.strip_prefix('=')?.trim_start())
+    };
+    let mut start = 0;
+    let mut found = Vec::new();
+    for (line, number) in text.split_inclusive('\n').zip(1..) {
+        if !line.trim().is_empty() && after_value(&text[start..]).is_some_and(|rest| rest.starts_with(';')) {
+            found.push(number);
+        }
+        start += line.len();
+    }
+    found
+}
+
+#[test]
+fn each_binding_has_its_own_statement() {
+    for paired in ["let (a, b) = (x, y);", "let (a, b): (u8, u8) =\n    (f(\")\"), y);"] {
+        assert_eq!(paired_bindings(&format!("\n    {paired}\n")), [2], "{paired}");
+    }
+    for plain in ["let (a, b) = f(x, y);", "let (a, b) = (x, y).split();", "let (a, b) = (*pair);"] {
+        assert!(paired_bindings(plain).is_empty(), "{plain}");
+    }
+    let mut paired = Vec::new();
+    for (path, text) in files("rs") {
+        paired.extend(paired_bindings(&text).into_iter().map(|line| format!("{}:{line}", path.display())));
+    }
+    assert!(paired.is_empty(), "write one `let` for each binding: {}", paired.join(", "));
+}
+
+/// Returns whether a file uses a facade crate although it is neither a test nor part of the released interface.
+fn misuses_facade(path: &Path, text: &str) -> bool {
+    let is_facade =
+        ["harness/scenario", "harness/history", "harness/src/lib.rs"].iter().any(|own| path.starts_with(own));
+    let is_wrapper_or_test = path.with_extension("").iter().any(|part| part == "compat" || part == "tests");
+    let before_tests = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let mut code = before_tests.lines().filter(|line| !line.trim_start().starts_with("//"));
+    let names_facade = code.any(|line| line.contains("ferret_scenario") || line.contains("ferret_history"));
+    names_facade && !is_facade && !is_wrapper_or_test
+}
+
+#[test]
+fn only_the_released_interface_uses_the_facade_crates() {
+    let import = "use ferret_history::History;";
+    assert!(misuses_facade(Path::new("harness/check/src/compatible.rs"), import));
+    assert!(!misuses_facade(Path::new("harness/check/src/compat.rs"), import));
+    assert!(!misuses_facade(Path::new("harness/check/src/compatible.rs"), "use ferret_events::History;"));
+    let wrong: Vec<PathBuf> =
+        files("rs").into_iter().filter(|(path, text)| misuses_facade(path, text)).map(|(path, _)| path).collect();
+    assert!(wrong.is_empty(), "use `ferret_model` and `ferret_events` in {wrong:?}");
+}

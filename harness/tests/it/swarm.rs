@@ -112,7 +112,7 @@ fn at_most_one_node_loses_synced_data_and_only_in_a_quiet_period() {
             _ => Vec::new(),
         };
         let of_loss: Vec<_> = drawn.steps.iter().filter(|step| !victims(&step.action).is_empty()).collect();
-        let (Some(first), Some(last)) = (of_loss.first(), of_loss.last()) else { continue };
+        let Some((first, last)) = of_loss.first().zip(of_loss.last()) else { continue };
         losses += 1;
         let hit_nodes: Vec<Target> = of_loss.iter().flat_map(|step| victims(&step.action)).collect();
         assert!(hit_nodes.iter().all(|one| *one == hit_nodes[0] && matches!(one, Target::Node(_))), "{hit_nodes:?}");
@@ -169,8 +169,8 @@ fn generated_membership_changes_are_survivable() {
             let loses = drawn.steps.iter().any(|step| matches!(step.action, Action::Wipe { .. }));
             // A wipe is never combined with a removal. It may follow a join, which has completed by then.
             assert!(!loses || removed == 0, "{}", drawn.text);
-            joins = joins + joined.len();
-            leaves = leaves + removed;
+            joins += joined.len();
+            leaves += removed;
         }
     }
     assert!(joins > 100 && leaves > 100, "it is tried often enough: {joins} and {leaves}");
@@ -190,8 +190,8 @@ fn every_admin_action_is_generated_and_often_has_an_effect() {
         assert!(matches!(verdict, Verdict::Pass | Verdict::Vacuous), "seed {seed}: {:?}", output.record.reasons);
         for fault in &output.record.faults {
             let (bit, all) = effective.entry(fault.kind.clone()).or_default();
-            *bit = *bit + u32::from(fault.bit);
-            *all = *all + 1;
+            *bit += u32::from(fault.bit);
+            *all += 1;
         }
     }
     for admin_action in actions {

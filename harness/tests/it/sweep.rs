@@ -7,8 +7,9 @@ use std::{
     },
 };
 
-use ferret::cli::{
-    Interrupt, Streams, Style, exit, {self},
+use ferret::{
+    cli::{Interrupt, Streams, Style, exit},
+    internal::execute,
 };
 use ferret_reports::{SweepRecord, Verdict};
 
@@ -228,7 +229,7 @@ fn progress_is_shown_however_fast_results_come() {
     let out_style = Style::PLAIN;
     let err_style = Style::PLAIN;
     let mut streams = Streams { out: &mut io::sink(), err: &mut err, out_style, err_style, progress: true };
-    assert_eq!(cli::main(args, &script, &interrupt, &mut streams), exit::INCOMPLETE);
+    assert_eq!(execute(args, &script, &interrupt, &mut streams).code(), exit::INCOMPLETE);
     let ran = script.ran.into_inner().expect("no run panicked").len();
     assert!((1..1000).contains(&ran), "{ran} runs before the first line of progress");
 }

@@ -3,9 +3,10 @@
 use std::{fs, process::Command, sync::atomic::AtomicBool};
 
 use ferret::cli::exit;
+use ferret_engine::{RunOptions, progress::Progress};
 use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
-use ferret_run::{RunOptions, progress::Progress, run};
+use ferret_run::internal::run;
 
 use crate::cli::{FakeSimulator, ferret};
 

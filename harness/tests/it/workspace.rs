@@ -6,8 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret::cli::{
-    Streams, Style, {self},
+use ferret::{
+    cli::{Streams, Style},
+    internal::execute,
 };
 use tempfile::TempDir;
 
@@ -65,7 +66,7 @@ pub fn run_in(folder: &Path, args: Vec<OsString>, script: &FakeSimulator) -> Com
         let out = &mut out;
         let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-        cli::main(args, script, &interrupt, &mut streams)
+        execute(args, script, &interrupt, &mut streams).code()
     };
     let text = |bytes: Vec<u8>| {
         let text = String::from_utf8(bytes).expect("output is text");

@@ -5,7 +5,8 @@ mod world;
 
 use std::process::ExitCode;
 
-use ferret::{cli, run::register_releases};
+use ferret::cli;
+use ferret_run::register_releases;
 
 fn main() -> ExitCode {
     register_releases(vec![release::RELEASE]);

@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-use ferret::{
-    run::{NodePlan, Release},
-    sim::{LocalBoxFuture, SimPlatform},
-};
+use ferret_run::{NodePlan, Release};
+use ferret_sim::{LocalBoxFuture, SimPlatform};
 use warren_4a93df2::{
-    node::{self, Config, Definitions},
+    node::{
+        Config, Definitions, {self},
+    },
     platform::NodeId,
 };
 

@@ -2,9 +2,11 @@
 
 use std::{future::Future, io, time::Duration};
 
-use ferret::sim::{SimDisk, SimFile, SimListener, SimPlatform, SimStream};
+use ferret_sim::{SimDisk, SimFile, SimListener, SimPlatform, SimStream};
 use tokio::task::AbortHandle;
-use warren::platform::{self as today, Chaos, Disk as _, File as _, Listener as _, Observation, Platform as _};
+use warren::platform::{
+    Chaos, Disk as _, File as _, Listener as _, Observation, Platform as _, {self as today},
+};
 use warren_4a93df2::platform as older;
 
 #[derive(Clone)]

@@ -7,10 +7,8 @@
 use std::collections::BTreeSet;
 
 use ferret_model::application::{Application, ProcessFault, ProtocolEvent};
-use ferret_reports::{
-    InvariantResult, RunRecord,
-    traffic::{DeliveryTraffic, MessageTraffic, Traffic},
-};
+use ferret_record::traffic::{DeliveryTraffic, MessageTraffic, Traffic};
+use ferret_reports::{InvariantResult, RunRecord};
 
 use super::{
     Point,

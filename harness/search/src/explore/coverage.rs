@@ -1,15 +1,13 @@
 //! Lists the processes and connections that were active without faults, and that no fault of an exploration reached.
 //!
-//! [`super::Planner::untested`] lists what the plan leaves out. This list depends on the runs that were made, and on
+//! `Planner::untested` lists what the plan leaves out. This list depends on the runs that were made, and on
 //! whether their faults had an effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_model::application::{Application, Process, ProtocolEvent, Role};
-use ferret_reports::{
-    RunRecord, Verdict,
-    traffic::{ConnectionTraffic, Traffic},
-};
+use ferret_record::traffic::{ConnectionTraffic, Traffic};
+use ferret_reports::{RunRecord, Verdict};
 
 use super::{Point, Route, pattern};
 
@@ -103,12 +101,13 @@ fn is_idle(connection: &ConnectionTraffic) -> bool {
 
 /// Returns whether the connection had events with this route.
 fn carries(connection: &ConnectionTraffic, route: &Route) -> bool {
+    let matches_key = |wanted: &str, key: &str| wanted == "*" || pattern(key) == wanted;
     match (&route.queue, &route.address) {
         (Some(queue), _) => connection.received_from.iter().any(|name| pattern(name) == *queue),
         (None, Some((exchange, key))) => connection
             .published_to
             .iter()
-            .any(|address| pattern(&address.0) == *exchange && (key == "*" || pattern(&address.1) == *key)),
+            .any(|address| pattern(&address.0) == *exchange && matches_key(key, &address.1)),
         (None, None) => false,
     }
 }

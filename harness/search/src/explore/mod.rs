@@ -4,40 +4,19 @@
 //! code. Every fault is tried at one early event of each class. The commonest faults are also tried at its first and
 //! its last event, where start-up and shutdown code runs.
 
-mod advice;
-mod causes;
-mod coverage;
+pub(crate) mod advice;
+pub(crate) mod causes;
+pub(crate) mod coverage;
+pub(crate) mod planner;
 mod probes;
 #[cfg(test)]
 mod tests;
-mod warnings;
+pub(crate) mod warnings;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use ferret_model::application::{ProtocolEvent, ProtocolTrigger};
 
-use ferret_model::{
-    MessageCounter,
-    application::{Application, ProcessAction, ProcessFault, ProtocolEvent, ProtocolTrigger, Restart, Role},
-};
-
-pub use self::causes::causes;
-use self::probes::{PROBES, Probe};
-#[doc(hidden)]
-pub use self::{
-    advice::FailedRun,
-    coverage::Coverage,
-    warnings::{warning_examples, warnings},
-};
-
-/// The position in its class of the event at which every fault is tried, if the class is long enough.
-const STEADY_POSITION: usize = 6;
-/// If a process uses more routing keys than this, they are taken to be data, and do not distinguish classes.
-const KEYS_MAX: usize = 12;
-
-/// A process is crashed at no more than this many times around the fsyncs of one message.
-const FSYNC_DELAYS_MAX: usize = 24;
+use self::probes::PROBES;
+pub use crate::compat::explore::*;
 
 /// One run of an exploration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,244 +71,6 @@ struct Route {
     address: Option<(String, String)>,
 }
 
-pub struct Planner<'a> {
-    pub application: &'a Application,
-    pub can_kill_nodes: bool,
-    /// The time and the process of each fsync in the run whose events are planned from.
-    pub fsyncs: &'a [(u64, String)],
-}
-
-/// The equivalent events of a run.
-struct Class {
-    /// Selects a superset of the events.
-    trigger: ProtocolTrigger,
-    route: Route,
-    /// "acks a message from orders".
-    predicate: String,
-    /// Indexes into the run's events.
-    events: Vec<usize>,
-}
-
-impl Class {
-    fn steady_position(&self) -> usize {
-        STEADY_POSITION.min(self.events.len() / 2)
-    }
-}
-
-impl Planner<'_> {
-    /// Returns the points for the `events` of a run without faults. The likeliest failures come first.
-    pub fn first_faults(&self, events: &[ProtocolEvent]) -> Vec<Point> {
-        let mut points = Vec::new();
-        for class in classes(events) {
-            let last = class.events.len() - 1;
-            let steady = class.steady_position();
-            for position in BTreeSet::from([0, steady, last]) {
-                points.extend(self.points(events, &class, class.events[position], position != steady));
-            }
-        }
-        points.sort_by_key(|point| (point.is_edge, point.probe));
-        points
-    }
-
-    /// Returns the points that add a fault to `first`. `events` are from its run, whose fault began at `began_ns`.
-    ///
-    /// The second fault comes at the affected process's next event of each class, and at each class of redeliveries.
-    pub fn second_faults(&self, first: &Point, events: &[ProtocolEvent], began_ns: u64) -> Vec<Point> {
-        if first.is_edge || !PROBES[first.probe].is_common {
-            return Vec::new();
-        }
-        let is_recovery =
-            |event: &ProtocolEvent| event.at_ns > began_ns && (event.group == first.group || event.redelivered);
-        let mut points = Vec::new();
-        for class in classes(events) {
-            let Some(index) = class.events.iter().find(|index| is_recovery(&events[**index])) else { continue };
-            points.extend(self.points(events, &class, *index, true).into_iter().map(|second| Point {
-                steps: [first.steps.clone(), second.steps].concat(),
-                event: format!("after a fault: {}", second.event),
-                condition: format!("{}, and then {}", first.condition, second.condition),
-                ..second
-            }));
-        }
-        points
-    }
-
-    /// Returns a sentence for each kind of point that the plan leaves out.
-    pub fn untested(&self, events: &[ProtocolEvent]) -> Vec<String> {
-        let mut notes = Vec::new();
-        for process in self.application.processes.iter().filter(|process| process.role != Role::Helper) {
-            let name = &process.name;
-            if !events.iter().any(|event| event.group == *name) {
-                notes.push(format!("{name} published and received nothing over AMQP, so no fault was aimed at it"));
-            } else if process.restart == Restart::Never {
-                notes.push(format!("{name} was not crashed or stopped, because it has no `restart` policy"));
-            }
-        }
-        notes.push(self.untested_servers());
-        let deliveries = classes(events).into_iter().map(|class| class.events[class.steady_position()]);
-        let unseen: BTreeSet<&str> = deliveries
-            .filter(|index| events[*index].kind == MessageCounter::Delivered)
-            .filter(|index| !(1..=FSYNC_DELAYS_MAX).contains(&self.fsync_delays(events, *index).len()))
-            .map(|index| &*events[index].group)
-            .collect();
-        if !unseen.is_empty() {
-            let names = Vec::from_iter(unseen).join(", ");
-            notes.push(format!(
-                "a crash between each two writes of {names}, because Ferret saw no fsync for a message, or too many"
-            ));
-        }
-        if !self.can_kill_nodes {
-            notes.push("no node was killed, because that needs `--kill` and `--start`".to_owned());
-        }
-        if self.application.checks.is_empty() {
-            notes.push(
-                "the scenario has no `[[checks]]`, so lost or repeated work inside a process is not seen".to_owned(),
-            );
-        }
-        notes
-    }
-
-    /// Describes the helpers and the other servers that the processes may use.
-    fn untested_servers(&self) -> String {
-        let helpers = self.application.processes.iter().filter(|process| process.role == Role::Helper);
-        let names: Vec<&str> = helpers.map(|helper| helper.name.as_str()).collect();
-        let others = "connections that do not use AMQP, such as to a database";
-        let Some(first) = names.first() else { return format!("{others}. Ferret cannot inject faults into them") };
-        format!(
-            "the {} {}, and {others}. Ferret cannot inject faults into such connections. To crash a helper, use \
-             `ferret run` with the step `kill = {{ process = \"{first}\" }}`",
-            if names.len() == 1 { "helper" } else { "helpers" },
-            names.join(", ")
-        )
-    }
-
-    /// Returns the milliseconds from an event to the start and the end of each fsync in the work that follows it. The
-    /// fsyncs of helpers count too, because a database commits for its clients.
-    fn fsync_delays(&self, events: &[ProtocolEvent], index: usize) -> BTreeSet<u64> {
-        let event = &events[index];
-        let work = working_time(events, index);
-        let helpers = self.application.processes.iter().filter(|process| process.role == Role::Helper);
-        let writers: Vec<String> =
-            helpers.flat_map(|helper| helper.instances()).chain([event.process.clone()]).collect();
-        let own = self.fsyncs.iter().filter(|(_, process)| writers.contains(process));
-        let starts = own.filter_map(|(at, _)| at.checked_sub(event.at_ns)).map(Duration::from_nanos);
-        let starts = starts.filter(|start| *start < work).map(|start| start.as_millis() as u64);
-        starts.flat_map(|start| [start.max(1), start + 1]).collect()
-    }
-
-    fn points(&self, events: &[ProtocolEvent], class: &Class, index: usize, is_edge: bool) -> Vec<Point> {
-        let event @ ProtocolEvent { group, .. } = &events[index];
-        let process = self.application.processes.iter().find(|it| it.name == *group && it.role != Role::Helper);
-        let Some(process) = process else { return Vec::new() };
-        let is_possible = |probe: &Probe| match probe.fault {
-            None => self.can_kill_nodes,
-            Some(ProcessFault::Kill | ProcessFault::Stop) => process.restart != Restart::Never,
-            Some(ProcessFault::Nack) => {
-                events.iter().any(|it| it.kind == MessageCounter::Confirmed && it.group == *group)
-            }
-            Some(_) => true,
-        };
-        let nth = events[..=index].iter().filter(|earlier| class.trigger.counts(earlier)).count() as u64;
-        let mut points = Vec::new();
-        for (number, probe) in PROBES.iter().enumerate() {
-            if probe.kind != event.kind || is_edge && !probe.is_common || !is_possible(probe) {
-                continue;
-            }
-            let trigger = ProtocolTrigger { moment: probe.moment, nth, ..class.trigger.clone() };
-            let action = match probe.fault {
-                Some(fault) => ProcessAction::new(fault, group).to_toml(),
-                None => format!("kill = {{ node = \"{}\" }}", event.node),
-            };
-            let lasts = probe.lasts.map(|lasts| format!(", for = \"{lasts}\"")).unwrap_or_default();
-            let work = working_time(events, index).as_millis() as u64;
-            let mut delays: BTreeSet<_> = probe.quarters.iter().map(|quarters| (work * quarters).div_ceil(4)).collect();
-            if probe.follows_fsyncs {
-                let all = self.fsync_delays(events, index);
-                delays.extend(all.iter().step_by(all.len().div_ceil(FSYNC_DELAYS_MAX).max(1)));
-            }
-            for millis in delays {
-                let delay = if millis == 0 { String::new() } else { format!(", delay = \"{millis}ms\"") };
-                points.push(Point {
-                    steps: vec![format!("{{ {}{delay}, {action}{lasts} }}", trigger.to_toml())],
-                    event: format!("{group} {}", class.predicate),
-                    condition: (probe.condition)(group, &class.predicate),
-                    group: group.clone(),
-                    row: class.events[0],
-                    trigger: trigger.clone(),
-                    route: class.route.clone(),
-                    probe: number,
-                    is_edge,
-                });
-            }
-        }
-        points
-    }
-}
-
-/// Returns the time from an event until its process next publishes or acks, or else until its next event.
-fn working_time(events: &[ProtocolEvent], index: usize) -> Duration {
-    let event = &events[index];
-    let unknown = Duration::from_millis(20);
-    let mut later =
-        events[index + 1..].iter().filter(|later| later.process == event.process && later.at_ns > event.at_ns);
-    let sent = later.clone().find(|later| matches!(later.kind, MessageCounter::Published | MessageCounter::Acked));
-    let time = sent.or(later.next()).map_or(unknown, |next| Duration::from_nanos(next.at_ns - event.at_ns));
-    time.max(Duration::from_millis(1))
-}
-
-/// Returns the classes in the order of their first events.
-fn classes(events: &[ProtocolEvent]) -> Vec<Class> {
-    let address_of =
-        |event: &ProtocolEvent| event.address.as_ref().map(|(exchange, key)| (pattern(exchange), pattern(key)));
-    let mut addresses: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for event in events {
-        addresses.entry((&event.group, event.kind)).or_default().insert(address_of(event));
-    }
-    let mut classes: BTreeMap<_, Class> = BTreeMap::new();
-    for (index, event) in events.iter().enumerate() {
-        let is_consuming = matches!(event.kind, MessageCounter::Delivered | MessageCounter::Acked);
-        let queue = event.queues.first().filter(|_| is_consuming).map(|queue| pattern(queue));
-        let count = addresses[&(&event.group, event.kind)].len();
-        let address =
-            address_of(event).map(|(exchange, key)| (exchange, if count > KEYS_MAX { "*".to_owned() } else { key }));
-        let class = classes.entry((&event.group, event.kind, queue.clone(), address.clone(), event.redelivered));
-        let new = || {
-            let mut trigger = ProtocolTrigger::after(event.kind, 1);
-            let filter = &mut trigger.filter;
-            let is_literal = |name: &String| !name.contains('*');
-            let (exchange, key) = address.clone().filter(|_| count > 1).unzip();
-            filter.process = Some(event.group.clone());
-            filter.redelivered = event.redelivered.then_some(true);
-            [filter.queue, filter.exchange, filter.key] =
-                [queue.clone(), exchange, key].map(|it| it.filter(is_literal));
-            let route = Route { queue: queue.clone(), address: address.clone() };
-            Class { trigger, route, predicate: predicate(event, queue, address, count > 1), events: Vec::new() }
-        };
-        class.or_insert_with(new).events.push(index);
-    }
-    let mut classes: Vec<Class> = classes.into_values().collect();
-    classes.sort_by_key(|class| class.events[0]);
-    classes
-}
-
-fn predicate(
-    event: &ProtocolEvent,
-    queue: Option<String>,
-    address: Option<(String, String)>,
-    names_key: bool,
-) -> String {
-    let (exchange, key) = address.unwrap_or_default();
-    let queue = queue.unwrap_or("a queue".to_owned());
-    let detail = if names_key && !exchange.is_empty() && !key.is_empty() { format!(" ({key})") } else { String::new() };
-    let target = if exchange.is_empty() { key } else { exchange };
-    let message = if event.redelivered { "a redelivered message" } else { "a message" };
-    match event.kind {
-        MessageCounter::Published => format!("publishes to {target}{detail}"),
-        MessageCounter::Confirmed => format!("gets a confirm from {target}{detail}"),
-        MessageCounter::Delivered => format!("receives {message} from {queue}{detail}"),
-        MessageCounter::Acked => format!("acks {message} from {queue}{detail}"),
-    }
-}
-
 /// Replaces the generated parts of a name, such as numbers and UUIDs, with `*`.
 fn pattern(name: &str) -> String {
     if let Some(prefix) = ["amq.gen", "amq.rabbitmq.reply-to."].into_iter().find(|prefix| name.starts_with(prefix)) {
@@ -339,9 +80,10 @@ fn pattern(name: &str) -> String {
     let replace = |part: &str| {
         let word = part.trim_end_matches(|c: char| !c.is_alphanumeric());
         let is_hex = word.chars().all(|c| c.is_ascii_hexdigit());
-        let is_generated =
-            has_digit(word) && (is_hex || word.len() >= 12) || is_hex && word.len() >= 4 && has_digit(name);
-        if is_generated { format!("*{}", &part[word.len()..]) } else { part.to_owned() }
+        let is_number_or_token = has_digit(word) && (is_hex || word.len() >= 12);
+        // A group of a UUID may consist of letters only.
+        let is_uuid_group = is_hex && word.len() >= 4 && has_digit(name);
+        if is_number_or_token || is_uuid_group { format!("*{}", &part[word.len()..]) } else { part.to_owned() }
     };
     name.split_inclusive(|c: char| !c.is_alphanumeric()).map(replace).collect()
 }

@@ -1,10 +1,16 @@
 //! The faults that an exploration tries at each kind of event.
 
 use ferret_model::{
-    MessageCounter::{self, Acked, Confirmed, Delivered, Published},
+    MessageCounter::{
+        Acked, Confirmed, Delivered, Published, {self},
+    },
     application::{
-        Moment::{self, After, Before},
-        ProcessFault::{self, Block, Cancel, Kill, LoseAck, LoseConfirm, Nack, Reset, Stop},
+        Moment::{
+            After, Before, {self},
+        },
+        ProcessFault::{
+            Block, Cancel, Kill, LoseAck, LoseConfirm, Nack, Reset, Stop, {self},
+        },
     },
 };
 

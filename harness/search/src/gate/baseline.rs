@@ -2,12 +2,11 @@
 //!
 //! Virtual time has no noise: on the same build, a seed's metrics are identical to the nanosecond.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ferret_reports::{Quantiles, RunRecord};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
 pub use crate::compat::gate_baseline::*;
 use crate::results::text_hash;
 
@@ -101,7 +100,7 @@ impl BaselineRun {
         }
     }
 
-    fn name(&self) -> String {
+    pub(super) fn name(&self) -> String {
         format!("{} seed {}", self.scenario, self.seed)
     }
 }
@@ -116,29 +115,6 @@ impl Baseline {
     /// Returns whether `text` has the structure of a baseline, even if it is outdated or fails validation.
     pub fn is_baseline(text: &str) -> bool {
         serde_json::from_str::<Self>(text).is_ok()
-    }
-
-    /// Parses and validates a baseline.
-    ///
-    /// # Errors
-    /// Fails on invalid JSON, an unknown version, a duplicate run or an unknown metric.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        let baseline: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
-        if baseline.version != BASELINE_VERSION {
-            return Err(format!("version {} is not known: save it again", baseline.version));
-        }
-        let mut seen = BTreeSet::new();
-        for run in &baseline.runs {
-            let name = run.name();
-            if !seen.insert((run.scenario.as_str(), run.text_hash.as_str(), run.seed)) {
-                return Err(format!("{name} appears twice, perhaps after a merge of two branches: save it again"));
-            }
-            let known = |metric: &String| METRICS.iter().any(|known| known.name == metric);
-            if let Some(metric) = run.metrics.keys().find(|metric| !known(metric)) {
-                return Err(format!("`{metric}` of {name} is not a known metric: save it again"));
-            }
-        }
-        Ok(baseline)
     }
 
     /// Serialises the baseline as JSON with one line per run, so that a diff shows which runs changed.
@@ -170,18 +146,6 @@ impl Tolerance {
     }
 }
 
-/// Parses a percentage as a fraction: `5%` becomes 0.05.
-///
-/// # Errors
-/// Returns a message that shows the expected format.
-pub fn parse_percent(text: &str) -> Result<f64, String> {
-    let number = text.trim().strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
-    match number {
-        Some(number) if number.is_finite() && number >= 0.0 => Ok(number / 100.0),
-        _ => Err("write it like `5%`".to_owned()),
-    }
-}
-
 impl BaselineMetric {
     /// Returns the absolute change below which this metric never counts as regressed.
     pub(super) fn slack(self) -> f64 {
@@ -200,6 +164,7 @@ impl BaselineMetric {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::gate::baseline_syntax::{parse_baseline, parse_percent};
 
     #[test]
     fn percentages_are_parsed_as_fractions() {
@@ -215,7 +180,7 @@ mod tests {
         let runs = vec![run.clone(), BaselineRun { seed: 4, ..run }];
         let baseline = Baseline { version: BASELINE_VERSION, build: "ferret \"x\"".into(), runs };
         let text = baseline.render();
-        assert_eq!(Baseline::parse(&text), Ok(baseline));
+        assert_eq!(parse_baseline(&text).ok(), Some(baseline));
         assert_eq!(text.lines().count(), 4, "{text}");
     }
 
@@ -224,7 +189,8 @@ mod tests {
         let line = |metric: &str| format!(r#"{{"scenario":"a","text_hash":"b","seed":3,"metrics":{{"{metric}":7}}}}"#);
         let parsed = |lines: &[String]| {
             let runs = lines.join(",");
-            Baseline::parse(&format!(r#"{{"version":{BASELINE_VERSION},"build":"x","runs":[{runs}]}}"#))
+            parse_baseline(&format!(r#"{{"version":{BASELINE_VERSION},"build":"x","runs":[{runs}]}}"#))
+                .map_err(|error| error.to_string())
         };
         assert!(parsed(&[line("confirm.p99")]).is_ok());
         let twice = parsed(&[line("confirm.p99"), line("confirm.p50")]).expect_err("it appears twice");

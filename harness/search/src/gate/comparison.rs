@@ -56,12 +56,12 @@ impl Comparison {
     /// Returns `Regression` if a metric regressed. Otherwise returns `Vacuous` if anything is undecided or could not be
     /// compared, because that might hide a regression.
     pub fn verdict(&self) -> Verdict {
+        let has_uncompared =
+            [&self.unknown, &self.absent, &self.one_sided].iter().any(|scenarios| !scenarios.is_empty());
+        let is_inconclusive = self.compared == 0 || !self.open.is_empty() || has_uncompared;
         if self.moves.iter().any(|one| one.regression) {
             Verdict::Regression
-        } else if self.compared == 0
-            || !self.open.is_empty()
-            || [&self.unknown, &self.absent, &self.one_sided].iter().any(|scenarios| !scenarios.is_empty())
-        {
+        } else if is_inconclusive {
             Verdict::Vacuous
         } else {
             Verdict::Pass
@@ -259,7 +259,8 @@ impl Samples<'_> {
         };
         let p_min = min_p_value(was.len(), now.len());
         let suspicious = is_worse && p_value <= p_min.max(SUSPICIOUS_P_MAX) * (1.0 + 1e-9);
-        if !differs && !suspicious && p_value > SIGNIFICANT_P_MAX {
+        let is_unremarkable = !differs && !suspicious && p_value > SIGNIFICANT_P_MAX;
+        if is_unremarkable {
             return None;
         }
         let worst = now.iter().max_by(|one, other| bad(one.1).total_cmp(&bad(other.1)));

@@ -6,6 +6,7 @@ use ferret_reports::RunRecord;
 
 use super::{
     Baseline,
+    baseline::BaselineRun,
     comparison::{Comparison, KnownTexts, summarize_names},
 };
 
@@ -29,10 +30,11 @@ impl Edits {
         for name in now.difference(&was).map(|(name, _)| name).collect::<BTreeSet<_>>() {
             let [old, new] = [was.difference(&now), now.difference(&was)]
                 .map(|texts| texts.filter(|(other, _)| other == name).collect::<Vec<_>>());
-            let ([(_, old)], [(_, new)]) = (&old[..], &new[..]) else { continue };
+            let [(_, old)] = &old[..] else { continue };
+            let [(_, new)] = &new[..] else { continue };
             names.push(name.clone());
-            for run in baseline.runs.iter_mut().filter(|run| compare && run.scenario == *name && run.text_hash == *old)
-            {
+            let is_of_old_text = |run: &&mut BaselineRun| run.scenario == *name && run.text_hash == *old;
+            for run in baseline.runs.iter_mut().filter(|run| compare && is_of_old_text(run)) {
                 run.text_hash.clone_from(new);
             }
         }

@@ -7,17 +7,21 @@
 pub use ferret_model::is_policy;
 
 pub mod baseline;
+pub(crate) mod baseline_syntax;
+pub(crate) mod checks;
 pub mod comparison;
 pub mod edits;
 pub mod entry;
 mod file;
-pub mod judge;
+
 pub mod policy;
 mod rank_sum;
 pub mod unit;
 
 pub use baseline::{Baseline, Tolerance};
 pub use policy::Policy;
+
+pub use crate::compat::judge;
 
 /// The JSON schema of policy files.
 pub fn schema() -> schemars::Schema {

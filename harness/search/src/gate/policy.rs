@@ -12,17 +12,14 @@ use ferret_text::problem::{Problem, Problems};
 use warren_platform::Sabotage;
 
 use super::{
-    Tolerance, baseline,
+    Tolerance,
     entry::Entry,
     file::{BaselineTable, File, PlantedTable},
     schema,
 };
 #[doc(hidden)]
 pub use crate::compat::gate_policy::*;
-use crate::{
-    filter::Filter,
-    plan::{SeedRange, seed_range},
-};
+use crate::{filter::Filter, plan::SeedRange, seed_syntax::seed_range};
 
 const EXAMPLE: &str = "a minimal policy:\nversion = 1\nname = \"main\"\nscenarios = [\"smoke\"]";
 
@@ -139,8 +136,9 @@ impl Validator<'_> {
             let help = Some("write `version = 1`".to_owned());
             self.problems.add(&version.span, message, "this Ferret reads version 1", help);
         }
+        let is_invalid_name = |name: &str| name.trim().is_empty() || name.contains(char::is_control);
         if let Field(Some(name)) = &file.name
-            && (name.value.trim().is_empty() || name.value.contains(char::is_control))
+            && is_invalid_name(&name.value)
         {
             // The name is printed in CI annotations and on terminals, which interpret control characters.
             let help = Some("write a word or two, such as \"main\"".to_owned());
@@ -216,7 +214,12 @@ impl Validator<'_> {
                 None
             }
             Err(wrong) => {
-                self.problems.add(&at.span, "invalid seed range", wrong, Some("write `\"1..20\"`".to_owned()));
+                self.problems.add(
+                    &at.span,
+                    "invalid seed range",
+                    wrong.to_string(),
+                    Some("write `\"1..20\"`".to_owned()),
+                );
                 None
             }
         }
@@ -278,8 +281,10 @@ impl Validator<'_> {
     }
 
     fn percentage(&mut self, at: &At<String>) -> Option<f64> {
-        baseline::parse_percent(&at.value)
-            .map_err(|help| self.problems.add(&at.span, "invalid tolerance", "expected a percentage", Some(help)))
+        super::baseline_syntax::parse_percent(&at.value)
+            .map_err(|help| {
+                self.problems.add(&at.span, "invalid tolerance", "expected a percentage", Some(help.to_string()))
+            })
             .ok()
     }
 }

@@ -7,8 +7,10 @@ use ferret_reports::{ExplorationRecord, FailureCause, GateCheck, RunRecord, Verd
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::judge::{describe_failure, edited_since};
-use crate::parts::{self, MergeError, Part};
+use super::checks::{describe_failure, edited_since};
+use crate::parts::{
+    MergeError, Part, {self},
+};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Unit {

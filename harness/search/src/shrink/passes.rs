@@ -8,7 +8,8 @@ use std::time::Duration;
 use ferret_model::{Consumers, Invariant, Publishers, Scenario, Spread};
 
 use super::{
-    Goal, Proposal, Reproduction,
+    Goal,
+    shrinker::{Proposal, Reproduction},
     size::{faults, is_recovery},
     topology::{one_client_per_group, only_queue},
 };

@@ -5,8 +5,9 @@ use std::time::Duration;
 use ferret_model::{CONSUMER_TIMEOUT, ConsumerBehavior, DiskSpeed, Net, Placement, Routing, Scenario, Spread, Step};
 
 use super::{
-    Goal, Proposal, Reproduction,
+    Goal,
     passes::{COMPACT_AFTER, millis, propose, with},
+    shrinker::{Proposal, Reproduction},
 };
 
 /// Proposes resetting network, disk, cluster and client settings to their defaults: first all at once, then one by one.

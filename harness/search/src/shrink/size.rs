@@ -24,7 +24,8 @@ pub struct Size {
 }
 
 impl Size {
-    pub fn of(scenario: &Scenario, record: &RunRecord) -> Self {
+    #[doc(hidden)]
+    pub fn measure(scenario: &Scenario, record: &RunRecord) -> Self {
         let publishers = scenario.publishers.iter().map(|group| group.count);
         let consumers = scenario.consumers.iter().map(|group| group.count);
         let getters = scenario.getters.iter().map(|group| group.count);

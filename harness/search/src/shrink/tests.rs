@@ -1,11 +1,14 @@
 //! Tests of the shrinker, with a predicate in place of the simulation.
 
 use ferret_check::Invariant;
-use ferret_model::{Action, ClientFault, Target};
+use ferret_engine::blank_record;
+use ferret_model::{Action, ClientFault, Scenario, Target};
 use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Verdict};
-use ferret_run::blank_record;
 
-use super::*;
+use super::{
+    shrinker::{Reproduction, Trials, shrink},
+    *,
+};
 
 const GOAL: Goal = Goal::Violates(Invariant::Durability);
 
@@ -71,7 +74,8 @@ impl<F: Fn(&Scenario, u64) -> bool> FakeTrials<F> {
         if !(self.fails)(scenario, messages) {
             return None;
         }
-        let mut record: RunRecord = blank_record(scenario, scenario.run.seeds.from, &ferret_run::RunOptions::default());
+        let mut record: RunRecord =
+            blank_record(scenario, scenario.run.seeds.from, &ferret_engine::RunOptions::default());
         record.verdict = Verdict::Violated;
         record.messages.published = messages;
         record.virtual_seconds = seconds + scenario.run.liveness.as_secs_f64();

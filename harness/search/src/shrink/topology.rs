@@ -5,8 +5,9 @@ use ferret_model::{Action, AdminAction, Cluster, Partition, Placement, Reset, Sc
 use warren_platform::NodeId;
 
 use super::{
-    Goal, Proposal, Reproduction,
+    Goal,
     passes::{EXTRA_SEEDS, propose, with},
+    shrinker::{Proposal, Reproduction},
 };
 
 /// Proposes scenarios with fewer queues, client groups and clients.

@@ -1,28 +1,25 @@
 //! `ferret baseline`: saves the metrics of a sweep, and compares later sweeps with them.
 
-use std::{io, path::PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use ferret_reports::Verdict;
-use ferret_search::gate::{Baseline, Tolerance, baseline, comparison, edits::Edits};
+use ferret_search::gate::{Baseline, Tolerance, comparison, edits::Edits};
 
 use crate::cli::{
-    commands::{
-        gate::{
-            existing::check_no_overrides,
-            inputs::{ErrorOutput, read_baseline},
-            table,
-        },
-        merge,
+    commands::gate::{
+        inputs::{ErrorOutput, read_baseline},
+        table,
     },
-    exit,
-    files::{artifacts::overwrite_error, writing::write_file},
-    terminal::{
-        escape::Shown,
-        invalid::pluralize,
-        outcome::verdict_name,
-        streams::{MessageFormat, Streams},
+    error::{CommandError, CommandResult},
+    exit_status::Exit,
+    files::{
+        artifacts::check_overwrite,
+        stored_runs,
+        stored_runs::{StoredRuns, StoredRunsError},
+        writing::write_file,
     },
+    terminal::{escape::Shown, invalid::pluralize, outcome::verdict_name, streams::Streams},
 };
 
 const EXAMPLES: &str = "\
@@ -73,7 +70,7 @@ enum Action {
         #[arg(value_name = "FILE")]
         file: PathBuf,
         /// How much worse than the baseline a metric may be
-        #[arg(long, value_name = "PERCENT", default_value = "10%", value_parser = baseline::parse_percent)]
+        #[arg(long, value_name = "PERCENT", default_value = "10%", value_parser = ferret_search::internal::parse_percent)]
         tolerance: f64,
         /// Also compare scenarios that were edited after the baseline was saved
         #[arg(long)]
@@ -81,63 +78,41 @@ enum Action {
     },
 }
 
-pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> CommandResult {
     let (Action::Save { run, .. } | Action::Compare { run, .. }) = &args.action;
-    let read = merge::read(run).and_then(|stored| check_no_overrides(run, &stored.sweep).map(|()| stored));
-    let merge::StoredRuns { sweep, records, units, .. } = match read {
-        Ok(read) => read,
-        Err(why) => {
-            writeln!(streams.err, "ferret: {why}")?;
-            return Ok(exit::INCOMPLETE);
-        }
-    };
+    let StoredRuns { sweep, records, units, .. } = stored_runs::read(run)?;
+    stored_runs::check_no_overrides(run, &sweep)?;
     if let Some(slice) = sweep.slice {
-        let why = format!("{} is part {} of {}: merge all parts first", run.shown(), slice.part, slice.of);
-        writeln!(streams.err, "ferret: {why}")?;
-        return Ok(exit::INCOMPLETE);
+        return Err(StoredRunsError::Unmerged { folder: run.clone(), slice }.into());
     }
     if !units.is_empty() {
-        let note = "baselines do not cover live runs and explorations: limit their metrics with `[expect] thresholds`";
         if sweep.plan.is_empty() {
-            writeln!(streams.err, "ferret: {} has no simulated sweep, and {note}", run.shown())?;
-            return Ok(exit::INCOMPLETE);
+            return Err(StoredRunsError::NotSimulated(run.clone()).into());
         }
-        writeln!(streams.out, "note: {note}")?;
+        writeln!(streams.out, "note: {}", stored_runs::BASELINE_SCOPE)?;
     }
     match &args.action {
         Action::Save { file, .. } => {
             if sweep.verdict != Verdict::Pass {
-                let word = verdict_name(sweep.verdict);
-                let why =
-                    format!("{} ended with \"{word}\": only a passing run can be saved as a baseline", run.shown());
-                writeln!(streams.err, "ferret: {why}")?;
-                return Ok(sweep.verdict.exit_code());
+                return Err(CommandError::FailedBaselineRun { run: run.clone(), verdict: sweep.verdict });
             }
             if sweep.runs.len() < sweep.plan.len() {
-                writeln!(streams.err, "ferret: {} stopped early: save a sweep that has all its runs", run.shown())?;
-                return Ok(exit::INCOMPLETE);
+                return Err(StoredRunsError::StoppedEarly(run.clone()).into());
             }
-            if let Some(why) = overwrite_error(file, "baseline", Baseline::is_baseline) {
-                writeln!(streams.err, "ferret: {why}")?;
-                return Ok(exit::USAGE);
-            }
+            check_overwrite(file, "baseline", Baseline::is_baseline)?;
             let saved = Baseline::of(&sweep.build, &records);
             write_file(file, saved.render())?;
             writeln!(streams.out, "{}: {}", describe_size(&saved), file.shown())?;
-            Ok(exit::PASS)
+            Ok(Exit::Pass)
         }
         Action::Compare { file, tolerance, compare_edited, .. } => {
-            let mut saved =
-                match read_baseline(file, ErrorOutput { format: MessageFormat::Human, annotate: false }, streams)? {
-                    Ok(saved) => saved,
-                    Err(code) => return Ok(code),
-                };
+            let mut saved = read_baseline(file, ErrorOutput::PLAIN, streams)?;
             let tolerance = Tolerance { usual: *tolerance, ..Tolerance::default() };
             let edits = Edits::resolve(&mut saved, &records, *compare_edited);
             let comparison = comparison::compare(&saved, &records, &tolerance);
             write!(streams.out, "{}", table::format_changes(&comparison.moves, streams.out_style))?;
             writeln!(streams.out, "{}: {}", verdict_name(comparison.verdict()), edits.finding(&comparison))?;
-            Ok(comparison.verdict().exit_code())
+            Ok(comparison.verdict().into())
         }
     }
 }

@@ -1,13 +1,9 @@
 //! `ferret check`: validates scenario and policy files without running them.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ferret_model::{Scenario, findings::Severity};
-use ferret_reports::Verdict;
 use ferret_search::gate;
 use ferret_text::visible;
 use warren_types::text::quoted;
@@ -17,12 +13,12 @@ use crate::cli::{
         entries,
         inputs::{ErrorOutput, read_policy},
     },
-    exit,
+    error::{CommandError, CommandResult},
+    exit_status::Exit,
     files::paths::Selection,
     terminal::{
         escape::Shown,
-        invalid::{NOTHING_FOUND, pluralize, report_invalid},
-        refusal::refuse,
+        invalid::{pluralize, report_invalid},
         streams::{MessageFormat, Streams},
         style::wrapped,
     },
@@ -48,7 +44,7 @@ pub(crate) struct CheckArgs {
     paths: Vec<PathBuf>,
 }
 
-pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> CommandResult {
     let (policies, paths): (Vec<PathBuf>, Vec<PathBuf>) =
         args.paths.iter().cloned().partition(|path| path.is_file() && gate::is_policy(path));
     let mut valid = true;
@@ -56,17 +52,17 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u
         valid &= check_policy(path, streams)?;
     }
     if paths.is_empty() {
-        return Ok(if valid { exit::PASS } else { exit::INVALID_SCENARIO });
+        return Ok(if valid { Exit::Pass } else { Exit::InvalidInput });
     }
     let selection = Selection::read_for_any_clients(&paths);
     if selection.is_empty() {
-        return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, MessageFormat::Human, streams);
+        return Err(CommandError::NothingFound);
     }
-    let mut code = exit::PASS;
+    let mut exit = Exit::Pass;
     for scenario in &selection.scenarios {
-        let (risks, fails) = describe_risks(scenario, streams.out_style.width);
+        let Risks { text: risks, fails } = describe_risks(scenario, streams.out_style.width);
         if fails {
-            code = Verdict::Violated.exit_code();
+            exit = Exit::Violated;
         }
         let steps = pluralize(scenario.steps.len() as u64, "step");
         let nodes = pluralize(scenario.cluster.nodes, "node");
@@ -95,19 +91,27 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u
         }
     }
     report_invalid(&selection, streams)?;
-    Ok(if valid && selection.is_valid() { code } else { exit::INVALID_SCENARIO })
+    Ok(if valid && selection.is_valid() { exit } else { Exit::InvalidInput })
 }
 
 /// Returns whether the policy is valid, and its live runs and explorations can start on this machine.
-fn check_policy(path: &Path, streams: &mut Streams<'_>) -> io::Result<bool> {
-    let audience = ErrorOutput { format: MessageFormat::Human, annotate: false };
-    let Ok((policy, entries)) = read_policy(path, audience, streams)? else { return Ok(false) };
-    let Ok(tasks) = entries::load(&entries, &[], audience, streams)? else { return Ok(false) };
-    if entries::brokers(&policy, &tasks, audience, streams)?.is_err() {
-        return Ok(false);
+fn check_policy(path: &Path, streams: &mut Streams<'_>) -> Result<bool, CommandError> {
+    match validate_policy(path, streams) {
+        Ok(()) => {}
+        Err(error @ CommandError::Io(_)) => return Err(error),
+        Err(error) => {
+            error.report(MessageFormat::Human, streams);
+            return Ok(false);
+        }
     }
     writeln!(streams.out, "{}  {}  a policy for `ferret gate`", streams.out_style.good("ok"), path.shown())?;
     Ok(true)
+}
+
+fn validate_policy(path: &Path, streams: &mut Streams<'_>) -> Result<(), CommandError> {
+    let (policy, entries) = read_policy(path, ErrorOutput::PLAIN, streams)?;
+    let tasks = entries::load(&entries, &[], ErrorOutput::PLAIN, streams)?;
+    entries::brokers(&policy, &tasks, ErrorOutput::PLAIN, streams).map(drop)
 }
 
 /// Formats the numbers of processes and checks, if there are any. Each instance of a process counts.
@@ -121,8 +125,15 @@ fn describe_application(scenario: &Scenario) -> String {
     }
 }
 
-/// Returns a paragraph for each setting that can lose messages, and whether any such setting would fail every run.
-fn describe_risks(scenario: &Scenario, width: usize) -> (String, bool) {
+/// The settings of a scenario that can lose messages.
+struct Risks {
+    /// A paragraph for each setting.
+    text: String,
+    /// Whether one of them would fail every run.
+    fails: bool,
+}
+
+fn describe_risks(scenario: &Scenario, width: usize) -> Risks {
     let severities = scenario.severities();
     let mut text = String::new();
     let mut any_fails = false;
@@ -135,5 +146,5 @@ fn describe_risks(scenario: &Scenario, width: usize) -> (String, bool) {
         text += &wrapped(if fails { "    failure: " } else { "    warning: " }, &line, width);
         text.push('\n');
     }
-    (text, any_fails)
+    Risks { text, fails: any_fails }
 }

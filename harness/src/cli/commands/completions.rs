@@ -1,11 +1,9 @@
 //! `ferret completions`: generates shell completion scripts.
 
-use std::io;
-
 use clap::{Args, Command, ValueEnum};
 use clap_complete::aot;
 
-use crate::cli::{exit, terminal::streams::Streams};
+use crate::cli::{error::CommandResult, exit_status::Exit, terminal::streams::Streams};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -30,7 +28,7 @@ enum Shell {
     Fish,
 }
 
-pub(crate) fn completions(args: &CompletionsArgs, mut command: Command, streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn completions(args: &CompletionsArgs, mut command: Command, streams: &mut Streams<'_>) -> CommandResult {
     let shell = match args.shell {
         Shell::Bash => aot::Shell::Bash,
         Shell::Zsh => aot::Shell::Zsh,
@@ -39,5 +37,5 @@ pub(crate) fn completions(args: &CompletionsArgs, mut command: Command, streams:
     let mut script = Vec::new();
     aot::generate(shell, &mut command, "ferret", &mut script);
     streams.out.write_all(&script)?;
-    Ok(exit::PASS)
+    Ok(Exit::Pass)
 }

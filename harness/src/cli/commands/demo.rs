@@ -24,8 +24,14 @@ use warren_types::text::quoted;
 
 use crate::cli::{
     commands::options::budget_parser,
-    exit,
-    files::{artifacts::Artifacts, layout::REPORT_FILE, run_folder::RunFolder, writing::write_file},
+    error::{CommandResult, usage::UsageError},
+    exit_status::Exit,
+    files::{
+        artifacts::Artifacts,
+        layout::REPORT_FILE,
+        run_folder::{LoadRunError, RunFolder},
+        writing::write_file,
+    },
     runner::interrupt::Interrupt,
     terminal::{
         escape::Shown,
@@ -76,51 +82,53 @@ const BUG: Sabotage = Sabotage::ConfirmBeforeMajority;
 const SEEDS: &str = "1..50";
 
 /// A callback that runs a `ferret` command line in this process and returns its exit code.
-pub(crate) type RunCommand<'a> = &'a dyn Fn(Vec<OsString>, &mut Streams<'_>) -> u8;
+pub(crate) type RunCommand<'a> = &'a dyn Fn(Vec<OsString>, &mut Streams<'_>) -> Exit;
 
 pub(crate) fn demo(
     args: &DemoArgs,
     call: RunCommand<'_>,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
+) -> CommandResult {
     if let Some(out) = &args.out
         && fs::read_dir(out).is_ok_and(|mut entries| entries.next().is_some())
     {
-        let out = out.shown();
-        writeln!(streams.err, "ferret: {out} is not empty; name a new folder, or omit --out")?;
-        return Ok(exit::USAGE);
+        return Err(UsageError::FolderNotEmpty(out.clone()).into());
     }
-    if args.application
-        && let Some(why) = application::refusal()
-    {
-        writeln!(streams.err, "ferret: {why}")?;
-        return Ok(exit::USAGE);
+    if args.application {
+        application::check_support()?;
     }
     // `artifacts` keeps the output folder locked until the demo ends.
     let artifacts = Artifacts::create(args.out.as_deref())?;
     let folder = artifacts.folder().to_owned();
     let mut demo = Demo { folder, args, call, interrupt, streams, stage: 0 };
     match if args.application { demo.run_application_stages() } else { demo.run_stages() } {
-        Ok(()) => Ok(exit::PASS),
+        Ok(()) => Ok(Exit::Pass),
         Err(DemoError::Interrupted) => {
             writeln!(demo.streams.out, "\nstopped; partial results are in {}", demo.folder.shown())?;
-            Ok(exit::INCOMPLETE)
+            Ok(Exit::Incomplete)
         }
-        Err(DemoError::Unexpected(what)) => {
-            writeln!(demo.streams.err, "ferret: the demo went wrong: {what}")?;
-            Ok(exit::INTERNAL)
-        }
-        Err(DemoError::Output(error)) => Err(error),
+        Err(DemoError::Stage(error)) => Err(error.into()),
+        Err(DemoError::Output(error)) => Err(error.into()),
     }
 }
 
 /// Why a demo ends early.
 enum DemoError {
     Interrupted,
-    /// A stage did not produce the expected result.
-    Unexpected(String),
+    Stage(StageError),
     Output(io::Error),
+}
+
+/// A stage did not produce the expected result.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StageError {
+    #[error("there is no failing run in {}", .0.shown())]
+    NoFailure(PathBuf),
+    #[error("`{command}` gave exit code {}, not {}", found.code(), expected.code())]
+    WrongExit { command: String, found: Exit, expected: Exit },
+    #[error(transparent)]
+    Unreadable(LoadRunError),
 }
 
 impl From<io::Error> for DemoError {
@@ -187,7 +195,7 @@ impl Demo<'_, '_> {
                 return Ok(record.seed.to_string());
             }
         }
-        Err(DemoError::Unexpected(format!("there is no failing run in {}", found.shown())))
+        Err(DemoError::Stage(StageError::NoFailure(found)))
     }
 
     /// Shrinks the failing run, and returns the path of the minimal scenario.
@@ -284,13 +292,13 @@ impl Demo<'_, '_> {
         let Streams { out, err, out_style, err_style, progress } = &mut *self.streams;
         let out: &mut dyn Write = if show == Show::All { *out } else { &mut nowhere };
         let mut streams = Streams { out, err: *err, out_style: *out_style, err_style: *err_style, progress: *progress };
-        let code = (self.call)(line.iter().map(OsString::from).collect(), &mut streams);
+        let found = (self.call)(line.iter().map(OsString::from).collect(), &mut streams);
         if self.interrupt.asked() {
             return Err(DemoError::Interrupted);
         }
-        if code != expected.exit_code() {
-            let wanted = expected.exit_code();
-            return Err(DemoError::Unexpected(format!("`{}` gave exit code {code}, not {wanted}", shown.join(" "))));
+        let expected = Exit::from(expected);
+        if found != expected {
+            return Err(DemoError::Stage(StageError::WrongExit { command: shown.join(" "), found, expected }));
         }
         Ok(())
     }
@@ -298,7 +306,7 @@ impl Demo<'_, '_> {
 
 /// Reads the run records in `folder`, ordered by seed.
 fn read_records(folder: &Path) -> Result<Vec<RunRecord>, DemoError> {
-    let runs = RunFolder::all(folder).map_err(|error| DemoError::Unexpected(error.to_string()))?;
+    let runs = RunFolder::all(folder).map_err(|error| DemoError::Stage(StageError::Unreadable(error)))?;
     Ok(runs.into_iter().map(|run| run.record).collect())
 }
 

@@ -1,18 +1,19 @@
 //! `ferret diff`: shows the first event at which two runs diverge, and how their metrics differ.
 
-use std::{io, path::PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use ferret_events::History;
-use ferret_explain::Narrator;
+use ferret_explain::internal::Narrator;
 use ferret_reports::{Difference, Divergence, Quantiles, RunRecord, ThresholdResult, WitnessEvent, grouped};
 
 use crate::cli::{
-    exit,
+    error::CommandResult,
+    exit_status::Exit,
     files::run_folder::RunFolder,
     runner::{
         interrupt::Interrupt,
-        loader::{LoadError, Loader},
+        loader::{LoadedRun, Loader},
         simulate::Simulate,
     },
     terminal::{outcome::verdict_name, streams::Streams},
@@ -57,35 +58,26 @@ pub(crate) fn diff(
     simulate: &impl Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
-    let read = |path: &PathBuf| -> Result<(RunRecord, History), LoadError> {
-        let run = Loader { simulate, interrupt, packets: false }.stored(RunFolder::only(path)?, RunFolder::history)?;
-        Ok((run.record, run.history))
-    };
-    match read(&args.first).and_then(|first| Ok((first, read(&args.second)?))) {
-        Ok(((first, first_history), (second, second_history))) => {
-            let difference = difference((&first, &first_history), (&second, &second_history));
-            write!(streams.out, "{}", heading(&first, &second, &difference))?;
-            // Live runs are not deterministic, so only their metrics are compared, not their events.
-            if first.broker.is_none() && second.broker.is_none() {
-                write!(streams.out, "{}", format_divergence(&difference.parting))?;
-            }
-            write!(streams.out, "{}", format_changes(&difference.moved))?;
-            Ok(exit::PASS)
-        }
-        Err(error) => error.report(streams),
+) -> CommandResult {
+    let loader = Loader { simulate, interrupt, packets: false };
+    let first = loader.stored(RunFolder::only(&args.first)?, RunFolder::history)?;
+    let second = loader.stored(RunFolder::only(&args.second)?, RunFolder::history)?;
+    let difference = difference(&first, &second);
+    write!(streams.out, "{}", heading(&first.record, &second.record, &difference))?;
+    // Live runs are not deterministic, so only their metrics are compared, not their events.
+    if first.record.broker.is_none() && second.record.broker.is_none() {
+        write!(streams.out, "{}", format_divergence(&difference.parting))?;
     }
+    write!(streams.out, "{}", format_changes(&difference.moved))?;
+    Ok(Exit::Pass)
 }
 
 /// Compares the scenario texts, histories and metrics of two runs.
-pub(crate) fn difference(
-    (first, first_history): (&RunRecord, &History),
-    (second, second_history): (&RunRecord, &History),
-) -> Difference {
+pub(crate) fn difference(first: &LoadedRun, second: &LoadedRun) -> Difference {
     Difference {
-        texts_differ: first.scenario.text != second.scenario.text,
-        parting: find_divergence(first_history, second_history),
-        moved: changed_metrics(first, second),
+        texts_differ: first.record.scenario.text != second.record.scenario.text,
+        parting: find_divergence(&first.history, &second.history),
+        moved: changed_metrics(&first.record, &second.record),
     }
 }
 

@@ -1,13 +1,14 @@
 //! `ferret explain`: describes the events that led to a failure, or the lifecycle of one message.
 
-use std::{io, path::PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use ferret_events::Nanos;
-use ferret_explain::{Lifecycle, Narrator, Replica, Story};
+use ferret_explain::{Lifecycle, Replica, Story, internal::Narrator};
 
 use crate::cli::{
-    exit,
+    error::{CommandResult, usage::UsageError},
+    exit_status::Exit,
     files::run_folder::RunFolder,
     runner::{hold::HoldArg, interrupt::Interrupt, loader::Loader, simulate::Simulate},
     terminal::{
@@ -53,28 +54,20 @@ pub(crate) fn explain(
     simulate: &impl Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
+) -> CommandResult {
     let excerpt = |run: &RunFolder| run.excerpt(args.hold.events(), args.message.as_deref());
-    let run = match (Loader { simulate, interrupt, packets: false }).load(&args.run, None, excerpt, streams)? {
-        Ok(run) => run,
-        Err(error) => return error.report(streams),
-    };
+    let run = Loader { simulate, interrupt, packets: false }.load(&args.run, None, excerpt, streams)?;
     let narrator = Narrator::new(&run.history);
-    let message = match args.message.as_deref().map(|text| narrator.message(text)).transpose() {
-        Ok(message) => message,
-        Err(error) => {
-            writeln!(streams.err, "ferret: {error}")?;
-            return Ok(exit::USAGE);
-        }
-    };
-    let mut story = Story::of(&narrator, &run.record, message.as_ref());
+    let message = args.message.as_deref().map(|text| narrator.message(text));
+    let message = message.transpose().map_err(UsageError::UnknownMessage)?;
+    let mut story = Story::explain(&narrator, &run.record, message.as_ref());
     let fates = run.observations.map(|it| it.ledger.messages).unwrap_or_default();
     let of_story =
         story.lives.iter().filter_map(|life| fates.iter().find(|fate| fate.message == life.name.to_string()));
     story.prose.extend(of_story.map(|fate| format!("In the end, {} {}.", fate.message, fate.detail)));
     write!(streams.out, "{}", format_story(&story, streams.out_style))?;
     writeln!(streams.out, "replay: {}", run.record.replay)?;
-    Ok(exit::PASS)
+    Ok(Exit::Pass)
 }
 
 fn format_story(story: &Story, style: Style) -> String {

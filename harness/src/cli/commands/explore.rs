@@ -20,11 +20,12 @@ use crate::cli::{
     commands::{
         live::{
             broker_arg::BrokerArg,
+            brokers::{BrokerError, check_api},
             masked::{Masked, scenario_path},
         },
         options::budget_parser,
     },
-    exit,
+    error::{CommandError, CommandResult, usage::UsageError},
     files::{
         artifacts::{Artifacts, Keep, Summary},
         build_id,
@@ -44,9 +45,8 @@ use crate::cli::{
     terminal::{
         escape::CLEAR_LINE,
         exploration::exploration,
-        invalid::{pluralize, report_invalid_as},
+        invalid::{pluralize, require_valid},
         outcome,
-        refusal::refuse,
         run_object::run_object,
         streams::{MessageFormat, Streams},
     },
@@ -120,36 +120,28 @@ pub(crate) fn explore(
     simulate: &impl Simulate,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
+) -> CommandResult {
     let format = args.message_format;
     let began = now();
     let selection = Selection::read_for_any_clients(slice::from_ref(&args.path));
-    if !selection.is_valid() {
-        return report_invalid_as(&selection, format, streams).map(|_| exit::INVALID_SCENARIO);
-    }
+    require_valid(&selection, format, streams)?;
     let [scenario] = &selection.scenarios[..] else {
-        return refuse("this folder has several scenarios: name one file", exit::USAGE, format, streams);
+        return Err(UsageError::SeveralScenarios.into());
     };
-    let broker = match args.broker(scenario) {
-        Ok(broker) => broker,
-        Err(why) => return refuse(&why, exit::USAGE, format, streams),
-    };
-    let artifacts = &match Artifacts::create_clean(args.out.as_deref(), &[Path::new(&scenario.path)], streams)? {
-        Ok(artifacts) => artifacts,
-        Err(why) => return refuse(&why, exit::USAGE, format, streams),
-    };
+    let broker = args.broker(scenario)?;
+    let artifacts = &Artifacts::create_clean(args.out.as_deref(), &[Path::new(&scenario.path)], streams)?;
     let simulator = trials::simulator(simulate, interrupt);
     let mut backend = Backend::Live(&broker);
     if !args.live && args.broker.is_none() {
-        match simulation::refusal(scenario) {
-            Some(why) => writeln!(streams.err, "ferret: {why}\nferret: this exploration uses real time")?,
-            None => backend = Backend::Simulation(&*simulator),
+        match simulation::check_support(scenario) {
+            Err(why) => writeln!(streams.err, "ferret: {why}\nferret: this exploration uses real time")?,
+            Ok(()) => backend = Backend::Simulation(&*simulator),
         }
     }
     let failed = &AtomicUsize::new(0);
     let is_spent = &|| {
-        args.budget.is_some_and(|budget| began.elapsed() >= budget)
-            || args.max_fail.is_some_and(|most| failed.load(Relaxed) >= most.get())
+        let is_past_deadline = args.budget.is_some_and(|budget| began.elapsed() >= budget);
+        is_past_deadline || args.max_fail.is_some_and(|most| failed.load(Relaxed) >= most.get())
     };
     let trials =
         &Trials { app: None, workers: backend.workers(args.jobs), keep: Keep::Failed, artifacts, interrupt, is_spent };
@@ -161,17 +153,14 @@ pub(crate) fn explore(
 
     let mut progress = Progress { format, finished: 0, failed, ticker: Ticker::every(PROGRESS_INTERVAL) };
     // A closed stream is reported when the result is printed.
-    let result = explorer.run(|run, folder, planned| _ = progress.show((run, folder), planned, streams));
+    let result = explorer.run(|run, folder, planned| _ = progress.show(run, folder, planned, streams));
     if streams.progress {
         write!(streams.err, "{CLEAR_LINE}")?;
     }
-    let Exploration { record, runs, verdict } = match result {
-        Ok(exploration) => exploration,
-        Err(error) => return refuse(&error.to_string(), trials::exit_code(&error), format, streams),
-    };
+    let Exploration { record, runs, verdict } = result?;
     let sweep = sweep_record(&runs, verdict);
     artifacts.write_sweep(&sweep);
-    artifacts.write_summary(&runs, (&sweep, &SkippedRuns::default()), Summary::Exploration(&record));
+    artifacts.write_summary(&runs, &sweep, &SkippedRuns::default(), Summary::Exploration(&record));
     if format == MessageFormat::Human {
         write!(streams.out, "{}", exploration(&record, streams.out_style))?;
         let counts = record.counts();
@@ -185,27 +174,27 @@ pub(crate) fn explore(
             began.elapsed().as_secs_f64()
         )?;
     }
-    artifacts.finish(verdict.exit_code(), format, streams)
+    artifacts.finish(verdict, format, streams)
 }
 
 impl ExploreArgs {
-    fn broker(&self, scenario: &Scenario) -> Result<Broker, String> {
+    fn broker(&self, scenario: &Scenario) -> Result<Broker, CommandError> {
         if !scenario.has_processes() {
-            let path = &scenario.path;
-            return Err(format!("{path} has no `[[processes]]`. For an example: ferret new shop --template services"));
+            return Err(UsageError::NoProcesses(scenario.path.clone()).into());
         }
-        ferret_app::check_programs(scenario)?;
+        ferret_app::check_programs(scenario).map_err(|error| UsageError::MissingProgram(error.into()))?;
         let chosen = self.broker.as_ref().unwrap_or(&BrokerArg::Warren);
         let commands = Commands { kill: self.kill.clone(), start: self.start.clone(), ..Commands::default() };
-        let mut broker = chosen.broker(commands, None).map_err(|error| error.to_string())??;
+        let mut broker = chosen.broker(commands, None).map_err(UsageError::Broker)?;
         if let Broker::Existing(endpoints, _) = &mut broker {
-            self.api.as_ref().map_or(Ok(()), ferret_live::check_api)?;
+            self.api.as_ref().map_or(Ok(()), check_api)?;
             endpoints.iter_mut().for_each(|endpoint| endpoint.set_api(self.api.clone()));
         }
-        let refusal = chosen
-            .node_count_error(slice::from_ref(scenario))
-            .or_else(|| ferret_live::unsupported(scenario, &broker, true));
-        refusal.map_or(Ok(broker), Err)
+        chosen.check_node_count(slice::from_ref(scenario))?;
+        match ferret_live::unsupported(scenario, &broker, true) {
+            Some(why) => Err(BrokerError::MissingFeature(why).into()),
+            None => Ok(broker),
+        }
     }
 
     fn broker_options(&self) -> String {
@@ -226,12 +215,7 @@ struct Progress<'a> {
 }
 
 impl Progress<'_> {
-    fn show(
-        &mut self,
-        (run, folder): (&RunRecord, &Path),
-        planned: usize,
-        streams: &mut Streams<'_>,
-    ) -> io::Result<()> {
+    fn show(&mut self, run: &RunRecord, folder: &Path, planned: usize, streams: &mut Streams<'_>) -> io::Result<()> {
         let style = streams.out_style;
         if self.format == MessageFormat::Json {
             writeln!(streams.out, "{}", run_object(run, &folder.join(REPORT_FILE).to_string_lossy()))?;

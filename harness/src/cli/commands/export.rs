@@ -10,11 +10,15 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
-use ferret_explain::export::{history, openmetrics, pcap, perfetto};
+use ferret_explain::{
+    export::pcap,
+    internal::{history, openmetrics, perfetto},
+};
 use ferret_reports::grouped;
 
 use crate::cli::{
-    exit,
+    error::{CommandResult, usage::UsageError},
+    exit_status::Exit,
     files::{
         artifacts::render_report,
         layout::{PER_RUN_FILES, RUN_FILE, SUMMARY_FILES, SWEEP_FILE},
@@ -95,19 +99,14 @@ pub(crate) fn export<S: Simulate>(
     simulate: &S,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
-    if let Some(why) =
-        args.out.as_deref().and_then(|out| protected_file_error(out, &args.run).or_else(|| hard_link_error(out)))
-    {
-        writeln!(streams.err, "ferret: {why}")?;
-        return Ok(exit::USAGE);
+) -> CommandResult {
+    if let Some(out) = &args.out {
+        check_not_protected(out, &args.run)?;
+        check_not_hard_linked(out)?;
+        ensure_writable(out)?;
     }
-    args.out.as_deref().map_or(Ok(()), ensure_writable)?;
     let loader = Loader { simulate, interrupt, packets: args.format == Format::Pcap };
-    let source = match loader.load(&args.run, args.seed, RunFolder::history, streams)? {
-        Ok(source) => source,
-        Err(error) => return error.report(streams),
-    };
+    let source = loader.load(&args.run, args.seed, RunFolder::history, streams)?;
     let what = match &args.out {
         Some(path) => {
             let mut out = BufWriter::new(create_file(path)?);
@@ -118,31 +117,29 @@ pub(crate) fn export<S: Simulate>(
         None => write(args, &source, streams.out)?,
     };
     writeln!(streams.err, "wrote {what}")?;
-    Ok(exit::PASS)
+    Ok(Exit::Pass)
 }
 
-/// Returns an error message if `out` is the export's input, or a result file that other commands read.
-fn protected_file_error(out: &Path, run: &Path) -> Option<String> {
+/// Fails if `out` is the export's input, or a result file that other commands read.
+fn check_not_protected(out: &Path, run: &Path) -> Result<(), UsageError> {
     // `out` may be a symlink to a protected file.
     let real = fs::canonicalize(out).unwrap_or_else(|_| out.to_owned());
     let stored = |path: &Path| {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let folder = path.parent().unwrap_or(Path::new(""));
-        (PER_RUN_FILES.contains(&name) && folder.join(RUN_FILE).exists())
-            || (SUMMARY_FILES.contains(&name) && folder.join(SWEEP_FILE).exists())
+        let belongs_to_run = PER_RUN_FILES.contains(&name) && folder.join(RUN_FILE).exists();
+        let belongs_to_sweep = SUMMARY_FILES.contains(&name) && folder.join(SWEEP_FILE).exists();
+        belongs_to_run || belongs_to_sweep
     };
-    let itself = fs::canonicalize(run).is_ok_and(|run| run == real);
-    (itself || stored(out) || stored(&real))
-        .then(|| format!("{} is a result file or the scenario of a run: name another file", out.shown()))
+    let is_input = fs::canonicalize(run).is_ok_and(|run| run == real);
+    let is_result = stored(out) || stored(&real);
+    if is_input || is_result { Err(UsageError::ReplacesResult(out.to_owned())) } else { Ok(()) }
 }
 
-/// Returns an error message if `out` has several hard links. The other links cannot be listed, and one may be a result
-/// file.
-fn hard_link_error(out: &Path) -> Option<String> {
-    let names = fs::metadata(out).ok().filter(fs::Metadata::is_file)?.nlink();
-    (names > 1).then(|| {
-        format!("{} is one of {names} hard links to a file, all of which would change: name another file", out.shown())
-    })
+/// Fails if `out` has several hard links. The other links cannot be listed, and one may be a result file.
+fn check_not_hard_linked(out: &Path) -> Result<(), UsageError> {
+    let links = fs::metadata(out).ok().filter(fs::Metadata::is_file).map_or(0, |file| file.nlink());
+    if links > 1 { Err(UsageError::ReplacesHardLink { file: out.to_owned(), links }) } else { Ok(()) }
 }
 
 /// Writes the run in the requested format, and returns a summary such as `120 events`.

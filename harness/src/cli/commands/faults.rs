@@ -1,15 +1,14 @@
 //! `ferret faults`: lists every fault and step trigger with its fields and an example. The allowed values come from the
 //! scenario schema.
 
-use std::io;
-
 use clap::Args;
 use ferret_model::{TRIGGER_EVENTS, application::ProcessFault, schema};
 use ferret_run::faults::{CATALOGUE, CatalogueEntry, TRIGGERS};
 use serde_json::Value;
 
 use crate::cli::{
-    exit,
+    error::CommandResult,
+    exit_status::Exit,
     terminal::{streams::Streams, style::wrapped},
 };
 
@@ -29,7 +28,7 @@ const COMMON_STEP_KEYS: [&str; 5] = ["for", "may-miss", "delay", "count", "until
 #[command(after_help = EXAMPLES)]
 pub(crate) struct FaultsArgs {}
 
-pub(crate) fn faults(streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn faults(streams: &mut Streams<'_>) -> CommandResult {
     let fields = Fields::from_schema();
     let width = streams.out_style.width;
     let all: Vec<&CatalogueEntry> = CATALOGUE.iter().chain(TRIGGERS).collect();
@@ -67,7 +66,7 @@ pub(crate) fn faults(streams: &mut Streams<'_>) -> io::Result<u8> {
         writeln!(streams.out, "  {event:<26} {what}")?;
     }
     writeln!(streams.out, "  NODE is a node such as n1, or any; QUEUE and CLIENTS are names defined in the scenario")?;
-    Ok(exit::PASS)
+    Ok(Exit::Pass)
 }
 
 /// Describes the fields of timeline steps, using the scenario schema.

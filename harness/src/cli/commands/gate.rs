@@ -12,25 +12,24 @@ mod unit_runner;
 
 use std::{
     borrow::Cow,
-    io,
     num::NonZeroUsize,
     path::{Path, PathBuf},
 };
 
 use clap::{Args, ValueEnum};
+use ferret_engine::RunOptions;
 use ferret_model::Scenario;
 use ferret_reports::{RunRecord, SkippedRuns, Slice, Stopped, SweepRecord, Verdict};
-use ferret_run::RunOptions;
 use ferret_search::{
     gate::{
         Baseline, Policy, comparison,
         comparison::Comparison,
         edits::Edits,
-        judge,
         judge::{Evidence, PlantedBugResult},
         unit::Unit,
     },
-    plan::{SeedRange, Seeds, seed_range},
+    internal::seed_range,
+    plan::{SeedRange, Seeds},
 };
 use warren::platform::Sabotage;
 
@@ -45,7 +44,7 @@ use crate::cli::{
         },
         options::sabotage_parser,
     },
-    exit,
+    error::{CommandError, CommandResult, argument::ArgumentError, usage::UsageError},
     files::{
         artifacts::{Artifacts, Keep, Summary},
         build_id,
@@ -61,11 +60,7 @@ use crate::cli::{
         simulation, sweep,
         sweep::{Sweep, SweepResult},
     },
-    terminal::{
-        escape::Shown,
-        refusal::refuse,
-        streams::{MessageFormat, Streams},
-    },
+    terminal::streams::{MessageFormat, Streams},
 };
 
 const EXAMPLES: &str = "\
@@ -190,11 +185,9 @@ enum Annotate {
     Github,
 }
 
-fn closed_range(text: &str) -> Result<SeedRange, String> {
-    seed_range(text).and_then(|range| match range.is_open() {
-        true => Err("a gate needs a finite seed range: write both ends, as in 1..20".to_owned()),
-        false => Ok(range),
-    })
+fn closed_range(text: &str) -> Result<SeedRange, ArgumentError> {
+    let range = seed_range(text)?;
+    if range.is_open() { Err(ArgumentError::OpenSeedRange) } else { Ok(range) }
 }
 
 impl GateArgs {
@@ -208,87 +201,51 @@ pub(crate) fn gate<S: Simulate>(
     simulate: &S,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
+) -> CommandResult {
     let simulate = &args.hold.apply_to(simulate);
     let found = ["gate.toml", "scenarios/gate.toml"].map(PathBuf::from).into_iter().find(|path| path.exists());
     let format = args.message_format;
-    let Some(path) = args.policy.clone().or(found) else {
-        let why = "no policy: name one, or write gate.toml (see `ferret gate --help`)";
-        return refuse(why, exit::USAGE, format, streams);
-    };
+    let path = args.policy.clone().or(found).ok_or(UsageError::NoPolicy)?;
     if args.annotate.is_some() && format == MessageFormat::Json {
-        let why = "--annotate cannot be combined with --message-format json: omit one of them";
-        writeln!(streams.err, "ferret: {why}")?;
-        return Ok(exit::USAGE);
+        return Err(UsageError::AnnotateWithJson.into());
     }
-    let audience = ErrorOutput { format, annotate: args.annotate == Some(Annotate::Github) };
-    let (policy, mut entries) = match read_policy(&path, audience, streams)? {
-        Ok(policy) => policy,
-        Err(code) => return Ok(code),
-    };
-    if policy.scenarios.is_empty() && (args.sabotage.is_some() || args.seeds.is_some()) {
-        let why = "--sabotage and --seeds apply to the policy's top-level `scenarios`, and it has none: omit them";
-        return refuse(why, exit::USAGE, format, streams);
+    let error_output = ErrorOutput { format, annotate: args.annotate == Some(Annotate::Github) };
+    let (policy, mut entries) = read_policy(&path, error_output, streams)?;
+    let has_overrides = args.sabotage.is_some() || args.seeds.is_some();
+    if has_overrides && policy.scenarios.is_empty() {
+        return Err(UsageError::NoScenariosToOverride.into());
     }
     if args.sabotage.is_some() && !entries.is_empty() {
         writeln!(streams.err, "note: --sabotage skips the policy's live runs and explorations")?;
         entries.clear();
     }
     let policy = Policy { seeds: args.seeds.or(policy.seeds), ..policy };
-    let selection = match select(&policy, audience, streams)? {
-        Ok(selection) => selection,
-        Err(code) => return Ok(code),
-    };
+    let selection = select(&policy, error_output, streams)?;
     // Validate all inputs before starting any run.
     let mut bug_selections = Vec::new();
     for planted in &policy.planted {
-        let own = planted.what.scenarios.as_deref().map(|paths| select_all(paths, audience, streams)).transpose()?;
-        match own.transpose() {
-            Ok(own) => bug_selections.push(own),
-            Err(code) => return Ok(code),
-        }
+        let own =
+            planted.what.scenarios.as_deref().map(|paths| select_all(paths, error_output, streams)).transpose()?;
+        bug_selections.push(own);
     }
-    let tasks = match entries::load(&entries, &selection.scenarios, audience, streams)? {
-        Ok(tasks) => tasks,
-        Err(code) => return Ok(code),
-    };
+    let tasks = entries::load(&entries, &selection.scenarios, error_output, streams)?;
     // Judging existing runs needs neither the brokers nor the application.
     let tasks_to_run = if args.from.is_some() { &[] } else { &tasks[..] };
-    let brokers = match entries::brokers(&policy, tasks_to_run, audience, streams)? {
-        Ok(brokers) => brokers,
-        Err(code) => return Ok(code),
-    };
-    let mut baseline = match &policy.baseline {
-        Some(baseline) => match read_baseline(&baseline.what.file, audience, streams)? {
-            Ok(baseline) => Some(baseline),
-            Err(code) => return Ok(code),
-        },
-        None => None,
-    };
+    let brokers = entries::brokers(&policy, tasks_to_run, error_output, streams)?;
+    let baseline_file = policy.baseline.as_ref().map(|baseline| &baseline.what.file);
+    let mut baseline = baseline_file.map(|file| read_baseline(file, error_output, streams)).transpose()?;
     let all = bug_selections.iter().flatten().chain([&selection]).flat_map(|selection| &selection.scenarios);
-    if let Some(why) = all.clone().find_map(simulation::refusal) {
-        return refuse(&why, exit::USAGE, format, streams);
-    }
-    let earlier = match args.from.as_deref().map(|from| load_existing_runs(from, &policy)).transpose() {
-        Ok(earlier) => earlier,
-        Err(why) => return refuse(&why, exit::INCOMPLETE, format, streams),
-    };
+    all.clone().try_for_each(simulation::check_support)?;
+    let earlier = args.from.as_deref().map(|from| load_existing_runs(from, &policy)).transpose()?;
     let seeds: Vec<Seeds> =
         selection.with_regression_seeds().map(|(scenario, stored)| seeds_of(&policy, scenario, stored)).collect();
-    let plan = match sweep::build_plan(&seeds, policy.budget.is_some() || policy.max_fail.is_some()) {
-        Ok(plan) => plan,
-        Err(why) => {
-            let why = format!("{}: {why}", path.shown());
-            return refuse(&why, exit::INVALID_SCENARIO, format, streams);
-        }
-    };
+    let may_stop_early = policy.budget.is_some() || policy.max_fail.is_some();
+    let plan = sweep::build_plan(&seeds, may_stop_early)
+        .map_err(|error| CommandError::PolicyTooLarge { policy: path, error })?;
     let all = all.chain(tasks.iter().map(|task| &task.scenario));
     let mut inputs: Vec<&Path> = all.map(|scenario| Path::new(scenario.path.as_str())).collect();
     inputs.extend(args.from.as_deref());
-    let artifacts = match Artifacts::create_clean(args.out.as_deref(), &inputs, streams)? {
-        Ok(artifacts) => artifacts,
-        Err(why) => return refuse(&why, exit::USAGE, format, streams),
-    };
+    let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
     // A partition does not check the policy's thresholds, so it would stop without a reason.
     let stops_at_thresholds = args.fail_fast && args.partition.is_none();
     let thresholds = policy.thresholds.iter().filter(|_| stops_at_thresholds).map(|it| it.what.clone()).collect();
@@ -327,16 +284,16 @@ pub(crate) fn gate<S: Simulate>(
             let sweep = &sweep;
             let artifacts = &artifacts;
             let runner = UnitRunner { simulate, sweep, interrupt, artifacts, format, jobs_max: args.jobs, failed };
-            tasks.iter().zip(&brokers).try_for_each(|task| runner.run(task, &mut units, streams))?;
+            tasks.iter().zip(&brokers).try_for_each(|(task, broker)| runner.run(task, broker, &mut units, streams))?;
             result
         }
     };
     unit_files::judge_sometimes(&mut units, &artifacts);
-    let (records, whole, skipped) = combine((&sweep, &sweep_result), &units, interrupt, &artifacts);
+    let AllRuns { records, whole, skipped } = combine(&sweep, &sweep_result, &units, interrupt, &artifacts);
     if args.partition.is_some() {
-        artifacts.write_summary(&records, (&whole, &skipped), Summary::Runs);
-        output::print_partition(args, (&policy, &sweep), (&sweep_result, &units), streams)?;
-        return artifacts.finish(whole.verdict.exit_code(), format, streams);
+        artifacts.write_summary(&records, &whole, &skipped, Summary::Runs);
+        output::print_partition(args, &policy, &sweep, &sweep_result, &units, streams)?;
+        return artifacts.finish(whole.verdict, format, streams);
     }
     let mut planted = Vec::new();
     let stops_early = args.fail_fast && args.sabotage.is_none();
@@ -356,7 +313,7 @@ pub(crate) fn gate<S: Simulate>(
             let scenarios: &[Scenario] = own.as_ref().map_or(&selection.scenarios, |own| &own.scenarios);
             bugs.push(HuntTarget { planted: &planted.what, scenarios });
         }
-        planted = planted::hunt_all(&bugs, simulate, (interrupt, &sweep.limits), sweep.workers, streams);
+        planted = planted::hunt_all(&bugs, simulate, interrupt, &sweep.limits, sweep.workers, streams);
     }
     let sabotage = args.sabotage.map(|bug| {
         let runs = sweep_result.records.iter().filter(|record| detection::detected_bug(record)).count();
@@ -371,28 +328,38 @@ pub(crate) fn gate<S: Simulate>(
     };
     // Extra seeds are comparable only if the existing runs used this build and no planted bug. They are also pointless
     // once the verdict is worse than a regression.
-    let same = args.sabotage.is_none() && sweep_result.record.build == build_id::build_label();
-    let more = (same && whole.verdict <= Verdict::Regression && artifacts.write_error().is_none()).then_some(&more);
+    let is_comparable = args.sabotage.is_none() && sweep_result.record.build == build_id::build_label();
+    let can_change_verdict = whole.verdict <= Verdict::Regression && artifacts.write_error().is_none();
+    let more = (is_comparable && can_change_verdict).then_some(&more);
     let edits = baseline.as_mut().map(|baseline| Edits::resolve(baseline, &sweep_result.records, args.compare_edited));
     let extended = baseline.map(|baseline| compare(&policy, &baseline, &sweep_result.records, more));
     let (comparison, more) = extended.map(|extended| (extended.comparison, extended.records)).unzip();
     let more = more.unwrap_or_default();
     let results_hash = whole.results_hash.clone();
     let evidence = Evidence { sabotage, more: &more, results_hash, ..evidence(&sweep_result, &planted, comparison) };
-    let record = judge::judge_with_units(&policy, evidence, (&units, &records), edits.as_ref());
+    let record = ferret_search::internal::judge(&policy, evidence, &units, &records, edits.as_ref());
     let explorations: Vec<_> = units.iter().filter_map(Unit::exploration).collect();
-    artifacts.write_summary(&records, (&whole, &skipped), Summary::Gate(&record, &explorations));
-    output::print_verdict(args, &record, (&sweep_result, &units), streams)?;
-    artifacts.finish(record.verdict.exit_code(), format, streams)
+    artifacts.write_summary(&records, &whole, &skipped, Summary::Gate(&record, &explorations));
+    output::print_verdict(args, &record, &sweep_result, &units, streams)?;
+    artifacts.finish(record.verdict, format, streams)
 }
 
-/// Adds the units to `sweep.json`. Returns all runs, the record of the whole, and the runs that were not made.
+/// The simulated runs and the units of a gate, together.
+struct AllRuns<'a> {
+    records: Cow<'a, [RunRecord]>,
+    whole: SweepRecord,
+    /// The planned runs that were not made.
+    skipped: SkippedRuns,
+}
+
+/// Adds the units to `sweep.json`.
 fn combine<'a>(
-    (sweep, simulated): (&Sweep<'_>, &'a SweepResult),
+    sweep: &Sweep<'_>,
+    simulated: &'a SweepResult,
     units: &[Unit],
     interrupt: &Interrupt,
     artifacts: &Artifacts,
-) -> (Cow<'a, [RunRecord]>, SweepRecord, SkippedRuns) {
+) -> AllRuns<'a> {
     let mut records = Cow::from(&simulated.records);
     unit_files::runs(units).for_each(|run| records.to_mut().push(run.clone()));
     let mut record = simulated.record.clone();
@@ -404,7 +371,7 @@ fn combine<'a>(
     }
     skipped.runs.extend(unfinished);
     let whole = unit_files::write(&record, units, &records, artifacts);
-    (records, whole, skipped)
+    AllRuns { records, whole, skipped }
 }
 
 fn compare<S: Simulate>(

@@ -16,9 +16,8 @@ use std::{
 };
 
 use clap::Args;
+use ferret_engine::RunOptions;
 use ferret_model::Scenario;
-use ferret_reports::Verdict;
-use ferret_run::RunOptions;
 use ferret_search::hunt::{
     ControlSummary, HuntResult, Limits, Run, {self},
 };
@@ -27,13 +26,20 @@ use warren::platform::Sabotage;
 
 use crate::cli::{
     commands::options::{budget_parser, sabotage_parser},
-    exit,
+    error::{CommandError, CommandResult},
+    exit_status::Exit,
     files::paths::Selection,
-    runner::{determinism, hold::HoldArg, interrupt::Interrupt, pool, simulate::Simulate, trial_runner::PanicSilencer},
+    runner::{
+        determinism,
+        hold::HoldArg,
+        interrupt::Interrupt,
+        pool,
+        simulate::{RunRequest, Simulate},
+        trial_runner::PanicSilencer,
+    },
     terminal::{
         escape::{CLEAR_LINE, Shown},
-        invalid::{NOTHING_FOUND, report_invalid_as},
-        refusal::refuse,
+        invalid::require_valid,
         streams::{MessageFormat, Streams},
         style::Style,
     },
@@ -134,7 +140,7 @@ pub(crate) fn hunt<S: Simulate>(
     simulate: &S,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
+) -> CommandResult {
     let simulate = &args.hold.apply_to(simulate);
     if args.list {
         return list(args.message_format, streams);
@@ -143,18 +149,15 @@ pub(crate) fn hunt<S: Simulate>(
         && let Err(error) = table::check_markers(path)
     {
         writeln!(streams.err, "cannot put the table into {}: {error}", path.shown())?;
-        return Ok(exit::USAGE);
+        return Ok(Exit::Usage);
     }
     let default_paths =
         [PathBuf::from(if Path::new(DEFAULT_FOLDER).is_dir() { DEFAULT_FOLDER } else { "builtin:hunt" })];
     let selection = Selection::read(if args.paths.is_empty() { &default_paths } else { &args.paths });
     if selection.is_empty() {
-        return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, args.message_format, streams);
+        return Err(CommandError::NothingFound);
     }
-    if !selection.is_valid() {
-        report_invalid_as(&selection, args.message_format, streams)?;
-        return Ok(exit::INVALID_SCENARIO);
-    }
+    require_valid(&selection, args.message_format, streams)?;
     let upgrades = selection.scenarios.iter().any(|scenario| scenario.from.is_some());
     let bugs = match &args.only[..] {
         [] => Sabotage::ALL.into_iter().filter(|bug| upgrades || !hunt::needs_an_upgrade(*bug)).collect(),
@@ -173,11 +176,11 @@ pub(crate) fn hunt<S: Simulate>(
     let workers = pool::workers(args.jobs);
     let mut reporter = HuntReporter { format: args.message_format, control: Vec::new(), caught: Vec::new() };
     let _silence = PanicSilencer::install();
-    state.run(&tasks, workers, |hunted, done| reporter.add_result(hunted, (done, tasks.len()), streams))?;
+    state.run(&tasks, workers, |hunted, done| reporter.add_result(hunted, done, tasks.len(), streams))?;
     reporter.finish(bugs.len(), args, streams)
 }
 
-fn list(format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<u8> {
+fn list(format: MessageFormat, streams: &mut Streams<'_>) -> CommandResult {
     for bug in Sabotage::ALL {
         match format {
             MessageFormat::Human => {
@@ -190,7 +193,7 @@ fn list(format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<u8> {
             }
         }
     }
-    Ok(exit::PASS)
+    Ok(Exit::Pass)
 }
 
 /// The state shared by the worker threads.
@@ -245,10 +248,9 @@ impl<S: Simulate> HuntState<'_, S> {
         if self.interrupt.asked() {
             return None;
         }
-        let scenario = hunt::scenario_of(self.scenarios, seed);
-        let request = RunOptions { sabotage, ..RunOptions::default() };
-        let (record, cpu) = determinism::simulate_with_bug(self.simulate, scenario, seed, &request, self.interrupt);
-        Some(Run { record, cpu })
+        let scenario = ferret_search::internal::scenario_of(self.scenarios, seed);
+        let options = RunOptions { sabotage, ..RunOptions::default() };
+        Some(determinism::simulate_with_bug(self.simulate, RunRequest { scenario, seed, options }, self.interrupt))
     }
 }
 
@@ -260,12 +262,7 @@ struct HuntReporter {
 }
 
 impl HuntReporter {
-    fn add_result(
-        &mut self,
-        hunted: HuntResult,
-        (done, all): (usize, usize),
-        streams: &mut Streams<'_>,
-    ) -> io::Result<()> {
+    fn add_result(&mut self, hunted: HuntResult, done: usize, all: usize, streams: &mut Streams<'_>) -> io::Result<()> {
         if streams.progress {
             write!(streams.err, "{CLEAR_LINE}")?;
         }
@@ -286,7 +283,7 @@ impl HuntReporter {
         Ok(())
     }
 
-    fn finish(self, bugs: usize, args: &HuntArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
+    fn finish(self, bugs: usize, args: &HuntArgs, streams: &mut Streams<'_>) -> CommandResult {
         if streams.progress {
             write!(streams.err, "{CLEAR_LINE}")?;
         }
@@ -327,7 +324,7 @@ impl HuntReporter {
                 for run in &unfinished {
                     writeln!(streams.out, "{}", style.warning(&format!("tested too little: {run}")))?;
                 }
-                let (median, worst) = table::median_and_max_cpu(&self.caught);
+                let table::CpuSeconds { median, worst } = table::CpuSeconds::of(&self.caught);
                 writeln!(
                     streams.out,
                     "\n{} of {bugs} caught; {median:.1} s of processor time each in the median, {worst:.1} s at worst",
@@ -351,11 +348,14 @@ impl HuntReporter {
                 }
             }
         }
-        Ok(match (complete, alarms.is_empty(), missed.is_empty()) {
-            (_, false, _) => Verdict::Violated.exit_code(),
-            (false, ..) => exit::INCOMPLETE,
-            (.., false) => Verdict::Vacuous.exit_code(),
-            _ => exit::PASS,
+        Ok(if !alarms.is_empty() {
+            Exit::Violated
+        } else if !complete {
+            Exit::Incomplete
+        } else if !missed.is_empty() {
+            Exit::Vacuous
+        } else {
+            Exit::Pass
         })
     }
 }

@@ -21,7 +21,8 @@ use flate2::read::MultiGzDecoder;
 use serde_json::{Value, json};
 
 use crate::cli::{
-    exit,
+    error::{CommandResult, argument::ArgumentError, usage::UsageError},
+    exit_status::Exit,
     files::{artifacts::Artifacts, layout::REPORT_FILE, writing::write_file},
     runner::interrupt::Interrupt,
     terminal::{escape::Shown, invalid::problem_messages, problem::render_problem, streams::Streams, style::wrapped},
@@ -163,22 +164,16 @@ fn format_parser() -> impl TypedValueParser<Value = Format> {
         .map(|name| Format::from_name(&name).expect("clap has checked the name"))
 }
 
-fn json_value(text: &str) -> Result<Value, String> {
+fn json_value(text: &str) -> Result<Value, ArgumentError> {
     if ferret_judge::inexact(text).is_some() {
-        return Err("this number would be rounded: write it as text, in the history too".to_owned());
+        return Err(ArgumentError::InexactNumber);
     }
-    serde_json::from_str(text).map_err(|_| "write JSON, such as 0, null or '\"text\"'".to_owned())
+    serde_json::from_str(text).map_err(|_| ArgumentError::NotJson)
 }
 
-pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Streams<'_>) -> CommandResult {
     if let Some(conflict) = args.out.as_deref().and_then(conflicting_report) {
-        let conflict = conflict.shown();
-        writeln!(
-            streams.err,
-            "ferret: {conflict} would be replaced, but was not written by `ferret judge`: name another folder with \
-             --out"
-        )?;
-        return Ok(exit::USAGE);
+        return Err(UsageError::ReplacesOtherReport(conflict).into());
     }
     let (path, bytes) = match args.history.to_string_lossy().into_owned() {
         path if path == "-" => {
@@ -187,26 +182,26 @@ pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Strea
         }
         path => (path, fs::read(&args.history)),
     };
-    let text = match bytes.map_err(|error| error.to_string()).and_then(|bytes| decode_history(&path, bytes)) {
+    let text = match bytes.map_err(ReadHistoryError::Io).and_then(|bytes| decode_history(&path, bytes)) {
         Ok(text) => text,
         Err(why) => {
             writeln!(streams.err, "{}  {path}: {why}", streams.err_style.bad("unreadable"))?;
             if args.message_format == MessageFormat::Json {
-                let object = json!({ "history": path, "verdict": "unreadable", "explanation": why });
+                let object = json!({ "history": path, "verdict": "unreadable", "explanation": why.to_string() });
                 writeln!(streams.out, "{object}")?;
             }
-            return Ok(exit::INVALID_SCENARIO);
+            return Ok(Exit::InvalidInput);
         }
     };
     let format = args.format.unwrap_or_else(|| ferret_judge::detect(&text));
     let options = Options { model: args.model, initial: args.initial.clone(), budget: args.budget };
     let read = ferret_judge::read(&path, &text, format);
-    if let (Ok(history), Some(_)) = (&read, &args.initial)
+    if args.initial.is_some()
+        && let Ok(history) = &read
         && let model = history.model(args.model)
         && !model.has_initial()
     {
-        writeln!(streams.err, "ferret: a {} has no initial value: leave --initial out", model.name())?;
-        return Ok(exit::USAGE);
+        return Err(UsageError::NoInitialValue { model: model.name() }.into());
     }
     let judged = read.and_then(|history| {
         let judgement = ferret_judge::judge(&path, &text, &history, &options, interrupt.flag())?;
@@ -222,7 +217,7 @@ pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Strea
             if args.message_format == MessageFormat::Json {
                 writeln!(streams.out, "{}", malformed_json(&path, format, &problems))?;
             }
-            return Ok(exit::INVALID_SCENARIO);
+            return Ok(Exit::InvalidInput);
         }
     };
     let written = Artifacts::create(args.out.as_deref()).and_then(|artifacts| {
@@ -235,17 +230,8 @@ pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Strea
         MessageFormat::Human => print_judgement(&path, &history, &judgement, report, streams)?,
         MessageFormat::Json => writeln!(streams.out, "{}", judgement_json(&path, &history, &judgement, report))?,
     }
-    if let Err(why) = written {
-        writeln!(streams.err, "ferret: there is no report: {why}; --out names another folder for it")?;
-        return Ok(exit::USAGE);
-    }
-    Ok(match judgement.verdict {
-        Verdict::Holds => exit::PASS,
-        Verdict::Vacuous => ferret_reports::Verdict::Vacuous.exit_code(),
-        Verdict::Incomplete => exit::INCOMPLETE,
-        Verdict::Undecided => ferret_reports::Verdict::Undecided.exit_code(),
-        Verdict::Violated => ferret_reports::Verdict::Violated.exit_code(),
-    })
+    written.map_err(UsageError::ReportNotWritten)?;
+    Ok(judgement.verdict.into())
 }
 
 /// Returns the report's path in `out` if it is occupied by a file that `ferret judge` did not write.
@@ -256,30 +242,41 @@ fn conflicting_report(out: &Path) -> Option<PathBuf> {
     (!ours).then_some(place)
 }
 
-/// Decodes the input as text. Returns an error message if it is compressed, is not text, or is a run's result file.
-fn decode_history(path: &str, bytes: Vec<u8>) -> Result<String, String> {
+/// Why an input cannot be read as the text of a history.
+#[derive(Debug, thiserror::Error)]
+enum ReadHistoryError {
+    #[error(transparent)]
+    Io(io::Error),
+    #[error(
+        "this is a run's result file, not a history of operations; use `ferret export {run} --format history | ferret judge -`"
+    )]
+    RunOutput { run: String },
+    #[error("it is compressed; write `{command} | ferret judge -`")]
+    Compressed { command: String },
+    #[error("{error}; {}", error.help(file.as_deref()))]
+    NotText { error: warren::text::NotText, file: Option<PathBuf> },
+}
+
+fn decode_history(path: &str, bytes: Vec<u8>) -> Result<String, ReadHistoryError> {
     const GZIP: [u8; 2] = [0x1f, 0x8b];
     let run =
         Path::new(path).parent().filter(|folder| !folder.as_os_str().is_empty()).map_or("RUN".into(), Path::shown);
-    let run_output_error = Err(format!(
-        "this is a run's result file, not a history of operations; use `ferret export {run} --format history | ferret \
-         judge -`"
-    ));
     if bytes.starts_with(&GZIP) {
         let mut first = Vec::new();
         // Ignore decompression errors: compressed input is rejected in any case.
         let _ = BufReader::new(MultiGzDecoder::new(&bytes[..]).take(HEADER_BYTES_MAX)).read_until(b'\n', &mut first);
         if is_run_output(&first) {
-            return run_output_error;
+            return Err(ReadHistoryError::RunOutput { run });
         }
         let command = if path.ends_with(".gz") { format!("gunzip -c {path}") } else { "gunzip -c".to_owned() };
-        return Err(format!("it is compressed; write `{command} | ferret judge -`"));
+        return Err(ReadHistoryError::Compressed { command });
     }
-    let file = (path != STANDARD_INPUT).then(|| Path::new(path));
-    let text = warren::text::decode(bytes).map_err(|why| format!("{why}; {}", why.help(file)))?;
+    let file = (path != STANDARD_INPUT).then(|| PathBuf::from(path));
+    let text = warren::text::decode(bytes).map_err(|error| ReadHistoryError::NotText { error, file })?;
     let first = text.lines().next().unwrap_or_default();
-    if is_run_output(first.as_bytes()) || (first.trim() == "{" && is_run_output(text.as_bytes())) {
-        return run_output_error;
+    let is_run_record = first.trim() == "{" && is_run_output(text.as_bytes());
+    if is_run_record || is_run_output(first.as_bytes()) {
+        return Err(ReadHistoryError::RunOutput { run });
     }
     Ok(text)
 }
@@ -287,8 +284,9 @@ fn decode_history(path: &str, bytes: Vec<u8>) -> Result<String, String> {
 /// Returns whether `json` is the header line of a run's event file, or a run record.
 fn is_run_output(json: &[u8]) -> bool {
     serde_json::from_slice::<Value>(json).is_ok_and(|object| {
-        ["clients", "queues", "nodes", "faults"].iter().all(|key| object[key].is_array())
-            || (object["version"].is_u64() && object["trace_hash"].is_string())
+        let is_event_header = ["clients", "queues", "nodes", "faults"].iter().all(|key| object[key].is_array());
+        let is_record = object["version"].is_u64() && object["trace_hash"].is_string();
+        is_event_header || is_record
     })
 }
 
@@ -408,7 +406,8 @@ fn report_record(path: &str, history: &History, judgement: &Judgement) -> Histor
         let ends = judgement.offending.iter().map(|&index| history.operations[index].end.unwrap_or(u64::MAX));
         let until = ends.max().unwrap_or(u64::MAX);
         let near = history.operations.iter().enumerate().filter(|(_, operation)| {
-            operation.key == key && operation.start <= until && operation.end.is_none_or(|end| end >= from)
+            let overlaps = operation.start <= until && operation.end.is_none_or(|end| end >= from);
+            operation.key == key && overlaps
         });
         shown.extend(near.map(|(index, _)| index).take(SHOWN_MAX));
         shown.sort_by_key(|&index| (history.operations[index].start, index));

@@ -2,7 +2,7 @@
 
 mod arguments;
 pub(super) mod broker_arg;
-pub(super) mod brokers;
+pub(crate) mod brokers;
 pub(super) mod masked;
 mod node;
 mod repeated;
@@ -26,7 +26,8 @@ use self::{
     repeated::summarize_repeats,
 };
 use crate::cli::{
-    exit,
+    commands::{live::brokers::BrokerError, options::check_command},
+    error::{CommandError, CommandResult},
     files::{
         artifacts::{Artifacts, Keep, Summary},
         build_id,
@@ -40,10 +41,9 @@ use crate::cli::{
     },
     terminal::{
         application::application_summary,
-        invalid::{NOTHING_FOUND, report_invalid_as},
+        invalid::report_invalid_as,
         metrics::format_metrics,
         outcome,
-        refusal::refuse,
         streams::{MessageFormat, Streams},
         style::Style,
     },
@@ -55,19 +55,16 @@ pub(crate) fn live(
     find_seed: &dyn Fn(&Scenario, &RunRecord) -> Option<u64>,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
+) -> CommandResult {
     let format = MessageFormat::Human;
-    // Catches `-- $COMMAND` with an empty shell variable.
-    if args.command.is_empty() && std::env::args_os().next_back().is_some_and(|last| last == "--") {
-        return refuse("no command after `--`", exit::USAGE, format, streams);
-    }
+    check_command(&args.command)?;
     let for_application = args.serve || !args.command.is_empty();
     let selection = match for_application {
         true => Selection::read_for_application(&args.paths),
         false => Selection::read(&args.paths),
     };
     if selection.is_empty() {
-        return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, format, streams);
+        return Err(CommandError::NothingFound);
     }
     if !selection.is_valid() {
         report_invalid_as(&selection, format, streams)?;
@@ -77,22 +74,16 @@ pub(crate) fn live(
                 "To run a command of your own, write `--` before it: ferret live SCENARIO -- COMMAND"
             )?;
         }
-        return Ok(exit::INVALID_SCENARIO);
+        return Err(CommandError::InvalidInput);
     }
-    let trials = match trials(args, &selection.scenarios)? {
-        Ok(trials) => trials,
-        Err(why) => return refuse(&why, exit::USAGE, format, streams),
-    };
+    let trials = trials(args, &selection.scenarios)?;
     let (skipped, trials): (Vec<_>, Vec<_>) = trials.into_iter().partition(|trial| trial.unsupported.is_some());
     let skipped = report_skipped(skipped, args.seed, streams)?;
     if trials.is_empty() {
-        return refuse("no scenario can run on this broker", exit::USAGE, format, streams);
+        return Err(BrokerError::NoScenario.into());
     }
     let inputs: Vec<&Path> = selection.scenarios.iter().map(|scenario| Path::new(scenario.path.as_str())).collect();
-    let artifacts = match Artifacts::create_clean(args.out.as_deref(), &inputs, streams)? {
-        Ok(artifacts) => artifacts,
-        Err(why) => return refuse(&why, exit::USAGE, format, streams),
-    };
+    let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
     let app = App { command: &args.command, variables: &args.variables, lasts: args.lasts };
     let app = for_application.then_some(&app);
     let names: Vec<&str> = trials.iter().map(|trial| trial.scenario.name.as_str()).collect();
@@ -112,16 +103,13 @@ pub(crate) fn live(
     let pool = Trials { app, workers, keep: Keep::All, artifacts: &artifacts, interrupt, is_spent: &|| false };
     let mut named = BTreeSet::new();
     let outcomes = pool.run(&runs, |_, outcome| {
-        let broker = outcome.0.broker.clone().filter(|broker| named.insert(broker.clone()));
+        let broker = outcome.record.broker.clone().filter(|broker| named.insert(broker.clone()));
         let heading = broker.map(|broker| format!("on {broker}\n")).unwrap_or_default();
         let text = describe_run(outcome, width, args.verbose, streams.out_style);
         // A closed stream is reported when the summary is printed.
         let _ = write!(streams.out, "{heading}{text}").and_then(|()| streams.out.flush());
     });
-    let records: Vec<RunRecord> = match outcomes {
-        Ok(outcomes) => outcomes.into_iter().map(|(record, _)| record).collect(),
-        Err(error) => return refuse(&error.to_string(), trials::exit_code(&error), format, streams),
-    };
+    let records: Vec<RunRecord> = outcomes?.into_iter().map(|outcome| outcome.record).collect();
     // The search needs the CPU, so it waits until no live run can be disturbed.
     for (run, record) in planned.iter().zip(&records) {
         if let Some(scenario) = &trials[run.scenario as usize].simulated
@@ -147,7 +135,7 @@ pub(crate) fn live(
         verdict,
     };
     artifacts.write_sweep(&sweep);
-    artifacts.write_summary(&records, (&sweep, &skipped), Summary::Runs);
+    artifacts.write_summary(&records, &sweep, &skipped, Summary::Runs);
     let incomplete = records.iter().filter(|record| record.verdict == Verdict::Incomplete).count();
     let failed = records.iter().filter(|record| record.verdict != Verdict::Pass).count() - incomplete;
     write!(
@@ -163,7 +151,7 @@ pub(crate) fn live(
         rest += &format!(", {} skipped", skipped.runs.len());
     }
     writeln!(streams.out, "{failed} of {} runs on real processes failed{rest}", records.len())?;
-    artifacts.finish(verdict.exit_code(), format, streams)
+    artifacts.finish(verdict, format, streams)
 }
 
 /// Prints the scenarios that the broker cannot run, and returns them for the reports.
@@ -177,7 +165,8 @@ fn report_skipped(trials: Vec<Trial>, seed: u64, streams: &mut Streams<'_>) -> i
     Ok(skipped)
 }
 
-fn describe_run((record, observations): &Outcome, width: usize, verbose: bool, style: Style) -> String {
+fn describe_run(run: &Outcome, width: usize, verbose: bool, style: Style) -> String {
+    let Outcome { record, observations } = run;
     let mut text = outcome::run_line(record, width, style) + "\n";
     let mut faults: Vec<_> = record.faults.iter().filter(|fault| fault.bit).collect();
     faults.sort_by_key(|fault| fault.began_ns);

@@ -18,14 +18,11 @@ use super::{
     options::budget_parser,
 };
 use crate::cli::{
-    exit,
+    error::{CommandError, CommandResult, argument::ArgumentError},
+    exit_status::Exit,
     files::writing::{make_folder, write_file},
     runner::interrupt::Interrupt,
-    terminal::{
-        escape::Shown,
-        refusal::refuse,
-        streams::{MessageFormat, Streams},
-    },
+    terminal::{escape::Shown, streams::Streams},
 };
 
 const EXAMPLES: &str = "\
@@ -118,27 +115,25 @@ enum Kind {
     Classic,
 }
 
-fn reject_second_broker(_: &str) -> Result<String, &'static str> {
-    Err("write --compare before a second broker, and commas between the nodes of one cluster")
+fn reject_second_broker(_: &str) -> Result<String, ArgumentError> {
+    Err(ArgumentError::SecondBroker)
 }
 
-fn body_parser(text: &str) -> Result<usize, String> {
-    match usize::try_from(parse_size(text)?) {
+fn body_parser(text: &str) -> Result<usize, ArgumentError> {
+    let bytes = parse_size(text).map_err(|error| ArgumentError::Size(error.into()))?;
+    match usize::try_from(bytes) {
         Ok(bytes @ BODY_BYTES_MIN..=BODY_BYTES_MAX) => Ok(bytes),
-        _ => Err(format!("the body size must be from {BODY_BYTES_MIN} bytes to 128 MiB")),
+        _ => Err(ArgumentError::BodySize),
     }
 }
 
 const BODY_BYTES_MAX: usize = 128 << 20;
 
-pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams<'_>) -> io::Result<u8> {
-    let format = MessageFormat::Human;
+pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams<'_>) -> CommandResult {
     let mut subjects = Vec::new();
     for broker_arg in std::iter::once(&args.broker).chain(&args.compare) {
-        match broker_arg.broker(Commands::default(), None)? {
-            Ok(broker) => subjects.push(Subject { name: broker_arg.to_string(), broker }),
-            Err(why) => return refuse(&why, exit::USAGE, format, streams),
-        }
+        let broker = broker_arg.broker(Commands::default(), None)?;
+        subjects.push(Subject { name: broker_arg.to_string(), broker });
     }
     let load = Load {
         publishers: args.publishers,
@@ -177,22 +172,19 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
         }
         Ok::<_, io::Error>(measuring.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })?;
-    let brokers = match measured {
-        Ok(brokers) => brokers,
-        Err(why) => {
-            let code = if interrupt.asked() { exit::INCOMPLETE } else { exit::USAGE };
-            return refuse(&why, code, format, streams);
-        }
-    };
+    let brokers = measured.map_err(|error| match interrupt.asked() {
+        true => CommandError::LoadInterrupted(error.into()),
+        false => CommandError::Load(error.into()),
+    })?;
     // The nodes' data is no longer needed.
     let _ = std::fs::remove_dir_all(&nodes);
     write!(streams.out, "\n{}", table(&brokers))?;
     let record = LoadRecord { version: LOAD_VERSION, load: format_options(args), brokers };
-    write_file(&args.out.join("load.json"), serde_json::to_vec_pretty(&record)?)?;
+    write_file(&args.out.join("load.json"), serde_json::to_vec_pretty(&record).map_err(io::Error::from)?)?;
     let report = args.out.join("report.html");
     write_file(&report, render_load_html(&record))?;
     writeln!(streams.out, "report: {}", report.shown())?;
-    Ok(exit::PASS)
+    Ok(Exit::Pass)
 }
 
 fn format_rates(turn: &LoadRound) -> String {

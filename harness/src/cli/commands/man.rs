@@ -9,7 +9,8 @@ use clap::{Args, Command};
 use clap_mangen::Man;
 
 use crate::cli::{
-    exit,
+    error::CommandResult,
+    exit_status::Exit,
     files::writing::{make_folder, write_file},
     terminal::{escape::Shown, streams::Streams},
 };
@@ -30,13 +31,13 @@ pub(crate) struct ManArgs {
     folder: PathBuf,
 }
 
-pub(crate) fn man(args: &ManArgs, command: Command, streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn man(args: &ManArgs, command: Command, streams: &mut Streams<'_>) -> CommandResult {
     let mut command = command.disable_help_subcommand(true);
     command.build();
     make_folder(&args.folder)?;
     let written = write_pages(&command, "ferret", &args.folder)?;
     writeln!(streams.out, "{written} pages written to {}", args.folder.shown())?;
-    Ok(exit::PASS)
+    Ok(Exit::Pass)
 }
 
 /// Writes the pages of `command` and its subcommands, and returns the page count. `name` is the command as typed, such

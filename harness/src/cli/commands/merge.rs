@@ -1,12 +1,9 @@
 //! `ferret merge`: combines the parts of a sweep that was partitioned across machines.
 
-use std::{
-    fs, io,
-    path::{Component, Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ferret_reports::{RunRecord, SkippedRuns, SweepRecord, Verdict};
+use ferret_reports::{SkippedRuns, SweepRecord, Verdict};
 use ferret_search::{
     gate::unit::{
         Unit, {self},
@@ -20,20 +17,15 @@ use ferret_search::{
 use crate::cli::{
     commands::gate::{
         table::format_checks,
-        unit_files::{
-            SweepFile, {self},
-        },
+        unit_files::{self},
     },
-    exit,
+    error::CommandResult,
     files::{
         artifacts::{Artifacts, Summary},
-        code_versions::CodeVersions,
-        layout::{
-            folder_names, {self},
-        },
-        reading,
-        run_folder::history_error,
-        writing::{io_context, make_folder},
+        code_versions::{CodeDiffers, CodeVersions},
+        layout::folder_names,
+        stored_runs,
+        stored_runs::{StoredRuns, StoredRunsError, copy_run},
     },
     runner::{detection::ExpectedDetection, sometimes, sweep},
     terminal::{
@@ -77,46 +69,40 @@ pub(crate) struct MergeArgs {
     out: Option<PathBuf>,
 }
 
-pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
-    let refuse = |streams: &mut Streams<'_>, why: String| -> io::Result<u8> {
-        writeln!(streams.err, "ferret: not merged: {why}")?;
-        Ok(exit::INCOMPLETE)
-    };
+/// Why the parts do not form one sweep.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MergeFailure {
+    #[error(transparent)]
+    Read(StoredRunsError),
+    #[error(transparent)]
+    Join(parts::MergeError),
+    #[error(
+        "in {folder}, {difference} from the earlier parts: use one commit and one build of the application on all machines"
+    )]
+    Code { folder: String, difference: CodeDiffers },
+}
+
+pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> CommandResult {
     let mut parts = Vec::new();
     let mut all = Vec::new();
     let mut all_units = Vec::new();
     let mut all_applications = Vec::new();
     for folder in &args.runs {
-        match read_complete(folder) {
-            Ok(StoredRuns { sweep, records, units, applications }) => {
-                all_applications.push(applications);
-                parts.push(Part { folder: folder.shown(), sweep });
-                all.push(records);
-                all_units.push(units);
-            }
-            Err(why) => return refuse(streams, why),
-        }
+        let StoredRuns { sweep, records, units, applications } =
+            stored_runs::read_complete(folder).map_err(MergeFailure::Read)?;
+        all_applications.push(applications);
+        parts.push(Part { folder: folder.shown(), sweep });
+        all.push(records);
+        all_units.push(units);
     }
-    let joined = parts::join(&parts).and_then(|runs| Ok((runs, unit::join(&parts, &all_units)?)));
-    let (joined, joined_units) = match joined {
-        Ok(joined) => joined,
-        Err(refusal) => return refuse(streams, refusal.to_string()),
-    };
+    let joined = parts::join(&parts).map_err(MergeFailure::Join)?;
+    let joined_units = unit::join(&parts, &all_units).map_err(MergeFailure::Join)?;
     let mut code = CodeVersions::default();
     for (part, applications) in parts.iter().zip(&all_applications) {
-        if let Err(difference) = code.join(applications) {
-            let advice = "use one commit and one build of the application on all machines";
-            return refuse(streams, format!("in {}, {difference} from the earlier parts: {advice}", part.folder));
-        }
+        code.join(applications).map_err(|difference| MergeFailure::Code { folder: part.folder.clone(), difference })?;
     }
     let inputs: Vec<&Path> = args.runs.iter().map(PathBuf::as_path).collect();
-    let artifacts = match Artifacts::create_clean(args.out.as_deref(), &inputs, streams)? {
-        Ok(artifacts) => artifacts,
-        Err(why) => {
-            writeln!(streams.err, "ferret: {why}")?;
-            return Ok(exit::USAGE);
-        }
-    };
+    let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
     *artifacts.code() = code;
     let first = &parts[0].sweep;
     let names: Vec<&str> = first.scenarios.iter().map(|scenario| scenario.name.as_str()).collect();
@@ -149,7 +135,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
     records.extend(unit_files::runs(&units).cloned());
     let record = unit_files::write(&record, &units, &records, &artifacts);
     let skipped = SkippedRuns { why: "a part stopped early".to_owned(), runs: unit_files::skipped(&record, &units) };
-    artifacts.write_summary(&records, (&record, &skipped), Summary::Runs);
+    artifacts.write_summary(&records, &record, &skipped, Summary::Runs);
     records.truncate(joined.len());
     let style = streams.out_style;
     for record in records.iter().filter(|record| record.verdict != Verdict::Pass) {
@@ -167,96 +153,5 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
     }
     write!(streams.out, "{}", format_checks(&unit::checks(&units), style))?;
     writeln!(streams.out, "results: {}", record.results_hash)?;
-    artifacts.finish(record.verdict.exit_code(), MessageFormat::Human, streams)
-}
-
-/// The contents of an output folder.
-pub(crate) struct StoredRuns {
-    /// The simulated sweep. Its verdict and hash also cover `units`.
-    pub(crate) sweep: SweepRecord,
-    pub(crate) records: Vec<RunRecord>,
-    /// A gate's live runs and explorations.
-    pub(crate) units: Vec<Unit>,
-    pub(crate) applications: CodeVersions,
-}
-
-/// Reads and validates the sweep in `folder`, and returns it with its run records in order.
-pub(crate) fn read(folder: &Path) -> Result<StoredRuns, String> {
-    read_with(folder, |_, _| None)
-}
-
-/// `run_error` checks the folder of each run.
-fn read_with(folder: &Path, run_error: fn(&Path, &RunRecord) -> Option<String>) -> Result<StoredRuns, String> {
-    let SweepFile { mut sweep, entries, applications } = read_json(&folder.join(layout::SWEEP_FILE))?;
-    if sweep.version != ferret_reports::SWEEP_VERSION {
-        return Err(format!("{} has version {}, which is not known", folder.shown(), sweep.version));
-    }
-    let invalid = |why| format!("{}: {why}", folder.join(layout::SWEEP_FILE).shown());
-    validate_references(&sweep).map_err(invalid)?;
-    let record = |run: &ferret_reports::SweptRun| read_json(&folder.join(&run.folder).join(layout::RUN_FILE));
-    let mut records: Vec<RunRecord> = sweep.runs.iter().map(record).collect::<Result<_, _>>()?;
-    let modified = || format!("the files in {} were modified after the sweep: its hash differs", folder.shown());
-    if results::results_hash(&records) != sweep.results_hash {
-        return Err(modified());
-    }
-    let mut made = sweep.runs.iter().zip(&records);
-    made.find_map(|(run, record)| run_error(&folder.join(&run.folder), record)).map_or(Ok(()), Err)?;
-    let units = entries.map_or(Some(Vec::new()), |it| it.detach(&mut sweep, &mut records)).ok_or_else(modified)?;
-    // No simulated run may refer to the scenario of a unit.
-    validate_references(&sweep).map_err(invalid)?;
-    Ok(StoredRuns { sweep, records, units, applications })
-}
-
-/// Reads a sweep like [`read`], and also checks each run's report and history. Callers that copy the runs link to every
-/// report and rewrite some.
-pub(crate) fn read_complete(folder: &Path) -> Result<StoredRuns, String> {
-    read_with(folder, |run, record| match run.join(layout::REPORT_FILE) {
-        page if page.is_file() => history_error(run, record),
-        // With `--keep minimal`, a run that passed by itself has only its record.
-        _ if matches!(record.verdict, Verdict::Pass | Verdict::Vacuous) && !run.join(layout::HISTORY_FILE).exists() => {
-            None
-        }
-        page => Some(format!("{} is missing: copy the entire folder", page.shown())),
-    })
-}
-
-/// Checks that every run has a valid scenario index and a folder inside the sweep's folder.
-fn validate_references(sweep: &SweepRecord) -> Result<(), String> {
-    let numbers = sweep.runs.iter().map(|run| run.scenario).chain(sweep.plan.iter().map(|run| run.scenario));
-    if let Some(number) = numbers.into_iter().find(|number| *number as usize >= sweep.scenarios.len()) {
-        return Err(format!("it has no scenario {number}: there are {}, numbered from 0", sweep.scenarios.len()));
-    }
-    let within = |folder: &str| Path::new(folder).components().all(|part| matches!(part, Component::Normal(_)));
-    match sweep.runs.iter().find(|run| run.folder.is_empty() || !within(&run.folder)) {
-        Some(run) => Err(format!("`{}` is not a subfolder of the sweep", run.folder)),
-        None => Ok(()),
-    }
-}
-
-fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, String> {
-    let text = reading::read(path).map_err(|error| format!("{}: {error}", path.shown()))?;
-    serde_json::from_slice(&text).map_err(|error| format!("{}: {error}", path.shown()))
-}
-
-/// Copies a run's files. The history is large, so it is hard-linked if the file system allows it.
-pub(crate) fn copy_run(from: &Path, to: &Path) -> io::Result<()> {
-    make_folder(to)?;
-    for entry in fs::read_dir(from).map_err(io_context("look into", from))? {
-        let entry = entry?;
-        // Copy only regular files. Reading a named pipe could block forever.
-        if !fs::metadata(entry.path()).is_ok_and(|what| what.is_file()) {
-            continue;
-        }
-        let target = to.join(entry.file_name());
-        match fs::remove_file(&target) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io_context("write", &target)(error)),
-            _ => {}
-        }
-        // Hard-link only the history. Other files may be rewritten later, which must not change the source folder.
-        let linked = entry.file_name() == "history.jsonl.gz" && fs::hard_link(entry.path(), &target).is_ok();
-        if !linked {
-            fs::copy(entry.path(), &target).map_err(io_context("write", &target))?;
-        }
-    }
-    Ok(())
+    artifacts.finish(record.verdict, MessageFormat::Human, streams)
 }

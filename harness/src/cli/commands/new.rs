@@ -2,9 +2,7 @@
 
 use std::{
     fs::File,
-    io::{
-        Write, {self},
-    },
+    io::Write,
     path::{Component, Path, PathBuf, absolute},
 };
 
@@ -14,16 +12,13 @@ use ferret_search::gate;
 use warren_types::text::quoted;
 
 use crate::cli::{
-    exit,
+    error::{CommandResult, usage::UsageError},
+    exit_status::Exit,
     files::{
         reading::read_text,
         writing::{io_context, make_folder},
     },
-    terminal::{
-        escape::Shown,
-        refusal::refuse,
-        streams::{MessageFormat, Streams},
-    },
+    terminal::{escape::Shown, streams::Streams},
 };
 
 const EXAMPLES: &str = "\
@@ -128,8 +123,7 @@ impl Template {
     }
 }
 
-pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
-    let refused = |why: &str, streams: &mut Streams<'_>| refuse(why, exit::USAGE, MessageFormat::Human, streams);
+pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> CommandResult {
     let path = with_toml(&args.name);
     let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let (text, notes) = match &args.definitions {
@@ -139,28 +133,24 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
             let json = read_text(file).map_err(io_context("read", file))?;
             match ferret_model::scenario_for(&name, &definitions_path.to_string_lossy(), &json, args.vhost.as_deref()) {
                 Ok(sketch) => (sketch.text, sketch.notes),
-                Err((why, help)) => {
-                    let help = help.map(|help| format!("; {help}")).unwrap_or_default();
-                    return refused(&format!("cannot import definitions from {}: {why}{help}", file.shown()), streams);
-                }
+                Err((why, help)) => return Err(UsageError::InvalidDefinitions { file: file.clone(), why, help }.into()),
             }
         }
     };
     let whole =
         ferret_model::expand_definitions("", text.clone(), |_| read_text(args.definitions.as_deref().unwrap_or(&path)));
     if let Err(problems) = whole.and_then(|text| Scenario::parse(&path.to_string_lossy(), &text)) {
-        let why: Vec<String> = problems.iter().map(|problem| problem.message.clone()).collect();
-        let why = format!("{}; write letters, digits, `-`, `_` and `.`, but no node's name such as n1", why.join("; "));
-        return refused(&why, streams);
+        let problems = problems.iter().map(|problem| problem.message.clone()).collect();
+        return Err(UsageError::InvalidName { problems }.into());
     }
     if gate::is_policy(&path) {
-        return refused(&format!("{} would be taken for a gate's policy; choose another name", path.shown()), streams);
+        return Err(UsageError::NameOfPolicy(path).into());
     }
     let folder = path.with_file_name(&name);
     let mut files = vec![(path.clone(), text.as_str())];
     files.extend(args.template.programs().iter().map(|(file, text)| (folder.join(file), *text)));
     if let Some((file, _)) = files.iter().find(|(file, _)| file.symlink_metadata().is_ok()) {
-        return refused(&format!("{} already exists; choose another name", file.shown()), streams);
+        return Err(UsageError::AlreadyExists(file.clone()).into());
     }
     // The scenario comes last, so that it does not exist if its application cannot be written.
     for (file, text) in files.iter().rev() {
@@ -178,7 +168,7 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
     } else {
         writeln!(streams.out, "next: ferret run {} --seeds 1..20", quoted(&path.shown()))?;
     }
-    Ok(exit::PASS)
+    Ok(Exit::Pass)
 }
 
 /// Returns a path to `file` that is valid from `folder`. Relative arguments are resolved against the working directory.
@@ -210,7 +200,7 @@ mod tests {
     use super::*;
     use crate::cli::Style;
 
-    fn new_services(folder: &Path) -> io::Result<u8> {
+    fn new_services(folder: &Path) -> CommandResult {
         let args = NewArgs { name: folder.join("shop"), template: Template::Services, definitions: None, vhost: None };
         let out = &mut Vec::<u8>::new();
         let err = &mut Vec::<u8>::new();
@@ -220,7 +210,7 @@ mod tests {
     #[test]
     fn the_services_template_comes_with_the_programs_that_it_names() {
         let folder = tempfile::tempdir().unwrap();
-        assert_eq!(new_services(folder.path()).unwrap(), exit::PASS);
+        assert_eq!(new_services(folder.path()).unwrap(), Exit::Pass);
         let path = folder.path().join("shop.toml");
         let scenario = Scenario::parse(&path.to_string_lossy(), &fs::read_to_string(&path).unwrap()).unwrap();
         let application = scenario.application();
@@ -235,7 +225,7 @@ mod tests {
             let file = folder.path().join(existing);
             fs::create_dir_all(file.parent().unwrap()).unwrap();
             fs::write(&file, "mine").unwrap();
-            assert_ne!(new_services(folder.path()).ok(), Some(exit::PASS), "{existing}");
+            assert_ne!(new_services(folder.path()).ok(), Some(Exit::Pass), "{existing}");
             assert_eq!(fs::read_to_string(&file).unwrap(), "mine");
             for parent in [folder.path(), file.parent().unwrap()] {
                 assert_eq!(fs::read_dir(parent).unwrap().count(), 1, "{existing}");

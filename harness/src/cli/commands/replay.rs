@@ -3,22 +3,28 @@
 use std::{io, path::PathBuf, time::Duration};
 
 use clap::Args;
+use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::Nanos;
-use ferret_explain::Narrator;
+use ferret_explain::internal::Narrator;
 use ferret_model::{Repro, duration};
 use ferret_reports::Verdict;
-use ferret_run::{RunOptions, progress::Progress};
 
 use crate::cli::{
-    exit,
+    error::{CommandError, CommandResult, argument::ArgumentError, usage::UsageError},
+    exit_status::Exit,
     files::{build_id::build_id, paths::Selection},
     runner::{
         interrupt::Interrupt,
-        run_thread::simulate_on_new_thread,
-        simulate::{Simulate, Simulated},
+        run_thread::{simulate_and_time, simulate_on_new_thread},
+        simulate::{RunRequest, Simulate, Simulated},
         simulation,
     },
-    terminal::{escape::Shown, invalid::report_invalid, outcome, outcome::verdict_name, streams::Streams},
+    terminal::{
+        invalid::require_valid,
+        outcome,
+        outcome::verdict_name,
+        streams::{MessageFormat, Streams},
+    },
 };
 
 const EXAMPLES: &str = "\
@@ -59,8 +65,8 @@ pub(crate) struct ReplayArgs {
     log: bool,
 }
 
-fn virtual_time(text: &str) -> Result<Duration, String> {
-    duration(text).map_err(|(what, help)| format!("{what}; {help}"))
+fn virtual_time(text: &str) -> Result<Duration, ArgumentError> {
+    duration(text).map_err(|(what, help)| ArgumentError::VirtualTime { what, help })
 }
 
 /// The number of events printed before the `--until` time if `--node` is not given.
@@ -71,73 +77,55 @@ pub(crate) fn replay<S: Simulate>(
     simulate: &S,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
+) -> CommandResult {
     let selection = Selection::read(std::slice::from_ref(&args.path));
-    if !selection.is_valid() {
-        report_invalid(&selection, streams)?;
-        return Ok(exit::INVALID_SCENARIO);
-    }
-    let path = args.path.shown();
-    let [scenario] = &selection.scenarios[..] else {
-        writeln!(streams.err, "ferret: {path} is not one scenario; name one file")?;
-        return Ok(exit::NOTHING_SELECTED);
-    };
-    let Some(repro) = &scenario.repro else {
-        writeln!(streams.err, "ferret: {path} is not a reproducer (it has no [repro]); use `ferret run {path}`")?;
-        return Ok(exit::USAGE);
-    };
-    if let Some(why) = simulation::refusal(scenario) {
-        writeln!(streams.err, "ferret: {why}")?;
-        return Ok(exit::USAGE);
-    }
+    require_valid(&selection, MessageFormat::Human, streams)?;
+    let [scenario] = &selection.scenarios[..] else { return Err(CommandError::NotOneScenario(args.path.clone())) };
+    let repro = scenario.repro.as_ref().ok_or_else(|| UsageError::NotReproducer(args.path.clone()))?;
+    simulation::check_support(scenario)?;
     let cluster = scenario.cluster;
     if let Some(node) = &args.node
         && !cluster.node_ids().chain(cluster.spare_ids()).any(|known| known.to_string() == *node)
     {
         let last = cluster.nodes + cluster.spares;
-        writeln!(streams.err, "ferret: there is no node {node}; the nodes are n1 to n{last}")?;
-        return Ok(exit::USAGE);
+        return Err(UsageError::UnknownNode { node: node.clone(), last }.into());
     }
-    let request = RunOptions { until: args.until, log: args.log, ..RunOptions::default() };
-    let seed = scenario.run.seeds.from;
+    let options = RunOptions { until: args.until, log: args.log, ..RunOptions::default() };
+    let request = RunRequest { scenario, seed: scenario.run.seeds.from, options };
     let progress = Progress::default();
-    let (simulated, _) = simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &progress);
+    let simulated = simulate_and_time(simulate, request, interrupt, &progress).simulated;
     print_events(args, &simulated, streams)?;
     let reached = progress.virtual_time();
     if interrupt.asked() {
         writeln!(streams.out, "interrupted at {:.3} s; nothing is judged", reached.as_secs_f64())?;
-        return Ok(exit::INCOMPLETE);
+        return Ok(Exit::Incomplete);
     }
     // A run that crashed, or finished before the `--until` time, is complete and gets a verdict.
     let whole = simulated.record.verdict == Verdict::Internal || simulated.record.panicked();
     if !whole && args.until.is_some_and(|until| reached >= until) {
         writeln!(streams.out, "stopped at {:.3} s, as asked; nothing is judged", reached.as_secs_f64())?;
-        return Ok(exit::PASS);
+        return Ok(Exit::Pass);
     }
-    let run_again =
-        || simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &progress).0.record.trace_hash;
+    let run_again = || simulate_on_new_thread(simulate, request, interrupt).record.trace_hash;
+    let is_unchanged = || repro.build == build_id() && !repro.was_edited(&scenario.text);
     let trace = &simulated.record.trace_hash;
     let application_change = match scenario.application().programs_hash {
         Some(hash) if hash != ferret_app::programs_hash(scenario) => Some("the application's code has changed since"),
         // The hash covers neither libraries nor the environment. A change there gives a new trace that repeats.
-        Some(_)
-            if *trace != repro.trace
-                && repro.build == build_id()
-                && !repro.was_edited(&scenario.text)
-                && run_again() == *trace =>
-        {
+        Some(_) if *trace != repro.trace && is_unchanged() && run_again() == *trace => {
             Some("the application's libraries, files or environment have changed since")
         }
         _ => None,
     };
-    report_outcome((repro, &scenario.text), application_change, &simulated, streams)
+    report_outcome(repro, &scenario.text, application_change, &simulated, streams)
 }
 
 /// Prints the requested events and log lines in time order.
 fn print_events<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut Streams<'_>) -> io::Result<()> {
     let narrator = Narrator::new(&simulated.history);
     let mut lines: Vec<(Nanos, String)> = Vec::new();
-    if args.node.is_some() || (args.until.is_some() && !args.log) {
+    let shows_last_events = args.until.is_some() && !args.log;
+    if args.node.is_some() || shows_last_events {
         let all = narrator.events().filter(|event| args.node.as_ref().is_none_or(|node| event.who == *node));
         let events: Vec<_> = all.collect();
         let skip = if args.node.is_some() { 0 } else { events.len().saturating_sub(LAST_EVENTS) };
@@ -162,11 +150,12 @@ fn print_events<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut St
 }
 
 fn report_outcome<S>(
-    (repro, text): (&Repro, &str),
+    repro: &Repro,
+    text: &str,
     application_change: Option<&str>,
     simulated: &Simulated<S>,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
+) -> CommandResult {
     let record = &simulated.record;
     let style = streams.out_style;
     let same_trace = record.trace_hash == repro.trace;
@@ -189,24 +178,24 @@ fn report_outcome<S>(
         changes.push(format!("the code has changed since (build {} then, {} now)", repro.build, build_id()));
     }
     let changed = changes.join(", and ");
-    let (text, code) = match (same_trace, still_violated) {
+    let (text, exit) = match (same_trace, still_violated) {
         (true, true) => {
             let although = if edited { ", although the file was edited since it was written" } else { "" };
             let text = format!(
                 "reproduced to the byte: {name} is violated again, with the trace hash {}{although}",
                 repro.trace
             );
-            (style.bad(&text), Verdict::Violated.exit_code())
+            (style.bad(&text), Exit::Violated)
         }
         (false, true) if !changed.is_empty() => {
             let text = format!("{changed}: another trace, but {name} is still violated");
-            (style.bad(&text), Verdict::Violated.exit_code())
+            (style.bad(&text), Exit::Violated)
         }
         (_, false) if unknown && record.verdict == Verdict::Pass => {
             let text = format!(
                 "{changed}: {name} is not violated, but this does not prove a fix; shrink the failing seed again"
             );
-            (style.warning(&text), Verdict::Vacuous.exit_code())
+            (style.warning(&text), Exit::Vacuous)
         }
         // The edit may have removed the trigger of the violation.
         (_, false) if edited && record.verdict == Verdict::Pass => {
@@ -214,16 +203,16 @@ fn report_outcome<S>(
                 "{changed}: {name} is not violated, but this does not prove a fix; if the edit is intended, remove \
                  `text-hash` from the file's [repro]"
             );
-            (style.warning(&text), Verdict::Vacuous.exit_code())
+            (style.warning(&text), Exit::Vacuous)
         }
         (_, false) if !changed.is_empty() && record.verdict == Verdict::Pass => {
-            (style.good(&format!("{changed}: {name} is not violated any more")), exit::PASS)
+            (style.good(&format!("{changed}: {name} is not violated any more")), Exit::Pass)
         }
         // The run failed for another reason, and may not have reached the original violation.
         (_, false) if !changed.is_empty() => {
             let word = verdict_name(record.verdict);
             let text = format!("{changed}: {name} was not reproduced, but the run did not pass: {word}");
-            (style.bad(&text), record.verdict.exit_code())
+            (style.bad(&text), record.verdict.into())
         }
         _ => {
             // Older reproducers have no text hash, so edits cannot be detected.
@@ -234,9 +223,9 @@ fn report_outcome<S>(
                 repro.trace,
                 if still_violated { "" } else { "not " }
             );
-            (style.bad(&text), record.verdict.max(Verdict::NotDeterministic).exit_code())
+            (style.bad(&text), record.verdict.max(Verdict::NotDeterministic).into())
         }
     };
     writeln!(streams.out, "{text}")?;
-    Ok(code)
+    Ok(exit)
 }

@@ -14,25 +14,27 @@ use clap::{
     Args,
     builder::{PossibleValuesParser, TypedValueParser},
 };
+use ferret_engine::RunOptions;
 use ferret_model::{ClientKind, Scenario};
 use ferret_reports::Slice;
-use ferret_run::RunOptions;
 use ferret_search::{
     filter::Filter,
-    plan::{SeedRange, Seeds, parse_seed, seed_range},
+    internal::{parse_seed, seed_range},
+    plan::{SeedRange, Seeds},
 };
 use warren::platform::Sabotage;
 
 use crate::cli::{
     commands::{
-        options::{budget_parser, client_parser, unsupported_step_error},
+        options::{budget_parser, check_client, check_command, client_parser},
         shrink,
     },
-    exit,
+    error::{CommandError, CommandResult, print_json_error, usage::UsageError},
+    exit_status::Exit,
     files::{
         artifacts::{Artifacts, Keep, Summary},
         builtin, failing_seeds,
-        paths::{Selection, no_match_message},
+        paths::{NoMatch, Selection},
     },
     runner::{
         detection::{ExpectedDetection, MATCHING},
@@ -45,10 +47,9 @@ use crate::cli::{
         sweep::{Sweep, SweepResult},
     },
     terminal::{
-        invalid::{NOTHING_FOUND, report_invalid_as},
+        invalid::require_valid,
         outcome,
         problem::render_problem,
-        refusal::{print_json_error, refuse},
         streams::{MessageFormat, Streams},
     },
 };
@@ -60,7 +61,9 @@ Examples:
   ferret run builtin:smoke
       Works in any folder: these scenarios are built into the program.
   ferret run scenarios/gate/quorum-leader-loss.toml --seed 7
-      One run. The same program, file and seed give the same run, to the byte, on every machine.
+      One run. With built-in clients, the same program, file and seed give the same run, to the
+      byte, on any machine. Your application repeats its run only on the same machine, with the
+      same files, libraries and environment.
   ferret run scenarios/smoke --seeds 1..100 --verify-determinism
       A hundred seeds, 1 to 100 (both included), each run twice and compared event by event.
   ferret run scenarios/gate --swarm --seeds 1..500
@@ -272,33 +275,25 @@ pub(crate) fn run<S: Simulate>(
     simulate: &S,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
+) -> CommandResult {
     let format = args.message_format;
-    if args.seeds.is_some_and(SeedRange::is_open) && args.budget.is_none() && args.max_fail.is_none() {
-        let why = "--seeds without an end would run forever: add --budget 10m, --max-fail 1 or an end, as in --seeds \
-                   1..100";
-        return refuse(why, exit::USAGE, format, streams);
+    let is_open = args.seeds.is_some_and(SeedRange::is_open);
+    let may_stop_early = args.budget.is_some() || args.max_fail.is_some();
+    if is_open && !may_stop_early {
+        return Err(UsageError::EndlessSeeds.into());
     }
-    if args.seeds.is_some_and(SeedRange::is_open) && args.partition.is_some() {
-        let why = "--seeds without an end cannot be partitioned: add an end, as in --seeds 1..400, or give \
-                   each machine a different range and omit --partition";
-        return refuse(why, exit::USAGE, format, streams);
+    if is_open && args.partition.is_some() {
+        return Err(UsageError::PartitionOfEndlessSeeds.into());
     }
-    // Catches `-- $COMMAND` with an empty shell variable.
-    if args.command.is_empty() && std::env::args_os().next_back().is_some_and(|last| last == "--") {
-        return refuse("no command after `--`", exit::USAGE, format, streams);
-    }
+    check_command(&args.command)?;
     let mut selection = match &args.command[..] {
         [] => Selection::read(&args.paths),
         command => Selection::read_with_command(&args.paths, command, &std::env::current_dir()?),
     };
     if selection.is_empty() {
-        return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, format, streams);
+        return Err(CommandError::NothingFound);
     }
-    if !selection.is_valid() {
-        report_invalid_as(&selection, format, streams)?;
-        return Ok(exit::INVALID_SCENARIO);
-    }
+    require_valid(&selection, format, streams)?;
     if let Some(text) = &args.filter {
         match Filter::parse(text) {
             Ok(filter) => selection.apply_filter(&filter),
@@ -306,58 +301,26 @@ pub(crate) fn run<S: Simulate>(
                 let problem = mistake.problem("--filter", text);
                 writeln!(streams.err, "{}", render_problem(&problem, streams.err_style))?;
                 print_json_error(&format!("--filter: {}", problem.message), format, streams)?;
-                return Ok(exit::USAGE);
+                return Ok(Exit::Usage);
             }
         }
         if selection.is_empty() {
-            return refuse(&no_match_message(text, &args.paths), exit::NOTHING_SELECTED, format, streams);
+            return Err(NoMatch::new(text, &args.paths).into());
         }
     }
-    let embedded = selection.scenarios.iter().find(|scenario| builtin::is_builtin(Path::new(&scenario.path)));
-    if let Some(embedded) = embedded.filter(|_| args.save_failures) {
-        let why = format!(
-            "--save-failures keeps seeds beside a scenario's file, and {} has none: leave it out, or run a file",
-            embedded.path
-        );
-        return refuse(&why, exit::USAGE, format, streams);
-    }
-    let matching = args.sabotage == Some(Planted::Matching);
-    let unmatched: Vec<&str> = selection
-        .scenarios
-        .iter()
-        .filter(|scenario| matching && scenario.matching_sabotage.is_none())
-        .map(|scenario| scenario.path.as_str())
-        .collect();
-    if !unmatched.is_empty() {
-        let why = format!("nothing to plant: no `matching-sabotage` in {}", unmatched.join(", "));
-        return refuse(&why, exit::USAGE, format, streams);
-    }
-    let refused =
-        selection.scenarios.iter().find_map(|scenario| unsupported_step_error(args.client?, scenario, args.swarm));
-    if let Some(why) = refused {
-        return refuse(&why, exit::USAGE, format, streams);
-    }
-    if let Some(why) = unsupported_scenario_error(&selection.scenarios) {
-        return refuse(&why, exit::USAGE, format, streams);
-    }
+    check_scenarios(args, &selection.scenarios)?;
     let seeds: Vec<Seeds> =
         selection.with_regression_seeds().map(|(scenario, stored)| args.seeds_of(scenario, stored)).collect();
-    let plan = match sweep::build_plan(&seeds, args.budget.is_some() || args.max_fail.is_some()) {
-        Ok(plan) => plan,
-        Err(why) => return refuse(&why, exit::USAGE, format, streams),
-    };
+    let plan = sweep::build_plan(&seeds, may_stop_early).map_err(UsageError::TooManyRuns)?;
     let inputs: Vec<&Path> = selection.scenarios.iter().map(|scenario| Path::new(scenario.path.as_str())).collect();
-    let artifacts = match Artifacts::create_clean(args.out.as_deref(), &inputs, streams)? {
-        Ok(artifacts) => artifacts,
-        Err(why) => return refuse(&why, exit::USAGE, format, streams),
-    };
+    let artifacts = Artifacts::create_clean(args.out.as_deref(), &inputs, streams)?;
     if args.swarm {
         selection.scenarios.iter_mut().for_each(Scenario::enable_swarm);
     }
     let sweep = Sweep {
         scenarios: &selection.scenarios,
         plan,
-        open: args.seeds.is_some_and(SeedRange::is_open),
+        open: is_open,
         slice: args.partition,
         // `sometimes` conditions apply to a set of seeds, so they are not required with `--seed`.
         sometimes: args.seed.is_none(),
@@ -372,7 +335,7 @@ pub(crate) fn run<S: Simulate>(
         verbose: args.verbose,
     };
     let sweep_result = sweep.run(&args.hold.apply_to(simulate), interrupt, &artifacts, args.message_format, streams)?;
-    artifacts.write_summary(&sweep_result.records, (&sweep_result.record, &sweep_result.skipped_runs), Summary::Runs);
+    artifacts.write_summary(&sweep_result.records, &sweep_result.record, &sweep_result.skipped_runs, Summary::Runs);
     // Save failing seeds before shrinking, which may fail. An error while saving does not change the results or the
     // exit code.
     if args.save_failures
@@ -381,7 +344,7 @@ pub(crate) fn run<S: Simulate>(
         writeln!(streams.err, "ferret: failing seeds were not saved: {error}")?;
     }
     if args.shrink && artifacts.write_error().is_none() {
-        shrink_failures(args, (&sweep, &sweep_result, &artifacts), (simulate, interrupt), streams)?;
+        shrink_failures(args, &sweep, &sweep_result, &artifacts, simulate, interrupt, streams)?;
     }
     if args.message_format == MessageFormat::Human {
         writeln!(
@@ -401,27 +364,51 @@ pub(crate) fn run<S: Simulate>(
             writeln!(streams.out, "results: {}", sweep_result.record.results_hash)?;
         }
     }
-    artifacts.finish(sweep_result.verdict().exit_code(), format, streams)
+    artifacts.finish(sweep_result.verdict(), format, streams)
 }
 
-/// Returns an error message if a scenario cannot be simulated. The message suggests a filter for the others.
-fn unsupported_scenario_error(scenarios: &[Scenario]) -> Option<String> {
-    let (lacking, why): (Vec<&Scenario>, Vec<String>) =
-        scenarios.iter().filter_map(|scenario| Some((scenario, simulation::refusal(scenario)?))).unzip();
-    let mut why = why.into_iter().next()?;
-    if lacking.len() < scenarios.len() {
-        let names: Vec<String> = lacking.iter().map(|scenario| format!("!name({})", scenario.name)).collect();
-        why += &format!("; `-E '{}'` runs the others", names.join(" & "));
+/// Fails if an option does not fit a scenario, or if a scenario cannot be simulated here.
+fn check_scenarios(args: &RunArgs, scenarios: &[Scenario]) -> Result<(), UsageError> {
+    if args.save_failures
+        && let Some(embedded) = scenarios.iter().find(|scenario| builtin::is_builtin(Path::new(&scenario.path)))
+    {
+        return Err(UsageError::SaveFailuresOfBuiltin(embedded.path.clone()));
     }
-    Some(why)
+    let unmatched = scenarios.iter().filter(|scenario| scenario.matching_sabotage.is_none());
+    let unmatched: Vec<String> = unmatched.map(|scenario| scenario.path.clone()).collect();
+    if args.sabotage == Some(Planted::Matching) && !unmatched.is_empty() {
+        return Err(UsageError::NoMatchingSabotage(unmatched));
+    }
+    scenarios.iter().try_for_each(|scenario| check_client(args.client, scenario, args.swarm))?;
+    check_simulation_support(scenarios)
+}
+
+/// If only some scenarios cannot be simulated, the error suggests a filter for the others.
+fn check_simulation_support(scenarios: &[Scenario]) -> Result<(), UsageError> {
+    let mut exclusions = Vec::new();
+    let mut first_error = None;
+    for scenario in scenarios {
+        if let Err(error) = simulation::check_support(scenario) {
+            exclusions.push(format!("!name({})", scenario.name));
+            first_error.get_or_insert(error);
+        }
+    }
+    match first_error {
+        None => Ok(()),
+        Some(error) if exclusions.len() == scenarios.len() => Err(UsageError::CannotSimulate(error)),
+        Some(error) => Err(UsageError::CannotSimulateSome { error, filter: exclusions.join(" & ") }),
+    }
 }
 
 /// Shrinks the first failing run of each scenario and writes a reproducer to its folder. Prints the reason if a run
 /// cannot be shrunk.
 fn shrink_failures<S: Simulate>(
     args: &RunArgs,
-    (sweep, sweep_result, artifacts): (&Sweep<'_>, &SweepResult, &Artifacts),
-    (simulate, interrupt): (&S, &Interrupt),
+    sweep: &Sweep<'_>,
+    sweep_result: &SweepResult,
+    artifacts: &Artifacts,
+    simulate: &S,
+    interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> io::Result<()> {
     for index in shrink::first_failures(&sweep_result.records) {
@@ -461,7 +448,7 @@ fn shrink_failures<S: Simulate>(
         let stdout: &mut dyn Write = if quiet { &mut nowhere } else { *stdout };
         let mut streams =
             Streams { out: stdout, err: *err, out_style: *out_style, err_style: *err_style, progress: *progress };
-        let _ = search.run(simulate, interrupt, &mut streams, &out)?;
+        search.run(simulate, interrupt, &mut streams, &out)?;
     }
     Ok(())
 }

@@ -4,7 +4,9 @@ use std::io;
 
 use clap::{Args, ValueEnum};
 
-use crate::cli::{commands::gate::unit_files::SweepFile, exit, terminal::streams::Streams};
+use crate::cli::{
+    commands::gate::unit_files::SweepFile, error::CommandResult, exit_status::Exit, terminal::streams::Streams,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -38,7 +40,7 @@ enum SchemaKind {
     Verdict,
 }
 
-pub(crate) fn schema(args: &SchemaArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn schema(args: &SchemaArgs, streams: &mut Streams<'_>) -> CommandResult {
     let text = match args.what {
         SchemaKind::Scenario => serde_json::to_string_pretty(&ferret_model::schema()),
         SchemaKind::Gate => serde_json::to_string_pretty(&ferret_search::gate::schema()),
@@ -48,5 +50,5 @@ pub(crate) fn schema(args: &SchemaArgs, streams: &mut Streams<'_>) -> io::Result
     };
     let text = text.map_err(io::Error::other)?;
     writeln!(streams.out, "{text}")?;
-    Ok(exit::PASS)
+    Ok(Exit::Pass)
 }

@@ -14,19 +14,19 @@ use ferret_model::{
     ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds, findings::is_finding,
 };
 use ferret_reports::{RunRecord, Verdict};
-use ferret_run::{RunOptions, progress::Progress};
 use ferret_search::{
-    shrink,
-    shrink::{Goal, Reproduction, ShrinkHints},
+    internal::Reproduction,
+    shrink::{Goal, ShrinkHints},
 };
 use ferret_text::problem::suggestion;
 use warren::platform::Sabotage;
 
 use crate::cli::{
-    commands::options::{budget_parser, client_parser, sabotage_parser, unsupported_step_error},
-    exit,
+    commands::options::{budget_parser, check_client, client_parser, sabotage_parser},
+    error::{CommandError, CommandResult, usage::UsageError},
+    exit_status::Exit,
     files::{
-        artifacts::overwrite_error,
+        artifacts::check_overwrite,
         build_id::build_id,
         paths::Selection,
         writing::{ensure_writable, write_file},
@@ -35,11 +35,17 @@ use crate::cli::{
         interrupt::Interrupt,
         pool,
         run_thread::simulate_on_new_thread,
-        simulate::Simulate,
+        simulate::{RunRequest, Simulate},
         simulation,
         trial_runner::{PanicSilencer, TrialRunner},
     },
-    terminal::{escape::Shown, invalid::report_invalid, outcome::verdict_name, streams::Streams, style::wrapped},
+    terminal::{
+        escape::Shown,
+        invalid::require_valid,
+        outcome::verdict_name,
+        streams::{MessageFormat, Streams},
+        style::wrapped,
+    },
 };
 
 const EXAMPLES: &str = "\
@@ -102,14 +108,17 @@ pub(crate) struct ShrinkArgs {
     jobs: Option<NonZeroUsize>,
 }
 
-/// Returns a message if the scenario has no invariant of this name.
-fn unknown_goal_error(name: &str, scenario: &Scenario) -> Option<String> {
+/// Fails if the scenario has no invariant of this name.
+fn check_goal(name: &str, scenario: &Scenario) -> Result<(), UsageError> {
     let checks = scenario.application().checks;
     let mut known: Vec<&str> = Invariant::ALL.map(Invariant::name).into_iter().chain([PANIC]).collect();
     known.extend(checks.iter().map(|check| check.name.as_str()));
-    let is_known =
-        known.contains(&name) || Goal::from_name(name).is_some() || scenario.has_processes() && is_finding(name);
-    (!is_known).then(|| format!("there is no invariant `{name}`; {}", suggestion(name, &known)))
+    let is_application_finding = scenario.has_processes() && is_finding(name);
+    let is_known = known.contains(&name) || Goal::from_name(name).is_some() || is_application_finding;
+    if is_known {
+        return Ok(());
+    }
+    Err(UsageError::UnknownInvariant { name: name.to_owned(), suggestion: suggestion(name, &known) })
 }
 
 /// The inputs and limits for shrinking one failing run.
@@ -130,43 +139,32 @@ pub(crate) fn shrink<S: Simulate>(
     simulate: &S,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
+) -> CommandResult {
     let selection = Selection::read(std::slice::from_ref(&args.path));
-    if !selection.is_valid() {
-        report_invalid(&selection, streams)?;
-        return Ok(exit::INVALID_SCENARIO);
-    }
+    require_valid(&selection, MessageFormat::Human, streams)?;
     let [scenario] = &selection.scenarios[..] else {
-        writeln!(streams.err, "ferret: {} is not one scenario; name one file", args.path.shown())?;
-        return Ok(exit::NOTHING_SELECTED);
+        return Err(CommandError::NotOneScenario(args.path.clone()));
     };
     let seed = args.seed.unwrap_or(scenario.run.seeds.from);
     let reproduces = |text: &str| Scenario::parse("", text).is_ok_and(|scenario| scenario.repro.is_some());
-    if let Some(why) = args.out.as_deref().and_then(|out| overwrite_error(out, "reproducer", reproduces)) {
-        writeln!(streams.err, "ferret: {why}")?;
-        return Ok(exit::USAGE);
+    if let Some(out) = &args.out {
+        check_overwrite(out, "reproducer", reproduces)?;
     }
-    let unsupported = args.client.and_then(|client| unsupported_step_error(client, scenario, false));
-    if let Some(why) = unsupported
-        .or_else(|| simulation::refusal(scenario))
-        .or_else(|| unknown_goal_error(args.invariant.as_ref()?, scenario))
-    {
-        writeln!(streams.err, "ferret: {why}")?;
-        return Ok(exit::USAGE);
+    check_client(args.client, scenario, false)?;
+    simulation::check_support(scenario)?;
+    if let Some(name) = &args.invariant {
+        check_goal(name, scenario)?;
     }
     let mut changed = scenario.clone();
     changed.sabotage = args.sabotage.or(scenario.sabotage);
     changed.run.client = args.client.unwrap_or(scenario.run.client);
-    let passes = |scenario| {
-        let request = RunOptions::default();
-        let progress = Progress::default();
-        simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &progress).0.record.verdict
-            == Verdict::Pass
-    };
-    if args.swarm || changed.swarm.is_none() && changed.has_processes() && passes(&changed) {
+    let passes =
+        || simulate_on_new_thread(simulate, RunRequest::new(&changed, seed), interrupt).record.verdict == Verdict::Pass;
+    let implies_swarm = || changed.swarm.is_none() && changed.has_processes() && passes();
+    if args.swarm || implies_swarm() {
         changed.enable_swarm();
     }
-    let found_by = ferret_run::replay_command(&changed, seed, args.sabotage, args.client);
+    let found_by = ferret_engine::replay_command(&changed, seed, args.sabotage, args.client);
     // Turn the swarm's faults for this seed into fixed steps, so that shrinking does not generate new ones.
     let changed = Scenario { swarm: None, ..changed.drawn_by_swarm(seed) };
     let search = Search {
@@ -180,35 +178,40 @@ pub(crate) fn shrink<S: Simulate>(
     let default = PathBuf::from(format!("{}-{seed}.repro.toml", scenario.name));
     let out = args.out.as_deref().unwrap_or(&default);
     match search.run(simulate, interrupt, streams, out)? {
-        Ok(_) => Ok(Verdict::Violated.exit_code()),
-        Err(_) if interrupt.asked() => Ok(exit::INCOMPLETE),
-        Err(verdict) => Ok(verdict.exit_code()),
+        Shrunk::Written => Ok(Exit::Violated),
+        Shrunk::NoFailure(_) if interrupt.asked() => Ok(Exit::Incomplete),
+        Shrunk::NoFailure(verdict) => Ok(verdict.into()),
     }
 }
 
+/// The result of a [`Search`].
+pub(crate) enum Shrunk {
+    /// The reproducer has been written.
+    Written,
+    /// The run has this verdict, and no failure to preserve.
+    NoFailure(Verdict),
+}
+
 impl Search<'_> {
-    /// Shrinks the scenario, prints the result, writes the reproducer and returns its path. If the run has no failure
-    /// to preserve, the inner `Err` is its verdict.
+    /// Shrinks the scenario, prints the result, and writes the reproducer to `out`.
     pub(crate) fn run<S: Simulate>(
         &self,
         simulate: &S,
         interrupt: &Interrupt,
         streams: &mut Streams<'_>,
         out: &Path,
-    ) -> io::Result<Result<PathBuf, Verdict>> {
+    ) -> io::Result<Shrunk> {
         ensure_writable(out)?;
         let _silence = PanicSilencer::install();
-        let request = RunOptions::default();
-        let (first, _) =
-            simulate_on_new_thread(simulate, self.scenario, self.seed, &request, interrupt, &Progress::default());
+        let first = simulate_on_new_thread(simulate, RunRequest::new(self.scenario, self.seed), interrupt);
         if interrupt.asked() {
             let name = &self.scenario.name;
             let seed = self.seed;
             writeln!(streams.out, "{name} with seed {seed}: interrupted before it was known to fail")?;
-            return Ok(Err(Verdict::Incomplete));
+            return Ok(Shrunk::NoFailure(Verdict::Incomplete));
         }
         if self.scenario.has_processes() {
-            return self.shrink_application(first.record, (simulate, interrupt), streams, out);
+            return self.shrink_application(first.record, simulate, interrupt, streams, out);
         }
         let shown = Goal::all_of(&first.record);
         let Some(goal) =
@@ -216,23 +219,23 @@ impl Search<'_> {
         else {
             let why = self.explain_not_shrunk(&first.record, &shown);
             writeln!(streams.out, "{} with seed {}: {why}", self.scenario.name, self.seed)?;
-            return Ok(Err(first.record.verdict));
+            return Ok(Shrunk::NoFailure(first.record.verdict));
         };
         let concrete = prepare_reproducer(self.scenario.concrete(self.seed, &first.history), goal);
         let concrete = Scenario::parse(&concrete.path, &concrete.to_toml())
             .map_err(|problems| io::Error::other(format!("a concrete scenario is not valid: {problems:?}")))?;
-        let mut runner = TrialRunner::new(simulate, interrupt, streams, goal, (self.workers, self.budget));
+        let mut runner = TrialRunner::new(simulate, interrupt, streams, goal, self.workers, self.budget);
         // In the concrete timeline, a step that waited for a leader may start one tick off and miss the failure. In
         // that case, start from the original scenario.
         let start = runner.try_one(&concrete).unwrap_or_else(|| {
             let mut drawn = prepare_reproducer(self.scenario.clone(), goal);
             drawn.run.seeds = Seeds { from: self.seed, count: 1 };
-            let sights = ShrinkHints::of(goal, &first.record, &first.history);
+            let sights = ShrinkHints::from_history(goal, &first.record, &first.history);
             Reproduction { scenario: drawn, record: first.record.clone(), sights }
         });
         let exact = start.record.trace_hash == first.record.trace_hash;
         let before = start.size();
-        let best = shrink::shrink(goal, start, &mut runner);
+        let best = ferret_search::internal::shrink(goal, start, &mut runner);
         runner.clear_progress();
         let runs = runner.runs;
         let spent = runner.elapsed();
@@ -256,7 +259,7 @@ impl Search<'_> {
             writeln!(streams.out, "  (the timing of the concrete timeline differs slightly from the original run)")?;
         }
         writeln!(streams.out, "  replay: ferret replay {}", warren_types::text::quoted(&repro.shown()))?;
-        Ok(Ok(repro))
+        Ok(Shrunk::Written)
     }
 
     /// Explains why a run is not shrunk. `shown` lists the shrinkable failures that the run does have.
@@ -333,24 +336,24 @@ fn prepare_reproducer(mut scenario: Scenario, goal: Goal) -> Scenario {
 /// Findings are shrunk only for an application, whose runs are those with `app-command`.
 pub(crate) fn is_shrinkable(record: &RunRecord) -> bool {
     let has_application = record.invariants.iter().any(|result| result.name == "app-command" && result.checked > 0);
-    !Goal::all_of(record).is_empty() || has_application && record.violated().next().is_some()
+    let is_application_failure = has_application && record.violated().next().is_some();
+    is_application_failure || !Goal::all_of(record).is_empty()
 }
 
 /// Returns, for each scenario, the index of its first shrinkable failure, or of its first failure if none is
 /// shrinkable.
 pub(crate) fn first_failures(records: &[RunRecord]) -> Vec<usize> {
-    let mut firsts: Vec<(&str, bool, usize)> = Vec::new();
+    let mut firsts: Vec<usize> = Vec::new();
     for (index, record) in records.iter().enumerate() {
-        let path = record.scenario.path.as_str();
         let shrinkable = is_shrinkable(record);
         if !shrinkable && matches!(record.verdict, Verdict::Pass | Verdict::Incomplete) {
             continue;
         }
-        match firsts.iter_mut().find(|(known, ..)| *known == path) {
-            None => firsts.push((path, shrinkable, index)),
-            Some(first) if shrinkable && !first.1 => *first = (path, shrinkable, index),
+        match firsts.iter_mut().find(|first| records[**first].scenario.path == record.scenario.path) {
+            None => firsts.push(index),
+            Some(first) if shrinkable && !is_shrinkable(&records[*first]) => *first = index,
             Some(_) => {}
         }
     }
-    firsts.into_iter().map(|(.., index)| index).collect()
+    firsts
 }

@@ -23,18 +23,18 @@ use std::{
 
 use clap::ValueEnum;
 use ferret_app::Observations;
+use ferret_engine::event_log;
 use ferret_events::{History, Spool, spool::GzipJsonLines};
 use ferret_reports::{
     ApplicationRecord, ExplorationRecord, GateRecord, LinkedRun, MessageLedger, RunFile, RunRecord, SkippedRuns,
-    SweepRecord, SweptRun, Verdict, add_remedy_html, rejudge_run_html, render_application_html,
-    render_exploration_html, render_exploration_junit, render_exploration_summary, render_gate_html, render_gate_junit,
-    render_gate_summary, render_junit, render_markdown, render_overview_html, render_run_html,
+    SweepRecord, SweptRun, Verdict, add_remedy_html, internal::render_gate_summary, rejudge_run_html,
+    render_application_html, render_exploration_html, render_exploration_junit, render_exploration_summary,
+    render_gate_html, render_gate_junit, render_junit, render_markdown, render_overview_html, render_run_html,
 };
-use ferret_run::event_log;
 
 use crate::cli::{
     commands::gate::unit_files::{StoredUnits, SweepFile},
-    exit,
+    error::{CommandError, CommandResult, usage::UsageError},
     files::{
         code_versions::CodeVersions,
         layout::{EXPLORATION_FILE, HISTORY_FILE, PER_RUN_FILES, REPORT_FILE, RUN_FILE, SWEEP_FILE, seed_folder},
@@ -48,13 +48,19 @@ use crate::cli::{
     },
     terminal::{
         escape::Shown,
-        refusal::refuse,
         streams::{MessageFormat, Streams},
     },
 };
 
-/// A run's events: the in-memory history and, if events were evicted from it, the complete spool on disk.
-type Events<'a> = (&'a History, Option<&'a Spool>);
+/// The contents of one run's files.
+#[derive(Clone, Copy)]
+pub(crate) struct RunFiles<'a> {
+    pub(crate) record: &'a RunRecord,
+    pub(crate) observations: Option<&'a Observations>,
+    pub(crate) history: &'a History,
+    /// All events, if some were evicted from `history`.
+    pub(crate) spool: Option<&'a Spool>,
+}
 
 /// The locked output folder of one `ferret` invocation.
 ///
@@ -98,29 +104,21 @@ impl Artifacts {
     /// must be preserved.
     ///
     /// # Errors
-    /// The outer error is an I/O error. The inner error means that an input or an unrelated file would be overwritten.
+    /// Also fails if an input or an unrelated file would be overwritten.
     pub(crate) fn create_clean(
         out: Option<&Path>,
         inputs: &[&Path],
         streams: &mut Streams<'_>,
-    ) -> io::Result<Result<Self, String>> {
+    ) -> Result<Self, CommandError> {
         // Take the lock first: existing files may belong to a process that is still running.
         let artifacts = Self::create(out)?;
         if let Some(out) = out {
             let previous = PreviousOutput::find(out).map_err(io_context("list", out))?;
             if let Some(needed) = previous.find_input(inputs) {
-                let needed = needed.shown();
-                let out = out.shown();
-                return Ok(Err(format!(
-                    "{needed} is still needed, and --out {out} would replace it: name another folder"
-                )));
+                return Err(UsageError::ReplacesInput { input: needed.to_owned(), out: out.to_owned() }.into());
             }
             if let Some(conflict) = previous.conflict() {
-                return Ok(Err(format!(
-                    "{} would be replaced, but is not an earlier Ferret result: name another folder with --out, or \
-                     remove it",
-                    conflict.shown()
-                )));
+                return Err(UsageError::ReplacesUnrelatedFile(conflict.to_owned()).into());
             }
             let runs = previous.remove().map_err(io_context("clear", out))?;
             if runs > 0 {
@@ -128,7 +126,7 @@ impl Artifacts {
                 writeln!(streams.err, "removed {runs} of an earlier invocation from {}", out.shown())?;
             }
         }
-        Ok(Ok(artifacts))
+        Ok(artifacts)
     }
 
     /// Records the error of a failed write, to be reported at the end.
@@ -144,9 +142,11 @@ impl Artifacts {
         self.write_error.get()
     }
 
-    /// Prints the report's path (in human-readable mode) and returns `code`. If a write failed, reports that error and
-    /// returns the usage exit code instead.
-    pub(crate) fn finish(&self, code: u8, format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<u8> {
+    /// Prints the report's path (in human-readable mode) and returns the exit code for `verdict`.
+    ///
+    /// # Errors
+    /// Fails if a result file could not be written.
+    pub(crate) fn finish(&self, verdict: Verdict, format: MessageFormat, streams: &mut Streams<'_>) -> CommandResult {
         if self.lock.as_ref().is_some_and(|lock| !lock.file_exists()) {
             let why = io::Error::new(io::ErrorKind::NotFound, "the folder's contents were removed during the run");
             self.record_write(Err(io_context("write results to", self.folder)(why)));
@@ -155,11 +155,10 @@ impl Artifacts {
             if format == MessageFormat::Human {
                 writeln!(streams.out, "report: {}", self.report().shown())?;
             }
-            return Ok(code);
+            return Ok(verdict.into());
         };
         let remedy = writing::remedy(error).unwrap_or("name another place");
-        let why = format!("{error}; {remedy}. The results so far are printed above; the result files are incomplete");
-        refuse(&why, exit::USAGE, format, streams)
+        Err(CommandError::ResultsNotWritten { error: io::Error::new(error.kind(), error.to_string()), remedy })
     }
 
     pub(crate) fn folder(&self) -> &'static Path {
@@ -193,26 +192,27 @@ impl Artifacts {
         self.record_write(json.and_then(|json| write_file(&self.folder.join(SWEEP_FILE), json)));
     }
 
-    /// Writes the summary files of a sweep. `sweep` gives the folder of each run, and the planned runs that did not
-    /// start.
+    /// Writes the summary files of a sweep. `sweep` gives the folder of each run.
     pub(crate) fn write_summary(
         &self,
         records: &[RunRecord],
-        sweep: (&SweepRecord, &SkippedRuns),
+        sweep: &SweepRecord,
+        skipped: &SkippedRuns,
         summary: Summary<'_>,
     ) {
-        self.record_write(self.try_write_summary(records, sweep, summary));
+        self.record_write(self.try_write_summary(records, sweep, skipped, summary));
     }
 
     fn try_write_summary(
         &self,
         records: &[RunRecord],
-        (sweep, unmade): (&SweepRecord, &SkippedRuns),
+        sweep: &SweepRecord,
+        skipped: &SkippedRuns,
         summary: Summary<'_>,
     ) -> io::Result<()> {
         let SweepRecord { runs, verdict, .. } = sweep;
         let (junit, markdown) = match summary {
-            Summary::Runs => (render_junit(records, unmade), render_markdown(records, unmade, *verdict)),
+            Summary::Runs => (render_junit(records, skipped), render_markdown(records, skipped, *verdict)),
             Summary::Exploration(exploration) => {
                 let json = serde_json::to_vec_pretty(exploration).map_err(io::Error::other)?;
                 write_file(&self.folder.join(EXPLORATION_FILE), json)?;
@@ -225,8 +225,8 @@ impl Artifacts {
                 let json = serde_json::to_vec_pretty(gate).map_err(io::Error::other)?;
                 write_file(&self.folder.join("gate.json"), json)?;
                 (
-                    render_gate_junit(records, unmade, gate),
-                    render_gate_summary(records, unmade, *verdict, gate, explorations),
+                    render_gate_junit(records, skipped, gate),
+                    render_gate_summary(records, skipped, *verdict, gate, explorations),
                 )
             }
         };
@@ -241,18 +241,19 @@ impl Artifacts {
             return self.add_remedies(exploration, records);
         }
         if let Summary::Gate(gate, explorations) = summary {
-            let page = render_gate_html(&linked.collect::<Vec<_>>(), unmade, gate, explorations);
+            let page = render_gate_html(&linked.collect::<Vec<_>>(), skipped, gate, explorations);
             return write_file(&self.report(), page);
         }
         // Use the only run's report as the top-level report if its verdict equals the sweep's verdict.
-        if let ([page], [record]) = (&pages[..], records)
+        if let [page] = &pages[..]
+            && let [record] = records
             && record.verdict == *verdict
             && page.ends_with(REPORT_FILE)
         {
             let page = self.folder.join(page);
             write_file(&self.report(), fs::read(&page).map_err(io_context("read", &page))?)?;
         } else {
-            write_file(&self.report(), render_overview_html(&linked.collect::<Vec<_>>(), unmade, *verdict))?;
+            write_file(&self.report(), render_overview_html(&linked.collect::<Vec<_>>(), skipped, *verdict))?;
         }
         Ok(())
     }
@@ -291,13 +292,8 @@ pub(crate) enum Keep {
 }
 
 /// Writes the files of one run: all of them, or none.
-pub(crate) fn write_run(
-    folder: &Path,
-    (record, observations): (&RunRecord, Option<&Observations>),
-    events: Events<'_>,
-    keep: Keep,
-) -> io::Result<()> {
-    try_write_run(folder, record, observations, events, keep).inspect_err(|_| remove_run(folder))
+pub(crate) fn write_run(folder: &Path, run: RunFiles<'_>, keep: Keep) -> io::Result<()> {
+    try_write_run(folder, run, keep).inspect_err(|_| remove_run(folder))
 }
 
 /// Reads the ledger, the processes and the checks from the `run.json` of an application's run.
@@ -320,22 +316,17 @@ fn remove_run(folder: &Path) {
     let _ = fs::remove_dir(folder);
 }
 
-fn try_write_run(
-    folder: &Path,
-    record: &RunRecord,
-    observations: Option<&Observations>,
-    events: Events<'_>,
-    keep: Keep,
-) -> io::Result<()> {
+fn try_write_run(folder: &Path, run: RunFiles<'_>, keep: Keep) -> io::Result<()> {
+    let RunFiles { record, observations, history, .. } = run;
     write_json(folder, record, observations)?;
     if keep == Keep::Minimal && record.verdict == Verdict::Pass {
         return Ok(());
     }
-    write_file(&report_path(folder), render_report(record, observations, events.0))?;
+    write_file(&report_path(folder), render_report(record, observations, history))?;
     if keep == Keep::Failed && record.verdict == Verdict::Pass {
         return Ok(());
     }
-    write_history(&folder.join(HISTORY_FILE), record, events)
+    write_history(&folder.join(HISTORY_FILE), run)
 }
 
 /// Updates a run's `run.json` and report after its verdict has changed.
@@ -385,11 +376,12 @@ fn write_json(folder: &Path, record: &RunRecord, observations: Option<&Observati
 
 /// Writes a run's events. The header holds the trace hash and event count, so readers can detect a mismatched or
 /// truncated file.
-fn write_history(path: &Path, record: &RunRecord, events: Events<'_>) -> io::Result<()> {
-    try_write_history(path, record, events).map_err(io_context("write", path))
+fn write_history(path: &Path, run: RunFiles<'_>) -> io::Result<()> {
+    try_write_history(path, run).map_err(io_context("write", path))
 }
 
-fn try_write_history(path: &Path, record: &RunRecord, (history, spool): Events<'_>) -> io::Result<()> {
+fn try_write_history(path: &Path, run: RunFiles<'_>) -> io::Result<()> {
+    let RunFiles { record, history, spool, .. } = run;
     let header = serde_json::json!({
         "clients": history.clients,
         "queues": history.queues,
@@ -415,9 +407,12 @@ fn try_write_history(path: &Path, record: &RunRecord, (history, spool): Events<'
     }
 }
 
-/// Returns an error message if `file` exists and `is_expected` rejects its content. `kind` names the expected type of
-/// file.
-pub(crate) fn overwrite_error(file: &Path, kind: &str, is_expected: impl FnOnce(&str) -> bool) -> Option<String> {
-    let ours = !file.exists() || read_text(file).is_ok_and(|text| is_expected(&text));
-    (!ours).then(|| format!("{} exists and is not a {kind}: name another file, or remove it", file.shown()))
+/// Fails if `file` exists and `is_expected` rejects its content. `kind` names the expected type of file.
+pub(crate) fn check_overwrite(
+    file: &Path,
+    kind: &'static str,
+    is_expected: impl FnOnce(&str) -> bool,
+) -> Result<(), UsageError> {
+    let may_replace = !file.exists() || read_text(file).is_ok_and(|text| is_expected(&text));
+    if may_replace { Ok(()) } else { Err(UsageError::ReplacesOtherKind { file: file.to_owned(), kind }) }
 }

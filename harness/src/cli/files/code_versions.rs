@@ -12,6 +12,14 @@ use crate::cli::terminal::escape::Shown;
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct CodeVersions(BTreeMap<String, CodeVersion>);
 
+/// Two parts of a sweep ran different code for the scenario in `folder`.
+#[derive(Debug, thiserror::Error)]
+#[error("{} of {} differs", what.shown(), folder.shown())]
+pub(crate) struct CodeDiffers {
+    what: String,
+    folder: String,
+}
+
 impl CodeVersions {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -34,11 +42,11 @@ impl CodeVersions {
     ///
     /// # Errors
     /// Names the first difference.
-    pub(crate) fn join(&mut self, part: &Self) -> Result<(), String> {
+    pub(crate) fn join(&mut self, part: &Self) -> Result<(), CodeDiffers> {
         for (folder, version) in &part.0 {
             let known = self.0.entry(folder.clone()).or_insert_with(|| version.clone());
             if let Some(difference) = known.difference(version) {
-                return Err(format!("{} of {} differs", difference.shown(), folder.shown()));
+                return Err(CodeDiffers { what: difference.to_string(), folder: folder.clone() });
             }
             known.complete_with(version);
         }

@@ -12,4 +12,5 @@ pub(crate) mod previous_output;
 pub(crate) mod reading;
 pub(crate) mod run_folder;
 pub(crate) mod run_id;
+pub(crate) mod stored_runs;
 pub(crate) mod writing;

@@ -117,7 +117,7 @@ impl Selection {
     /// Retains only the scenarios that match `filter`.
     pub(crate) fn apply_filter(&mut self, filter: &Filter) {
         let both = std::mem::take(&mut self.scenarios).into_iter().zip(std::mem::take(&mut self.regression_seeds));
-        (self.scenarios, self.regression_seeds) = both.filter(|(scenario, _)| filter.picks(scenario)).unzip();
+        (self.scenarios, self.regression_seeds) = both.filter(|(scenario, _)| filter.matches(scenario)).unzip();
     }
 
     /// Returns whether no scenario file was found, valid or invalid.
@@ -139,14 +139,28 @@ fn read_with_secrets(file: &Path) -> io::Result<String> {
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// Returns the error message for a filter that matches no scenario. The message lists the available tags.
-pub(crate) fn no_match_message(filter: &str, paths: &[PathBuf]) -> String {
-    let all = Selection::read(paths);
-    let tags: BTreeSet<&str> = all.scenarios.iter().flat_map(|scenario| &scenario.tags).map(String::as_str).collect();
-    let tags: Vec<&str> = tags.into_iter().collect();
-    let count = all.scenarios.len();
-    let tags = if tags.is_empty() { "(none)".to_owned() } else { tags.join(", ") };
-    format!("the filter `{filter}` matches none of {count} scenarios; their tags: {tags}")
+/// A filter matches none of the scenarios. The message lists the available tags.
+#[derive(Debug, thiserror::Error)]
+#[error("the filter `{filter}` matches none of {count} scenarios; their tags: {}", format_tags(tags))]
+pub(crate) struct NoMatch {
+    filter: String,
+    count: usize,
+    tags: BTreeSet<String>,
+}
+
+impl NoMatch {
+    pub(crate) fn new(filter: &str, paths: &[PathBuf]) -> Self {
+        let all = Selection::read(paths).scenarios;
+        Self {
+            filter: filter.to_owned(),
+            count: all.len(),
+            tags: all.into_iter().flat_map(|scenario| scenario.tags).collect(),
+        }
+    }
+}
+
+fn format_tags(tags: &BTreeSet<String>) -> String {
+    if tags.is_empty() { "(none)".to_owned() } else { Vec::from_iter(tags.iter().cloned()).join(", ") }
 }
 
 /// Replaces a not-found error with a hint if `path` has a built-in equivalent.
@@ -184,7 +198,8 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     // Skip Ferret's output folder, which contains generated scenarios.
     for entry in entries.into_iter().filter(|entry| !entry.ends_with("target/ferret")) {
         let is_toml = entry.extension().is_some_and(|extension| extension == "toml");
-        if entry.is_dir() || is_seed_file(&entry) || (is_toml && !gate::is_policy(&entry)) {
+        let is_scenario = is_toml && !gate::is_policy(&entry);
+        if entry.is_dir() || is_seed_file(&entry) || is_scenario {
             collect(&entry, files)?;
         }
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use ferret_events::{Event, History, Publishing, QueueId, QueueRules};
-use ferret_explain::Excerpt;
+use ferret_explain::internal::Excerpt;
 use ferret_reports::{RunRecord, Verdict};
 use flate2::read::MultiGzDecoder;
 use serde::{Deserialize, de::DeserializeOwned};
@@ -18,6 +18,7 @@ use crate::cli::{
     files::{
         layout::{HISTORY_FILE, REPORT_FILE, RUN_FILE},
         reading,
+        stored_runs::StoredRunsError,
     },
     terminal::escape::Shown,
 };
@@ -143,21 +144,21 @@ impl RunFolder {
     }
 }
 
-/// Returns an error message if the history in `folder` belongs to another run, or is missing for a run with a
-/// violation.
-pub(crate) fn history_error(folder: &Path, record: &RunRecord) -> Option<String> {
+/// Fails if the history in `folder` belongs to another run, or is missing for a run with a violation.
+pub(crate) fn check_history(folder: &Path, record: &RunRecord) -> Result<(), StoredRunsError> {
     let path = folder.join(HISTORY_FILE);
     if !path.exists() {
-        let kept = record.verdict == Verdict::Violated;
-        return kept.then(|| format!("{} is missing: copy the entire folder", path.shown()));
+        return if record.verdict == Verdict::Violated { Err(StoredRunsError::MissingFile(path)) } else { Ok(()) };
     }
     let head = || -> io::Result<HistoryHeader> {
         let mut line = String::new();
         BufReader::new(MultiGzDecoder::new(BufReader::new(reading::open(&path)?))).read_line(&mut line)?;
         Ok(serde_json::from_str(&line)?)
     };
-    let why = head().map_or_else(|error| Some(error.to_string()), |head| head.trace_mismatch(record))?;
-    Some(format!("{} does not match its run: {why}", path.shown()))
+    match head().map_or_else(|error| Some(error.to_string()), |head| head.trace_mismatch(record)) {
+        Some(why) => Err(StoredRunsError::HistoryMismatch { path, why }),
+        None => Ok(()),
+    }
 }
 
 /// The header line of a history file.

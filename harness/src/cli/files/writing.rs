@@ -106,7 +106,8 @@ mod tests {
     #[test]
     fn write_errors_name_the_path_and_a_remedy() {
         let folder = tempfile::tempdir().expect("a folder for the test");
-        let (file, below) = (folder.path().join("file"), folder.path().join("file/below"));
+        let file = folder.path().join("file");
+        let below = file.join("below");
         write_file(&file, "text").expect("it can be written");
         for error in [
             write_file(&below, "").expect_err("a file has nothing below it"),

@@ -35,7 +35,8 @@ impl ExpectedDetection {
 
     /// Marks a run as vacuous if every run must detect its planted bug and this run did not.
     pub(crate) fn judge_run(self, record: &mut RunRecord) {
-        if self == Self::EveryRun && !detected_bug(record) && record.verdict != Verdict::Incomplete {
+        let has_missed_bug = !detected_bug(record) && record.verdict != Verdict::Incomplete;
+        if self == Self::EveryRun && has_missed_bug {
             let bug = record.sabotage.as_deref().unwrap_or("that the scenario names");
             record.reasons.push(format!("the planted bug {bug} was not detected"));
             record.verdict = record.verdict.max(Verdict::Vacuous);

@@ -1,46 +1,41 @@
 //! `--verify-determinism`: runs a seed twice and reports the first event that differs.
 
-use std::{fmt::Display, time::Duration};
+use std::fmt::Display;
 
-use ferret_app::Observations;
 use ferret_bridge::mark_unreplayable;
+use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::{Event, History};
-use ferret_model::Scenario;
-use ferret_reports::{RunRecord, Verdict};
-use ferret_run::{RunOptions, progress::Progress};
+use ferret_reports::Verdict;
 use ferret_search::hunt;
 
 use crate::cli::runner::{
     interrupt::Interrupt,
-    run_thread::{observe_on_new_thread, simulate_on_new_thread},
-    simulate::{Simulate, Simulated},
+    run_thread::{Timed, simulate_and_time},
+    simulate::{RunRequest, Simulate, Simulated},
 };
 
 /// Events shown before the first difference.
 const EVENTS_BEFORE: usize = 5;
 
-/// Runs a scenario with a planted bug, and returns the record and the CPU time. Runs it twice if the bug shows only as
-/// nondeterminism.
+/// Runs a scenario with a planted bug, or as a control. Runs it twice if the bug shows only as nondeterminism.
 pub(crate) fn simulate_with_bug<S: Simulate>(
     simulate: &S,
-    scenario: &Scenario,
-    seed: u64,
-    request: &RunOptions,
+    mut request: RunRequest<'_>,
     interrupt: &Interrupt,
-) -> (RunRecord, Duration) {
-    let twice = request.sabotage.is_some_and(hunt::needs_two_runs);
-    let request = RunOptions { record_trace: twice, ..*request };
-    let run = || simulate_on_new_thread(simulate, scenario, seed, &request, interrupt, &Progress::default());
-    let (mut first, mut cpu) = run();
+) -> hunt::Run {
+    let twice = request.options.sabotage.is_some_and(hunt::needs_two_runs);
+    request.options.record_trace = twice;
+    let run = || simulate_and_time(simulate, request, interrupt, &Progress::default());
+    let Timed { simulated: mut first, mut cpu } = run();
     if twice && !interrupt.asked() {
-        let (second, more) = run();
-        cpu += more;
+        let second = run();
+        cpu += second.cpu;
         // An interrupted run cannot be compared with a complete run.
         if !interrupt.asked() {
-            compare::<S>(&mut first, &second);
+            compare::<S>(&mut first, &second.simulated);
         }
     }
-    (first.record, cpu)
+    hunt::Run { record: first.record, cpu }
 }
 
 /// Whether a run is repeated to verify that it is deterministic.
@@ -57,27 +52,27 @@ pub(crate) enum Verify {
 /// Simulates a run, and repeats it as `verify` says.
 pub(crate) fn simulate_and_verify<S: Simulate>(
     simulate: &S,
-    (scenario, seed, request): (&Scenario, u64, RunOptions),
+    request: RunRequest<'_>,
     verify: Verify,
     interrupt: &Interrupt,
     progress: &Progress,
-) -> (Simulated<S::Event>, Option<Observations>) {
-    let request = RunOptions { record_trace: verify != Verify::Failures, ..request };
-    let run = |request| observe_on_new_thread(simulate, scenario, seed, &request, interrupt, progress);
-    let (mut first, mut observations, _) = run(request);
-    let is_repeated = match &observations {
+) -> Simulated<S::Event> {
+    let options = RunOptions { record_trace: verify != Verify::Failures, ..request.options };
+    let run = |options| simulate_and_time(simulate, RunRequest { options, ..request }, interrupt, progress).simulated;
+    let mut first = run(options);
+    let is_repeated = match &first.observations {
         _ if verify == Verify::Strictly => true,
         Some(it) if it.application.replayable == Some(false) => false,
         Some(_) if matches!(first.record.verdict, Verdict::Violated | Verdict::Threshold) => true,
         _ => verify == Verify::Sample,
     };
-    let second = (is_repeated && !interrupt.asked()).then(|| run(RunOptions { spool: None, ..request }).0);
+    let second = (is_repeated && !interrupt.asked()).then(|| run(RunOptions { spool: None, ..options }));
     // An interrupted run cannot be compared with a complete run.
-    let Some(second) = second.filter(|_| !interrupt.asked()) else { return (first, observations) };
-    if verify == Verify::Strictly || observations.is_none() {
+    let Some(second) = second.filter(|_| !interrupt.asked()) else { return first };
+    if verify == Verify::Strictly || first.observations.is_none() {
         compare::<S>(&mut first, &second);
     }
-    if let Some(observations) = observations.as_mut().filter(|it| it.application.replayable.is_none()) {
+    if let Some(observations) = first.observations.as_mut().filter(|it| it.application.replayable.is_none()) {
         observations.application.replayable = Some(true);
         let difference = history_difference(&first.history, &second.history);
         if difference.is_some() || first.record.trace_hash != second.record.trace_hash {
@@ -91,7 +86,7 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
             mark_unreplayable(&mut first.record, observations, why);
         }
     }
-    (first, observations)
+    first
 }
 
 /// Compares two runs of one seed. If they differ, marks `first` as not deterministic and records the first difference.

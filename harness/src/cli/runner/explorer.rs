@@ -5,8 +5,12 @@ use std::{io, path::Path};
 use ferret_app::Observations;
 use ferret_live::{LiveError, unsupported_thresholds};
 use ferret_model::{Scenario, application::Application, faults::Capability};
-use ferret_reports::{ExplorationRecord, FailurePoint, RunRecord, SkippedPoint, Verdict, traffic::Traffic};
-use ferret_search::explore::{Coverage, FailedRun, Planner, Point, causes, warnings};
+use ferret_record::traffic::Traffic;
+use ferret_reports::{ExplorationRecord, FailurePoint, RunRecord, SkippedPoint, Verdict};
+use ferret_search::{
+    explore::Point,
+    internal::{Coverage, FailedRun, Planner, causes, warnings},
+};
 use warren_types::text::quoted;
 
 use crate::cli::{
@@ -14,7 +18,7 @@ use crate::cli::{
         layout::seed_folder,
         writing::{make_folder, write_file},
     },
-    runner::trials::{Backend, Trial, Trials},
+    runner::trials::{Backend, Outcome, Trial, Trials},
 };
 
 /// The file in a run's folder that repeats the run.
@@ -54,7 +58,7 @@ impl Explorer<'_> {
             let first = runs.len();
             let trials: Vec<Trial<'_>> = scenarios[first..].iter().map(|scenario| self.trial(scenario)).collect();
             let mut next = vec![Vec::new(); trials.len()];
-            let outcomes = self.trials.run(&trials, |index, (run, observations)| {
+            let outcomes = self.trials.run(&trials, |index, Outcome { record: run, observations }| {
                 let observations = observations.take().unwrap_or_default();
                 self.trials.artifacts.record_write(self.save(trials[index].scenario, &trials[index].folder));
                 next[index] = match (first + index).checked_sub(1) {
@@ -63,7 +67,7 @@ impl Explorer<'_> {
                 };
                 progress(run, &trials[index].folder, scenarios.len() + next.iter().map(Vec::len).sum::<usize>());
             })?;
-            runs.extend(outcomes.into_iter().map(|(run, _)| run));
+            runs.extend(outcomes.into_iter().map(|outcome| outcome.record));
             for point in next.into_iter().flatten() {
                 let name = format!("{}.{:03}-{}", self.name, scenarios.len(), point.slug());
                 scenarios.push(self.derive(name, Some(&point))?);

@@ -3,14 +3,17 @@
 use std::sync::atomic::AtomicBool;
 
 use clap::Args;
-use ferret_app::Observations;
+use ferret_engine::progress::Progress;
 use ferret_model::Scenario;
-use ferret_run::{Bare, RunOptions, progress::Progress};
+use ferret_run::Bare;
 
-use crate::cli::runner::simulate::{Simulate, Simulated};
+use crate::cli::{
+    error::argument::ArgumentError,
+    runner::simulate::{RunRequest, Simulate, Simulated},
+};
 
 /// The minimum value of `--hold`. With a lower limit, the checkers would process the same events repeatedly.
-const EVENTS_MIN: usize = 1_000;
+pub(crate) const EVENTS_MIN: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct HoldArg {
@@ -20,12 +23,12 @@ pub(crate) struct HoldArg {
     hold: usize,
 }
 
-fn parser(text: &str) -> Result<usize, String> {
+fn parser(text: &str) -> Result<usize, ArgumentError> {
     if text.eq_ignore_ascii_case("all") {
         return Ok(usize::MAX);
     }
     let events = text.parse().ok().filter(|events| *events >= EVENTS_MIN);
-    events.ok_or_else(|| format!("write a number from {EVENTS_MIN} on, or `all`"))
+    events.ok_or(ArgumentError::EventLimit)
 }
 
 impl HoldArg {
@@ -48,29 +51,12 @@ pub(crate) struct WithEventLimit<'a, S> {
 impl<S: Simulate> Simulate for WithEventLimit<'_, S> {
     type Event = S::Event;
 
-    fn simulate(
-        &self,
-        scenario: &Scenario,
-        seed: u64,
-        request: &RunOptions,
-        stop: &AtomicBool,
-        progress: &Progress,
-    ) -> Simulated<S::Event> {
-        self.simulate.simulate(scenario, seed, &RunOptions { hold: self.hold, ..*request }, stop, progress)
+    fn simulate(&self, mut request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<S::Event> {
+        request.options.hold = self.hold;
+        self.simulate.simulate(request, stop, progress)
     }
 
-    fn observe(
-        &self,
-        scenario: &Scenario,
-        seed: u64,
-        request: &RunOptions,
-        stop: &AtomicBool,
-        progress: &Progress,
-    ) -> (Simulated<S::Event>, Option<Observations>) {
-        self.simulate.observe(scenario, seed, &RunOptions { hold: self.hold, ..*request }, stop, progress)
-    }
-
-    fn bare(&self, scenario: &Scenario, simulated: &Simulated<S::Event>) -> Option<Bare> {
+    fn bare(&self, scenario: &Scenario, simulated: Simulated<S::Event>) -> Option<Bare> {
         self.simulate.bare(scenario, simulated)
     }
 

@@ -12,7 +12,7 @@ use std::{
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::exit;
+use crate::cli::exit_status::Exit;
 
 /// A shared flag that is set when the user requests a stop.
 #[derive(Clone, Debug, Default)]
@@ -29,24 +29,22 @@ impl Interrupt {
         let interrupt = Self::default();
         let asked = interrupt.asked.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-        let mut signals = {
-            let _runtime = runtime.enter();
-            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?)
-        };
+        let context = runtime.enter();
+        let mut sigint = signal(SignalKind::interrupt())?;
+        let mut sigterm = signal(SignalKind::terminate())?;
+        let mut sighup = signal(SignalKind::hangup())?;
+        drop(context);
         thread::Builder::new().name("signals".to_owned()).spawn(move || {
             runtime.block_on(async {
-                let interrupt = &mut signals.0;
-                let terminate = &mut signals.1;
-                let hangup = &mut signals.2;
                 while tokio::select! {
-                    received = interrupt.recv() => received,
-                    received = terminate.recv() => received,
-                    received = hangup.recv() => received,
+                    received = sigint.recv() => received,
+                    received = sigterm.recv() => received,
+                    received = sighup.recv() => received,
                 }
                 .is_some()
                 {
                     if asked.swap(true, Ordering::SeqCst) {
-                        std::process::exit(i32::from(exit::INCOMPLETE));
+                        std::process::exit(Exit::Incomplete.code().into());
                     }
                 }
             });

@@ -7,7 +7,7 @@ use std::{
 
 use ferret_model::Threshold;
 use ferret_reports::{RunRecord, Stopped, Verdict};
-use ferret_search::gate::judge::crosses_threshold;
+use ferret_search::internal::crosses_threshold;
 
 /// The limits that stop a sweep early. Runs already in progress still finish and count.
 #[derive(Debug, Default)]

@@ -1,17 +1,17 @@
 //! Obtains a run with its events for `explain`, `diff` and `export`: from its folder, or by simulating it.
 
-use std::{io, path::Path};
+use std::path::Path;
 
 use ferret_app::Observations;
+use ferret_engine::RunOptions;
 use ferret_events::History;
 use ferret_model::{ClientKind, Scenario};
-use ferret_reports::{RunRecord, Verdict};
-use ferret_run::{RunOptions, progress::Progress};
+use ferret_reports::RunRecord;
 use ferret_sim::Packet;
 use warren::platform::Sabotage;
 
 use crate::cli::{
-    exit,
+    error::{CommandError, usage::UsageError},
     files::{
         artifacts::read_observations,
         paths::Selection,
@@ -19,11 +19,14 @@ use crate::cli::{
     },
     runner::{
         interrupt::Interrupt,
-        run_thread::observe_on_new_thread,
-        simulate::{Simulate, Simulated},
+        run_thread::simulate_on_new_thread,
+        simulate::{RunRequest, Simulate, Simulated},
         simulation,
     },
-    terminal::{escape::Shown, invalid::report_invalid, streams::Streams},
+    terminal::{
+        invalid::require_valid,
+        streams::{MessageFormat, Streams},
+    },
 };
 
 pub(crate) struct Loader<'a, S> {
@@ -41,24 +44,24 @@ pub(crate) struct LoadedRun {
     pub(crate) machines: Vec<String>,
 }
 
-/// An exit code, and a message unless that has been printed.
-pub(crate) struct LoadError(u8, Option<String>);
-
-impl LoadError {
-    fn usage(error: impl ToString) -> Self {
-        Self(exit::USAGE, Some(error.to_string()))
-    }
-
-    /// Prints the message, and returns the exit code.
-    pub(crate) fn report(self, streams: &mut Streams<'_>) -> io::Result<u8> {
-        self.1.map_or(Ok(()), |why| writeln!(streams.err, "ferret: {why}")).map(|()| self.0)
+impl LoadedRun {
+    /// Creates a run without observations or packets.
+    pub(crate) fn new(record: RunRecord, history: History) -> Self {
+        Self { record, observations: None, history, packets: Vec::new(), machines: Vec::new() }
     }
 }
 
-impl From<LoadRunError> for LoadError {
-    fn from(error: LoadRunError) -> Self {
-        Self::usage(error)
-    }
+/// Why this build cannot repeat a recorded run.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RepeatError {
+    #[error("the recorded scenario is not valid for this version of Ferret")]
+    InvalidScenario,
+    #[error("this version of Ferret does not have the planted bug of the recorded run")]
+    UnknownBug,
+    #[error("this version of Ferret does not have the client of the recorded run")]
+    UnknownClient,
+    #[error("this build does not reproduce the recorded run (trace {new}, not {old})")]
+    OtherTrace { new: String, old: String },
 }
 
 impl<S: Simulate> Loader<'_, S> {
@@ -69,22 +72,19 @@ impl<S: Simulate> Loader<'_, S> {
         seed: Option<u64>,
         read: impl FnOnce(&RunFolder) -> Result<History, LoadRunError>,
         streams: &mut Streams<'_>,
-    ) -> io::Result<Result<LoadedRun, LoadError>> {
+    ) -> Result<LoadedRun, CommandError> {
         if path.extension().is_none_or(|extension| extension != "toml") {
-            return Ok(match seed {
-                Some(_) => Err(LoadError::usage("--seed is for a scenario; a recorded run already has a seed")),
-                None => RunFolder::only_or_worst(path).map_err(LoadError::from).and_then(|run| self.stored(run, read)),
-            });
+            if seed.is_some() {
+                return Err(UsageError::SeedOfStoredRun.into());
+            }
+            return self.stored(RunFolder::only_or_worst(path)?, read);
         }
         let selection = Selection::read(&[path.to_owned()]);
-        if !selection.is_valid() {
-            report_invalid(&selection, streams)?;
-            return Ok(Err(LoadError(exit::INVALID_SCENARIO, None)));
-        }
-        Ok(match &selection.scenarios[..] {
-            [scenario] => self.run(scenario, seed.unwrap_or(scenario.run.seeds.from), RunOptions::default()),
-            _ => Err(LoadError::usage(format!("{} is not one scenario; name one file", path.shown()))),
-        })
+        require_valid(&selection, MessageFormat::Human, streams)?;
+        let [scenario] = &selection.scenarios[..] else {
+            return Err(UsageError::NotOneScenario(path.to_owned()).into());
+        };
+        self.run(scenario, seed.unwrap_or(scenario.run.seeds.from), RunOptions::default())
     }
 
     /// Simulates the run again if it has kept no history, or if packets are needed.
@@ -92,62 +92,54 @@ impl<S: Simulate> Loader<'_, S> {
         &self,
         run: RunFolder,
         read: impl FnOnce(&RunFolder) -> Result<History, LoadRunError>,
-    ) -> Result<LoadedRun, LoadError> {
+    ) -> Result<LoadedRun, CommandError> {
         if self.packets {
             if run.record.broker.is_some() {
-                return Err(LoadError::usage("a live run has no packet capture: export a run of `ferret run`"));
+                return Err(UsageError::PacketsOfLiveRun.into());
             }
             return self.repeat(run.record);
         }
         match read(&run) {
             Err(LoadRunError::NoHistory { .. }) if is_self_contained(&run.record) => self.repeat(run.record),
-            history => Ok(LoadedRun {
-                history: history?,
-                observations: read_observations(&run.path),
-                record: run.record,
-                packets: Vec::new(),
-                machines: Vec::new(),
-            }),
+            history => {
+                Ok(LoadedRun { observations: read_observations(&run.path), ..LoadedRun::new(run.record, history?) })
+            }
         }
     }
 
-    fn run(&self, scenario: &Scenario, seed: u64, options: RunOptions) -> Result<LoadedRun, LoadError> {
-        if let Some(why) = simulation::refusal(scenario) {
-            return Err(LoadError::usage(why));
-        }
+    fn run(&self, scenario: &Scenario, seed: u64, options: RunOptions) -> Result<LoadedRun, CommandError> {
+        simulation::check_support(scenario)?;
         let options = RunOptions { packets: self.packets, ..options };
-        let (Simulated { record, history, packets, machines, .. }, observations, _) =
-            observe_on_new_thread(self.simulate, scenario, seed, &options, self.interrupt, &Progress::default());
+        let Simulated { record, history, packets, machines, observations, .. } =
+            simulate_on_new_thread(self.simulate, RunRequest { scenario, seed, options }, self.interrupt);
         if self.interrupt.asked() {
-            return Err(LoadError(exit::INCOMPLETE, Some("interrupted; nothing was written".to_owned())));
+            return Err(CommandError::Interrupted);
         }
         Ok(LoadedRun { record, observations, history, packets, machines })
     }
 
-    fn repeat(&self, record: RunRecord) -> Result<LoadedRun, LoadError> {
-        let mismatch = |what: &str| {
-            let text = format!("{what}; run it again, and use the new run: {}", record.replay);
-            LoadError(Verdict::NotDeterministic.exit_code(), Some(text))
-        };
-        let lacks = |what| mismatch(&format!("this version of Ferret does not have the {what} of the recorded run"));
+    fn repeat(&self, record: RunRecord) -> Result<LoadedRun, CommandError> {
+        let mismatch = |error| CommandError::NotRepeated { error, replay: record.replay.clone() };
         let scenario = Scenario::parse(&record.scenario.path, &record.scenario.text)
-            .map_err(|_| mismatch("the recorded scenario is not valid for this version of Ferret"))?;
+            .map_err(|_| mismatch(RepeatError::InvalidScenario))?;
         if scenario.has_processes() {
-            return Err(LoadError::usage(format!(
-                "packets are not stored, and Ferret starts no commands from a stored run: export its scenario or its \
-                 drawn.toml, with --seed {}",
-                record.seed
-            )));
+            return Err(UsageError::PacketsOfApplication { seed: record.seed }.into());
         }
-        let sabotage = record.sabotage.as_deref().map(|it| Sabotage::from_name(it).ok_or_else(|| lacks("planted bug")));
-        let client = record.client.as_deref().map(|it| ClientKind::from_name(it).ok_or_else(|| lacks("client")));
+        let sabotage = record
+            .sabotage
+            .as_deref()
+            .map(|it| Sabotage::from_name(it).ok_or_else(|| mismatch(RepeatError::UnknownBug)));
+        let client = record
+            .client
+            .as_deref()
+            .map(|it| ClientKind::from_name(it).ok_or_else(|| mismatch(RepeatError::UnknownClient)));
         let options =
             RunOptions { sabotage: sabotage.transpose()?, client: client.transpose()?, ..RunOptions::default() };
         let run = self.run(&scenario, record.seed, options)?;
         let new = &run.record.trace_hash;
         let old = &record.trace_hash;
         if new != old {
-            return Err(mismatch(&format!("this build does not reproduce the recorded run (trace {new}, not {old})")));
+            return Err(mismatch(RepeatError::OtherTrace { new: new.clone(), old: old.clone() }));
         }
         // The stored verdict includes the checks over all seeds.
         Ok(LoadedRun { record, ..run })

@@ -13,16 +13,16 @@ use std::{
     time::Duration,
 };
 
+use ferret_engine::{RunOptions, progress::Progress};
 use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
-use ferret_run::{RunOptions, progress::Progress};
 use ferret_search::results::slim;
 use warren::platform::Sabotage;
 
 use crate::cli::{
     files::{
         artifacts,
-        artifacts::{Artifacts, Keep},
+        artifacts::{Artifacts, Keep, RunFiles},
         writing::{copy_for_folder, write_file},
     },
     runner::{
@@ -30,7 +30,7 @@ use crate::cli::{
         determinism::{Verify, simulate_and_verify},
         interrupt::Interrupt,
         limits::Limits,
-        simulate::Simulate,
+        simulate::{RunRequest, Simulate},
         sometimes,
         ticker::Ticker,
     },
@@ -106,12 +106,7 @@ impl<S: Simulate> Pool<'_, S> {
         let mut ticker = Ticker::every(TICK);
         thread::scope(|scope| {
             loop {
-                while next < jobs.len()
-                    && running.len() < self.workers
-                    && !self.interrupt.asked()
-                    && !self.limits.reached(failed)
-                    && self.artifacts.write_error().is_none()
-                {
+                while next < jobs.len() && running.len() < self.workers && !self.must_stop(failed) {
                     let progress = Arc::new(Progress::default());
                     running.push(Running { job: next, progress: progress.clone() });
                     let sender = sender.clone();
@@ -152,6 +147,11 @@ impl<S: Simulate> Pool<'_, S> {
         })
     }
 
+    /// Returns whether no further job may start, given `failed` failures so far.
+    fn must_stop(&self, failed: usize) -> bool {
+        self.interrupt.asked() || self.limits.reached(failed) || self.artifacts.write_error().is_some()
+    }
+
     /// Applies the checks that span several runs: `sometimes` conditions after a scenario's last seed, and planted-bug
     /// detection after the last job.
     fn judge_seeds(&self, jobs: &[Job<'_>], records: &mut [RunRecord]) {
@@ -174,20 +174,20 @@ impl<S: Simulate> Pool<'_, S> {
         let sabotage = job.sabotage.or(self.request.sabotage);
         let spool = Some(self.artifacts.folder());
         let options = RunOptions { sabotage, spool, ..self.request };
-        let run = (job.scenario, job.seed, options);
-        let (mut first, observations) = simulate_and_verify(self.simulate, run, job.verify, self.interrupt, progress);
+        let request = RunRequest { scenario: job.scenario, seed: job.seed, options };
+        let mut first = simulate_and_verify(self.simulate, request, job.verify, self.interrupt, progress);
         self.expected_detection.judge_run(&mut first.record);
-        let events = (&first.history, first.spool.as_ref());
-        self.artifacts.record_write(artifacts::write_run(
-            &job.folder,
-            (&first.record, observations.as_ref()),
-            events,
-            self.keep,
-        ));
+        let run = RunFiles {
+            record: &first.record,
+            observations: first.observations.as_ref(),
+            history: &first.history,
+            spool: first.spool.as_ref(),
+        };
+        self.artifacts.record_write(artifacts::write_run(&job.folder, run, self.keep));
         if job.uses_swarm() {
             // The text in an application's record is masked, and cannot be run.
             let drawn = match job.scenario.has_processes() {
-                true => options.apply_to(job.scenario, job.seed),
+                true => options.scenario_for_seed(job.scenario, job.seed),
                 false => Scenario { text: first.record.scenario.text.clone(), ..job.scenario.clone() },
             };
             if drawn.text != job.scenario.text {

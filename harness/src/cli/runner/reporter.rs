@@ -53,7 +53,7 @@ pub(crate) fn run_with_text_output<S: Simulate>(
     // If the runs of several scenarios are interleaved, each summary must name its scenario.
     let mixed = jobs.windows(2).any(|pair| pair[0].group != pair[1].group && !pair[0].last);
     let block = |records: &[RunRecord], group: usize| {
-        scenario_block(jobs, records, group, mixed || quiet, (pool.verbose, out_style))
+        scenario_block(jobs, records, group, mixed || quiet, pool.verbose, out_style)
     };
     // A `RefCell`, because both closures below write to the display.
     let screen = RefCell::new(ProgressDisplay {
@@ -119,7 +119,8 @@ fn scenario_block(
     records: &[RunRecord],
     group: usize,
     named: bool,
-    (verbose, style): (bool, Style),
+    verbose: bool,
+    style: Style,
 ) -> String {
     let all = jobs.iter().zip(records);
     let records: Vec<&RunRecord> = all.filter(|(job, _)| job.group == group).map(|(_, record)| record).collect();

@@ -3,11 +3,27 @@
 use std::{sync::atomic::AtomicBool, time::Duration};
 
 use ferret_app::Observations;
+use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::{History, Spool};
 use ferret_model::Scenario;
 use ferret_reports::RunRecord;
-use ferret_run::{Bare, RunOptions, progress::Progress};
+use ferret_run::Bare;
 use ferret_sim::{LogLine, Packet};
+
+/// One run to simulate.
+#[derive(Clone, Copy)]
+pub struct RunRequest<'a> {
+    pub scenario: &'a Scenario,
+    pub seed: u64,
+    pub options: RunOptions,
+}
+
+impl<'a> RunRequest<'a> {
+    /// Creates a request with the default options.
+    pub fn new(scenario: &'a Scenario, seed: u64) -> Self {
+        Self { scenario, seed, options: RunOptions::default() }
+    }
+}
 
 /// A finished run.
 #[derive(Debug)]
@@ -26,16 +42,24 @@ pub struct Simulated<E> {
     pub log: Vec<LogLine>,
     /// The CPU time used by threads other than the caller, if the OS reports it.
     pub cpu: Option<Duration>,
+    /// The results that only a scenario with processes has.
+    pub observations: Option<Observations>,
 }
 
 impl<E> Simulated<E> {
     /// Creates a result with only a record and a history, without trace, packets or logs.
     pub fn of(record: RunRecord, history: History) -> Self {
-        let trace = Vec::new();
-        let packets = Vec::new();
-        let machines = Vec::new();
-        let log = Vec::new();
-        Self { record, trace, packets, machines, history, spool: None, log, cpu: None }
+        Self {
+            record,
+            trace: Vec::new(),
+            packets: Vec::new(),
+            machines: Vec::new(),
+            history,
+            spool: None,
+            log: Vec::new(),
+            cpu: None,
+            observations: None,
+        }
     }
 }
 
@@ -44,32 +68,13 @@ pub trait Simulate: Sync {
     /// An event of the simulation.
     type Event: PartialEq + Send;
 
-    /// Runs `scenario` with `seed` on the calling thread, which must be new. If `stop` becomes true, returns promptly
-    /// with partial results and the verdict `incomplete`.
-    fn simulate(
-        &self,
-        scenario: &Scenario,
-        seed: u64,
-        request: &RunOptions,
-        stop: &AtomicBool,
-        progress: &Progress,
-    ) -> Simulated<Self::Event>;
-
-    /// Like [`Self::simulate`], but also returns the results that only a scenario with processes has.
-    fn observe(
-        &self,
-        scenario: &Scenario,
-        seed: u64,
-        request: &RunOptions,
-        stop: &AtomicBool,
-        progress: &Progress,
-    ) -> (Simulated<Self::Event>, Option<Observations>) {
-        (self.simulate(scenario, seed, request, stop, progress), None)
-    }
+    /// Simulates the run on the calling thread, which must be new. If `stop` becomes true, returns promptly with
+    /// partial results and the verdict `incomplete`.
+    fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<Self::Event>;
 
     /// Measures the engine's own cost by replaying the packets of a traced run without brokers or clients. Returns
     /// `None` if it cannot be measured.
-    fn bare(&self, scenario: &Scenario, simulated: &Simulated<Self::Event>) -> Option<Bare>;
+    fn bare(&self, scenario: &Scenario, simulated: Simulated<Self::Event>) -> Option<Bare>;
 
     /// Formats an event with its time, machine and description.
     fn describe(event: &Self::Event, machines: &[String]) -> String;

@@ -2,12 +2,14 @@
 
 use std::sync::atomic::AtomicBool;
 
-use ferret_app::{Judged, Observations};
+use ferret_app::Judged;
+use ferret_bridge::internal::SupportError;
+use ferret_engine::{RunOutput, progress::Progress};
 use ferret_model::Scenario;
-use ferret_run::{Bare, RunOptions, RunOutput, progress::Progress};
+use ferret_run::{Bare, internal::ReleaseError};
 use ferret_sim::TraceEvent;
 
-use crate::cli::runner::simulate::{Simulate, Simulated};
+use crate::cli::runner::simulate::{RunRequest, Simulate, Simulated};
 
 /// Simulates complete Warren clusters. Most command-line tests use a scripted fake instead.
 pub struct Simulation;
@@ -15,37 +17,21 @@ pub struct Simulation;
 impl Simulate for Simulation {
     type Event = TraceEvent;
 
-    fn simulate(
-        &self,
-        scenario: &Scenario,
-        seed: u64,
-        options: &RunOptions,
-        stop: &AtomicBool,
-        progress: &Progress,
-    ) -> Simulated<TraceEvent> {
-        self.observe(scenario, seed, options, stop, progress).0
-    }
-
-    fn observe(
-        &self,
-        scenario: &Scenario,
-        seed: u64,
-        request: &RunOptions,
-        stop: &AtomicBool,
-        progress: &Progress,
-    ) -> (Simulated<TraceEvent>, Option<Observations>) {
+    fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<TraceEvent> {
+        let RunRequest { scenario, seed, options } = request;
         let (output, observations) = if scenario.has_processes() {
-            let Judged { output, observations } = ferret_bridge::run(scenario, seed, request, stop, progress);
+            let Judged { output, observations } =
+                ferret_bridge::internal::run(scenario, seed, &options, stop, progress);
             (output, Some(observations))
         } else {
-            (ferret_run::run(scenario, seed, request, stop, progress), None)
+            (ferret_run::internal::run(scenario, seed, &options, stop, progress), None)
         };
         let RunOutput { record, trace, packets, machines, history, spool, log, cpu } = output;
-        (Simulated { record, trace, packets, machines, history, spool, log, cpu }, observations)
+        Simulated { record, trace, packets, machines, history, spool, log, cpu, observations }
     }
 
-    fn bare(&self, scenario: &Scenario, simulated: &Simulated<TraceEvent>) -> Option<Bare> {
-        ferret_run::bare(scenario, &simulated.trace, simulated.machines.len()).ok()
+    fn bare(&self, scenario: &Scenario, simulated: Simulated<TraceEvent>) -> Option<Bare> {
+        ferret_run::internal::bare(scenario, &simulated.trace, simulated.machines.len()).ok()
     }
 
     fn describe(event: &TraceEvent, machines: &[String]) -> String {
@@ -53,9 +39,21 @@ impl Simulate for Simulation {
     }
 }
 
-/// Returns a message if this program, or this machine, cannot simulate the scenario.
-pub(crate) fn refusal(scenario: &Scenario) -> Option<String> {
-    ferret_run::release_of(scenario)
-        .err()
-        .or_else(|| scenario.has_processes().then(|| ferret_bridge::check_support(scenario))?.err())
+/// Why this program, or this machine, cannot simulate a scenario.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CannotSimulate {
+    /// The scenario starts on an older Warren that this program does not contain.
+    #[error(transparent)]
+    Release(#[from] ReleaseError),
+    /// The scenario's processes cannot run in virtual time.
+    #[error(transparent)]
+    Application(#[from] SupportError),
+}
+
+pub(crate) fn check_support(scenario: &Scenario) -> Result<(), CannotSimulate> {
+    ferret_run::internal::release_of(scenario)?;
+    if scenario.has_processes() {
+        ferret_bridge::internal::check_support(scenario)?;
+    }
+    Ok(())
 }

@@ -4,12 +4,12 @@
 use std::{collections::BTreeSet, io, path::Path};
 
 use ferret_app::CodeVersion;
+use ferret_engine::RunOptions;
 use ferret_model::Scenario;
 use ferret_reports::{
     PlannedRun, RunRecord, SWEEP_VERSION, SkippedRun, SkippedRuns, Slice, Stopped, SweepRecord, SweptRun,
     SweptScenario, Verdict, grouped,
 };
-use ferret_run::RunOptions;
 use ferret_search::{
     plan::{
         Order, Seeds, {self},
@@ -19,6 +19,7 @@ use ferret_search::{
 use warren::platform::Sabotage;
 
 use crate::cli::{
+    error::argument::ArgumentError,
     files::{
         artifacts::{Artifacts, Keep},
         build_id,
@@ -142,10 +143,11 @@ impl Sweep<'_> {
         } else if jobs.len() >= SAMPLING_RUNS_MIN {
             jobs.iter_mut().step_by(SAMPLE_EVERY).for_each(|job| job.verify = Verify::Sample);
         }
+        let has_all_seeds = self.slice.is_none() && !self.open;
         let pool = Pool {
             simulate,
             request: self.request,
-            sometimes: self.sometimes && self.slice.is_none() && !self.open,
+            sometimes: self.sometimes && has_all_seeds,
             expected_detection: self.expected_detection,
             is_complete_sweep: self.slice.is_none(),
             workers: self.workers,
@@ -163,14 +165,19 @@ impl Sweep<'_> {
         let stopped =
             self.limits.stop_reason.get().copied().or_else(|| interrupt.asked().then_some(Stopped::Interrupt));
         let stopped = stopped.filter(|_| records.len() < jobs.len());
-        self.judge_after_early_stop(&mut records, (&planned, stopped), (&folders, artifacts), format, streams)?;
+        let is_intended_stop = stopped == Some(Stopped::Failures) || (self.open && stopped == Some(Stopped::Budget));
+        if is_intended_stop && self.slice.is_none() {
+            self.judge_after_early_stop(&mut records, &planned, &folders, artifacts, format, streams)?;
+        }
         let record = self.record(&records, &planned, &folders, stopped, build_id::build_label());
         artifacts.write_sweep(&record);
         let twice = jobs.iter().take(records.len()).filter(|job| job.verify != Verify::Failures).count();
         // For an open seed range, only the finished runs count as planned.
         let planned = if self.open { &planned[..records.len()] } else { &planned[..] };
         let mut skipped = self.skipped_runs(&planned[records.len()..], stopped);
-        if let (Some(error), None) = (artifacts.write_error(), stopped) {
+        if stopped.is_none()
+            && let Some(error) = artifacts.write_error()
+        {
             skipped.why = error.to_string();
         }
         Ok(SweepResult {
@@ -188,15 +195,13 @@ impl Sweep<'_> {
     fn judge_after_early_stop(
         &self,
         records: &mut [RunRecord],
-        (planned, stopped): (&[PlannedRun], Option<Stopped>),
-        (folders, artifacts): (&[String], &Artifacts),
+        planned: &[PlannedRun],
+        folders: &[String],
+        artifacts: &Artifacts,
         format: MessageFormat,
         streams: &mut Streams<'_>,
     ) -> io::Result<()> {
-        let intended_stop = stopped == Some(Stopped::Failures) || (self.open && stopped == Some(Stopped::Budget));
-        let Some(last) = records.len().checked_sub(1).filter(|_| intended_stop && self.slice.is_none()) else {
-            return Ok(());
-        };
+        let Some(last) = records.len().checked_sub(1) else { return Ok(()) };
         let before: Vec<usize> = records.iter().map(|record| record.reasons.len()).collect();
         if self.open && self.sometimes {
             sometimes::judge_all(planned, records, folders, artifacts);
@@ -338,26 +343,30 @@ pub(crate) fn verdict(records: &[RunRecord], planned: usize, stopped: Option<Sto
 }
 
 /// Parses a partition such as `slice:2/8`.
-pub(crate) fn slice(text: &str) -> Result<Slice, String> {
-    let example = "write slice:2/8 for the second of eight parts";
-    let numbers = text.strip_prefix("slice:").ok_or(example)?;
-    let (part, of) = numbers.split_once('/').ok_or(example)?;
-    let (Ok(part), Ok(of)) = (part.parse::<u32>(), of.parse::<u32>()) else { return Err(example.to_owned()) };
+pub(crate) fn slice(text: &str) -> Result<Slice, ArgumentError> {
+    let numbers = text.strip_prefix("slice:").and_then(|numbers| numbers.split_once('/'));
+    let (part, of) = numbers.ok_or(ArgumentError::MalformedSlice)?;
+    let part: u32 = part.parse().map_err(|_| ArgumentError::MalformedSlice)?;
+    let of: u32 = of.parse().map_err(|_| ArgumentError::MalformedSlice)?;
     if part == 0 || part > of {
-        return Err(format!("there is no part {part} of {of}: parts are numbered from 1"));
+        return Err(ArgumentError::NoSuchPart { part, of });
     }
     Ok(Slice { part, of })
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{} runs were requested, but the limit is {}: use fewer seeds at a time", grouped(*runs), grouped(plan::RUNS_MAX as u64))]
+pub(crate) struct TooManyRuns {
+    runs: u64,
 }
 
 /// Plans the runs. If the sweep is `limited` and may stop early, interleaves the scenarios so that each gets some runs.
 ///
 /// # Errors
 /// Fails if the plan exceeds the maximum number of runs.
-pub(crate) fn build_plan(seeds: &[Seeds], limited: bool) -> Result<Vec<PlannedRun>, String> {
+pub(crate) fn build_plan(seeds: &[Seeds], limited: bool) -> Result<Vec<PlannedRun>, TooManyRuns> {
     if let Some(runs) = plan::too_many(seeds) {
-        let runs = grouped(runs);
-        let most = grouped(plan::RUNS_MAX as u64);
-        return Err(format!("{runs} runs were requested, but the limit is {most}: use fewer seeds at a time"));
+        return Err(TooManyRuns { runs });
     }
     let order = if limited { Order::BySeed } else { Order::ByScenario };
     Ok(plan::plan(seeds, order))
@@ -365,13 +374,13 @@ pub(crate) fn build_plan(seeds: &[Seeds], limited: bool) -> Result<Vec<PlannedRu
 
 #[cfg(test)]
 mod tests {
-    use ferret_run::RunOptions;
+    use ferret_engine::RunOptions;
 
     use super::*;
 
     #[test]
     fn slices_are_numbered_from_one() {
-        assert_eq!(slice("slice:2/8"), Ok(Slice { part: 2, of: 8 }));
+        assert_eq!(slice("slice:2/8").ok(), Some(Slice { part: 2, of: 8 }));
         for wrong in ["slice:0/8", "slice:9/8", "2/8", "slice:2", "slice:a/b"] {
             assert!(slice(wrong).is_err(), "{wrong}");
         }
@@ -381,7 +390,7 @@ mod tests {
         let text = "version = 1\nname = \"a\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 1 }\n\
                     queues = [{ name = \"q\" }]\npublishers = [{ name = \"pub\", queue = \"q\", rate = 1 }]\n";
         let scenario = Scenario::parse("a.toml", text).expect("the scenario is valid");
-        ferret_run::blank_record(&scenario, 1, &RunOptions::default())
+        ferret_engine::blank_record(&scenario, 1, &RunOptions::default())
     }
 
     #[test]

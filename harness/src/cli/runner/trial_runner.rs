@@ -9,12 +9,19 @@ use std::{
 };
 
 use ferret_model::Scenario;
-use ferret_run::{RunOptions, progress::Progress};
-use ferret_search::shrink::{Goal, Reproduction, ShrinkHints, Size, Trials};
+use ferret_search::{
+    internal::{Reproduction, Trials},
+    shrink::{Goal, ShrinkHints, Size},
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cli::{
-    runner::{interrupt::Interrupt, run_thread::simulate_on_new_thread, simulate::Simulate},
+    runner::{
+        interrupt::Interrupt,
+        run_thread::simulate_on_new_thread,
+        simulate::{RunRequest, Simulate},
+        ticker::now,
+    },
     terminal::{escape::CLEAR_LINE, streams::Streams},
 };
 
@@ -44,7 +51,8 @@ impl<'a, 'b, S: Simulate> TrialRunner<'a, 'b, S> {
         interrupt: &'a Interrupt,
         streams: &'a mut Streams<'b>,
         goal: Goal,
-        (workers, budget): (usize, Duration),
+        workers: usize,
+        budget: Duration,
     ) -> Self {
         Self {
             simulate,
@@ -123,7 +131,8 @@ impl<S: Simulate> Trials for TrialRunner<'_, '_, S> {
                 let wanted = |index: usize, found: &Option<(usize, Reproduction)>| {
                     found.as_ref().is_none_or(|(first, _)| index < *first)
                 };
-                while next < proposals.len() && running < self.workers && wanted(next, &found) && !self.over() {
+                let has_candidate = |next: usize| next < proposals.len() && wanted(next, &found);
+                while running < self.workers && has_candidate(next) && !self.over() {
                     let sender = sender.clone();
                     let proposal = &proposals[next];
                     let stop = &stops[next];
@@ -208,17 +217,11 @@ fn fails_without_its_bug<S: Simulate>(simulate: &S, scenario: &Scenario, goal: G
 /// Runs `scenario` once. Returns `None` if it does not reproduce `goal`.
 fn run_trial<S: Simulate>(simulate: &S, scenario: &Scenario, goal: Goal, stop: &Interrupt) -> Option<Reproduction> {
     let seed = scenario.run.seeds.from;
-    let request = RunOptions::default();
-    let (simulated, _) = simulate_on_new_thread(simulate, scenario, seed, &request, stop, &Progress::default());
+    let simulated = simulate_on_new_thread(simulate, RunRequest::new(scenario, seed), stop);
     // Discard an interrupted run: its history and trace are incomplete.
     if stop.asked() || !goal.is_shown_by(&simulated.record) {
         return None;
     }
-    let sights = ShrinkHints::of(goal, &simulated.record, &simulated.history);
+    let sights = ShrinkHints::from_history(goal, &simulated.record, &simulated.history);
     Some(Reproduction { scenario: scenario.clone(), record: simulated.record, sights })
-}
-
-#[expect(clippy::disallowed_methods, reason = "the user's budget is wall time; no simulation sees it")]
-fn now() -> Instant {
-    Instant::now()
 }

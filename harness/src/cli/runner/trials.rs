@@ -10,21 +10,21 @@ use std::{
 };
 
 use ferret_app::Observations;
+use ferret_engine::progress::Progress;
 use ferret_events::History;
 use ferret_live::{App, Broker, LiveError, Runner};
 use ferret_model::Scenario;
 use ferret_reports::RunRecord;
-use ferret_run::{RunOptions, progress::Progress};
 
 use crate::cli::{
     files::artifacts::{
-        Artifacts, Keep, {self},
+        Artifacts, Keep, RunFiles, {self},
     },
     runner::{
         determinism::{Verify, simulate_and_verify},
         interrupt::Interrupt,
         pool,
-        simulate::Simulate,
+        simulate::{RunRequest, Simulate, Simulated},
     },
 };
 
@@ -34,15 +34,22 @@ const STACK_BYTES: usize = 32 << 20;
 const LIVE_RUNS_PER_CORE: usize = 3;
 
 /// Simulates a scenario with a seed.
-pub(crate) type SimulateFn<'a> = dyn Fn(&Scenario, u64) -> (RunRecord, History, Option<Observations>) + Sync + 'a;
+pub(crate) type SimulateFn<'a> = dyn Fn(&Scenario, u64) -> FinishedRun + Sync + 'a;
+
+/// A live or simulated run, before its files are written.
+pub(crate) struct FinishedRun {
+    record: RunRecord,
+    history: History,
+    observations: Option<Observations>,
+}
 
 /// Returns the function for [`Backend::Simulation`].
 pub(crate) fn simulator<'a, S: Simulate>(simulate: &'a S, interrupt: &'a Interrupt) -> Box<SimulateFn<'a>> {
     Box::new(move |scenario, seed| {
-        let run = (scenario, seed, RunOptions::default());
-        let (simulated, observations) =
-            simulate_and_verify(simulate, run, Verify::Failures, interrupt, &Progress::default());
-        (simulated.record, simulated.history, observations)
+        let request = RunRequest::new(scenario, seed);
+        let Simulated { record, history, observations, .. } =
+            simulate_and_verify(simulate, request, Verify::Failures, interrupt, &Progress::default());
+        FinishedRun { record, history, observations }
     })
 }
 
@@ -83,7 +90,11 @@ pub(crate) struct Trials<'a> {
     pub(crate) is_spent: &'a (dyn Fn() -> bool + Sync),
 }
 
-pub(crate) type Outcome = (RunRecord, Option<Observations>);
+pub(crate) struct Outcome {
+    pub(crate) record: RunRecord,
+    /// Present if the run had an application.
+    pub(crate) observations: Option<Observations>,
+}
 
 impl Trials<'_> {
     /// Runs a prefix of `trials`, and calls `finished` with the index and the outcome of each run as it ends. Returns
@@ -136,7 +147,7 @@ impl Trials<'_> {
         trial: &Trial<'a>,
         kept: &mut Option<(&'a Broker, Runner<'a>)>,
     ) -> Result<Outcome, LiveError> {
-        let (mut record, history, observations) = match trial.backend {
+        let FinishedRun { mut record, history, observations } = match trial.backend {
             Backend::Simulation(simulate) => simulate(trial.scenario, trial.seed),
             Backend::Live(broker) => {
                 kept.take_if(|(other, _)| !std::ptr::eq(*other, broker)).into_iter().for_each(|(_, it)| it.clean_up());
@@ -148,18 +159,12 @@ impl Trials<'_> {
                 let nodes = trial.folder.join("nodes");
                 let (live, observations) =
                     runner.run_and_clean_up((&scenario, trial.seed), &nodes, self.app, self.interrupt.flag())?;
-                (live.record, live.history, observations)
+                FinishedRun { record: live.record, history: live.history, observations }
             }
         };
         record.replay.clone_from(&trial.command);
-        let written =
-            artifacts::write_run(&trial.folder, (&record, observations.as_ref()), (&history, None), self.keep);
-        self.artifacts.record_write(written);
-        Ok((record, observations))
+        let run = RunFiles { record: &record, observations: observations.as_ref(), history: &history, spool: None };
+        self.artifacts.record_write(artifacts::write_run(&trial.folder, run, self.keep));
+        Ok(Outcome { record, observations })
     }
-}
-
-/// Returns the exit code for a failed live run. A missing command or an unwritable folder is a usage error.
-pub(crate) fn exit_code(error: &LiveError) -> u8 {
-    if matches!(error, LiveError::Io { .. }) { crate::cli::exit::USAGE } else { crate::cli::exit::INTERNAL }
 }

@@ -94,7 +94,8 @@ impl<W: Write> Printable<W> {
             [0x1b, b'[', ref numbers @ ..] => numbers.iter().all(|byte| matches!(byte, b'0'..=b'9' | b';')),
             _ => false,
         };
-        (colour || CLEAR_LINE.as_bytes().starts_with(&self.pending)) && self.pending.len() <= SEQUENCE_BYTES_MAX
+        let starts_allowed_sequence = colour || CLEAR_LINE.as_bytes().starts_with(&self.pending);
+        starts_allowed_sequence && self.pending.len() <= SEQUENCE_BYTES_MAX
     }
 
     /// Moves the buffered bytes to `out`, with control characters escaped.

@@ -3,7 +3,10 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use ferret_reports::{ExplorationRecord, ExplorationWarning, FailureCause, MatrixCell, PointOutcome, describe_fault};
+use ferret_reports::{
+    ExplorationRecord, ExplorationWarning, FailureCause,
+    internal::{MatrixCell, PointOutcome, describe_fault},
+};
 use ferret_text::visible::escape_line;
 
 use crate::cli::terminal::{

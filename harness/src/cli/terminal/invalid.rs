@@ -7,6 +7,7 @@ use ferret_search::{gate, regressions};
 use serde_json::{Value, json};
 
 use crate::cli::{
+    error::CommandError,
     files::paths::Selection,
     terminal::{
         escape::Shown,
@@ -19,8 +20,6 @@ use crate::cli::{
 const SHOWN_MAX: usize = 20;
 
 const SHOWN_NON_SCENARIO_MAX: usize = 3;
-
-pub(crate) const NOTHING_FOUND: &str = "no scenario found: there is no .toml file below the given folders";
 
 /// Prints the errors of all unusable files to standard error.
 pub(crate) fn report_invalid(selection: &Selection, streams: &mut Streams<'_>) -> io::Result<()> {
@@ -73,6 +72,19 @@ pub(crate) fn report_invalid_as(
             invalid_messages(selection).iter().try_for_each(|object| writeln!(streams.out, "{object}"))
         }
     }
+}
+
+/// Fails unless every file of the selection is a valid scenario. Prints the errors of the others.
+pub(crate) fn require_valid(
+    selection: &Selection,
+    format: MessageFormat,
+    streams: &mut Streams<'_>,
+) -> Result<(), CommandError> {
+    if selection.is_valid() {
+        return Ok(());
+    }
+    report_invalid_as(selection, format, streams)?;
+    Err(CommandError::InvalidInput)
 }
 
 fn invalid_messages(selection: &Selection) -> Vec<Value> {

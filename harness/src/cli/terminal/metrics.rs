@@ -1,9 +1,9 @@
 //! Summarises a scenario's metrics over its seeds: confirm latency, queue downtime, and measured values against
 //! thresholds.
 
+use ferret_engine::{Measured, measured};
 use ferret_model::{Metric, Quantile};
 use ferret_reports::{RunRecord, ThresholdResult};
-use ferret_run::{Measured, measured};
 
 use crate::cli::terminal::style::{Style, wrapped};
 
@@ -56,9 +56,9 @@ fn format_met_threshold(threshold: &ThresholdResult, records: &[&RunRecord]) -> 
 
 #[cfg(test)]
 mod tests {
+    use ferret_engine::{RunOptions, blank_record};
     use ferret_model::Scenario;
     use ferret_reports::{Quantiles, Verdict};
-    use ferret_run::{RunOptions, blank_record};
 
     use super::*;
 

@@ -8,7 +8,6 @@ pub(crate) mod invalid;
 pub(crate) mod metrics;
 pub(crate) mod outcome;
 pub(crate) mod problem;
-pub(crate) mod refusal;
 pub(crate) mod run_object;
 pub(crate) mod streams;
 pub(crate) mod style;

@@ -249,7 +249,7 @@ fn ratio(simulated: f64, wall: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ferret_run::sample_record;
+    use ferret_engine::sample_record;
 
     use super::*;
 

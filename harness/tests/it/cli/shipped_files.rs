@@ -1,5 +1,7 @@
 //! Tests that the schemas and scenarios in the repository match the program.
 
+use ferret::internal::execute;
+
 use super::*;
 
 #[test]
@@ -18,7 +20,7 @@ fn the_schemas_in_the_tree_are_those_that_this_program_prints() {
             let out = &mut out;
             let err = &mut err;
             let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-            cli::main(args, &FakeSimulator::default(), &Interrupt::default(), &mut streams)
+            execute(args, &FakeSimulator::default(), &Interrupt::default(), &mut streams).code()
         };
         assert_eq!(code, exit::PASS);
         let kept = fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)).unwrap_or_default();
@@ -37,7 +39,7 @@ fn every_scenario_in_the_tree_is_valid() {
         let out = &mut out;
         let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
-        cli::main(args, &FakeSimulator::default(), &Interrupt::default(), &mut streams)
+        execute(args, &FakeSimulator::default(), &Interrupt::default(), &mut streams).code()
     };
     assert_eq!(code, exit::PASS, "{}", String::from_utf8_lossy(&err));
 }

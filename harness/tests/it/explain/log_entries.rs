@@ -43,7 +43,7 @@ fn a_lost_entry_is_distinguished_from_its_replacement() {
     let delivery = Delivery { message: Some(message(2)), redelivered: false, delivery_count: None, tag: 1 };
     builder.at(2_040, EventKind::Deliver { channel: ChannelId(1), queue: QueueId(0), delivery });
     builder.at(2_050, EventKind::NodeDown { node: NodeId(1), how: NodeDown::Killed });
-    builder.at(2_060, EventKind::NodeUp { node: NodeId(1) }).node(2_070, 1, recovered((1, 2)));
+    builder.at(2_060, EventKind::NodeUp { node: NodeId(1) }).node(2_070, 1, recovered(1, 2));
     let history = builder.end();
     let narrator = Narrator::new(&history);
     let named = |text: &str| narrator.messages_in(text).iter().map(ToString::to_string).collect::<Vec<_>>();

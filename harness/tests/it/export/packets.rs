@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, fs, sync::atomic::AtomicBool};
 
 use ferret::cli::exit;
+use ferret_engine::{RunOptions, progress::Progress};
 use ferret_model::Scenario;
 use ferret_reports::Verdict;
-use ferret_run::{RunOptions, progress::Progress};
 use ferret_sim::{PacketOutcome, TraceKind};
 
 use super::{FAULTY_SCENARIO, RunFixture, ferret, path_str};
@@ -202,7 +202,7 @@ fn capturing_changes_nothing_and_matches_the_trace() {
     let scenario = Scenario::parse("rough.toml", FAULTY_SCENARIO).expect("the scenario is valid");
     let play = |packets: bool| {
         let options = RunOptions { packets, record_trace: true, ..RunOptions::default() };
-        ferret_run::run(&scenario, 3, &options, &AtomicBool::new(false), &Progress::default())
+        ferret_run::internal::run(&scenario, 3, &options, &AtomicBool::new(false), &Progress::default())
     };
     let without = play(false);
     let with = play(true);
@@ -244,8 +244,8 @@ fn a_run_that_does_not_reproduce_is_not_exported() {
 #[test]
 #[ignore = "second tier: slow"]
 fn a_run_that_kept_only_its_record_is_simulated_again_on_demand() {
-    let (run, whole) =
-        (RunFixture::run(FAULTY_SCENARIO, &["--keep", "minimal"]), RunFixture::run(FAULTY_SCENARIO, &[]));
+    let run = RunFixture::run(FAULTY_SCENARIO, &["--keep", "minimal"]);
+    let whole = RunFixture::run(FAULTY_SCENARIO, &[]);
     assert_eq!(run.read_record().verdict, Verdict::Pass);
     assert_eq!(std::fs::read_dir(run.path("run/rough/seed-1")).unwrap().count(), 1);
     assert!(!reassemble(&segments(&run.export("pcap", &[]))).expect("whole streams").is_empty());

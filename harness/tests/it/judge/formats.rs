@@ -89,7 +89,7 @@ fn jepsen_json_events_are_read_like_edn() {
         [lines.replace('\n', "\r\n"), spread, array, lines]
     };
     for (right, wrong) in written(1).into_iter().zip(written(2)) {
-        assert_eq!(judge::detect(&right), Format::JepsenJson, "{right}");
+        assert_eq!(ferret_judge::detect(&right), Format::JepsenJson, "{right}");
         assert_eq!((default_verdict(&right), default_verdict(&wrong)), (Verdict::Holds, Verdict::Violated), "{right}");
     }
     let [.., array, lines] = written(1);
@@ -114,7 +114,7 @@ fn jepsen_text_histories_are_read() {
 1\t:ok\t:read\t{seen}\n2\t:invoke\t:cas\t[5 6]\n2\t:fail\t:cas\t[5 6]\t:value-mismatch\n"
         )
     };
-    assert_eq!(judge::detect(&history(1)), Format::JepsenText);
+    assert_eq!(ferret_judge::detect(&history(1)), Format::JepsenText);
     assert_eq!((default_verdict(&history(1)), default_verdict(&history(2))), (Verdict::Holds, Verdict::Violated));
     let (code, _, err) = ferret(&(history(1) + "and so on\n"), &[]);
     assert!(code == 3 && err.contains("this line is not an event"), "{err}");

@@ -2,11 +2,11 @@
 
 mod results;
 
-use ferret_model::Scenario;
+use ferret_model::{MessageCounter, Scenario};
 use ferret_reports::Verdict;
 use warren_platform::NodeId;
 
-use super::*;
+use super::{advice::FailedRun, causes::causes, coverage::Coverage, planner::Planner, warnings::warnings, *};
 
 fn scenario(restart: &str) -> Scenario {
     let text = format!(
@@ -73,7 +73,7 @@ fn failures_that_differ_only_in_ids_have_one_cause() {
             ferret_reports::RunRecord {
                 verdict: Verdict::Undecided,
                 reasons: vec![why.into()],
-                ..ferret_run::sample_record()
+                ..ferret_engine::sample_record()
             }
         });
     let causes = causes(points.iter().zip(&runs), application);

@@ -1,9 +1,8 @@
 //! Tests of what an exploration concludes from its runs: warnings, gaps and advice.
 
-use ferret_reports::{
-    FaultRecord, InvariantResult, InvariantVerdict, RunRecord, WitnessEvent, WitnessKind,
-    traffic::{ConnectionTraffic, DeliveryTraffic, MessageTraffic, Subscription, Traffic},
-};
+use ferret_model::application::Application;
+use ferret_record::traffic::{ConnectionTraffic, DeliveryTraffic, MessageTraffic, Subscription, Traffic};
+use ferret_reports::{FaultRecord, InvariantResult, InvariantVerdict, RunRecord, WitnessEvent, WitnessKind};
 
 use super::*;
 
@@ -56,7 +55,7 @@ fn run(invariants: Vec<InvariantResult>) -> RunRecord {
         bit: true,
         may_miss: true,
     };
-    RunRecord { verdict: Verdict::Pass, invariants, faults: vec![fault], ..ferret_run::sample_record() }
+    RunRecord { verdict: Verdict::Pass, invariants, faults: vec![fault], ..ferret_engine::sample_record() }
 }
 
 #[test]

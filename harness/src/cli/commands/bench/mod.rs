@@ -4,12 +4,11 @@ mod checker;
 mod memory;
 mod simulation;
 
-use std::io;
-
 use clap::{Args, ValueEnum};
 
 use crate::cli::{
-    exit,
+    error::CommandResult,
+    exit_status::Exit,
     runner::{interrupt::Interrupt, simulate::Simulate},
     terminal::streams::Streams,
 };
@@ -63,13 +62,13 @@ pub(crate) fn bench<S: Simulate>(
     simulate: &S,
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
-) -> io::Result<u8> {
+) -> CommandResult {
     let human = args.message_format == MessageFormat::Human;
     let mut print_row = |row: String| {
         writeln!(streams.out, "{row}")?;
         streams.out.flush()
     };
-    let mut code = exit::PASS;
+    let mut exit = Exit::Pass;
     // Run the simulations first: later steps need more memory and would distort the peak.
     let figures = simulation::benchmarks();
     let measured = figures.each_ref().map(|figure| figure.measure(args.seed, simulate, interrupt));
@@ -78,22 +77,22 @@ pub(crate) fn bench<S: Simulate>(
     }
     for mut measured in measured {
         if interrupt.asked() {
-            return Ok(exit::INCOMPLETE);
+            return Ok(Exit::Incomplete);
         }
         measured.measure_engine(simulate, interrupt);
         if interrupt.asked() {
-            return Ok(exit::INCOMPLETE);
+            return Ok(Exit::Incomplete);
         }
         // A benchmark fails only on an internal error. Other verdicts are left to `ferret run`.
         if measured.failed() {
-            code = exit::INTERNAL;
+            exit = Exit::Internal;
         }
         print_row(if human { measured.row() } else { measured.json().to_string() })?;
     }
     let jobs = simulation::two_jobs(args.seed, simulate, interrupt);
     // The timing of an interrupted run is meaningless.
     if interrupt.asked() {
-        return Ok(exit::INCOMPLETE);
+        return Ok(Exit::Incomplete);
     }
     print_row(if human { jobs.row() } else { jobs.json().to_string() })?;
     if human {
@@ -101,10 +100,10 @@ pub(crate) fn bench<S: Simulate>(
     }
     for operations in checker::OPERATIONS {
         if interrupt.asked() {
-            return Ok(exit::INCOMPLETE);
+            return Ok(Exit::Incomplete);
         }
         let measurement = checker::measure(operations);
         print_row(if human { measurement.row() } else { measurement.json().to_string() })?;
     }
-    Ok(code)
+    Ok(exit)
 }

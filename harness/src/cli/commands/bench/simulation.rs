@@ -5,9 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use ferret_engine::RunOptions;
 use ferret_model::{ClientKind, Scenario};
 use ferret_reports::{RunRecord, Verdict, grouped};
-use ferret_run::{Bare, RunOptions, progress::Progress};
+use ferret_run::Bare;
 use serde_json::{Value, json};
 
 use crate::cli::{
@@ -15,14 +16,22 @@ use crate::cli::{
     runner::{
         interrupt::Interrupt,
         run_thread::simulate_on_new_thread,
-        simulate::{Simulate, Simulated},
+        simulate::{RunRequest, Simulate, Simulated},
     },
     terminal::outcome::verdict_name,
 };
 
-const SAMPLE: (&str, &str) = ("scenarios/bench/sample.toml", include_str!("../../../../scenarios/bench/sample.toml"));
-const SPARSE: (&str, &str) = ("scenarios/bench/sparse.toml", include_str!("../../../../scenarios/bench/sparse.toml"));
-const IDLE: (&str, &str) = ("scenarios/bench/idle.toml", include_str!("../../../../scenarios/bench/idle.toml"));
+struct ScenarioFile {
+    path: &'static str,
+    text: &'static str,
+}
+
+const SAMPLE: ScenarioFile =
+    ScenarioFile { path: "scenarios/bench/sample.toml", text: include_str!("../../../../scenarios/bench/sample.toml") };
+const SPARSE: ScenarioFile =
+    ScenarioFile { path: "scenarios/bench/sparse.toml", text: include_str!("../../../../scenarios/bench/sparse.toml") };
+const IDLE: ScenarioFile =
+    ScenarioFile { path: "scenarios/bench/idle.toml", text: include_str!("../../../../scenarios/bench/idle.toml") };
 
 /// A simulation benchmark: a named scenario and the client library to run it with.
 pub(crate) struct Benchmark {
@@ -42,8 +51,8 @@ pub(crate) fn benchmarks() -> [Benchmark; 4] {
     ]
 }
 
-fn parse_scenario((path, text): (&str, &str)) -> Scenario {
-    Scenario::parse(path, text).expect("the scenarios of the tree are valid")
+fn parse_scenario(file: ScenarioFile) -> Scenario {
+    Scenario::parse(file.path, file.text).expect("the scenarios of the tree are valid")
 }
 
 /// The result of running a benchmark with one seed.
@@ -68,8 +77,8 @@ impl Benchmark {
         simulate: &S,
         interrupt: &Interrupt,
     ) -> Simulated<S::Event> {
-        let request = RunOptions { client: Some(self.client), record_trace, ..RunOptions::default() };
-        simulate_on_new_thread(simulate, &self.scenario, seed, &request, interrupt, &Progress::default()).0
+        let options = RunOptions { client: Some(self.client), record_trace, ..RunOptions::default() };
+        simulate_on_new_thread(simulate, RunRequest { scenario: &self.scenario, seed, options }, interrupt)
     }
 }
 
@@ -85,7 +94,7 @@ impl Measurement<'_> {
     /// clients.
     pub(crate) fn measure_engine<S: Simulate>(&mut self, simulate: &S, interrupt: &Interrupt) {
         let run = self.figure.run(self.record.seed, true, simulate, interrupt);
-        self.bare = simulate.bare(&self.figure.scenario, &run);
+        self.bare = simulate.bare(&self.figure.scenario, run);
     }
 
     pub(crate) fn failed(&self) -> bool {

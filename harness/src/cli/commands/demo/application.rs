@@ -4,15 +4,18 @@ use ferret_model::Scenario;
 use ferret_reports::Verdict;
 
 use super::{Demo, DemoError, Show, path_to_string};
-use crate::cli::{files::writing::write_file, runner::simulation};
+use crate::cli::{
+    files::writing::write_file,
+    runner::{simulation, simulation::CannotSimulate},
+};
 
 const SCENARIO: &str = include_str!("../../../../scenarios/services/demo/shop.toml");
 const SHOP: &str = include_str!("../../../../scenarios/services/demo/shop.py");
 const CLIENT: &str = include_str!("../../../../scenarios/services/demo/amqp.py");
 
-/// Returns a message if this machine lacks Python or virtual time.
-pub(super) fn refusal() -> Option<String> {
-    simulation::refusal(&Scenario::parse("shop.toml", SCENARIO).expect("the demo's scenario is valid"))
+/// Fails if this machine lacks Python or virtual time.
+pub(super) fn check_support() -> Result<(), CannotSimulate> {
+    simulation::check_support(&Scenario::parse("shop.toml", SCENARIO).expect("the demo's scenario is valid"))
 }
 
 impl Demo<'_, '_> {

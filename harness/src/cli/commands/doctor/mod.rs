@@ -8,7 +8,8 @@ use clap::{Args, ValueEnum};
 use serde::Serialize;
 
 use crate::cli::{
-    exit,
+    error::CommandResult,
+    exit_status::Exit,
     files::build_id,
     terminal::{
         streams::{MessageFormat, Streams},
@@ -80,7 +81,7 @@ enum Diagnosis {
     },
 }
 
-pub(crate) fn doctor(args: &DoctorArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn doctor(args: &DoctorArgs, streams: &mut Streams<'_>) -> CommandResult {
     if args.message_format == MessageFormat::Human {
         writeln!(streams.out, "{} on {}\n", build_id::version(), std::env::consts::ARCH)?;
     }
@@ -90,7 +91,7 @@ pub(crate) fn doctor(args: &DoctorArgs, streams: &mut Streams<'_>) -> io::Result
         match args.message_format {
             MessageFormat::Human => print(feature, &diagnosis, streams)?,
             MessageFormat::Json => {
-                let mut object = serde_json::to_value(&diagnosis)?;
+                let mut object = serde_json::to_value(&diagnosis).map_err(io::Error::from)?;
                 object["feature"] = feature.name().into();
                 writeln!(streams.out, "{object}")?;
             }
@@ -101,10 +102,10 @@ pub(crate) fn doctor(args: &DoctorArgs, streams: &mut Streams<'_>) -> io::Result
         }
     }
     if missing.is_empty() {
-        return Ok(exit::PASS);
+        return Ok(Exit::Pass);
     }
     writeln!(streams.err, "{} required, but not ok: {}", streams.err_style.bad("error:"), missing.join(", "))?;
-    Ok(exit::USAGE)
+    Ok(Exit::Usage)
 }
 
 fn print(feature: Feature, diagnosis: &Diagnosis, streams: &mut Streams<'_>) -> io::Result<()> {

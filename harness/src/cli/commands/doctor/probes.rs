@@ -17,7 +17,16 @@ export RABBITMQ_HOME=~/rabbitmq/lib/rabbitmq";
 const CORRECT_HOME: &str = "set RABBITMQ_HOME to the folder that contains sbin/rabbitmq-server, or unset it";
 
 /// Why a feature is unavailable, and the remedy.
-type Failure = (String, &'static str);
+struct Failure {
+    detail: String,
+    remedy: &'static str,
+}
+
+impl Failure {
+    fn new(detail: impl ToString, remedy: &'static str) -> Self {
+        Self { detail: detail.to_string(), remedy }
+    }
+}
 
 pub(super) fn diagnose(feature: Feature) -> Diagnosis {
     let result = match feature {
@@ -28,7 +37,7 @@ pub(super) fn diagnose(feature: Feature) -> Diagnosis {
         Feature::Rabbitmq => rabbitmq(),
         Feature::Python => python(),
     };
-    result.unwrap_or_else(|(detail, remedy)| Diagnosis::Unavailable { detail, remedy })
+    result.unwrap_or_else(|Failure { detail, remedy }| Diagnosis::Unavailable { detail, remedy })
 }
 
 fn ok(detail: &str) -> Diagnosis {
@@ -37,13 +46,15 @@ fn ok(detail: &str) -> Diagnosis {
 
 fn temporary_folder() -> Result<(), Failure> {
     let remedy = "set TMPDIR to a folder that you can write to";
-    tempfile::tempdir().map(drop).map_err(|error| (format!("cannot create a temporary folder: {error}"), remedy))
+    tempfile::tempdir()
+        .map(drop)
+        .map_err(|error| Failure::new(format!("cannot create a temporary folder: {error}"), remedy))
 }
 
 fn simulation() -> Result<Diagnosis, Failure> {
     let remedy = "use a build that is linked dynamically with glibc, such as the tarball";
     ferret_sim::run_isolated(0, || ok("the simulator controls its clocks and randomness"))
-        .map_err(|error| (error.to_string(), remedy))
+        .map_err(|error| Failure::new(error, remedy))
 }
 
 fn virtual_time() -> Result<Diagnosis, Failure> {
@@ -54,7 +65,7 @@ fn virtual_time() -> Result<Diagnosis, Failure> {
     } else {
         "use an x86-64 machine, or test your processes in real time with `ferret live`"
     };
-    let caveats = ferret_bridge::probe().map_err(|why| (why, remedy))?;
+    let caveats = ferret_bridge::internal::probe().map_err(|why| Failure::new(why, remedy))?;
     if caveats.is_empty() {
         return Ok(ok("a program slept for an hour of virtual time"));
     }
@@ -69,7 +80,7 @@ fn loopback() -> Result<Diagnosis, Failure> {
     temporary_folder()?;
     let connected = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|port| TcpStream::connect(port.local_addr()?));
     let remedy = "enable the loopback interface: ip link set lo up";
-    connected.map_err(|error| (format!("cannot use a port of 127.0.0.1: {error}"), remedy))?;
+    connected.map_err(|error| Failure::new(format!("cannot use a port of 127.0.0.1: {error}"), remedy))?;
     Ok(ok("ports of 127.0.0.1 accept connections, and Warren is built in"))
 }
 
@@ -77,7 +88,7 @@ fn preload() -> Result<Diagnosis, Failure> {
     temporary_folder()?;
     let remedy = "use 64-bit Linux with glibc, with /proc mounted and memfd_create allowed. `ferret run` simulates these \
                   faults without the library";
-    probe::preload_library().map_err(|why| (why, remedy))?;
+    probe::preload_library().map_err(|why| Failure::new(why, remedy))?;
     Ok(ok("the library for disk and clock faults changed a program's clock"))
 }
 
@@ -87,12 +98,12 @@ fn rabbitmq() -> Result<Diagnosis, Failure> {
         .map(|home| format!("RABBITMQ_HOME is {}, which has no rabbitmq-server", home.display()));
     let Some(server) = ferret_live::rabbitmq_installed() else {
         return Err(match wrong_home {
-            Some(why) => (why, CORRECT_HOME),
-            None => ("no rabbitmq-server is in RABBITMQ_HOME, PATH or /usr/lib/rabbitmq".to_owned(), INSTALL_RABBITMQ),
+            Some(why) => Failure::new(why, CORRECT_HOME),
+            None => Failure::new("no rabbitmq-server is in RABBITMQ_HOME, PATH or /usr/lib/rabbitmq", INSTALL_RABBITMQ),
         });
     };
     if !server.metadata().is_ok_and(|file| file.permissions().mode() & 0o111 != 0) {
-        return Err((format!("{} is not executable", server.display()), INSTALL_RABBITMQ));
+        return Err(Failure::new(format!("{} is not executable", server.display()), INSTALL_RABBITMQ));
     }
     let Some(version) = probe::rabbitmq_version(&server) else {
         return Ok(Diagnosis::Limited {
@@ -101,7 +112,8 @@ fn rabbitmq() -> Result<Diagnosis, Failure> {
         });
     };
     let found = format!("found RabbitMQ {version} at {}", server.display());
-    let erlang = probe::erlang_release(&server).map_err(|why| (format!("{found}, but {why}"), INSTALL_RABBITMQ))?;
+    let erlang =
+        probe::erlang_release(&server).map_err(|why| Failure::new(format!("{found}, but {why}"), INSTALL_RABBITMQ))?;
     let detail = format!("{found}, with Erlang/OTP {erlang} (no node was started)");
     Ok(match wrong_home {
         Some(why) => Diagnosis::Limited { detail: format!("{why}; {detail}"), remedy: CORRECT_HOME },
@@ -120,7 +132,9 @@ fn python() -> Result<Diagnosis, Failure> {
         python.args(["-c", &format!("import sys; sys.path = [p for p in sys.path if p]; {code}")]);
         probe::output_of(python)
     };
-    let python = evaluate("print(sys.version.split()[0])").map_err(|why| (why, "install Python 3 and pika"))?;
-    let pika = evaluate("import pika; print(pika.__version__)").map_err(|why| (why, "python3 -m pip install pika"))?;
+    let python =
+        evaluate("print(sys.version.split()[0])").map_err(|why| Failure::new(why, "install Python 3 and pika"))?;
+    let pika = evaluate("import pika; print(pika.__version__)")
+        .map_err(|why| Failure::new(why, "python3 -m pip install pika"))?;
     Ok(ok(&format!("Python {python} with pika {pika}")))
 }

@@ -1,6 +1,6 @@
 //! Loads the scenarios of a policy's `[[live]]` and `[[explore]]` entries, and checks that they can run here.
 
-use std::{io, path::Path};
+use std::path::Path;
 
 use ferret_app::CodeVersion;
 use ferret_live::{Broker, Commands};
@@ -20,11 +20,12 @@ use serde_json::json;
 use crate::cli::{
     commands::{
         gate::inputs::{ErrorOutput, validate},
-        live::broker_arg::BrokerArg,
+        live::{broker_arg::BrokerArg, brokers::BrokerError},
     },
-    exit,
+    error::{CommandError, print_error},
     files::{layout::folder_names, paths::Selection},
-    terminal::{escape::Shown, refusal::refuse, streams::Streams},
+    runner::simulation,
+    terminal::{escape::Shown, streams::Streams},
 };
 
 /// One scenario of an entry.
@@ -37,14 +38,13 @@ pub(crate) struct Task<'a> {
     pub(super) code: Option<CodeVersion>,
 }
 
-/// Loads the entries' scenarios, and names them apart from the `simulated` ones. Returns an exit code if any is
-/// invalid.
+/// Loads the entries' scenarios, and names them apart from the `simulated` ones. Fails if any is invalid.
 pub(crate) fn load<'a>(
     entries: &'a [Entry],
     simulated: &[Scenario],
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
-) -> io::Result<Result<Vec<Task<'a>>, u8>> {
+) -> Result<Vec<Task<'a>>, CommandError> {
     let mut tasks = Vec::new();
     for entry in entries {
         let selection = match &entry.mode {
@@ -63,29 +63,29 @@ pub(crate) fn load<'a>(
             code: CodeVersion::of(&scenario, command),
             scenario,
         };
-        match validate(selection, error_output, streams)? {
-            Ok(selection) => tasks.extend(selection.scenarios.into_iter().map(task)),
-            Err(code) => return Ok(Err(code)),
-        }
+        tasks.extend(validate(selection, error_output, streams)?.scenarios.into_iter().map(task));
     }
     let names = simulated.iter().map(|scenario| &scenario.name).chain(tasks.iter().map(|task| &task.name));
     let unique = folder_names(&names.map(String::as_str).collect::<Vec<_>>()).split_off(simulated.len());
     tasks.iter_mut().zip(unique).for_each(|(task, name)| task.name = name);
-    Ok(Ok(tasks))
+    Ok(tasks)
 }
 
-/// Returns the broker of each task. If any task cannot run in full, reports why and returns an exit code.
+/// Returns the broker of each task. If any task cannot run in full, reports why and fails.
 pub(crate) fn brokers(
     policy: &Policy,
     tasks: &[Task<'_>],
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
-) -> io::Result<Result<Vec<Broker>, u8>> {
+) -> Result<Vec<Broker>, CommandError> {
     let mut brokers = Vec::new();
     let mut errors = Vec::new();
     for task in tasks {
-        let broker = broker_arg(task.entry).broker(Commands::default(), None)?;
-        let obstacles = broker.as_ref().map_or_else(|why| vec![why.clone()], |broker| task.obstacles(broker));
+        let broker = match broker_arg(task.entry).broker(Commands::default(), None) {
+            Err(BrokerError::Io(error)) => return Err(error.into()),
+            broker => broker,
+        };
+        let obstacles = broker.as_ref().map_or_else(|why| vec![why.to_string()], |broker| task.obstacles(broker));
         errors.extend(obstacles.into_iter().map(|message| FileError {
             file: policy.path.clone(),
             line: task.entry.line,
@@ -98,9 +98,9 @@ pub(crate) fn brokers(
     error_output.annotate(&errors, streams)?;
     for FileError { file, line, message, .. } in &errors {
         let why = format!("{}:{line}: {}", file.shown(), escape_line(message));
-        refuse(&why, exit::INVALID_SCENARIO, error_output.format, streams)?;
+        print_error(&why, error_output.format, streams)?;
     }
-    Ok(if errors.is_empty() { Ok(brokers) } else { Err(exit::INVALID_SCENARIO) })
+    if errors.is_empty() { Ok(brokers) } else { Err(CommandError::InvalidInput) }
 }
 
 fn broker_arg(entry: &Entry) -> BrokerArg {
@@ -166,7 +166,7 @@ impl Task<'_> {
     /// An exploration uses virtual time where it can.
     pub(super) fn is_simulated(&self) -> bool {
         matches!(self.entry.mode, Mode::Explore { live: false, .. })
-            && crate::cli::runner::simulation::refusal(&self.scenario).is_none()
+            && simulation::check_support(&self.scenario).is_ok()
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 
 use ferret_app::CodeVersion;
 use ferret_model::Scenario;
-use ferret_reports::{SweepRecord, SweptScenario};
+use ferret_reports::SweptScenario;
 use ferret_search::{
     gate::{
         Policy,
@@ -20,13 +20,12 @@ use warren_types::text::quoted;
 
 use super::{entries::Task, unit_files};
 use crate::cli::{
-    commands::merge::{
-        StoredRuns, {self},
-    },
     files::{
         artifacts::{Artifacts, update_record},
         build_id,
         layout::folder_names,
+        stored_runs,
+        stored_runs::{StoredRuns, StoredRunsError},
         writing::{copy_for_folder, write_file},
     },
     runner::{
@@ -38,36 +37,15 @@ use crate::cli::{
     terminal::escape::Shown,
 };
 
-/// The `ferret run` options that do not change the behaviour of a run.
-const NEUTRAL_OPTIONS: [&str; 2] = ["", "--verify-determinism"];
-
-/// Returns an error if the runs in `folder` used options that override their scenarios.
-pub(crate) fn check_no_overrides(folder: &Path, sweep: &SweepRecord) -> Result<(), String> {
-    if NEUTRAL_OPTIONS.contains(&sweep.request.as_str()) {
-        return Ok(());
-    }
-    let folder = folder.shown();
-    let options = &sweep.request;
-    Err(format!(
-        "the runs in {folder} were made with {options}, but gates and baselines need simulated runs of the \
-         unmodified scenarios: repeat them with plain `ferret run`"
-    ))
-}
-
 /// Loads the runs for `--from`. Returns an error if they cannot be evaluated against `policy`.
-pub(super) fn load_existing_runs(from: &Path, policy: &Policy) -> Result<StoredRuns, String> {
-    let stored = merge::read_complete(from)?;
-    let sweep = &stored.sweep;
-    let folder = from.shown();
-    check_no_overrides(from, sweep)?;
+pub(super) fn load_existing_runs(from: &Path, policy: &Policy) -> Result<StoredRuns, StoredRunsError> {
+    let stored = stored_runs::read_complete(from)?;
+    stored_runs::check_no_overrides(from, &stored.sweep)?;
     // The planted bugs run on this build, so catching them proves nothing about runs from another build.
-    let current_build = build_id::build_label();
-    if !policy.planted.is_empty() && (sweep.build != current_build || current_build.ends_with("unknown")) {
-        let made = &sweep.build;
-        return Err(format!(
-            "the runs in {folder} were made by {made}, but the planted bugs would run on {current_build}: use the \
-             program that made the runs"
-        ));
+    let current = build_id::build_label();
+    let is_same_build = stored.sweep.build == current && !current.ends_with("unknown");
+    if !policy.planted.is_empty() && !is_same_build {
+        return Err(StoredRunsError::OtherBuild { folder: from.to_owned(), made: stored.sweep.build, current });
     }
     Ok(stored)
 }
@@ -128,7 +106,7 @@ pub(super) fn import_runs(sweep: &Sweep<'_>, stored: StoredRuns, from: &Path, ar
         };
         artifacts.code().insert(&folders[scenario], applications.get(folder_of(index)).cloned());
         let to = artifacts.run_folder(&folders[scenario], planned.seed);
-        artifacts.record_write(merge::copy_run(&from.join(&earlier.runs[index].folder), &to));
+        artifacts.record_write(stored_runs::copy_run(&from.join(&earlier.runs[index].folder), &to));
         records.push(made[index].clone());
         present.push(*planned);
     }

@@ -8,21 +8,23 @@ use std::{
 
 use ferret_model::Problem;
 use ferret_reports::{FileError, render_file_errors};
-use ferret_search::gate::{Baseline, Policy, entry::Entry};
+use ferret_search::{
+    gate::{Baseline, Policy, entry::Entry},
+    internal::{BaselineError, parse_baseline},
+};
 use ferret_text::workflow::write_own_commands;
 use serde_json::json;
 
 use crate::cli::{
-    exit,
+    error::CommandError,
     files::{
-        paths::{Selection, no_match_message},
+        paths::{NoMatch, Selection},
         reading::read_text,
     },
     terminal::{
         escape::Shown,
-        invalid::{NOTHING_FOUND, problem_messages, report_invalid_as},
+        invalid::{problem_messages, report_invalid_as},
         problem::render_problem,
-        refusal::refuse,
         streams::{MessageFormat, Streams},
     },
 };
@@ -36,17 +38,20 @@ pub(crate) struct ErrorOutput {
 }
 
 impl ErrorOutput {
+    /// Reports errors only on standard error.
+    pub(crate) const PLAIN: Self = Self { format: MessageFormat::Human, annotate: false };
+
     pub(super) fn annotate(self, errors: &[FileError], streams: &mut Streams<'_>) -> io::Result<()> {
         if self.annotate { write_own_commands(streams.out, &render_file_errors(errors)) } else { Ok(()) }
     }
 }
 
-/// Reads and validates a policy. On failure, reports the errors and returns the exit code.
+/// Reads and validates a policy. On failure, also prints the errors.
 pub(crate) fn read_policy(
     path: &Path,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
-) -> io::Result<Result<(Policy, Vec<Entry>), u8>> {
+) -> Result<(Policy, Vec<Entry>), CommandError> {
     let text = match read_text(path) {
         Ok(text) => text,
         Err(error) => {
@@ -57,11 +62,11 @@ pub(crate) fn read_policy(
                 let object = json!({ "policy": path.shown(), "verdict": "unreadable", "explanation": why });
                 writeln!(streams.out, "{object}")?;
             }
-            return Ok(Err(exit::INVALID_SCENARIO));
+            return Err(CommandError::InvalidInput);
         }
     };
     match Policy::parse_with_entries(&path.to_string_lossy(), &text) {
-        Ok(policy) => Ok(Ok(policy)),
+        Ok(policy) => Ok(policy),
         Err(problems) => {
             for problem in &problems {
                 writeln!(streams.err, "{}", render_problem(problem, streams.err_style))?;
@@ -72,69 +77,69 @@ pub(crate) fn read_policy(
                 let object = json!({ "policy": path.shown(), "verdict": "invalid", "problems": problems });
                 writeln!(streams.out, "{object}")?;
             }
-            Ok(Err(exit::INVALID_SCENARIO))
+            Err(CommandError::InvalidInput)
         }
     }
 }
 
-/// Reads and validates a baseline. On failure, reports the error and returns the exit code.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReadBaselineError {
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    #[error(transparent)]
+    Invalid(#[from] BaselineError),
+}
+
+/// Reads and validates a baseline.
 pub(crate) fn read_baseline(
     path: &Path,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
-) -> io::Result<Result<Baseline, u8>> {
-    let text = read_text(path).map_err(|error| error.to_string());
-    match text.and_then(|text| Baseline::parse(&text)) {
-        Ok(baseline) => Ok(Ok(baseline)),
-        Err(why) => {
-            let message = format!("{} is not a valid baseline: {why}", path.shown());
-            error_output.annotate(&[file_error("No baseline", path, &why)], streams)?;
-            refuse(&message, exit::INVALID_SCENARIO, error_output.format, streams).map(Err)
-        }
-    }
+) -> Result<Baseline, CommandError> {
+    let read = || Ok(parse_baseline(&read_text(path)?)?);
+    read().or_else(|error: ReadBaselineError| {
+        error_output.annotate(&[file_error("No baseline", path, &error.to_string())], streams)?;
+        Err(CommandError::InvalidBaseline { path: path.to_owned(), error })
+    })
 }
 
-/// Loads the policy's scenarios and applies its filter. Returns an exit code if any is invalid or none matches.
+/// Loads the policy's scenarios and applies its filter. Fails if any is invalid or none matches.
 pub(crate) fn select(
     policy: &Policy,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
-) -> io::Result<Result<Selection, u8>> {
+) -> Result<Selection, CommandError> {
     let paths = &policy.scenarios;
     if paths.is_empty() {
-        return Ok(Ok(Selection::default()));
+        return Ok(Selection::default());
     }
-    let mut selection = match select_all(paths, error_output, streams)? {
-        Ok(selection) => selection,
-        Err(code) => return Ok(Err(code)),
-    };
+    let mut selection = select_all(paths, error_output, streams)?;
     if let Some((text, filter)) = &policy.filter {
         selection.apply_filter(filter);
         if selection.is_empty() {
-            let why = no_match_message(text, paths);
-            return refuse(&why, exit::NOTHING_SELECTED, error_output.format, streams).map(Err);
+            return Err(NoMatch::new(text, paths).into());
         }
     }
-    Ok(Ok(selection))
+    Ok(selection)
 }
 
-/// Loads the scenarios at `paths`. Returns an exit code if any is invalid or none is found.
+/// Loads the scenarios at `paths`. Fails if any is invalid or none is found.
 pub(crate) fn select_all(
     paths: &[PathBuf],
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
-) -> io::Result<Result<Selection, u8>> {
+) -> Result<Selection, CommandError> {
     validate(Selection::read(paths), error_output, streams)
 }
 
-/// Reports an empty or invalid selection, and returns its exit code.
+/// Fails if the selection is empty or invalid, and prints the errors of invalid files.
 pub(super) fn validate(
     selection: Selection,
     error_output: ErrorOutput,
     streams: &mut Streams<'_>,
-) -> io::Result<Result<Selection, u8>> {
+) -> Result<Selection, CommandError> {
     if selection.is_empty() {
-        return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, error_output.format, streams).map(Err);
+        return Err(CommandError::NothingFound);
     }
     if !selection.is_valid() {
         report_invalid_as(&selection, error_output.format, streams)?;
@@ -145,9 +150,9 @@ pub(super) fn validate(
             selection.invalid.iter().flat_map(|(path, problems)| line_errors("Invalid scenario", path, problems)),
         );
         error_output.annotate(&errors, streams)?;
-        return Ok(Err(exit::INVALID_SCENARIO));
+        return Err(CommandError::InvalidInput);
     }
-    Ok(Ok(selection))
+    Ok(selection)
 }
 
 fn file_error(title: &str, path: &Path, message: &str) -> FileError {

@@ -14,7 +14,6 @@ use std::{
 
 use ferret_model::Scenario;
 use ferret_reports::RunRecord;
-use ferret_run::{RunOptions, progress::Progress};
 use ferret_search::{
     gate::{
         Baseline, Tolerance,
@@ -24,7 +23,10 @@ use ferret_search::{
 };
 
 use crate::cli::runner::{
-    interrupt::Interrupt, limits::Limits, run_thread::simulate_on_new_thread, simulate::Simulate,
+    interrupt::Interrupt,
+    limits::Limits,
+    run_thread::simulate_on_new_thread,
+    simulate::{RunRequest, Simulate},
     trial_runner::PanicSilencer,
 };
 
@@ -64,19 +66,22 @@ impl<S: Simulate> MoreSeeds<'_, S> {
             let comparison = compare_runs(baseline, &runs, tolerance);
             // One confirmed regression fails the gate, so no more seeds are needed.
             let decided = comparison.moves.iter().any(|one| one.regression);
-            let mut jobs: Vec<(&Scenario, u64)> = Vec::new();
+            let mut jobs: Vec<RunRequest<'_>> = Vec::new();
             for open in comparison.open.iter().filter(|_| !decided) {
                 let is_same_scenario = |name: &str, hash: &str| (name, hash) == (&open.scenario, &open.text_hash);
                 let mut scenarios = self.scenarios.iter();
                 let scenario = scenarios.find(|one| is_same_scenario(&one.name, &known.hash(&one.name, &one.text)));
-                let (Some(enough), Some(scenario)) = (open.seeds, scenario) else { continue };
+                let Some(scenario) = scenario else { continue };
+                let Some(enough) = open.seeds else { continue };
                 let seeds =
                     runs.iter().filter(|run| is_same_scenario(&run.scenario, &run.text_hash)).map(|run| run.seed);
                 let (count, last) = seeds.fold((0, 0), |(count, last), seed| (count + 1, last.max(seed)));
                 let before = made.entry(open.text_hash.clone()).or_default();
                 let round = (*before).max(FIRST_ROUND_SEEDS).min(enough.saturating_sub(count).max(FIRST_ROUND_SEEDS));
                 *before += round;
-                jobs.extend((1..=round as u64).filter_map(|next| Some((scenario, last.checked_add(next)?))));
+                jobs.extend(
+                    (1..=round as u64).filter_map(|next| Some(RunRequest::new(scenario, last.checked_add(next)?))),
+                );
             }
             let fresh = self.run(&jobs);
             if fresh.is_empty() {
@@ -89,7 +94,7 @@ impl<S: Simulate> MoreSeeds<'_, S> {
 
     /// Runs `jobs` in parallel and returns their records in order. Jobs that did not start within the budget are
     /// omitted.
-    fn run(&self, jobs: &[(&Scenario, u64)]) -> Vec<RunRecord> {
+    fn run(&self, jobs: &[RunRequest<'_>]) -> Vec<RunRecord> {
         let next = AtomicUsize::new(0);
         let done = Mutex::new(BTreeMap::new());
         thread::scope(|scope| {
@@ -97,11 +102,8 @@ impl<S: Simulate> MoreSeeds<'_, S> {
                 scope.spawn(|| {
                     while !self.interrupt.asked() && !self.limits.is_past_deadline() {
                         let index = next.fetch_add(1, Ordering::Relaxed);
-                        let Some((scenario, seed)) = jobs.get(index) else { break };
-                        let request = RunOptions::default();
-                        let progress = Progress::default();
-                        let (simulated, _) =
-                            simulate_on_new_thread(self.simulate, scenario, *seed, &request, self.interrupt, &progress);
+                        let Some(request) = jobs.get(index) else { break };
+                        let simulated = simulate_on_new_thread(self.simulate, *request, self.interrupt);
                         if !self.interrupt.asked() {
                             done.lock().expect("no holder panics").insert(index, slim(simulated.record));
                         }

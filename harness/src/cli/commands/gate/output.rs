@@ -4,13 +4,13 @@ use std::io;
 
 use ferret_reports::{GATE_VERSION, GateRecord, RunRecord, render_annotations};
 use ferret_search::{
-    explore::warning_examples,
     gate::{
         Policy,
         unit::{
             Unit, {self},
         },
     },
+    internal::warning_examples,
 };
 use ferret_text::{visible::escape_line, workflow::write_own_commands};
 use serde_json::json;
@@ -28,10 +28,11 @@ use crate::cli::{
 pub(super) fn print_verdict(
     args: &GateArgs,
     record: &GateRecord,
-    (simulated, units): (&SweepResult, &[Unit]),
+    simulated: &SweepResult,
+    units: &[Unit],
     streams: &mut Streams<'_>,
 ) -> io::Result<()> {
-    print_for_programs(args, record, (simulated, units), streams)?;
+    print_for_programs(args, record, simulated, units, streams)?;
     match args.message_format {
         MessageFormat::Json => writeln!(streams.out, "{}", json!({ "gate": record })),
         MessageFormat::Human => {
@@ -51,8 +52,10 @@ pub(super) fn print_verdict(
 
 pub(super) fn print_partition(
     args: &GateArgs,
-    (policy, sweep): (&Policy, &Sweep<'_>),
-    (simulated, units): (&SweepResult, &[Unit]),
+    policy: &Policy,
+    sweep: &Sweep<'_>,
+    simulated: &SweepResult,
+    units: &[Unit],
     streams: &mut Streams<'_>,
 ) -> io::Result<()> {
     let own: Vec<Unit> = unit_files::in_partition(&simulated.record, units).cloned().collect();
@@ -66,7 +69,7 @@ pub(super) fn print_partition(
         moves: Vec::new(),
         results_hash: simulated.record.results_hash.clone(),
     };
-    print_for_programs(args, &record, (simulated, &own), streams)?;
+    print_for_programs(args, &record, simulated, &own, streams)?;
     if args.message_format == MessageFormat::Json {
         return Ok(());
     }
@@ -85,7 +88,8 @@ pub(super) fn print_partition(
 fn print_for_programs(
     args: &GateArgs,
     record: &GateRecord,
-    (simulated, units): (&SweepResult, &[Unit]),
+    simulated: &SweepResult,
+    units: &[Unit],
     streams: &mut Streams<'_>,
 ) -> io::Result<()> {
     if args.annotate == Some(Annotate::Github) {

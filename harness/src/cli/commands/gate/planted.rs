@@ -10,9 +10,9 @@ use std::{
     thread,
 };
 
+use ferret_engine::RunOptions;
 use ferret_model::Scenario;
 use ferret_reports::Stopped;
-use ferret_run::RunOptions;
 use ferret_search::{
     gate::{
         judge::{
@@ -25,8 +25,14 @@ use ferret_search::{
 
 use crate::cli::{
     runner::{
-        determinism, interrupt::Interrupt, limits::Limits, pool::TICK, reporter::HEARTBEAT, simulate::Simulate,
-        ticker::Ticker, trial_runner::PanicSilencer,
+        determinism,
+        interrupt::Interrupt,
+        limits::Limits,
+        pool::TICK,
+        reporter::HEARTBEAT,
+        simulate::{RunRequest, Simulate},
+        ticker::Ticker,
+        trial_runner::PanicSilencer,
     },
     terminal::{escape::CLEAR_LINE, streams::Streams},
 };
@@ -49,7 +55,8 @@ struct HuntContext<'a> {
 pub(crate) fn hunt_all<S: Simulate>(
     bugs: &[HuntTarget<'_>],
     simulate: &S,
-    (interrupt, limits): (&Interrupt, &Limits),
+    interrupt: &Interrupt,
+    limits: &Limits,
     workers: usize,
     streams: &mut Streams<'_>,
 ) -> Vec<PlantedBugResult> {
@@ -112,8 +119,10 @@ fn hunt_bug<S: Simulate>(bug: &HuntTarget<'_>, simulate: &S, context: &HuntConte
                 result.stopped = Some(if interrupted { Stopped::Interrupt } else { Stopped::Budget });
                 return result;
             }
-            let request = RunOptions { sabotage: Some(bug.planted.bug), ..RunOptions::default() };
-            let record = determinism::simulate_with_bug(simulate, scenario, seed, &request, context.interrupt).0;
+            let options = RunOptions { sabotage: Some(bug.planted.bug), ..RunOptions::default() };
+            let record =
+                determinism::simulate_with_bug(simulate, RunRequest { scenario, seed, options }, context.interrupt)
+                    .record;
             result.runs += 1;
             context.runs.fetch_add(1, Ordering::Relaxed);
             let Some(catch) = hunt::catch(&record) else { continue };

@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::cli::{
-    commands::merge::copy_run,
     files::{
         artifacts::{Artifacts, update_record},
         code_versions::CodeVersions,
         layout::seed_folder,
+        stored_runs::copy_run,
     },
     runner::sometimes,
 };

@@ -33,7 +33,7 @@ use crate::cli::{
         simulate::Simulate,
         sweep::Sweep,
         ticker::Ticker,
-        trials::{Backend, Trial, Trials, simulator},
+        trials::{Backend, Outcome, Trial, Trials, simulator},
     },
     terminal::{
         escape::CLEAR_LINE,
@@ -60,23 +60,25 @@ impl<S: Simulate> UnitRunner<'_, S> {
     /// Runs the units of `task` that are in this partition, and stores their results in `units`.
     pub(super) fn run(
         &self,
-        (task, broker): (&Task<'_>, &Broker),
+        task: &Task<'_>,
+        broker: &Broker,
         units: &mut [Unit],
         streams: &mut Streams<'_>,
     ) -> io::Result<()> {
         let placed = (self.sweep.plan.len()..).zip(units);
         let held = placed.filter(|(place, _)| self.sweep.slice.is_none_or(|slice| slice.holds(*place)));
         let mut units: Vec<&mut Unit> = held.map(|(_, unit)| unit).filter(|unit| unit.name == task.name).collect();
-        if units.is_empty() || self.interrupt.asked() || self.is_spent() {
+        let must_stop = || self.interrupt.asked() || self.is_spent();
+        if units.is_empty() || must_stop() {
             return Ok(());
         }
         match &task.entry.mode {
-            Mode::Live { command, .. } => self.run_live((task, broker), command, &mut units, streams),
+            Mode::Live { command, .. } => self.run_live(task, broker, command, &mut units, streams),
             Mode::Explore { depth, budget, .. } => {
                 let simulator = simulator(self.simulate, self.interrupt);
                 let backend =
                     if task.is_simulated() { Backend::Simulation(&*simulator) } else { Backend::Live(broker) };
-                self.explore((task, backend), (*depth, *budget), units[0], streams)?;
+                self.explore(task, backend, *depth, *budget, units[0], streams)?;
             }
         }
         streams.out.flush()
@@ -84,7 +86,8 @@ impl<S: Simulate> UnitRunner<'_, S> {
 
     fn run_live(
         &self,
-        (task, broker): (&Task<'_>, &Broker),
+        task: &Task<'_>,
+        broker: &Broker,
         command: &[String],
         units: &mut [&mut Unit],
         streams: &mut Streams<'_>,
@@ -103,7 +106,7 @@ impl<S: Simulate> UnitRunner<'_, S> {
         let workers = task.entry.jobs.map_or(1, NonZeroUsize::get);
         let is_spent = || self.is_spent();
         let trials = Trials { app: (!words.is_empty()).then_some(&app), ..self.trials(workers, &is_spent) };
-        let result = trials.run(&runs, |index, (run, _)| {
+        let result = trials.run(&runs, |index, Outcome { record: run, .. }| {
             self.count(self.sweep.limits.is_failure(run));
             self.print_run(run, &runs[index].folder, streams);
             units[index].state = UnitState::Ran;
@@ -118,8 +121,10 @@ impl<S: Simulate> UnitRunner<'_, S> {
 
     fn explore(
         &self,
-        (task, backend): (&Task<'_>, Backend<'_>),
-        (depth, budget): (u8, Option<Duration>),
+        task: &Task<'_>,
+        backend: Backend<'_>,
+        depth: u8,
+        budget: Option<Duration>,
         unit: &mut Unit,
         streams: &mut Streams<'_>,
     ) -> io::Result<()> {

@@ -24,7 +24,7 @@ pub(crate) fn table(caught: &[HuntResult], control: &ControlSummary, seeds: u64)
         }
     }
     let missed = caught.iter().filter(|hunted| hunted.catch.is_none()).count();
-    let (median, worst) = median_and_max_cpu(caught);
+    let CpuSeconds { median, worst } = CpuSeconds::of(caught);
     let _ = write!(
         text,
         "\n{} of {} caught within {seeds} seeds; {median:.1} s of processor time each in the median, {worst:.1} s at \
@@ -67,12 +67,19 @@ fn row(bug: Sabotage, hunted: &HuntResult) -> String {
     format!("| `{}`: {sentence} | {by} | {seeds} | {cpu_seconds:.1} s | {virtual_seconds:.0} s |", bug.name())
 }
 
-/// Returns the median and the maximum CPU time per bug, in seconds.
-pub(crate) fn median_and_max_cpu(caught: &[HuntResult]) -> (f64, f64) {
-    let mut costs: Vec<f64> = caught.iter().map(|one| one.cpu_seconds).collect();
-    costs.sort_by(f64::total_cmp);
-    let median = costs.get(costs.len() / 2).copied().unwrap_or_default();
-    (median, costs.last().copied().unwrap_or_default())
+/// The CPU time that the hunt for one bug took.
+pub(crate) struct CpuSeconds {
+    pub(crate) median: f64,
+    pub(crate) worst: f64,
+}
+
+impl CpuSeconds {
+    pub(crate) fn of(caught: &[HuntResult]) -> Self {
+        let mut costs: Vec<f64> = caught.iter().map(|one| one.cpu_seconds).collect();
+        costs.sort_by(f64::total_cmp);
+        let median = costs.get(costs.len() / 2).copied().unwrap_or_default();
+        Self { median, worst: costs.last().copied().unwrap_or_default() }
+    }
 }
 
 /// Checks that the file at `path` contains the table markers.

@@ -14,7 +14,7 @@ use super::{
     broker_arg::BrokerArg,
     masked::{Masked, scenario_path},
 };
-use crate::cli::commands::options::budget_parser;
+use crate::cli::{commands::options::budget_parser, error::argument::ArgumentError};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -148,18 +148,13 @@ pub(crate) struct LiveArgs {
 
 /// Parses an `--env` value: `NAME`, or `NAME=SOURCE`, where `SOURCE` is a variable that Ferret sets, such as
 /// `AMQP_HOST`.
-fn parse_env_alias(text: &str) -> Result<String, String> {
+fn parse_env_alias(text: &str) -> Result<String, ArgumentError> {
     let masked = mask_passwords(text);
     let (name, of) = masked.split_once('=').unwrap_or((&masked, VARIABLES[0]));
     match (name, VARIABLES.contains(&of)) {
-        ("", _) => Err("the variable has no name".to_owned()),
-        _ if name.contains(char::is_whitespace) => {
-            Err(format!("`{name}` is not a valid variable name: it contains a space"))
-        }
+        ("", _) => Err(ArgumentError::UnnamedVariable),
+        _ if name.contains(char::is_whitespace) => Err(ArgumentError::VariableWithSpace(name.to_owned())),
         (_, true) => Ok(masked.clone()),
-        (_, false) => Err(format!(
-            "`{of}` is not one of {}. Set other variables in the shell: {name}=… ferret live …",
-            VARIABLES.join(", ")
-        )),
+        (_, false) => Err(ArgumentError::UnknownVariable { name: name.to_owned(), value: of.to_owned() }),
     }
 }

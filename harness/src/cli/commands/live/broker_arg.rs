@@ -4,6 +4,8 @@ use std::fmt;
 
 use ferret_live::NodeEndpoint;
 
+use crate::cli::error::argument::ArgumentError;
+
 /// The value of `--broker`.
 #[derive(Clone, Debug)]
 pub(in crate::cli::commands) enum BrokerArg {
@@ -13,16 +15,17 @@ pub(in crate::cli::commands) enum BrokerArg {
 }
 
 impl std::str::FromStr for BrokerArg {
-    type Err = String;
+    type Err = ArgumentError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ArgumentError> {
         match text {
             "warren" => Ok(Self::Warren),
             "rabbitmq" => Ok(Self::RabbitMq),
             urls if urls.contains("://") => {
-                urls.split(',').map(str::parse).collect::<Result<_, _>>().map(Self::Existing)
+                let endpoints = urls.split(',').map(str::parse::<NodeEndpoint>).collect::<Result<_, _>>();
+                endpoints.map(Self::Existing).map_err(|error| ArgumentError::BrokerUrl(error.into()))
             }
-            _ => Err("write `warren`, `rabbitmq`, or an AMQP URL for each node, with commas between them".to_owned()),
+            _ => Err(ArgumentError::UnknownBroker),
         }
     }
 }

@@ -9,40 +9,71 @@ use warren_types::text::quoted;
 use super::{arguments::LiveArgs, broker_arg::BrokerArg};
 use crate::cli::terminal::escape::Shown;
 
+/// Why a broker cannot be tested with these options or scenarios.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BrokerError {
+    #[error(
+        "no rabbitmq-server is installed here: install the package `rabbitmq-server`, or set RABBITMQ_HOME to \
+         RabbitMQ's folder"
+    )]
+    RabbitMqNotInstalled,
+    #[error("`{scenario}` is for {nodes} nodes, and --broker names {urls}: give one URL for each")]
+    NodeCount { scenario: String, nodes: u64, urls: usize },
+    #[error("--from is for one broker whose nodes Ferret starts")]
+    CannotUpgrade,
+    #[error("`{0}` restarts no node, so none would be upgraded: add a step such as rolling-restart")]
+    NoRestart(String),
+    #[error("{path} begins with Warren {release}: name a `ferret` of that build by --from PROGRAM")]
+    NeedsOlderProgram { path: String, release: String },
+    #[error("--api needs exactly one running cluster: name it with --broker URL,URL,URL")]
+    ApiWithoutCluster,
+    #[error(transparent)]
+    Api(Box<dyn std::error::Error>),
+    #[error("not possible with this broker:\n{}\nRemove these, or add --skip-impossible", .0.join("\n"))]
+    UnsupportedSteps(Vec<String>),
+    /// The scenario needs a feature that this version of the broker lacks.
+    #[error("{0}")]
+    MissingFeature(String),
+    #[error("no scenario can run on this broker")]
+    NoScenario,
+    /// The path of Ferret's own executable, which contains Warren, is unknown.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+pub(in crate::cli::commands) fn check_api(api: &ferret_live::HttpApi) -> Result<(), BrokerError> {
+    ferret_live::check_api(api).map_err(|error| BrokerError::Api(error.into()))
+}
+
 impl BrokerArg {
     /// Resolves the argument to a broker. `commands` control the nodes of an existing cluster. `older` is the binary
     /// that Ferret starts nodes with before an upgrade.
-    ///
-    /// # Errors
-    /// The inner error explains why the broker cannot be tested.
     pub(in crate::cli::commands) fn broker(
         &self,
         commands: Commands,
         older: Option<PathBuf>,
-    ) -> io::Result<Result<Broker, String>> {
+    ) -> Result<Broker, BrokerError> {
         let program = |path| Program { path, older };
-        Ok(match self {
+        match self {
             Self::Warren => Ok(Broker::Warren(program(std::env::current_exe()?))),
-            Self::RabbitMq => ferret_live::rabbitmq_installed().map(program).map(Broker::RabbitMq).ok_or_else(|| {
-                "no rabbitmq-server is installed here: install the package `rabbitmq-server`, or set RABBITMQ_HOME to \
-                 RabbitMQ's folder"
-                    .to_owned()
-            }),
+            Self::RabbitMq => ferret_live::rabbitmq_installed()
+                .map(program)
+                .map(Broker::RabbitMq)
+                .ok_or(BrokerError::RabbitMqNotInstalled),
             Self::Existing(endpoints) => Ok(Broker::Existing(endpoints.clone(), commands)),
-        })
+        }
     }
 
-    /// Returns an error message if an existing cluster's node count differs from that of any scenario.
-    pub(in crate::cli::commands) fn node_count_error(&self, scenarios: &[Scenario]) -> Option<String> {
-        let Self::Existing(endpoints) = self else { return None };
-        let other = scenarios.iter().find(|scenario| scenario.cluster.nodes as usize != endpoints.len());
-        other.map(|Scenario { name, cluster, .. }| {
-            format!(
-                "`{name}` is for {} nodes, and --broker names {}: give one URL for each",
-                cluster.nodes,
-                endpoints.len()
-            )
-        })
+    /// Fails if an existing cluster's node count differs from that of any scenario.
+    pub(in crate::cli::commands) fn check_node_count(&self, scenarios: &[Scenario]) -> Result<(), BrokerError> {
+        let Self::Existing(endpoints) = self else { return Ok(()) };
+        let urls = endpoints.len();
+        match scenarios.iter().find(|scenario| scenario.cluster.nodes as usize != urls) {
+            Some(other) => {
+                Err(BrokerError::NodeCount { scenario: other.name.clone(), nodes: other.cluster.nodes, urls })
+            }
+            None => Ok(()),
+        }
     }
 }
 
@@ -66,10 +97,7 @@ pub(super) struct Trial {
 }
 
 /// Returns a trial for each combination of scenario and broker.
-///
-/// # Errors
-/// The inner error describes the unsupported options or steps.
-pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Result<Vec<Trial>, String>> {
+pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> Result<Vec<Trial>, BrokerError> {
     let mut trials = Vec::new();
     let mut impossible = Vec::new();
     let brokers = match &args.brokers[..] {
@@ -78,7 +106,7 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
     };
     if args.from.is_some() {
         if brokers.len() > 1 || matches!(brokers[0], BrokerArg::Existing(_)) {
-            return Ok(Err("--from is for one broker whose nodes Ferret starts".to_owned()));
+            return Err(BrokerError::CannotUpgrade);
         }
         let restarts = |step: &Step| {
             matches!(
@@ -87,34 +115,22 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
             )
         };
         if let Some(scenario) = scenarios.iter().find(|scenario| !scenario.steps.iter().any(restarts)) {
-            return Ok(Err(format!(
-                "`{}` restarts no node, so none would be upgraded: add a step such as rolling-restart",
-                scenario.name
-            )));
+            return Err(BrokerError::NoRestart(scenario.name.clone()));
         }
-    }
-    if let (None, Some(scenario)) = (&args.from, scenarios.iter().find(|scenario| scenario.from.is_some())) {
-        let path = &scenario.path;
-        let from = scenario.from.as_deref().unwrap_or_default();
-        return Ok(Err(format!("{path} begins with Warren {from}: name a `ferret` of that build by --from PROGRAM")));
+    } else if let Some(scenario) = scenarios.iter().find(|scenario| scenario.from.is_some()) {
+        let release = scenario.from.clone().unwrap_or_default();
+        return Err(BrokerError::NeedsOlderProgram { path: scenario.path.clone(), release });
     }
     if let Some(api) = &args.api {
         if brokers.iter().filter(|broker_arg| matches!(broker_arg, BrokerArg::Existing(_))).count() != 1 {
-            return Ok(Err("--api needs exactly one running cluster: name it with --broker URL,URL,URL".to_owned()));
+            return Err(BrokerError::ApiWithoutCluster);
         }
-        if let Err(why) = ferret_live::check_api(api) {
-            return Ok(Err(why));
-        }
+        check_api(api)?;
     }
     let has_app = args.serve || !args.command.is_empty();
     for broker_arg in brokers {
-        if let Some(why) = broker_arg.node_count_error(scenarios) {
-            return Ok(Err(why));
-        }
-        let mut broker = match broker_arg.broker(commands(args), args.from.clone())? {
-            Ok(broker) => broker,
-            Err(why) => return Ok(Err(why)),
-        };
+        broker_arg.check_node_count(scenarios)?;
+        let mut broker = broker_arg.broker(commands(args), args.from.clone())?;
         if let Broker::Existing(endpoints, _) = &mut broker {
             endpoints.iter_mut().for_each(|endpoint| endpoint.set_api(args.api.clone()));
         }
@@ -132,8 +148,8 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
                 impossible.push(format!("  {}: [swarm] ({way})", scenario.path.shown()));
             }
             let again = rerun_command(scenario, broker_arg, args);
-            let simulated = (matches!(broker_arg, BrokerArg::Warren) && !has_app && !scenario.has_processes())
-                .then(|| scenario.clone());
+            let has_builtin_clients = !has_app && !scenario.has_processes();
+            let simulated = (matches!(broker_arg, BrokerArg::Warren) && has_builtin_clients).then(|| scenario.clone());
             let mut scenario = ferret_live::supported_scenario(scenario, &broker, has_app);
             if brokers.len() > 1 {
                 scenario.name = format!("{}.{}", scenario.name, broker_arg.label());
@@ -143,12 +159,9 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
         }
     }
     if !impossible.is_empty() && !args.skip_impossible {
-        return Ok(Err(format!(
-            "not possible with this broker:\n{}\nRemove these, or add --skip-impossible",
-            impossible.join("\n")
-        )));
+        return Err(BrokerError::UnsupportedSteps(impossible));
     }
-    Ok(Ok(trials))
+    Ok(trials)
 }
 
 fn rerun_command(scenario: &Scenario, broker_arg: &BrokerArg, args: &LiveArgs) -> String {

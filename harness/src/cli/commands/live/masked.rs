@@ -9,6 +9,8 @@ use clap::{
 };
 use ferret_live::mask_passwords;
 
+use crate::cli::error::argument::ArgumentError;
+
 /// Wraps a value parser, and masks passwords in the value that its errors quote.
 #[derive(Clone)]
 pub(in crate::cli::commands) struct Masked<P>(pub P);
@@ -27,7 +29,7 @@ impl<P: TypedValueParser> TypedValueParser for Masked<P> {
 /// Rejects a URL in the place of a scenario, which would otherwise be quoted as a missing file.
 pub(in crate::cli::commands) fn scenario_path() -> impl TypedValueParser<Value = PathBuf> {
     Masked(PathBufValueParser::new().try_map(|path| match path.to_string_lossy().contains("://") {
-        true => Err("this is a URL, not a scenario: write --broker URL,URL,URL without spaces"),
+        true => Err(ArgumentError::UrlAsScenario),
         false => Ok(path),
     }))
 }

@@ -1,17 +1,14 @@
 //! `ferret node`: the hidden command that `ferret live` uses to start one Warren node.
 
-use std::{io, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use ferret_live::NodePlan;
 use warren::platform::NodeId;
 
 use crate::cli::{
-    exit,
-    terminal::{
-        refusal::refuse,
-        streams::{MessageFormat, Streams},
-    },
+    error::{CommandError, CommandResult, argument::ArgumentError},
+    exit_status::Exit,
 };
 
 /// Run one Warren node (`ferret live` starts them)
@@ -37,18 +34,16 @@ pub(crate) struct NodeArgs {
     memory: Option<u64>,
 }
 
-fn parse_peer(text: &str) -> Result<(NodeId, String), String> {
-    let (node, address) = text.split_once('=').ok_or("write NUMBER=HOST:PORT")?;
-    Ok((NodeId(node.parse().map_err(|_| "the node id must be a number")?), address.to_owned()))
+fn parse_peer(text: &str) -> Result<(NodeId, String), ArgumentError> {
+    let (node, address) = text.split_once('=').ok_or(ArgumentError::MalformedPeer)?;
+    Ok((NodeId(node.parse().map_err(|_| ArgumentError::PeerId)?), address.to_owned()))
 }
 
-pub(crate) fn node(args: NodeArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn node(args: NodeArgs) -> CommandResult {
     let NodeArgs { node, clients, cluster, peers, data, definitions, consumer_timeout, memory } = args;
     let peers = peers.into_iter().collect();
     let consumer_timeout = consumer_timeout.map(Duration::from_millis);
     let plan = NodePlan { node: NodeId(node), clients, cluster, peers, data, definitions, consumer_timeout, memory };
-    match ferret_live::run_node(plan) {
-        Ok(()) => Ok(exit::PASS),
-        Err(why) => refuse(&why, exit::INTERNAL, MessageFormat::Human, streams),
-    }
+    ferret_live::run_node(plan).map_err(|error| CommandError::Node(error.into()))?;
+    Ok(Exit::Pass)
 }

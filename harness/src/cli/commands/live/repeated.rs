@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
+use ferret_engine::metric_time;
 use ferret_model::{Metric, Quantile};
 use ferret_reports::{RunRecord, Verdict};
-use ferret_run::metric_time;
 use warren_types::text::quoted;
 
 use crate::cli::terminal::escape::Shown;
@@ -37,7 +37,9 @@ pub(super) fn summarize_repeats(records: &[RunRecord], folder: impl Fn(&RunRecor
         }));
         text += &format!("{name:<width$}  {}\n", parts.join("; "));
         let one = |fails: bool| records.iter().find(|record| (record.verdict != Verdict::Pass) == fails);
-        if let (Some(failed), Some(passed)) = (one(true), one(false)) {
+        if let Some(failed) = one(true)
+            && let Some(passed) = one(false)
+        {
             let folder = |record: &RunRecord| quoted(&folder(record).shown());
             text += &format!("  what differs: ferret diff {} {}\n", folder(failed), folder(passed));
         }
@@ -47,8 +49,8 @@ pub(super) fn summarize_repeats(records: &[RunRecord], folder: impl Fn(&RunRecor
 
 #[cfg(test)]
 mod tests {
+    use ferret_engine::sample_record;
     use ferret_reports::Quantiles;
-    use ferret_run::sample_record;
 
     use super::*;
 

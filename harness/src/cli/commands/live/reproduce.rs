@@ -4,9 +4,12 @@ use std::time::{Duration, Instant};
 
 use ferret_model::Scenario;
 use ferret_reports::RunRecord;
-use ferret_run::{RunOptions, progress::Progress};
 
-use crate::cli::runner::{interrupt::Interrupt, run_thread::simulate_on_new_thread, simulate::Simulate};
+use crate::cli::runner::{
+    interrupt::Interrupt,
+    run_thread::simulate_on_new_thread,
+    simulate::{RunRequest, Simulate},
+};
 
 /// The maximum number of seeds to try. `BUDGET` also limits the wall time of the search.
 const SEEDS: u64 = 30;
@@ -25,9 +28,7 @@ pub(crate) fn find_reproducing_seed<S: Simulate>(
     let seeds = (1..=SEEDS).take_while(|_| !violated.is_empty() && began.elapsed() < BUDGET);
     let mut seeds = seeds.take_while(|_| !interrupt.asked());
     seeds.find(|seed| {
-        let request = RunOptions::default();
-        let progress = Progress::default();
-        let record = simulate_on_new_thread(simulate, scenario, *seed, &request, interrupt, &progress).0.record;
+        let record = simulate_on_new_thread(simulate, RunRequest::new(scenario, *seed), interrupt).record;
         record.violated().any(|result| violated.contains(&result.name.as_str()))
     })
 }
@@ -36,9 +37,10 @@ pub(crate) fn find_reproducing_seed<S: Simulate>(
 mod tests {
     use std::sync::atomic::AtomicBool;
 
+    use ferret_engine::{RunOptions, blank_record, progress::Progress};
     use ferret_events::History;
     use ferret_reports::{InvariantResult, InvariantVerdict};
-    use ferret_run::{Bare, blank_record};
+    use ferret_run::Bare;
 
     use super::*;
     use crate::cli::runner::simulate::Simulated;
@@ -65,21 +67,15 @@ mod tests {
     impl Simulate for Lossy {
         type Event = ();
 
-        fn simulate(
-            &self,
-            scenario: &Scenario,
-            seed: u64,
-            request: &RunOptions,
-            _: &AtomicBool,
-            _: &Progress,
-        ) -> Simulated<()> {
+        fn simulate(&self, request: RunRequest<'_>, _: &AtomicBool, _: &Progress) -> Simulated<()> {
+            let RunRequest { scenario, seed, options } = request;
             let lost = seed.is_multiple_of(3);
             let record =
-                if lost { violating(scenario, "no-confirmed-loss") } else { blank_record(scenario, seed, request) };
+                if lost { violating(scenario, "no-confirmed-loss") } else { blank_record(scenario, seed, &options) };
             Simulated::of(record, History::default())
         }
 
-        fn bare(&self, _: &Scenario, _: &Simulated<()>) -> Option<Bare> {
+        fn bare(&self, _: &Scenario, _: Simulated<()>) -> Option<Bare> {
             None
         }
 

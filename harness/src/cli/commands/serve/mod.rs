@@ -12,7 +12,6 @@ mod store;
 
 use std::{
     convert::Infallible,
-    io,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     rc::Rc,
@@ -35,7 +34,8 @@ use tokio::net::TcpListener;
 
 use crate::cli::{
     commands::serve::{pages::Page, store::Store},
-    exit,
+    error::{CommandResult, argument::ArgumentError, usage::UsageError},
+    exit_status::Exit,
     runner::interrupt::Interrupt,
     terminal::{escape::Shown, streams::Streams},
 };
@@ -75,48 +75,25 @@ pub(crate) struct ServeArgs {
 /// The polling interval for Ctrl-C.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-fn parse_loopback_address(text: &str) -> Result<SocketAddr, String> {
-    let example = "write an address and a port, such as 127.0.0.1:7979 or [::1]:7979";
-    let address: SocketAddr = text.replacen("localhost:", "127.0.0.1:", 1).parse().map_err(|_| example.to_owned())?;
+fn parse_loopback_address(text: &str) -> Result<SocketAddr, ArgumentError> {
+    let address = text.replacen("localhost:", "127.0.0.1:", 1);
+    let address: SocketAddr = address.parse().map_err(|_| ArgumentError::MalformedAddress)?;
     if !address.ip().is_loopback() {
-        let port = address.port();
-        return Err(format!(
-            "{} is not a loopback address: others could read the store. Use 127.0.0.1:{port}, and from another machine \
-             `ssh -L {port}:127.0.0.1:{port} HOST`",
-            address.ip()
-        ));
+        return Err(ArgumentError::NotLoopback(address));
     }
     Ok(address)
 }
 
-pub(crate) fn serve(args: &ServeArgs, interrupt: &Interrupt, streams: &mut Streams<'_>) -> io::Result<u8> {
+pub(crate) fn serve(args: &ServeArgs, interrupt: &Interrupt, streams: &mut Streams<'_>) -> CommandResult {
     let folder = args.folder.shown();
-    let store = match Store::open(&args.folder) {
-        Ok(store) => Rc::new(store),
-        Err(error) => {
-            writeln!(
-                streams.err,
-                "ferret: cannot serve {folder}: {error}; `ferret run` and `ferret demo` make target/ferret"
-            )?;
-            return Ok(exit::USAGE);
-        }
-    };
+    let store =
+        Store::open(&args.folder).map_err(|error| UsageError::CannotServe { folder: args.folder.clone(), error })?;
+    let store = Rc::new(store);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let tasks = tokio::task::LocalSet::new();
     tasks.block_on(&runtime, async {
-        let listener = match TcpListener::bind(args.listen).await {
-            Ok(listener) => listener,
-            Err(error) => {
-                let listen = args.listen;
-                let ip = args.listen.ip();
-                let any = SocketAddr::new(ip, 0);
-                writeln!(
-                    streams.err,
-                    "ferret: cannot listen on {listen}: {error}; --listen {any} takes any free port"
-                )?;
-                return Ok(exit::USAGE);
-            }
-        };
+        let address = args.listen;
+        let listener = TcpListener::bind(address).await.map_err(|error| UsageError::CannotListen { address, error })?;
         writeln!(streams.out, "{folder} is shown on http://{}/ (Ctrl-C ends it)", listener.local_addr()?)?;
         streams.out.flush()?;
         while !interrupt.asked() {
@@ -143,7 +120,7 @@ pub(crate) fn serve(args: &ServeArgs, interrupt: &Interrupt, streams: &mut Strea
                 let _ = connection.await;
             });
         }
-        Ok(exit::PASS)
+        Ok(Exit::Pass)
     })
 }
 
@@ -229,7 +206,7 @@ mod tests {
         for wrong in ["0.0.0.0:80", "[::]:80", "192.168.1.2:80", "7979", "example.org:80", "[::ffff:10.0.0.1]:80"] {
             assert!(parse_loopback_address(wrong).is_err(), "{wrong}");
         }
-        let why = parse_loopback_address("0.0.0.0:80").expect_err("a wildcard address is rejected");
+        let why = parse_loopback_address("0.0.0.0:80").expect_err("a wildcard address is rejected").to_string();
         assert!(why.starts_with("0.0.0.0 is not a loopback address") && why.contains("127.0.0.1:80"), "{why}");
     }
 

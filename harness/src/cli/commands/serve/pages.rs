@@ -11,6 +11,7 @@ use crate::cli::{
         layout::HISTORY_FILE,
         run_folder::{LoadRunError, RunFolder},
     },
+    runner::loader::LoadedRun,
 };
 
 const HTML: &str = "text/html; charset=utf-8";
@@ -102,10 +103,9 @@ fn compare(store: &Store, first: &str, second: &str) -> Page {
 
 fn compare_runs(store: &Store, first: &str, second: &str) -> Page {
     let mut details = StoreDetails::default();
-    let runs = (store.run(first, &mut details), store.run(second, &mut details));
-    let (Some((first_folder, first)), Some((second_folder, second))) = runs else {
-        return Page::not_found("There is no such run in the store.");
-    };
+    let missing = || Page::not_found("There is no such run in the store.");
+    let Some((first_folder, first)) = store.run(first, &mut details) else { return missing() };
+    let Some((second_folder, second)) = store.run(second, &mut details) else { return missing() };
     let read = |folder: &Path| {
         let run = RunFolder::only(folder)?;
         let file = folder.join(HISTORY_FILE);
@@ -114,13 +114,10 @@ fn compare_runs(store: &Store, first: &str, second: &str) -> Page {
             return Err(LoadRunError::NotFound(folder.to_owned()));
         }
         let history = run.history()?;
-        Ok((run.record, history))
+        Ok(LoadedRun::new(run.record, history))
     };
-    let loaded = read(&first_folder).and_then(|first| Ok((first, read(&second_folder)?)));
-    let difference = match &loaded {
-        Ok(((one, one_history), (other, other_history))) => Ok(difference((one, one_history), (other, other_history))),
-        Err(error) => Err(error.to_string()),
-    };
+    let difference = read(&first_folder).and_then(|first| Ok(difference(&first, &read(&second_folder)?)));
+    let difference = difference.map_err(|error| error.to_string());
     Page::html(details.render_difference(&first, &second, difference.as_ref().map_err(String::as_str)))
 }
 

@@ -39,10 +39,25 @@ pub(crate) struct Store {
     cache: RefCell<BTreeMap<PathBuf, (FileStamp, CachedRun)>>,
 }
 
-/// A file's modification time and length.
-type FileStamp = (Option<SystemTime>, u64);
+#[derive(Default, PartialEq)]
+struct FileStamp {
+    modified: Option<SystemTime>,
+    length: u64,
+}
+
 /// A parsed run record, or the error from reading it.
-type CachedRun = Result<Rc<RunSummary>, String>;
+type CachedRun = Result<Rc<RunSummary>, Rc<ReadError>>;
+
+/// Why a JSON file of the store cannot be shown. `name` is its path in the store.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error("{name}: not in the store")]
+    Outside { name: String },
+    #[error("{name}: {error}")]
+    Unreadable { name: String, error: io::Error },
+    #[error("{name}: {error}")]
+    Malformed { name: String, error: serde_json::Error },
+}
 
 /// The part of a `run.json` that the pages show.
 #[derive(Deserialize)]
@@ -79,7 +94,7 @@ impl Store {
         for run in runs {
             match self.read_run(run, details) {
                 Ok(run) => call.runs.push(run),
-                Err(error) => call.unreadable.push(error),
+                Err(error) => call.unreadable.push(error.to_string()),
             }
         }
         call.runs.sort_by_cached_key(|run| (run.scenario.name.clone(), run.seed));
@@ -111,7 +126,7 @@ impl Store {
         let sweep: SweepRecord = match self.read_json(&file) {
             Ok(sweep) => sweep,
             Err(error) => {
-                call.unreadable.push(error);
+                call.unreadable.push(error.to_string());
                 return call;
             }
         };
@@ -124,7 +139,7 @@ impl Store {
                 call.gate = Some(gate.name);
                 details.checks.insert(call.id.clone(), gate.checks);
             }
-            Some(Err(error)) => call.unreadable.push(error),
+            Some(Err(error)) => call.unreadable.push(error.to_string()),
             // A gate writes `sweep.json` before its other checks, and the summaries after them.
             None if !call.page && !folder.join("junit.xml").exists() => {
                 call.unreadable.push(format!("{REPORT_FILE} is missing. {UNFINISHED}"));
@@ -150,7 +165,7 @@ impl Store {
                     }
                     call.runs.push(record);
                 }
-                Err(error) => call.unreadable.push(error),
+                Err(error) => call.unreadable.push(error.to_string()),
             }
         }
         // With missing or inconsistent files, the recorded verdict cannot be verified.
@@ -161,7 +176,7 @@ impl Store {
     }
 
     /// Reads the run in `folder`, and adds it to `details` if it is live. `folder` must be a canonical path.
-    fn read_run(&self, folder: &Path, details: &mut StoreDetails) -> Result<StoredRun, String> {
+    fn read_run(&self, folder: &Path, details: &mut StoreDetails) -> Result<StoredRun, Rc<ReadError>> {
         let summary = self.read_cached(folder)?;
         let name = relative(&self.root, folder).to_string_lossy().into_owned();
         if let Some(broker) = &summary.broker {
@@ -173,13 +188,15 @@ impl Store {
 
     fn read_cached(&self, folder: &Path) -> CachedRun {
         let file = folder.join(RUN_FILE);
-        let stamp = fs::symlink_metadata(&file).map(|data| (data.modified().ok(), data.len())).unwrap_or_default();
+        let stamp = fs::symlink_metadata(&file)
+            .map(|data| FileStamp { modified: data.modified().ok(), length: data.len() })
+            .unwrap_or_default();
         if let Some((known, run)) = self.cache.borrow().get(&file)
             && *known == stamp
         {
             return run.clone();
         }
-        let run = self.read_json(&file).map(Rc::new);
+        let run = self.read_json(&file).map(Rc::new).map_err(Rc::new);
         self.cache.borrow_mut().insert(file, (stamp, run.clone()));
         run
     }
@@ -209,9 +226,10 @@ impl Store {
         let path = Path::new(name);
         // Allow only normal path components: no root, `..` or `.`.
         let plain = !name.is_empty() && path.components().all(|part| matches!(part, Component::Normal(_)));
-        let plain =
-            plain && !name.contains(['\0', '\\']) && !name.split('/').any(|part| part == "." || part.is_empty());
-        plain.then(|| self.resolve_inside(&self.root.join(path))).flatten()
+        let has_odd_character = name.contains(['\0', '\\']);
+        let has_skipped_part = name.split('/').any(|part| part == "." || part.is_empty());
+        let is_allowed = plain && !has_odd_character && !has_skipped_part;
+        is_allowed.then(|| self.resolve_inside(&self.root.join(path))).flatten()
     }
 
     /// Resolves symlinks in `path`. Returns `None` if the result is outside the store.
@@ -219,11 +237,11 @@ impl Store {
         fs::canonicalize(path).ok().filter(|real| real.starts_with(&self.root))
     }
 
-    fn read_json<T: DeserializeOwned>(&self, file: &Path) -> Result<T, String> {
+    fn read_json<T: DeserializeOwned>(&self, file: &Path) -> Result<T, ReadError> {
         let name = file.strip_prefix(&self.root).unwrap_or(file).shown();
-        let real = self.resolve_inside(file).ok_or_else(|| format!("{name}: not in the store"))?;
-        let text = reading::read(&real).map_err(|error| format!("{name}: {error}"))?;
-        serde_json::from_slice(&text).map_err(|error| format!("{name}: {error}"))
+        let real = self.resolve_inside(file).ok_or_else(|| ReadError::Outside { name: name.clone() })?;
+        let text = reading::read(&real).map_err(|error| ReadError::Unreadable { name: name.clone(), error })?;
+        serde_json::from_slice(&text).map_err(|error| ReadError::Malformed { name, error })
     }
 }
 
@@ -231,11 +249,7 @@ impl Store {
 /// but only the build that wrote it can recompute it, and the store holds sweeps of many versions.
 fn describe_mismatch(left: &SweptRun, found: &StoredRun) -> Option<String> {
     if left.verdict != found.verdict {
-        return Some(format!(
-            "it ended with `{}`, and its record says `{}`",
-            left.verdict.word(),
-            found.verdict.word()
-        ));
+        return Some(format!("it ended with `{}`, and its record has `{}`", left.verdict.word(), found.verdict.word()));
     }
     let same = left.seed == found.seed && left.trace_hash == found.trace_hash;
     (!same).then(|| "its record is that of another run".to_owned())

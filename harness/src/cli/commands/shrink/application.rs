@@ -1,23 +1,21 @@
 //! Shrinks the failing run of an application to the steps that the failure needs.
 
-use std::{
-    collections::BTreeSet,
-    io,
-    path::{Path, PathBuf},
-    thread,
-    time::Duration,
-};
+use std::{collections::BTreeSet, io, path::Path, thread, time::Duration};
 
 use ferret_model::{Repro, Scenario, Spread, Step, Trigger};
 use ferret_reports::{RunRecord, Verdict};
-use ferret_run::{RunOptions, progress::Progress};
 use ferret_search::shrink::shrink_steps;
 use warren_types::text::quoted;
 
-use super::{Search, unshrinkable_reason};
+use super::{Search, Shrunk, unshrinkable_reason};
 use crate::cli::{
     files::{build_id::build_id, writing::write_file},
-    runner::{interrupt::Interrupt, run_thread::simulate_on_new_thread, simulate::Simulate, ticker::now},
+    runner::{
+        interrupt::Interrupt,
+        run_thread::simulate_on_new_thread,
+        simulate::{RunRequest, Simulate},
+        ticker::now,
+    },
     terminal::{escape::Shown, invalid::pluralize, streams::Streams, style::wrapped},
 };
 
@@ -26,10 +24,11 @@ impl Search<'_> {
     pub(super) fn shrink_application<S: Simulate>(
         &self,
         first: RunRecord,
-        (simulate, interrupt): (&S, &Interrupt),
+        simulate: &S,
+        interrupt: &Interrupt,
         streams: &mut Streams<'_>,
         out: &Path,
-    ) -> io::Result<Result<PathBuf, Verdict>> {
+    ) -> io::Result<Shrunk> {
         let name = &self.scenario.name;
         let seed = self.seed;
         let began = now();
@@ -41,13 +40,11 @@ impl Search<'_> {
                 None => format!("{}: {}", unshrinkable_reason(first.verdict), first.reasons.join("; ")),
             };
             writeln!(streams.out, "{name} with seed {seed}: {why}")?;
-            return Ok(Err(first.verdict));
+            return Ok(Shrunk::NoFailure(first.verdict));
         };
         let reproduce = &|steps: &[String]| {
             let scenario = self.scenario.with_steps(steps, seed).ok()?;
-            let options = RunOptions::default();
-            let progress = Progress::default();
-            let record = simulate_on_new_thread(simulate, &scenario, seed, &options, interrupt, &progress).0.record;
+            let record = simulate_on_new_thread(simulate, RunRequest::new(&scenario, seed), interrupt).record;
             let fails = record.violated().any(|result| result.name == goal);
             (fails && !interrupt.asked()).then_some(record)
         };
@@ -62,7 +59,8 @@ impl Search<'_> {
         let before = all.len();
         let mut first_failing = |candidates: Vec<Vec<String>>| {
             let mut fresh = candidates.into_iter().filter(|steps| tried.insert(steps.clone())).peekable();
-            while !interrupt.asked() && began.elapsed() < self.budget && fresh.peek().is_some() {
+            let may_continue = || !interrupt.asked() && began.elapsed() < self.budget;
+            while may_continue() && fresh.peek().is_some() {
                 let found = thread::scope(|scope| {
                     let start = |steps: Vec<String>| scope.spawn(move || Some((reproduce(&steps)?, steps)));
                     let runs: Vec<_> = fresh.by_ref().take(self.workers).map(start).collect();
@@ -82,7 +80,7 @@ impl Search<'_> {
             steps = first_failing(alone).unwrap_or(steps);
         }
         let is_exact = reproduce(&steps).is_some_and(|again| again.trace_hash == best.trace_hash);
-        self.write_reproducer(&steps, (&goal, &best), out)?;
+        self.write_reproducer(&steps, &goal, &best, out)?;
 
         let faults = pluralize(before as u64, "fault");
         let runs = tried.len() + 1;
@@ -108,10 +106,10 @@ impl Search<'_> {
             )?;
         }
         writeln!(streams.out, "  replay: ferret replay {file}")?;
-        Ok(Ok(out.to_owned()))
+        Ok(Shrunk::Written)
     }
 
-    fn write_reproducer(&self, steps: &[String], (goal, record): (&str, &RunRecord), out: &Path) -> io::Result<()> {
+    fn write_reproducer(&self, steps: &[String], goal: &str, record: &RunRecord, out: &Path) -> io::Result<()> {
         let scenario: Scenario =
             self.scenario.with_steps(steps, self.seed).map_err(|problems| io::Error::other(format!("{problems:?}")))?;
         let folder = out.parent().unwrap_or(Path::new(""));

@@ -41,12 +41,12 @@ impl Disk {
     /// Records an fsync that ended at `at` and made a group's term durable.
     pub(super) fn term_synced(&mut self, trace: &mut Trace, at: u64, group: &str) {
         let since = self.term_entered.take_if(|entered| *entered < at);
-        self.synced(trace, at, (group, 0), since);
+        self.synced(trace, at, group, 0, since);
     }
 
     /// Records an fsync that ended at `at` and made `entries` entries of `group` durable. The oldest of them was
     /// appended at `since`.
-    pub(super) fn synced(&mut self, trace: &mut Trace, at: u64, (group, entries): (&str, usize), since: Option<u64>) {
+    pub(super) fn synced(&mut self, trace: &mut Trace, at: u64, group: &str, entries: usize, since: Option<u64>) {
         if self.current.as_ref().is_some_and(|current| current.to < at) {
             self.draw(trace);
         }
@@ -59,7 +59,7 @@ impl Disk {
     pub(super) fn interrupt(&mut self, trace: &mut Trace, at: u64, name: &str, since: Option<u64>) {
         self.draw(trace);
         if let Some(since) = [self.term_entered.take(), since].into_iter().flatten().min() {
-            trace.slice(self.track, name, (since.max(self.previous_end).min(at), at), json!(null));
+            trace.slice(self.track, name, since.max(self.previous_end).min(at)..at, json!(null));
         }
         self.previous_end = at;
     }
@@ -67,7 +67,7 @@ impl Disk {
     fn draw(&mut self, trace: &mut Trace) {
         let Some(Sync { from, to, entries }) = self.current.take() else { return };
         let from = from.unwrap_or(to).max(self.previous_end);
-        trace.slice(self.track, "sync", (from, to), json!({ "entries": entries }));
+        trace.slice(self.track, "sync", from..to, json!({ "entries": entries }));
         self.previous_end = to;
     }
 }
@@ -103,10 +103,10 @@ mod tests {
     #[test]
     fn a_sync_begins_when_the_one_before_has_ended() {
         let slices = drawn(|disk, trace| {
-            disk.synced(trace, 3 * MS, ("orders", 2), Some(MS));
-            disk.synced(trace, 3 * MS, ("meta", 1), Some(2 * MS));
-            disk.synced(trace, 5 * MS, ("orders", 1), Some(2 * MS));
-            disk.synced(trace, 9 * MS, ("orders", 1), Some(8 * MS));
+            disk.synced(trace, 3 * MS, "orders", 2, Some(MS));
+            disk.synced(trace, 3 * MS, "meta", 1, Some(2 * MS));
+            disk.synced(trace, 5 * MS, "orders", 1, Some(2 * MS));
+            disk.synced(trace, 9 * MS, "orders", 1, Some(8 * MS));
             disk.interrupt(trace, 20 * MS, "none", None);
         });
         let sync = |from, to, entries| ("sync".to_owned(), from, to, entries);
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn a_sync_that_never_ended_reaches_to_the_end_of_its_process() {
         let slices = drawn(|disk, trace| {
-            disk.synced(trace, 3 * MS, ("orders", 1), Some(2 * MS));
+            disk.synced(trace, 3 * MS, "orders", 1, Some(2 * MS));
             disk.interrupt(trace, 10 * MS, "cut", Some(4 * MS));
             disk.interrupt(trace, 20 * MS, "cut", None);
         });

@@ -13,12 +13,14 @@ mod trace;
 
 use std::{
     collections::BTreeMap,
-    io::{self, Write},
+    io::{
+        Write, {self},
+    },
 };
 
+use ferret_engine::event_log;
 use ferret_events::{ChannelId, EventKind, History};
 use ferret_reports::{Outcome, RunRecord, Settled};
-use ferret_run::event_log;
 use serde_json::json;
 
 use self::trace::{Process, Trace, Track};
@@ -70,7 +72,7 @@ fn run(trace: &mut Trace, record: &RunRecord) {
             "fault": fault.description, "effect": fault.effect, "nodes": fault.nodes, "step": fault.step, "line": fault.line,
         });
         let ended = fault.ended_ns.unwrap_or(timeline.end_ns).max(began);
-        trace.slice(lane, &fault.kind, (began, ended), args);
+        trace.slice(lane, &fault.kind, began..ended, args);
     }
 }
 
@@ -79,7 +81,7 @@ fn slices(trace: &mut Trace, track: Track, spans: impl Iterator<Item = (u64, Opt
     let mut spans = spans.peekable();
     while let Some((from, to, name)) = spans.next() {
         let to = to.unwrap_or(end).min(spans.peek().map_or(end, |next| next.0)).max(from);
-        trace.slice(track, &name, (from, to), json!(null));
+        trace.slice(track, &name, from..to, json!(null));
     }
 }
 
@@ -111,7 +113,7 @@ fn clients(trace: &mut Trace, record: &RunRecord, history: &History, log: &ferre
         let queue = &log.queues[publish.queue as usize];
         let args = json!({ "message": message, "queue": queue, "outcome": outcome });
         let to = publish.outcome.map_or(end, |(_, at)| at);
-        trace.span(process, ("publish", "publish"), (publish.at_ns, to), args);
+        trace.span(process, "publish", "publish", publish.at_ns..to, args);
         if let Some((_, at)) = publish.outcome {
             trace.instant(outcomes, outcome, at, json!({ "message": message }));
         }
@@ -145,6 +147,6 @@ fn clients(trace: &mut Trace, record: &RunRecord, history: &History, log: &ferre
             "fate": fate,
         });
         let what = if receipt.got { "got" } else { "delivery" };
-        trace.span(process, ("delivery", what), (receipt.at_ns, to.max(receipt.at_ns)), args);
+        trace.span(process, "delivery", what, receipt.at_ns..to.max(receipt.at_ns), args);
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn add(trace: &mut Trace, record: &RunRecord, history: &History, log:
             first_up.entry(node.to_string()).or_insert(event.at.0);
         }
     }
-    let add = |name: &String| node(trace, record, log, (name, first_up.get(name).copied()));
+    let add = |name: &String| node(trace, record, log, name, first_up.get(name).copied());
     let mut nodes: Vec<Node> = record.timeline.nodes.iter().map(add).collect();
     for event in &log.replicas {
         nodes[event.node as usize].add_event(trace, event);
@@ -46,7 +46,7 @@ pub(super) fn add(trace: &mut Trace, record: &RunRecord, history: &History, log:
     nodes.iter_mut().for_each(|node| node.end(trace, record.timeline.end_ns));
 }
 
-fn node(trace: &mut Trace, record: &RunRecord, log: &EventLog, (name, first_up): (&str, Option<u64>)) -> Node {
+fn node(trace: &mut Trace, record: &RunRecord, log: &EventLog, name: &str, first_up: Option<u64>) -> Node {
     let timeline = &record.timeline;
     let process = trace.process(name);
     let uptime = trace.track(process, "process");
@@ -91,11 +91,11 @@ impl Node {
                 let durable = replica.undurable.partition_point(|(index, _)| *index <= event.what);
                 let mut entries = replica.undurable.drain(..durable);
                 let first = entries.next();
-                self.disk.synced(trace, at, (&replica.name, durable), first.map(|(_, since)| since));
+                self.disk.synced(trace, at, &replica.name, durable, first.map(|(_, since)| since));
                 if let Some((_, since)) = first {
                     let args = json!({ "up to": event.what, "entries": durable });
                     let name = format!("log of {} on its way to disk", replica.name);
-                    trace.span(process, ("disk", &name), (since, at), args);
+                    trace.span(process, "disk", &name, since..at, args);
                 }
             }
             ReplicaKind::Committed => {

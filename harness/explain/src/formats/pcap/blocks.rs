@@ -1,7 +1,9 @@
 //! Writes the pcapng block types that the export needs, in little-endian byte order (draft-ietf-opsawg-pcapng).
 
 use std::{
-    io::{self, Write},
+    io::{
+        Write, {self},
+    },
     net::Ipv4Addr,
 };
 

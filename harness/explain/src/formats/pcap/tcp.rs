@@ -184,16 +184,23 @@ mod tests {
 
     use super::*;
 
-    const CLIENT: (MachineId, u64) = (MachineId(3), 7);
-    const NODE: (MachineId, u64) = (MachineId(0), 8);
+    #[derive(Clone, Copy)]
+    struct Endpoint {
+        machine: MachineId,
+        socket: u64,
+    }
 
-    fn packet(from: (MachineId, u64), to: (MachineId, u64), word: PacketKind) -> Packet {
+    const CLIENT: Endpoint = Endpoint { machine: MachineId(3), socket: 7 };
+    const NODE: Endpoint = Endpoint { machine: MachineId(0), socket: 8 };
+    const LISTENER: Endpoint = Endpoint { socket: 0, ..NODE };
+
+    fn packet(from: Endpoint, to: Endpoint, word: PacketKind) -> Packet {
         Packet {
             sent: Nanos(0),
-            from: from.0,
-            to: to.0,
-            source: from.1,
-            destination: to.1,
+            from: from.machine,
+            to: to.machine,
+            source: from.socket,
+            destination: to.socket,
             word,
             position: 0,
             acknowledged: 0,
@@ -238,7 +245,7 @@ mod tests {
     /// Opens a connection and returns its state, the client's SYN and the node's SYN-ACK.
     fn opened() -> (Conversations, ParsedSegment, ParsedSegment) {
         let mut conversations = Conversations::default();
-        let syn = packet(CLIENT, (NODE.0, 0), PacketKind::Syn { port: 5672 });
+        let syn = packet(CLIENT, LISTENER, PacketKind::Syn { port: 5672 });
         let syn = read(&conversations.datagram(&syn));
         let answer = read(&conversations.datagram(&packet(NODE, CLIENT, PacketKind::SynAck)));
         (conversations, syn, answer)
@@ -265,9 +272,9 @@ mod tests {
     #[test]
     fn a_repeated_syn_keeps_its_port_and_another_dial_gets_another() {
         let (mut conversations, syn, _) = opened();
-        let repeated = packet(CLIENT, (NODE.0, 0), PacketKind::Syn { port: 5672 });
+        let repeated = packet(CLIENT, LISTENER, PacketKind::Syn { port: 5672 });
         assert_eq!(read(&conversations.datagram(&repeated)), syn);
-        let other = packet((CLIENT.0, 9), (NODE.0, 0), PacketKind::Syn { port: 5672 });
+        let other = packet(Endpoint { socket: 9, ..CLIENT }, LISTENER, PacketKind::Syn { port: 5672 });
         let other = read(&conversations.datagram(&other));
         assert_ne!((other.ports, other.sequence), (syn.ports, syn.sequence));
         assert_eq!(conversations.count(), 2);
@@ -276,9 +283,9 @@ mod tests {
     #[test]
     fn a_refused_dial_is_answered_with_a_reset_that_acknowledges_the_syn() {
         let mut conversations = Conversations::default();
-        let syn = read(&conversations.datagram(&packet(CLIENT, (NODE.0, 0), PacketKind::Syn { port: 5672 })));
+        let syn = read(&conversations.datagram(&packet(CLIENT, LISTENER, PacketKind::Syn { port: 5672 })));
         // The simulated stack refuses a connection by acknowledging the SYN's position field, which holds the port.
-        let mut reset = packet((NODE.0, 0), CLIENT, PacketKind::Reset);
+        let mut reset = packet(LISTENER, CLIENT, PacketKind::Reset);
         reset.acknowledged = 5672;
         reset.window_end = 0;
         let reset = read(&conversations.datagram(&reset));

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use ferret_engine::{Measured, measured};
 use ferret_model::{Limit, Metric, Sometimes, Threshold};
 use ferret_reports::{GATE_VERSION, GateCheck, GateRecord, RunRecord, Stopped, Verdict};
-use ferret_run::{Measured, measured};
 use warren_platform::Sabotage;
 
 use super::{
@@ -12,10 +12,10 @@ use super::{
     comparison::{Comparison, pluralize},
     edits::Edits,
     policy::{Planted, WithLine},
-    unit::{self, Unit},
+    unit::{
+        Unit, {self},
+    },
 };
-#[doc(hidden)]
-pub use crate::compat::gate_judge::*;
 use crate::hunt::Detection;
 
 /// The results that a policy is evaluated against.
@@ -50,18 +50,13 @@ pub struct PlantedBugResult {
     pub stopped: Option<Stopped>,
 }
 
-/// Evaluates every check of `policy`, and returns the results with the overall verdict.
-pub fn judge(policy: &Policy, evidence: Evidence<'_>) -> GateRecord {
-    let records = evidence.records;
-    judge_with_units(policy, evidence, (&[], records), None)
-}
-
-/// Evaluates a policy with live runs and explorations. `evidence` has only the simulated sweep. `records` has its runs
-/// and those of `units`.
-pub fn judge_with_units(
+/// Evaluates every check of `policy`, and returns the results with the overall verdict. `evidence` has only the
+/// simulated sweep. `records` has its runs and those of `units`.
+pub fn judge(
     policy: &Policy,
     evidence: Evidence<'_>,
-    (units, records): (&[Unit], &[RunRecord]),
+    units: &[Unit],
+    records: &[RunRecord],
     edits: Option<&Edits>,
 ) -> GateRecord {
     let mut checks = Vec::from_iter((units.is_empty() || evidence.planned > 0).then(|| runs(policy, &evidence)));
@@ -168,7 +163,6 @@ const NO_THRESHOLDS: &str = "no-thresholds";
 const LACKS_RUNS: &str = "; some runs were not made";
 
 /// Returns whether one run is enough to fail a policy's threshold.
-#[doc(hidden)]
 pub fn crosses_threshold(threshold: &Threshold, record: &RunRecord) -> bool {
     let measured = measure_for_policy(threshold, record).filter(|_| !is_exempt(record));
     measured.is_some_and(|measured| !measured.keeps_to(threshold.comparison, threshold.limit))
@@ -223,8 +217,9 @@ fn measure_for_policy(threshold: &Threshold, record: &RunRecord) -> Option<Measu
     let Threshold { metric, limit, .. } = threshold;
     let latency = &record.latency;
     let waited = Duration::from_nanos(latency.recovery_max_ns);
+    let is_still_recovering = *metric == Metric::RecoveryMax && latency.not_recovered;
     match limit {
-        Limit::Time(limit) if *metric == Metric::RecoveryMax && latency.not_recovered && waited < *limit => {
+        Limit::Time(limit) if is_still_recovering && waited < *limit => {
             let amount = latency.recovered_max_ns?;
             Some(Measured { amount, text: format!("{:.1?}", Duration::from_nanos(amount)) })
         }

@@ -5,12 +5,14 @@
 
 use std::{
     collections::BTreeMap,
-    io::{self, Write},
+    io::{
+        Write, {self},
+    },
 };
 
+use ferret_engine::event_log;
 use ferret_events::History;
 use ferret_reports::{EventLog, InvariantVerdict, Outcome, RunRecord};
-use ferret_run::event_log;
 use ferret_text::visible;
 
 /// Upper bounds of the latency buckets: the `le` label in seconds, and the value in nanoseconds.

@@ -9,7 +9,9 @@
 mod blocks;
 mod tcp;
 
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 
 use ferret_sim::{MachineId, Packet, PacketOutcome};
 

@@ -7,7 +7,10 @@
 
 use std::{
     collections::BTreeMap,
-    io::{self, Write},
+    io::{
+        Write, {self},
+    },
+    ops::Range,
 };
 
 use serde::Serialize;
@@ -118,7 +121,8 @@ impl Trace {
     }
 
     /// Adds a slice. It must not start before the previous slice on its track has ended.
-    pub(super) fn slice(&mut self, track: Track, name: &str, (from_ns, to_ns): (u64, u64), args: Value) {
+    pub(super) fn slice(&mut self, track: Track, name: &str, time_ns: Range<u64>, args: Value) {
+        let Range { start: from_ns, end: to_ns } = time_ns;
         debug_assert!(self.is_free(track, from_ns) && from_ns <= to_ns, "`{name}` overlaps the slice before it");
         self.ends.insert(track, micros(to_ns));
         let length = micros(to_ns) - micros(from_ns);
@@ -129,10 +133,12 @@ impl Trace {
     pub(super) fn span(
         &mut self,
         process: Process,
-        (category, name): (&'static str, &str),
-        (from_ns, to_ns): (u64, u64),
+        category: &'static str,
+        name: &str,
+        time_ns: Range<u64>,
         args: Value,
     ) {
+        let Range { start: from_ns, end: to_ns } = time_ns;
         self.spans += 1;
         let id2 = Local { local: self.spans };
         let track = Track { process, thread: ANY_THREAD };

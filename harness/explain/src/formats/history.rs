@@ -10,7 +10,9 @@
 //!
 //! Times are virtual nanoseconds. Events with equal times are spaced one nanosecond apart to preserve their order.
 
-use std::io::{self, Write};
+use std::io::{
+    Write, {self},
+};
 
 use ferret_check::{
     evidence::ledger::{Attempt, Ledger, Position, Receipt},
@@ -19,7 +21,7 @@ use ferret_check::{
 use ferret_events::{History, PublishOutcome, QueueId};
 use serde_json::{Value, json};
 
-use crate::Narrator;
+use crate::narrator::Narrator;
 
 /// Writes the history and returns the number of operations.
 ///
@@ -32,7 +34,8 @@ pub fn write(out: &mut dyn Write, history: &History) -> io::Result<u64> {
     for attempt in &ledger.attempts {
         lines.enqueue(attempt)?;
         let first = first_delivery(&ledger, attempt);
-        if attempt.confirmed().is_some() && first.is_none() && excused(attempt) {
+        let is_missing = attempt.confirmed().is_some() && first.is_none();
+        if is_missing && excused(attempt) {
             lines.unobserved_dequeue(attempt)?;
         }
     }
@@ -41,8 +44,15 @@ pub fn write(out: &mut dyn Write, history: &History) -> io::Result<u64> {
     }
     for get in &ledger.gets {
         if let Some((replied, true)) = get.reply {
-            let note = "it was empty";
-            lines.write("a get", ("dequeue", Value::Null), get.queue, (get.sent, Some(replied)), note)?;
+            lines.write(Operation {
+                process: "a get",
+                name: "dequeue",
+                value: Value::Null,
+                queue: get.queue,
+                start: get.sent,
+                end: Some(replied),
+                note: "it was empty",
+            })?;
         }
     }
     Ok(lines.count)
@@ -84,22 +94,27 @@ struct OperationWriter<'a> {
     count: u64,
 }
 
+/// One line of the export.
+struct Operation<'a> {
+    process: &'a str,
+    name: &'static str,
+    value: Value,
+    queue: QueueId,
+    start: Position,
+    /// `None` if the outcome is unknown.
+    end: Option<Position>,
+    note: &'static str,
+}
+
 impl OperationWriter<'_> {
-    /// Writes one operation. If `end` is `None`, its outcome is unknown.
-    fn write(
-        &mut self,
-        process: &str,
-        (operation, value): (&str, Value),
-        queue: QueueId,
-        (start, end): (Position, Option<Position>),
-        note: &str,
-    ) -> io::Result<()> {
+    fn write(&mut self, operation: Operation<'_>) -> io::Result<()> {
+        let Operation { process, name, value, queue, start, end, note } = operation;
         self.count += 1;
         let line = json!({
             "process": process,
             "kind": "queue",
             "key": self.ledger.queue(queue),
-            "operation": operation,
+            "operation": name,
             "value": value,
             "start": self.times[start],
             "end": end.map(|end| self.times[end]),
@@ -124,7 +139,15 @@ impl OperationWriter<'_> {
         // Ignore a delivery that precedes the publish. `ferret judge` then rejects it as the dequeue of a value not yet
         // enqueued.
         let end = known.filter(|end| *end >= attempt.published);
-        self.write(&publisher, ("enqueue", value.into()), attempt.queue, (attempt.published, end), note)
+        self.write(Operation {
+            process: &publisher,
+            name: "enqueue",
+            value: value.into(),
+            queue: attempt.queue,
+            start: attempt.published,
+            end,
+            note,
+        })
     }
 
     /// Writes a dequeue if this is the first delivery of the message, or if the message was never published to this
@@ -153,13 +176,29 @@ impl OperationWriter<'_> {
         );
         let received = sighting.received;
         let consumer = ledger.client(sighting.channel);
-        self.write(&consumer, ("dequeue", value), sighting.queue, (start.min(received), Some(received)), note)
+        self.write(Operation {
+            process: &consumer,
+            name: "dequeue",
+            value,
+            queue: sighting.queue,
+            start: start.min(received),
+            end: Some(received),
+            note,
+        })
     }
 
     /// Writes a dequeue with an unknown outcome, which may have removed the message.
     fn unobserved_dequeue(&mut self, attempt: &Attempt) -> io::Result<()> {
         let Some(from) = linearizability::unobserved_removals_from(self.ledger, attempt.queue) else { return Ok(()) };
         let note = "a message may have been removed unseen";
-        self.write("somebody", ("dequeue", Value::Null), attempt.queue, (from, None), note)
+        self.write(Operation {
+            process: "somebody",
+            name: "dequeue",
+            value: Value::Null,
+            queue: attempt.queue,
+            start: from,
+            end: None,
+            note,
+        })
     }
 }
