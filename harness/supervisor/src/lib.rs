@@ -5,33 +5,46 @@
 //! as listed by [`Supervisor::outside`] and [`Supervisor::caveats`].
 //!
 //! This crate knows nothing of AMQP or of the simulation. `docs/design/supervisor.md` has the design and the limits.
+//!
+//! # Layout
+//! The module `supervisor` owns the parts below, and passes each call to one of them. Each part has private state.
+//!
+//! | Part | State |
+//! |---|---|
+//! | `scheduler` | threads, their waits and the seed's draws |
+//! | `clock` | virtual time and timers |
+//! | `sockets` | TCP connections, ports and contacts outside |
+//! | `files` | file times, named pipes and hidden folder entries |
+//! | `programs` | commands and processes |
+//! | `report` | the events and caveats for the caller |
+//! | `log` | the log of calls and scheduling decisions |
+//!
+//! All of them reach the programs through `guest`, which has ptrace, typed pointers and all `unsafe` code.
 
-mod affinity;
-mod audit;
-mod call;
 mod clock;
-mod dispatch;
-mod file_times;
+mod compat;
 mod files;
-mod importer;
-mod launch;
-mod lifecycle;
-mod listing;
-mod named_pipe;
+mod guest;
+mod log;
 mod nonblocking;
-mod outside;
-mod schedule;
-mod sleepers;
+mod programs;
+mod report;
+mod scheduler;
+mod sockets;
 mod supervisor;
-mod sys;
-mod tcp;
+mod support;
 mod terminal;
-mod timers;
-mod tracee;
-mod transfer;
 mod wait;
-mod watchdog;
-mod x86_64;
+
+/// Items for Ferret's own crates. This is not a stable interface.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        sockets::{KeepAlive, TcpTimeouts},
+        supervisor::TimedWait,
+        support::{Unsupported, check_support},
+    };
+}
 
 use std::{
     path::PathBuf,
@@ -40,9 +53,10 @@ use std::{
     time::Duration,
 };
 
-pub use supervisor::{Supervisor, check_support};
+pub use compat::check_support;
 #[doc(hidden)]
-pub use tcp::{KeepAlive, TcpTimeouts};
+pub use sockets::TcpTimeouts;
+pub use supervisor::Supervisor;
 
 /// The settings of a [`Supervisor`].
 #[derive(Clone, Debug)]

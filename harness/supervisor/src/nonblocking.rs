@@ -11,11 +11,14 @@ use std::{
 };
 
 use crate::{
-    Supervisor,
-    call::{Transfer, failure},
-    tracee::Caller,
-    wait::would_sleep,
-    x86_64::{Registers, Sysno},
+    guest::{
+        Caller, Sysno,
+        abi::PollEntry,
+        call::{Transfer, would_sleep},
+        failure,
+        x86_64::Registers,
+    },
+    programs::Context,
 };
 
 /// A program in the background must still stop when it uses its terminal.
@@ -47,57 +50,51 @@ pub(crate) fn can_block(metadata: &Metadata) -> bool {
     !metadata.is_file() && !is_memory
 }
 
-impl Supervisor {
-    /// Executes the call in `registers` without blocking. Returns `None` if Linux would block. The thread is at the
-    /// entry of its call before and after.
-    pub(crate) fn attempt_nonblocking(
-        &mut self,
-        caller: &Caller,
-        transfer: Transfer,
-        mut registers: Registers,
-    ) -> io::Result<Option<i64>> {
-        let own = Side::of(caller, transfer.fd, if transfer.writes { libc::POLLOUT } else { libc::POLLIN });
-        let source = transfer.source.and_then(|fd| Side::of(caller, fd, libc::POLLIN));
-        let sides: Vec<Side> = own.into_iter().chain(source).collect();
-        let mut splice_flags = 0;
-        if let Some(index) = transfer.splice_flags {
-            splice_flags = caller.args[index];
-            registers = registers.with_arg(index, splice_flags | u64::from(libc::SPLICE_F_NONBLOCK));
-        }
-
-        let mask = caller.block_signals(ALL_BUT_TERMINAL_STOPS)?;
-        // These calls also clear the kernel's flag for a pending signal.
-        for side in &sides {
-            caller.require(Sysno::fcntl, &[side.fd, libc::F_SETFL as u64, (side.flags | libc::O_NONBLOCK) as u64])?;
-        }
-        registers.store(caller.tid)?;
-        let result = caller.execute()?;
-        caller.reenter()?;
-        for side in sides.iter().filter(|side| !side.is_nonblocking()) {
-            caller.require(Sysno::fcntl, &[side.fd, libc::F_SETFL as u64, side.flags as u64])?;
-        }
-        let blocks = result == failure(libc::EAGAIN) && !self.fails_at_once(caller, &sides, splice_flags)?;
-        caller.block_signals(mask)?;
-        if would_sleep(result) {
-            return Err(io::Error::other("Ferret cannot determine whether the call would block"));
-        }
-        Ok((!blocks).then_some(result))
+/// Executes the call in `registers` without blocking. Returns `None` if Linux would block. The thread is at the
+/// entry of its call before and after.
+pub(crate) fn attempt(context: &mut Context, transfer: Transfer, mut registers: Registers) -> io::Result<Option<i64>> {
+    let caller = context.caller;
+    let own = Side::of(caller, transfer.fd, if transfer.writes { libc::POLLOUT } else { libc::POLLIN });
+    let source = transfer.source.and_then(|fd| Side::of(caller, fd, libc::POLLIN));
+    let sides: Vec<Side> = own.into_iter().chain(source).collect();
+    let mut splice_flags = 0;
+    if let Some(index) = transfer.splice_flags {
+        splice_flags = caller.args[index];
+        registers = registers.with_arg(index, splice_flags | u64::from(libc::SPLICE_F_NONBLOCK));
     }
 
-    /// Returns whether the call is waiting for a descriptor that the program itself has made non-blocking.
-    fn fails_at_once(&mut self, caller: &Caller, sides: &[Side], splice_flags: u64) -> io::Result<bool> {
-        let pipes_fail = splice_flags & u64::from(libc::SPLICE_F_NONBLOCK) != 0;
-        let fails = |side: &&Side| side.is_nonblocking() || side.is_pipe && pipes_fail;
-        let failing: Vec<&Side> = sides.iter().filter(fails).collect();
-        match failing[..] {
-            _ if failing.len() == sides.len() => Ok(true),
-            // Between two pipes, one non-blocking end is enough.
-            [_] if sides.iter().all(|side| side.is_pipe) => Ok(true),
-            [side] => {
-                let entry = self.scratch(caller, &(side.fd | (side.event as u64) << 32).to_ne_bytes())?;
-                Ok(caller.inject(Sysno::poll, &[entry, 1, 0])? == 0)
-            }
-            _ => Ok(false),
+    let mask = caller.block_signals(ALL_BUT_TERMINAL_STOPS)?;
+    // These calls also clear the kernel's flag for a pending signal.
+    for side in &sides {
+        caller.require(Sysno::fcntl, &[side.fd, libc::F_SETFL as u64, (side.flags | libc::O_NONBLOCK) as u64])?;
+    }
+    registers.store(caller.tid)?;
+    let result = caller.execute()?;
+    caller.reenter()?;
+    for side in sides.iter().filter(|side| !side.is_nonblocking()) {
+        caller.require(Sysno::fcntl, &[side.fd, libc::F_SETFL as u64, side.flags as u64])?;
+    }
+    let blocks = result == failure(libc::EAGAIN) && !fails_at_once(context, &sides, splice_flags)?;
+    caller.block_signals(mask)?;
+    if would_sleep(result) {
+        return Err(io::Error::other("Ferret cannot determine whether the call would block"));
+    }
+    Ok((!blocks).then_some(result))
+}
+
+/// Returns whether the call is waiting for a descriptor that the program itself has made non-blocking.
+fn fails_at_once(context: &mut Context, sides: &[Side], splice_flags: u64) -> io::Result<bool> {
+    let pipes_fail = splice_flags & u64::from(libc::SPLICE_F_NONBLOCK) != 0;
+    let fails = |side: &&Side| side.is_nonblocking() || (side.is_pipe && pipes_fail);
+    let failing: Vec<&Side> = sides.iter().filter(fails).collect();
+    match failing[..] {
+        _ if failing.len() == sides.len() => Ok(true),
+        // Between two pipes, one non-blocking end is enough.
+        [_] if sides.iter().all(|side| side.is_pipe) => Ok(true),
+        [side] => {
+            let entry = context.put(PollEntry { fd: side.fd as u32, requested: side.event, returned: 0 })?;
+            Ok(context.caller.inject(Sysno::poll, &[entry.address(), 1, 0])? == 0)
         }
+        _ => Ok(false),
     }
 }

@@ -16,16 +16,10 @@ use rustix::{
 };
 
 use crate::{
-    Supervisor,
     clock::{Deadline, MILLISECOND},
-    sys::Pid,
-    tracee::Caller,
-    x86_64::Sysno,
+    guest::{Pid, Sysno, abi::TerminalSettings},
+    programs::Context,
 };
-
-/// The offsets of `c_lflag` and `c_cc` in the kernel's `struct termios`.
-const LOCAL_MODES: u64 = 12;
-const CONTROL_CHARACTERS: u64 = 17;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Terminal {
@@ -45,37 +39,27 @@ impl Terminal {
     }
 }
 
-impl Supervisor {
-    pub(crate) fn note_terminal(&mut self) {
-        self.add_caveat("used a pseudo-terminal");
-        self.command().gets_kernel_signals = true;
-    }
-
-    /// Waits until the kernel has passed on the last write to a terminal, and then its echo.
-    pub(crate) fn flush_terminals(&mut self) {
-        let command = self.thread().command;
-        for side in [Terminal::Slave, Terminal::Master] {
-            for thread in &self.threads {
-                if thread.command == command && thread.tracee.tid == thread.tracee.pid {
-                    // If the system refuses this, the audit finds the reader.
-                    let _ = poll_terminals(thread.tracee.pid, side);
-                }
-            }
+/// Waits until the kernel has passed on the last write to a terminal of these processes, and then its echo.
+pub(crate) fn flush(processes: &[Pid]) {
+    for side in [Terminal::Slave, Terminal::Master] {
+        for pid in processes {
+            // If the system refuses this, the audit finds the reader.
+            let _ = poll_terminals(*pid, side);
         }
     }
+}
 
-    /// Returns when a read of a terminal ends without input: in non-canonical mode, with `VMIN` 0 and a `VTIME`.
-    pub(crate) fn terminal_deadline(&mut self, caller: &Caller, fd: u64) -> io::Result<Option<Deadline>> {
-        let settings = self.scratch(caller, &[])?;
-        if caller.inject(Sysno::ioctl, &[fd, libc::TCGETS as _, settings])? != 0 {
-            return Ok(None);
-        }
-        let is_canonical = caller.read_int(settings + LOCAL_MODES)? & libc::ICANON != 0;
-        let characters = caller.read(settings + CONTROL_CHARACTERS, libc::VMIN + 1)?;
-        let timeout = u64::from(characters[libc::VTIME]) * 100 * MILLISECOND;
-        let is_timed = !is_canonical && characters[libc::VMIN] == 0 && timeout > 0;
-        Ok(is_timed.then(|| self.clock.after(timeout)))
+/// Returns when a read of a terminal ends without input: in non-canonical mode, with `VMIN` 0 and a `VTIME`.
+pub(crate) fn read_deadline(context: &mut Context, fd: u64) -> io::Result<Option<Deadline>> {
+    let output = context.scratch::<TerminalSettings>()?;
+    if context.caller.inject(Sysno::ioctl, &[fd, libc::TCGETS as _, output.address()])? != 0 {
+        return Ok(None);
     }
+    let settings = context.caller.read(output)?;
+    let is_canonical = settings.local_modes & libc::ICANON != 0;
+    let timeout = u64::from(settings.control_characters[libc::VTIME]) * 100 * MILLISECOND;
+    let is_timed = !is_canonical && settings.control_characters[libc::VMIN] == 0 && timeout > 0;
+    Ok(is_timed.then(|| context.clock.after(timeout)))
 }
 
 fn poll_terminals(pid: Pid, side: Terminal) -> io::Result<()> {

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    env,
     ffi::OsString,
     process::{Command, ExitStatus},
     sync::{Arc, LazyLock, atomic::AtomicBool},
@@ -9,6 +10,9 @@ use std::{
 };
 
 use ferret_supervisor::{Config, ConnectionId, Error, Event, ProcessId, Supervisor};
+
+/// Set when a test runs itself in a child process.
+pub const CHILD: &str = "SUPERVISOR_TEST_CHILD";
 
 /// The interpreter itself, without a version manager's wrapper script.
 pub static PYTHON: LazyLock<String> = LazyLock::new(|| {
@@ -52,8 +56,17 @@ impl Driver {
         let mut supervisor = Supervisor::new(config).unwrap();
         let ports = [("ECHO", supervisor.listen()), ("PORT", supervisor.free_port())];
         let env = ports.map(|(name, port)| (name.to_string(), port.unwrap().to_string())).into();
-        let (now, output, trace, exits, echoes) = Default::default();
-        Self { supervisor, data, stop, env, now, output, trace, exits, echoes }
+        Self {
+            supervisor,
+            data,
+            stop,
+            env,
+            now: Duration::ZERO,
+            output: String::new(),
+            trace: Vec::new(),
+            exits: BTreeMap::new(),
+            echoes: BTreeMap::new(),
+        }
     }
 
     pub fn spawn(&mut self, words: &[&str]) -> ProcessId {
@@ -114,6 +127,13 @@ impl Driver {
         }
         Ok(step.next)
     }
+}
+
+/// Returns the command line that runs only the current test.
+pub fn this_test() -> [String; 5] {
+    let program = env::current_exe().unwrap();
+    let thread = std::thread::current();
+    [program.to_str().unwrap(), thread.name().unwrap(), "--exact", "--ignored", "--nocapture"].map(String::from)
 }
 
 /// Runs Python scripts side by side, twice. Asserts that they succeed, stay inside, and give the same trace.

@@ -11,10 +11,8 @@ use std::{
 
 use ferret_supervisor::{Error, Event, check_support};
 
-use crate::driver::Driver;
+use crate::driver::{CHILD, Driver, this_test};
 
-/// Set when a test runs itself in a child process.
-const CHILD: &str = "SUPERVISOR_TEST_CHILD";
 /// Leaves a detached grandchild that holds a lock.
 const HOLD_LOCK: &str = "
 file = open(os.environ.get('SUPERVISOR_TEST_CHILD', 'lock'), 'w'); fcntl.flock(file, fcntl.LOCK_EX)
@@ -32,13 +30,6 @@ fn assert_fails(script: &str, expected: &str) {
         assert!(error.to_string().contains(part), "{error}");
     }
     assert_eq!(driver.run_until(10), Err(error));
-}
-
-/// Returns the command line that runs only the current test.
-fn this_test() -> [String; 5] {
-    let program = env::current_exe().unwrap();
-    let thread = std::thread::current();
-    [program.to_str().unwrap(), thread.name().unwrap(), "--exact", "--ignored", "--nocapture"].map(String::from)
 }
 
 /// Runs `test` in a child process in which a call fails with `EPERM` if its first argument has a bit of the mask.

@@ -15,6 +15,7 @@ macro_rules! replays {
 mod driver;
 mod files;
 mod limits;
+mod log;
 mod network;
 mod processes;
 mod tcp;

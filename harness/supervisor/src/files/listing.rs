@@ -1,0 +1,96 @@
+//! Keeps files that a program does not use from changing its run.
+//!
+//! Each name in a folder listing takes memory, so one more name moves the program's later objects. Python hashes
+//! objects by address, so the order of a set of tasks or callbacks then changes. Python lists the application's folders
+//! to find modules, whether or not the application uses their other files. Therefore:
+//!
+//! - Those listings have only the entries that Python looks for. `importer` recognises them.
+//! - No listing has Ferret's reproducers or its default output folder.
+//! - Python finds no `__pycache__` in the application's own folders, because compiling and loading leave different
+//!   heaps.
+//!
+//! Any other listing is complete, and every file except those caches can be opened.
+
+use std::{
+    ffi::OsStr,
+    fs, io,
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
+};
+
+use super::{
+    importer::{Importer, Search, is_library},
+    reach,
+};
+use crate::{
+    guest::{abi::FolderEntry, memory::GuestType},
+    programs::Context,
+};
+
+const PYTHON_CACHE: &str = "__pycache__";
+
+/// Handles `getdents64`.
+pub(super) fn list_folder(context: &Context, importer: &Importer) -> io::Result<()> {
+    let caller = context.caller;
+    let fd = caller.args[0];
+    let buffer = caller.pointer(1);
+    let folder = PathBuf::from(caller.fd_path(fd));
+    let search = importer.search_in(caller, fd);
+    let is_hidden = |name: &Path| {
+        let is_irrelevant = || search.is_some_and(|search| !is_relevant(search, &folder, name));
+        let is_cache = || name == Path::new(PYTHON_CACHE) && is_hidden_cache(context, importer, fd as i32, name);
+        is_ferrets(&folder, name) || is_irrelevant() || is_cache()
+    };
+    while let Ok(length @ 1..) = usize::try_from(caller.execute()?) {
+        let entries = caller.read_bytes(buffer, length)?;
+        let mut shown = Vec::new();
+        let mut rest = &entries[..];
+        while rest.len() >= size_of::<FolderEntry>() {
+            let (entry, following) = rest.split_at(FolderEntry::decode(rest).length.into());
+            let name = entry[size_of::<FolderEntry>()..].split(|byte| *byte == 0).next().unwrap_or_default();
+            if !is_hidden(Path::new(OsStr::from_bytes(name))) {
+                shown.extend_from_slice(entry);
+            }
+            rest = following;
+        }
+        if !shown.is_empty() {
+            caller.write_bytes(buffer, &shown)?;
+            return caller.answer(shown.len() as i64);
+        }
+        // An empty result would end the listing.
+        caller.reenter()?;
+    }
+    Ok(())
+}
+
+/// Returns whether the caller is Python, and `path` is in a `__pycache__` of the application's own code.
+pub(super) fn is_hidden_cache(context: &Context, importer: &Importer, base: i32, path: &Path) -> bool {
+    let cache = path.ancestors().find(|folder| folder.ends_with(PYTHON_CACHE));
+    let Some(sources) = cache.and_then(Path::parent) else { return false };
+    if !importer.skips_caches() || is_library(sources) {
+        return false;
+    }
+    let sources = reach(context.caller, base, sources).canonicalize().unwrap_or_default();
+    sources.starts_with(context.command.folder()) && !is_library(&sources)
+}
+
+/// Returns whether an entry is a reproducer, or a folder that exists only for Ferret's output.
+fn is_ferrets(folder: &Path, name: &Path) -> bool {
+    let has_only_output = || {
+        let entries = fs::read_dir(folder.join(name)).into_iter().flatten().flatten();
+        entries.map(|entry| entry.file_name()).eq(["ferret"])
+    };
+    let is_reproducer = name.as_os_str().as_bytes().ends_with(b".repro.toml");
+    let is_output_folder = name == Path::new("target") && has_only_output();
+    is_reproducer || is_output_folder
+}
+
+/// Returns whether an entry can be a result of `search`.
+fn is_relevant(search: Search, folder: &Path, name: &Path) -> bool {
+    let text = name.to_string_lossy();
+    match search {
+        Search::Modules if text.contains('.') => [".py", ".pyc", ".so"].iter().any(|suffix| text.ends_with(suffix)),
+        Search::Modules => folder.join(name).is_dir(),
+        Search::Distributions => ["dist-info", "egg-info"].iter().any(|suffix| text.to_lowercase().ends_with(suffix)),
+    }
+}

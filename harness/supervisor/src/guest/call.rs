@@ -1,0 +1,223 @@
+//! System calls, grouped by how the supervisor treats them. The architecture's module decodes registers into these.
+//!
+//! A `usize` in these types is the index of an argument. A `u64` is an argument's value.
+
+use std::io;
+
+use super::{
+    GuestPtr,
+    abi::{Statx, Time, Usage},
+    x86_64::Stat,
+};
+use crate::ConnectionId;
+
+/// The arguments of a system call.
+pub(crate) type Args = [u64; 6];
+
+#[derive(Clone, Copy)]
+pub(crate) enum Call {
+    /// The kernel executes the call unchanged. It does not block.
+    Plain,
+    /// The call is skipped, with this result.
+    Skip(i64),
+    Unsupported,
+    Clock(ClockCall),
+    Timer(TimerCall),
+    Socket(SocketCall),
+    File(FileCall),
+    Transfer(Transfer),
+    Wait(WaitKind, Timeout),
+    Futex,
+    Random,
+    Yield,
+    Sync,
+    /// `fsync` and `fdatasync`.
+    SyncFile,
+    GetAffinity,
+    GetCpu,
+    /// Sends a signal to the process or thread with this inner id. An id below 1 can mean any process.
+    Kill(i32),
+    ExitThread,
+    ExitProcess,
+    /// Creates a descriptor that another command can make ready.
+    Share,
+    /// Adds an inotify watch.
+    Watch,
+    /// Asks for `SIGIO`.
+    SetOwner,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum ClockCall {
+    GetTime,
+    TimeOfDay,
+    Seconds,
+    Times,
+    Usage,
+    SystemInfo,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum TimerCall {
+    Alarm,
+    SetInterval,
+    GetInterval,
+    Create,
+    Set,
+    Get,
+    Overrun,
+    Delete,
+    CreateFd,
+    SetFd,
+    GetFd,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum SocketCall {
+    Create,
+    Bind,
+    Listen,
+    Connect,
+    Accept,
+    Shutdown,
+    LocalName,
+    PeerName,
+    SetOption,
+    GetOption,
+}
+
+/// A path argument.
+#[derive(Clone, Copy)]
+pub(crate) struct PathAt {
+    /// The descriptor of the folder that the path is relative to.
+    pub base: i32,
+    /// If this is null, the argument names `base` itself.
+    pub path: GuestPtr<u8>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum FileCall {
+    Open(PathAt, i32),
+    /// Creates a folder, a symbolic link or a special file.
+    Create(PathAt),
+    /// Adds, replaces or removes the folder entry of an existing file.
+    ChangeEntry(PathAt),
+    Resize(PathAt),
+    /// Sets a file's access and modification times. Only nanoseconds can be `UTIME_NOW` or `UTIME_OMIT`.
+    SetTimes {
+        at: PathAt,
+        times: GuestPtr<[Time; 2]>,
+        unit: Unit,
+        follows_links: bool,
+    },
+    Stat(PathAt, StatLayout),
+    List,
+}
+
+/// The address and type of the result of a `stat` call.
+#[derive(Clone, Copy)]
+pub(crate) enum StatLayout {
+    Stat(GuestPtr<Stat>),
+    Statx(GuestPtr<Statx>),
+}
+
+/// A call that reads or writes a descriptor.
+#[derive(Clone, Copy)]
+pub(crate) struct Transfer {
+    pub fd: u64,
+    pub writes: bool,
+    pub buffers: Buffers,
+    /// The `MSG_` flags.
+    pub flags: i32,
+    /// The descriptor from which the call takes its data.
+    pub source: Option<u64>,
+    /// The argument with the `SPLICE_F_` flags.
+    pub splice_flags: Option<usize>,
+}
+
+/// How a [`Transfer`] describes its memory, from its second argument on.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Buffers {
+    Single,
+    /// One buffer and a socket address.
+    Addressed,
+    Vector,
+    Message,
+    Messages,
+    /// `sendfile`, which blocks until it has sent all bytes, unless it writes to a pipe.
+    File,
+    /// `splice`, `tee`, `vmsplice` and `copy_file_range`.
+    Spliced,
+}
+
+/// The condition that a blocking call waits for.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum WaitKind {
+    Sleep {
+        remainder: GuestPtr<Time>,
+    },
+    Futex {
+        shared: bool,
+    },
+    Signal,
+    Child {
+        usage: GuestPtr<Usage>,
+    },
+    Poll,
+    Select,
+    Epoll,
+    /// A file lock, or a System V semaphore or message queue.
+    Lock,
+    Transfer,
+    /// `open` of a named pipe.
+    NamedPipe,
+    Accept,
+    /// `connect` on a real socket.
+    Connect,
+    /// `connect` on an emulated TCP socket.
+    Handshake(ConnectionId),
+}
+
+/// Where a blocking call has its timeout.
+#[derive(Clone, Copy)]
+pub(crate) enum Timeout {
+    Never,
+    Millis(usize),
+    Relative(usize),
+    /// A relative time that the call replaces with the remaining time.
+    Updated(usize, Unit),
+    /// A time of the given clock.
+    Absolute(usize, i32),
+}
+
+/// The unit of the second field of a `timespec` or `timeval`, in nanoseconds.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Unit {
+    Nanos = 1,
+    Micros = 1000,
+}
+
+/// Returns the result of a call that fails with `errno`.
+pub(crate) const fn failure(errno: i32) -> i64 {
+    -(errno as i64)
+}
+
+/// Returns an error that makes the program's call fail with `EINVAL`.
+pub(crate) fn invalid() -> io::Error {
+    io::Error::from_raw_os_error(libc::EINVAL)
+}
+
+/// The kernel's internal result for a call that restarts unless a signal handler runs (`ERESTARTNOHAND`).
+pub(crate) const RESTART_WITHOUT_HANDLER: i64 = -514;
+/// The kernel's internal result for a call that also restarts after a handler with `SA_RESTART` (`ERESTARTSYS`).
+pub(crate) const RESTART: i64 = -512;
+
+/// Returns whether a result is one of the kernel's internal requests to restart the call.
+pub(crate) fn is_restart(result: i64) -> bool {
+    (-516..=RESTART).contains(&result)
+}
+
+/// Returns whether an attempt ended because the call would have slept.
+pub(crate) fn would_sleep(result: i64) -> bool {
+    result == failure(libc::EINTR) || is_restart(result)
+}

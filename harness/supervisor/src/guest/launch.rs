@@ -1,0 +1,296 @@
+//! Creates the namespaces and starts commands in them.
+//!
+//! The parent of all commands is an init process that runs no code of its own. It stays at the entry of a system call,
+//! and the supervisor injects `mount`, `clone` and `execve` there. So the code between fork and exec is safe Rust.
+
+use std::{
+    collections::BTreeMap,
+    env,
+    ffi::{CString, OsStr, OsString},
+    fs::{self, File},
+    io::{self, Write},
+    os::{fd::AsFd, unix::ffi::OsStrExt},
+    path::{self, Path, PathBuf},
+    rc::Rc,
+    sync::OnceLock,
+};
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::{
+    Caller, GuestPtr, PAGE, Tracee,
+    abi::AuxiliaryEntry,
+    memory::{GuestType, to_bytes},
+    sys::{self, Request},
+    tracee::{Stop, Tracer, proc_field},
+    x86_64::{Registers, Sysno, TRAP_COUNTER, UNTRACED},
+};
+
+/// A file system that is private to one supervisor's mount namespace.
+pub(crate) const PRIVATE: &str = "/dev/shm";
+pub(crate) const DATA: &str = "/dev/shm/data";
+/// The programs' `TMPDIR`. Runs with the same seed draw the same file names, so they cannot share one.
+const TEMPORARY: &str = "/dev/shm/tmp";
+const CURRENT_FOLDER: u64 = libc::AT_FDCWD as u64;
+
+pub(crate) struct Init {
+    caller: Caller,
+    pub has_namespaces: bool,
+    pub has_fixed_addresses: bool,
+}
+
+/// A command that has just been executed.
+pub(crate) struct Launched {
+    /// Its only thread, stopped before the first instruction.
+    pub tracee: Tracee,
+    /// The pipe with its standard output and standard error.
+    pub output: File,
+}
+
+impl Init {
+    /// Starts the init process, with as much isolation as the system allows.
+    pub fn start(tracer: &Rc<Tracer>, data: &Path) -> io::Result<Self> {
+        let namespaces = libc::CLONE_NEWPID | libc::CLONE_NEWNS | libc::CLONE_NEWIPC;
+        let isolated = |namespaces| {
+            let init = Self::fork(tracer, namespaces)?;
+            if namespaces & libc::CLONE_NEWUSER != 0 {
+                init.map_user()?;
+            }
+            init.mount(data).map(|()| init)
+        };
+        let mut init = isolated(namespaces)
+            .or_else(|_| isolated(namespaces | libc::CLONE_NEWUSER))
+            .or_else(|_| Self::fork(tracer, 0))?;
+        init.reset().map(|()| init)
+    }
+
+    /// Forks and traces a process with the seccomp filter.
+    pub fn fork(tracer: &Rc<Tracer>, namespaces: i32) -> io::Result<Self> {
+        let options = libc::PTRACE_O_TRACESYSGOOD
+            | libc::PTRACE_O_TRACESECCOMP
+            | libc::PTRACE_O_TRACECLONE
+            | libc::PTRACE_O_TRACEFORK
+            | libc::PTRACE_O_TRACEVFORK
+            | libc::PTRACE_O_TRACEEXEC
+            | libc::PTRACE_O_EXITKILL;
+        let (gate, mut opener) = io::pipe()?;
+        let pid = sys::fork_filtered(namespaces, gate.as_fd(), &filter())?;
+        let tracee = Tracee::new(pid, pid, tracer);
+        let mut attach = || {
+            let refused = |error| io::Error::other(format!("this system does not allow ptrace: {error}"));
+            sys::ptrace(Request::Seize, pid, options).map_err(refused)?;
+            opener.write_all(&[0])?;
+            if tracee.wait().map_err(|_| io::Error::other("this system does not allow seccomp"))? != Stop::CallEntry {
+                tracee.run_to(Request::Continue, Stop::CallEntry)?;
+            }
+            tracee.block_signals(u64::MAX)?;
+            let caller = Caller::new(tracee.clone())?;
+            caller.read(caller.registers.stack()).map_err(refused).map(|_| caller)
+        };
+        let caller = attach().inspect_err(|_| tracee.destroy())?;
+        Ok(Self { caller, has_namespaces: namespaces != 0, has_fixed_addresses: false })
+    }
+
+    fn map_user(&self) -> io::Result<()> {
+        let user = rustix::process::geteuid().as_raw();
+        let group = rustix::process::getegid().as_raw();
+        let write = |name: &str, text: &str| fs::write(format!("/proc/{}/{name}", self.caller.pid), text);
+        write("setgroups", "deny")?;
+        write("uid_map", &format!("{user} {user} 1"))?;
+        write("gid_map", &format!("{group} {group} 1"))
+    }
+
+    fn mount(&self, data: &Path) -> io::Result<()> {
+        let init = &self.caller;
+        let mount = |source: &str, target: &str, flags: libc::c_ulong| {
+            let strings = put_strings(init, &[source, target])?;
+            init.require(Sysno::mount, &[strings[0], strings[1], strings[0], flags as _])
+        };
+        mount("none", "/", libc::MS_REC | libc::MS_SLAVE)?;
+        mount("proc", "/proc", libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC)?;
+        // The data folder may itself be below the next mount point.
+        init.require(Sysno::chdir, &put_strings(init, &[data])?)?;
+        mount("tmpfs", PRIVATE, 0)?;
+        for folder in put_strings(init, &[DATA, TEMPORARY])? {
+            init.require(Sysno::mkdirat, &[CURRENT_FOLDER, folder])?;
+            init.require(Sysno::fchmodat, &[CURRENT_FOLDER, folder, 0o1777])?;
+        }
+        mount(".", DATA, libc::MS_BIND).map(drop)
+    }
+
+    /// Discards what the process inherited from Ferret: memory, descriptors, the terminal and ignored signals.
+    fn reset(&mut self) -> io::Result<()> {
+        let program = put_strings(&self.caller, &["/proc/self/exe", "ferret-init"])?;
+        exec(&self.caller, [program[0], put_array(&self.caller, &program[1..])?, 0])?;
+        self.caller.run_to(Request::Continue, Stop::CallEntry)?;
+        self.caller = Caller::new(self.caller.tracee.clone())?;
+        let init = &self.caller;
+        for entry in fs::read_dir(format!("/proc/{}/fd", init.pid))? {
+            if let Ok(fd) = entry?.file_name().to_string_lossy().parse() {
+                init.inject(Sysno::close, &[fd])?;
+            }
+        }
+        init.require(Sysno::setsid, &[])?;
+        let limit = raise_descriptor_limit();
+        let limit = put_array(init, &[limit.current, limit.maximum].map(|value| value.unwrap_or(u64::MAX)))?;
+        init.inject(Sysno::prlimit64, &[0, libc::RLIMIT_NOFILE as u64, limit])?;
+        let ignored = proc_field(&init.proc_file("status"), "SigIgn:", 16);
+        for signal in (1..=64).filter(|signal| ignored >> (signal - 1) & 1 == 1) {
+            set_disposition(init, signal, libc::SIG_DFL)?;
+        }
+        // Orphans become children of this process, and the kernel reaps them.
+        set_disposition(init, libc::SIGCHLD, libc::SIG_IGN)?;
+        init.require(Sysno::prctl, &[libc::PR_SET_CHILD_SUBREAPER as u64, 1])?;
+        init.require(Sysno::prctl, &TRAP_COUNTER)?;
+        self.has_fixed_addresses = init.inject(Sysno::personality, &[libc::ADDR_NO_RANDOMIZE as u64])? >= 0;
+        Ok(())
+    }
+
+    /// Starts a command. Its environment is `inherited`, then a private `TMPDIR`, and then `added`.
+    pub fn spawn(
+        &self,
+        words: &[OsString],
+        inherited: impl Iterator<Item = (OsString, OsString)>,
+        added: &BTreeMap<String, String>,
+        folder: &Path,
+    ) -> io::Result<Launched> {
+        let mut variables: BTreeMap<_, _> = inherited.collect();
+        if self.has_namespaces {
+            variables.insert("TMPDIR".into(), TEMPORARY.into());
+        }
+        variables.extend(added.iter().map(|(name, value)| (name.into(), value.into())));
+
+        let init = &self.caller;
+        init.registers.with_call(Sysno::clone, &[libc::SIGCHLD as u64]).store(init.tid)?;
+        if init.resume(Request::UntilCallExit, 0)? == Stop::CallExit {
+            return Err(recover(init)?);
+        }
+        let child = Caller { tracee: init.child()?, ..init.clone() };
+        let start = || {
+            init.execute()?;
+            init.reenter()?;
+            child.reenter()?;
+            let output = prepare(&child, folder)?;
+            exec_command(&child, words, &variables)?;
+            child.block_signals(0).map(|_| output)
+        };
+        let output = start().inspect_err(|_| child.destroy())?;
+        Ok(Launched { tracee: child.tracee, output })
+    }
+}
+
+impl Drop for Init {
+    fn drop(&mut self) {
+        self.caller.destroy();
+    }
+}
+
+/// Returns the first entry of the auxiliary vector of a program that has not run yet.
+pub(crate) fn auxiliary_vector(tracee: &Tracee) -> io::Result<GuestPtr<AuxiliaryEntry>> {
+    // The stack has the number of arguments, the arguments and a null, the variables and a null, and the vector.
+    let stack = Registers::load(tracee.tid)?.stack();
+    let mut variable = stack.element(tracee.read(stack)? + 2);
+    while tracee.read(variable)? != 0 {
+        variable = variable.element(1);
+    }
+    Ok(variable.element(1).cast())
+}
+
+/// The supervisor has a descriptor for each TCP socket of each program. Returns the original limit, for the programs.
+fn raise_descriptor_limit() -> Rlimit {
+    static ORIGINAL: OnceLock<Rlimit> = OnceLock::new();
+    *ORIGINAL.get_or_init(|| {
+        let original = getrlimit(Resource::Nofile);
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: original.maximum, ..original });
+        original
+    })
+}
+
+/// Builds a seccomp filter that stops at every call except the [`UNTRACED`] ones.
+fn filter() -> Vec<libc::sock_filter> {
+    let instruction = |code: u32, k, jf| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    let mut filter = vec![instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
+    for call in UNTRACED {
+        filter.push(instruction(libc::BPF_JMP | libc::BPF_JEQ, call as u32, 1));
+        filter.push(instruction(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0));
+    }
+    filter.push(instruction(libc::BPF_RET, libc::SECCOMP_RET_TRACE, 0));
+    filter
+}
+
+/// Gives a new process its session, folder and standard descriptors. Returns the pipe with its output.
+fn prepare(child: &Caller, folder: &Path) -> io::Result<File> {
+    let paths = put_strings(child, &[path::absolute(Path::new(".").join(folder))?, "/dev/null".into()])?;
+    child.require(Sysno::setsid, &[])?;
+    child.require(Sysno::chdir, &[paths[0]])?;
+    set_disposition(child, libc::SIGCHLD, libc::SIG_DFL)?;
+    // No descriptor is open, so the pipe gets 0 and 1.
+    child.require(Sysno::pipe2, &[child.allocate(PAGE)?.address()])?;
+    let output = child.open_pipe(0, false)?;
+    child.require(Sysno::dup, &[1])?;
+    child.require(Sysno::close, &[0])?;
+    child.require(Sysno::openat, &[CURRENT_FOLDER, paths[1]])?;
+    Ok(output)
+}
+
+fn set_disposition(caller: &Caller, signal: i32, handler: usize) -> io::Result<()> {
+    let action = put_array(caller, &[handler as u64])?;
+    caller.require(Sysno::rt_sigaction, &[signal as u64, action, 0, 8]).map(drop)
+}
+
+/// Executes a command, searching `PATH` as `execvp` does.
+fn exec_command(child: &Caller, words: &[OsString], variables: &BTreeMap<OsString, OsString>) -> io::Result<()> {
+    let program = words.first().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the command is empty"))?;
+    let candidates: Vec<PathBuf> = if program.as_bytes().contains(&b'/') {
+        vec![program.into()]
+    } else {
+        let path = variables.get(OsStr::new("PATH")).map_or(OsStr::new("/bin:/usr/bin"), OsString::as_os_str);
+        env::split_paths(path).map(|folder| folder.join(program)).collect()
+    };
+    let pairs: Vec<_> = variables.iter().map(|(name, value)| [&**name, &**value].join(OsStr::new("="))).collect();
+    let words = put_array(child, &put_strings(child, words)?)?;
+    let pairs = put_array(child, &put_strings(child, &pairs)?)?;
+    let mut failure = io::Error::from_raw_os_error(libc::ENOENT);
+    for candidate in put_strings(child, &candidates)? {
+        match exec(child, [candidate, words, pairs]) {
+            Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR)) => {}
+            Err(error) if error.raw_os_error() == Some(libc::EACCES) => failure = error,
+            result => return result.and_then(|()| Registers::load(child.tid)).map(drop),
+        }
+    }
+    Err(failure)
+}
+
+fn exec(caller: &Caller, args: [u64; 3]) -> io::Result<()> {
+    caller.registers.with_call(Sysno::execve, &args).store(caller.tid)?;
+    if caller.resume(Request::UntilCallExit, 0)? == Stop::Exec { Ok(()) } else { Err(recover(caller)?) }
+}
+
+/// At the exit of a failed call, returns its error and takes the thread back to the entry.
+fn recover(caller: &Caller) -> io::Result<io::Error> {
+    let result = Registers::load(caller.tid)?.result();
+    caller.reenter().map(|()| io::Error::from_raw_os_error(-result as i32))
+}
+
+/// Copies C strings into the process, and returns their addresses.
+fn put_strings(caller: &Caller, strings: &[impl AsRef<OsStr>]) -> io::Result<Vec<u64>> {
+    let mut bytes = Vec::new();
+    let mut offsets = Vec::new();
+    for string in strings {
+        offsets.push(bytes.len() as u64);
+        bytes.extend(CString::new(string.as_ref().as_bytes())?.as_bytes_with_nul());
+    }
+    let start = put_bytes(caller, &bytes)?;
+    Ok(offsets.iter().map(|offset| start.element(*offset).address()).collect())
+}
+
+/// Copies an array into the process, followed by zeros. Returns its address.
+fn put_array<T: GuestType>(caller: &Caller, values: &[T]) -> io::Result<u64> {
+    put_bytes(caller, &to_bytes(values)).map(GuestPtr::address)
+}
+
+/// Copies bytes into the process, followed by a page of zeros.
+fn put_bytes(caller: &Caller, bytes: &[u8]) -> io::Result<GuestPtr<u8>> {
+    let start = caller.allocate(bytes.len() as u64 + PAGE)?;
+    caller.write_bytes(start, bytes).map(|()| start)
+}

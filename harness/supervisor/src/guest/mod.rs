@@ -1,0 +1,21 @@
+//! Control of the traced programs, or *guests*: their start, registers, memory and system calls.
+//!
+//! This layer knows nothing of virtual time or of scheduling.
+
+pub(crate) mod abi;
+pub(crate) mod affinity;
+pub(crate) mod call;
+pub(crate) mod launch;
+pub(crate) mod memory;
+pub(crate) mod sys;
+pub(crate) mod tracee;
+pub(crate) mod watchdog;
+pub(crate) mod x86_64;
+
+pub(crate) use self::{
+    call::{failure, invalid},
+    memory::{GuestPtr, PAGE},
+    sys::Pid,
+    tracee::{Caller, FileId, Tracee, file_id},
+    x86_64::Sysno,
+};

@@ -1,0 +1,163 @@
+//! Safe wrappers for the system calls that rustix lacks. All `unsafe` code of the crate is here.
+//!
+//! nix is not used, because its ptrace and wait functions cannot represent real-time signals.
+#![expect(unsafe_code, reason = "ptrace, clone and seccomp have no safe interface")]
+
+use std::{
+    io,
+    os::fd::{AsRawFd, BorrowedFd},
+    ptr,
+    time::Duration,
+};
+
+use libc::{c_long, iovec};
+
+use super::{abi::TimerSignalInfo, memory::GuestType};
+
+/// A process or thread id. Unless it is called "inner", it belongs to the supervisor's pid namespace.
+pub(crate) type Pid = i32;
+
+/// The ptrace requests that take no pointer.
+#[derive(Clone, Copy)]
+pub(crate) enum Request {
+    Continue = 7,
+    UntilCallExit = 24,
+    Seize = 0x4206,
+    Interrupt = 0x4207,
+}
+
+/// The ptrace requests that read or write one 64-bit word.
+#[derive(Clone, Copy)]
+pub(crate) enum WordRequest {
+    EventMessage = 0x4201,
+    GetSignalMask = 0x420a,
+    SetSignalMask = 0x420b,
+}
+
+/// The ptrace requests for the general registers.
+#[derive(Clone, Copy)]
+pub(crate) enum RegisterRequest {
+    Get = 0x4204,
+    Set = 0x4205,
+}
+
+fn check(result: c_long) -> io::Result<c_long> {
+    if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
+}
+
+pub(crate) fn ptrace(request: Request, tid: Pid, data: i32) -> io::Result<()> {
+    // SAFETY: these requests access no memory of this process.
+    check(unsafe { libc::ptrace(request as _, tid, 0usize, data as usize) }).map(drop)
+}
+
+pub(crate) fn ptrace_word(request: WordRequest, tid: Pid, mut word: u64) -> io::Result<u64> {
+    // SAFETY: these requests access at most the 8 bytes of `word`.
+    check(unsafe { libc::ptrace(request as _, tid, 8usize, &raw mut word) })?;
+    Ok(word)
+}
+
+/// Transfers the general registers, and returns their size in bytes.
+pub(crate) fn ptrace_registers(request: RegisterRequest, tid: Pid, words: &mut [u64]) -> io::Result<usize> {
+    let mut buffer = iovec { iov_base: words.as_mut_ptr().cast(), iov_len: size_of_val(words) };
+    // SAFETY: the kernel accesses only `buffer` and the slice that it describes.
+    check(unsafe { libc::ptrace(request as _, tid, libc::NT_PRSTATUS as usize, &raw mut buffer) })?;
+    Ok(buffer.iov_len)
+}
+
+pub(crate) fn read_memory(tid: Pid, address: u64, bytes: &mut [u8]) -> io::Result<()> {
+    let local = iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
+    let remote = iovec { iov_base: address as _, iov_len: bytes.len() };
+    // SAFETY: the kernel writes only to `bytes`.
+    complete(unsafe { libc::process_vm_readv(tid, &local, 1, &remote, 1, 0) }, bytes.len())
+}
+
+pub(crate) fn write_memory(tid: Pid, address: u64, bytes: &[u8]) -> io::Result<()> {
+    let local = iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
+    let remote = iovec { iov_base: address as _, iov_len: bytes.len() };
+    // SAFETY: the kernel only reads `bytes`. `tid` is a tracee, which shares no memory with this process.
+    complete(unsafe { libc::process_vm_writev(tid, &local, 1, &remote, 1, 0) }, bytes.len())
+}
+
+fn complete(result: isize, length: usize) -> io::Result<()> {
+    if check(result as c_long)? as usize == length { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EFAULT)) }
+}
+
+/// Waits for a child or tracee of the calling thread, and returns its id and wait status.
+pub(crate) fn wait_any() -> io::Result<(Pid, i32)> {
+    loop {
+        let mut status = 0;
+        // SAFETY: the kernel writes only to `status`.
+        match check(unsafe { libc::waitpid(-1, &mut status, libc::__WALL | libc::__WNOTHREAD) }.into()) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return Ok((result? as Pid, status)),
+        }
+    }
+}
+
+/// Sends a signal to one process, if it still exists.
+pub(crate) fn kill(pid: Pid, signal: i32) {
+    assert!(pid > 1, "{pid} is not a tracee");
+    // SAFETY: the call accesses no memory.
+    unsafe { libc::kill(pid, signal) };
+}
+
+/// Sends `SIGSTOP` to one thread, if it still exists.
+pub(crate) fn stop_thread(pid: Pid, tid: Pid) {
+    // SAFETY: the call accesses no memory.
+    unsafe { libc::syscall(libc::SYS_tgkill, pid, tid, libc::SIGSTOP) };
+}
+
+/// Sends a signal with the given `siginfo_t` to a process or to one of its threads, if it still exists.
+pub(crate) fn queue_signal(pid: Pid, tid: Option<Pid>, details: &TimerSignalInfo) {
+    let signal = details.signal;
+    let mut info = [0; size_of::<libc::siginfo_t>()];
+    details.encode(&mut info);
+    // SAFETY: the kernel reads one `siginfo_t`, which is the size of `info`.
+    unsafe {
+        match tid {
+            Some(tid) => libc::syscall(libc::SYS_rt_tgsigqueueinfo, pid, tid, signal, info.as_ptr()),
+            None => libc::syscall(libc::SYS_rt_sigqueueinfo, pid, signal, info.as_ptr()),
+        }
+    };
+}
+
+/// Returns the real monotonic time. The C library's clock may be virtual on this thread.
+pub(crate) fn real_time() -> Duration {
+    read_clock(libc::CLOCK_MONOTONIC)
+}
+
+/// Returns the real CPU time of a process, or zero if it no longer exists.
+pub(crate) fn cpu_time(pid: Pid) -> Duration {
+    read_clock(!pid << 3 | 2) // as `clock_getcpuclockid`
+}
+
+fn read_clock(clock: i32) -> Duration {
+    let mut time: [c_long; 2] = [0; 2];
+    // SAFETY: `time` has the layout of the kernel's `timespec`.
+    unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time.as_mut_ptr()) };
+    Duration::new(time[0] as u64, time[1] as u32)
+}
+
+/// Forks into new `namespaces`. The child waits for a byte from `gate`, installs `filter` and calls `exit_group`. The
+/// tracer takes control at that call.
+pub(crate) fn fork_filtered(namespaces: i32, gate: BorrowedFd, filter: &[libc::sock_filter]) -> io::Result<Pid> {
+    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_ptr().cast_mut() };
+    let mut gate = libc::pollfd { fd: gate.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+    let zero = 0usize;
+    let one = 1usize;
+    // SAFETY: the child has a copy of the memory, in which all pointers stay valid. It makes only system calls, so it
+    // needs no lock that another thread held, and it never returns.
+    unsafe {
+        let pid = check(libc::syscall(libc::SYS_clone, (namespaces | libc::SIGCHLD) as usize, zero, zero, zero, zero))?;
+        if pid == 0 {
+            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as usize);
+            // The timeout ends the child if the parent died before the previous line.
+            libc::poll(&mut gate, 1, 60_000);
+            libc::prctl(libc::PR_SET_NO_NEW_PRIVS, one, zero, zero, zero);
+            let flags = libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
+            libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, ptr::from_ref(&program));
+            libc::_exit(1);
+        }
+        Ok(pid as Pid)
+    }
+}

@@ -1,0 +1,307 @@
+//! Operations on one traced thread: resuming it, inspecting it through `/proc`, and making it execute system calls.
+//!
+//! An operation fails with `ESRCH` if the thread has died, and with `EFAULT` if the program passed a bad address.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    fs::{self, File, Metadata},
+    io,
+    ops::Deref,
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    rc::Rc,
+    sync::{Arc, atomic::AtomicBool},
+};
+
+use super::{
+    GuestPtr,
+    call::{Args, RESTART, failure},
+    sys::{self, Pid, Request, WordRequest},
+    watchdog::Watchdog,
+    x86_64::{Registers, Sysno},
+};
+
+/// The device and inode of a file, pipe or socket. They differ between runs, so their order must never matter.
+pub(crate) type FileId = (u64, u64);
+
+pub(crate) fn file_id(metadata: &Metadata) -> FileId {
+    (metadata.dev(), metadata.ino())
+}
+
+/// The state that the tracees of one supervisor share.
+pub(crate) struct Tracer {
+    /// Wait statuses that arrived during a wait for another thread, and those of dead threads.
+    statuses: RefCell<BTreeMap<Pid, i32>>,
+    pub watchdog: Watchdog,
+}
+
+impl Tracer {
+    /// Once `stop` is set, the watchdog kills a program that does not reach its next call.
+    pub fn new(stop: Arc<AtomicBool>) -> io::Result<Rc<Self>> {
+        Ok(Rc::new(Self { statuses: RefCell::default(), watchdog: Watchdog::start(stop)? }))
+    }
+}
+
+/// Why a thread stopped.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Stop {
+    CallEntry,
+    CallExit,
+    Signal(i32),
+    Spawned {
+        vfork: bool,
+    },
+    Exec,
+    /// The first stop of a new thread, or a stop after `SIGCONT`.
+    Idle,
+}
+
+#[derive(Clone)]
+pub(crate) struct Tracee {
+    pub tid: Pid,
+    pub pid: Pid,
+    pub tracer: Rc<Tracer>,
+    /// Shared by all clones.
+    last_stop: Rc<Cell<Stop>>,
+}
+
+impl Tracee {
+    pub fn new(pid: Pid, tid: Pid, tracer: &Rc<Tracer>) -> Self {
+        Self { tid, pid, tracer: Rc::clone(tracer), last_stop: Rc::new(Cell::new(Stop::Idle)) }
+    }
+
+    pub fn is_main_thread(&self) -> bool {
+        self.tid == self.pid
+    }
+
+    /// Returns whether the thread has stopped after the entry of a call and before its exit.
+    pub fn is_in_call(&self) -> bool {
+        matches!(self.last_stop.get(), Stop::CallEntry | Stop::Spawned { .. } | Stop::Exec)
+    }
+
+    /// Runs the thread to its next stop. `signal` is delivered, unless it is 0.
+    pub fn resume(&self, request: Request, signal: i32) -> io::Result<Stop> {
+        sys::ptrace(request, self.tid, signal)?;
+        match self.wait()? {
+            Stop::Idle => self.resume(request, 0),
+            stop => Ok(stop),
+        }
+    }
+
+    pub fn wait(&self) -> io::Result<Stop> {
+        self.tracer.watchdog.watch(self.pid, self.tid);
+        let status = self.next_status();
+        self.tracer.watchdog.watch(0, 0);
+        let status = status?;
+        if !libc::WIFSTOPPED(status) {
+            self.tracer.statuses.borrow_mut().insert(self.tid, status);
+            return Err(io::Error::from_raw_os_error(libc::ESRCH));
+        }
+        self.last_stop.set(match status >> 16 {
+            0 if libc::WSTOPSIG(status) == libc::SIGTRAP | 0x80 => Stop::CallExit,
+            0 => Stop::Signal(libc::WSTOPSIG(status)),
+            libc::PTRACE_EVENT_SECCOMP => Stop::CallEntry,
+            libc::PTRACE_EVENT_EXEC => Stop::Exec,
+            libc::PTRACE_EVENT_VFORK => Stop::Spawned { vfork: true },
+            libc::PTRACE_EVENT_FORK | libc::PTRACE_EVENT_CLONE => Stop::Spawned { vfork: false },
+            _ => Stop::Idle,
+        });
+        Ok(self.last_stop.get())
+    }
+
+    /// Waits for any thread, because the kernel reports a main thread's death only after the others are reaped.
+    fn next_status(&self) -> io::Result<i32> {
+        let mut statuses = self.tracer.statuses.borrow_mut();
+        if let Some(status) = statuses.remove(&self.tid) {
+            return Ok(status);
+        }
+        loop {
+            let (tid, status) = sys::wait_any()?;
+            // A thread that calls `execve` takes the id of the main thread.
+            if tid == self.tid || (tid == self.pid && status >> 16 == libc::PTRACE_EVENT_EXEC) {
+                return Ok(status);
+            }
+            statuses.insert(tid, status);
+        }
+    }
+
+    /// Waits for the death of a thread that is dying, and returns its wait status.
+    pub fn reap(&self) -> i32 {
+        loop {
+            match self.next_status() {
+                Ok(status) if libc::WIFSTOPPED(status) => {}
+                status => return status.unwrap_or(libc::SIGKILL),
+            }
+        }
+    }
+
+    /// Discards the status of a thread that has died in another thread's `execve`.
+    pub fn forget(&self) {
+        self.tracer.statuses.borrow_mut().remove(&self.tid);
+    }
+
+    /// Sends a signal to the thread's process, unless that has been reaped. Its id may then be in use again.
+    pub fn signal_process(&self, signal: i32) {
+        if !self.tracer.statuses.borrow().contains_key(&self.pid) {
+            sys::kill(self.pid, signal);
+        }
+    }
+
+    /// Kills a process that has one thread, and waits for its death.
+    pub fn destroy(&self) {
+        self.signal_process(libc::SIGKILL);
+        self.reap();
+    }
+
+    /// Returns whether a stopped thread has been killed. This is true as soon as `SIGKILL` has been sent.
+    pub fn is_dying(&self) -> bool {
+        sys::ptrace_word(WordRequest::EventMessage, self.tid, 0).is_err()
+    }
+
+    /// At [`Stop::Spawned`], returns the new thread or process, stopped.
+    pub fn child(&self) -> io::Result<Tracee> {
+        let tid = sys::ptrace_word(WordRequest::EventMessage, self.tid, 0)? as Pid;
+        let is_thread = fs::exists(format!("/proc/{}/task/{tid}", self.pid))?;
+        let child = Tracee::new(if is_thread { self.pid } else { tid }, tid, &self.tracer);
+        child.wait().map(|_| child)
+    }
+
+    /// Sets the mask of blocked signals, and returns the previous one.
+    pub fn block_signals(&self, mask: u64) -> io::Result<u64> {
+        let previous = sys::ptrace_word(WordRequest::GetSignalMask, self.tid, 0)?;
+        sys::ptrace_word(WordRequest::SetSignalMask, self.tid, mask).map(|_| previous)
+    }
+
+    /// Runs the thread to the given stop. Signals on the way are discarded, so the caller blocks them first.
+    pub fn run_to(&self, request: Request, stop: Stop) -> io::Result<()> {
+        while self.resume(request, 0)? != stop {}
+        Ok(())
+    }
+
+    /// Reads a file of the thread in `/proc`.
+    pub fn proc_file(&self, name: &str) -> String {
+        proc_file(self.tid, name)
+    }
+
+    pub fn fd_path(&self, fd: u64) -> String {
+        format!("/proc/{}/fd/{}", self.tid, fd as i32)
+    }
+
+    pub fn fd_id(&self, fd: u64) -> Option<FileId> {
+        fs::metadata(self.fd_path(fd)).ok().as_ref().map(file_id)
+    }
+
+    /// Returns the `O_` flags of a descriptor.
+    pub fn fd_flags(&self, fd: u64) -> i32 {
+        proc_field(&self.proc_file(&format!("fdinfo/{}", fd as i32)), "flags:", 8) as i32
+    }
+
+    pub fn is_blocking(&self, fd: u64) -> bool {
+        self.fd_flags(fd) & libc::O_NONBLOCK == 0
+    }
+
+    /// Opens a non-blocking end of one of the thread's pipes.
+    pub fn open_pipe(&self, fd: u64, write: bool) -> io::Result<File> {
+        File::options().read(!write).write(write).custom_flags(libc::O_NONBLOCK).open(self.fd_path(fd))
+    }
+}
+
+/// Reads a file of a thread in `/proc`. The text is empty if the thread no longer exists.
+pub(crate) fn proc_file(tid: Pid, name: &str) -> String {
+    String::from_utf8_lossy(&fs::read(format!("/proc/{tid}/{name}")).unwrap_or_default()).into_owned()
+}
+
+/// Returns the last number on the line of a `/proc` file that starts with `key`, or 0.
+pub(crate) fn proc_field(text: &str, key: &str, radix: u32) -> u64 {
+    let word = text.lines().find_map(|line| line.strip_prefix(key)?.split_whitespace().next_back());
+    word.and_then(|word| u64::from_str_radix(word, radix).ok()).unwrap_or(0)
+}
+
+/// A thread that has stopped at the entry of a system call.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    pub tracee: Tracee,
+    /// The registers at the entry.
+    pub registers: Registers,
+    pub args: Args,
+}
+
+impl Deref for Caller {
+    type Target = Tracee;
+
+    fn deref(&self) -> &Tracee {
+        &self.tracee
+    }
+}
+
+impl Caller {
+    pub fn new(tracee: Tracee) -> io::Result<Self> {
+        let registers = Registers::load(tracee.tid)?;
+        Ok(Self { tracee, registers, args: registers.args() })
+    }
+
+    /// Returns an argument as a pointer.
+    pub fn pointer<T>(&self, index: usize) -> GuestPtr<T> {
+        GuestPtr::new(self.args[index])
+    }
+
+    /// Ends the call with `result`. At the entry, this skips the call.
+    pub fn answer(&self, result: i64) -> io::Result<()> {
+        self.registers.without_call().with_result(result).store(self.tid)
+    }
+
+    /// Ends the call with `error` if the program's own arguments caused it. Returns any other error.
+    pub fn answer_bad_argument(&self, error: io::Error) -> io::Result<()> {
+        match error.raw_os_error() {
+            Some(errno @ (libc::EFAULT | libc::EINVAL)) => self.answer(failure(errno)),
+            _ => Err(error),
+        }
+    }
+
+    /// Runs the thread from the entry to the exit of the call, and returns the result.
+    pub fn execute(&self) -> io::Result<i64> {
+        self.run_to(Request::UntilCallExit, Stop::CallExit)?;
+        Ok(Registers::load(self.tid)?.result())
+    }
+
+    /// Executes the call in `registers` with an interrupt pending. Where the call would sleep, it returns as if a
+    /// signal had arrived.
+    pub fn attempt(&self, registers: Registers) -> io::Result<i64> {
+        registers.store(self.tid)?;
+        sys::ptrace(Request::Interrupt, self.tid, 0)?;
+        self.execute()
+    }
+
+    /// Leaves the thread as an attempt does that would have slept, so that the kernel delivers its signals.
+    pub fn attempt_sleep(&self) -> io::Result<i64> {
+        self.attempt(self.registers.with_call(Sysno::ppoll, &[])).map(|_| RESTART)
+    }
+
+    /// Takes the thread from the exit of a call back to the entry of its own call.
+    pub fn reenter(&self) -> io::Result<()> {
+        let mask = self.block_signals(u64::MAX)?;
+        self.registers.rewound().store(self.tid)?;
+        self.run_to(Request::Continue, Stop::CallEntry)?;
+        self.block_signals(mask).map(drop)
+    }
+
+    /// Makes the thread execute another call, and returns the result. The thread is then at the entry again.
+    pub fn inject(&self, call: Sysno, args: &[u64]) -> io::Result<i64> {
+        self.registers.with_call(call, args).store(self.tid)?;
+        let result = self.execute()?;
+        self.reenter().map(|()| result)
+    }
+
+    /// Injects a call, and turns its failure into an error.
+    pub fn require(&self, call: Sysno, args: &[u64]) -> io::Result<u64> {
+        let result = self.inject(call, args)?;
+        u64::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result as i32))
+    }
+
+    /// Maps zeroed memory into the thread's process.
+    pub fn allocate(&self, length: u64) -> io::Result<GuestPtr<u8>> {
+        let access = libc::PROT_READ | libc::PROT_WRITE;
+        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
+        self.require(Sysno::mmap, &[0, length, access as u64, flags as u64, u64::MAX]).map(GuestPtr::new)
+    }
+}

@@ -1,0 +1,328 @@
+//! Everything specific to x86-64: registers, system call numbers, some structs, and `rdtsc`.
+//!
+//! The module compiles on every architecture. Other modules assume a 64-bit little-endian Linux, and name only calls
+//! that all of those have.
+
+use std::io;
+
+pub(crate) use syscalls::x86_64::Sysno;
+
+use super::{
+    GuestPtr,
+    abi::Time,
+    call::{
+        Args, Buffers, Call, ClockCall, FileCall, PathAt, SocketCall, StatLayout, Timeout, TimerCall, Transfer, Unit,
+        WaitKind, failure,
+    },
+    memory::guest_structs,
+    sys::{self, Pid, RegisterRequest},
+};
+
+pub(crate) const IS_NATIVE: bool = cfg!(target_arch = "x86_64");
+
+guest_structs! {
+    /// The start of `struct stat`.
+    struct Stat {
+        device: u64,
+        inode: u64,
+        links: u64,
+        mode: u32,
+        user: u32,
+        group: u32,
+        special_device: u64,
+        size: u64,
+        block_size: u64,
+        blocks: u64,
+        accessed: Time,
+        modified: Time,
+        changed: Time,
+    }
+
+    /// `struct epoll_event`.
+    #[repr(packed)]
+    struct EpollEvent {
+        events: u32,
+        data: u64,
+    }
+}
+
+// Requests that name the receiver of `SIGIO`. The libc crate lacks them.
+const F_SETOWN_EX: i32 = 15;
+const FIOSETOWN: u32 = 0x8901;
+const SIOCSPGRP: u32 = 0x8902;
+
+/// The arguments of the `prctl` call that makes reads of the cycle counter fault.
+pub(crate) const TRAP_COUNTER: [u64; 2] = [libc::PR_SET_TSC as u64, libc::PR_TSC_SIGSEGV as u64];
+
+/// Frequent calls that neither block nor depend on time. They do not stop.
+pub(crate) const UNTRACED: [Sysno; 11] = {
+    use Sysno::*;
+    [brk, mmap, munmap, mprotect, madvise, mremap, rt_sigprocmask, rt_sigreturn, sigaltstack, lseek, close]
+};
+
+// Indices into `user_regs_struct`.
+const RAX: usize = 10;
+const RCX: usize = 11;
+const RDX: usize = 12;
+const ORIG_RAX: usize = 15;
+const RIP: usize = 16;
+const RSP: usize = 19;
+const ARGUMENTS: [usize; 6] = [14, 13, RDX, 7, 9, 8];
+
+/// The general registers of a stopped thread.
+#[derive(Clone, Copy)]
+pub(crate) struct Registers([u64; 27]);
+
+impl Registers {
+    pub fn load(tid: Pid) -> io::Result<Self> {
+        let mut words = [0; 27];
+        if sys::ptrace_registers(RegisterRequest::Get, tid, &mut words)? != size_of_val(&words) {
+            return Err(io::Error::other("32-bit programs are not supported"));
+        }
+        Ok(Self(words))
+    }
+
+    pub fn store(mut self, tid: Pid) -> io::Result<()> {
+        sys::ptrace_registers(RegisterRequest::Set, tid, &mut self.0).map(drop)
+    }
+
+    pub fn number(&self) -> u64 {
+        self.0[ORIG_RAX]
+    }
+
+    pub fn args(&self) -> Args {
+        ARGUMENTS.map(|index| self.0[index])
+    }
+
+    pub fn result(&self) -> i64 {
+        self.0[RAX] as i64
+    }
+
+    pub fn stack(&self) -> GuestPtr<u64> {
+        GuestPtr::new(self.0[RSP])
+    }
+
+    /// Replaces the call. Missing arguments are zero.
+    pub fn with_call(mut self, call: Sysno, args: &[u64]) -> Self {
+        self.0[ORIG_RAX] = call as u64;
+        (0..6).fold(self, |registers, index| registers.with_arg(index, args.get(index).copied().unwrap_or(0)))
+    }
+
+    pub fn with_arg(mut self, index: usize, value: u64) -> Self {
+        self.0[ARGUMENTS[index]] = value;
+        self
+    }
+
+    pub fn with_result(mut self, result: i64) -> Self {
+        self.0[RAX] = result as u64;
+        self
+    }
+
+    /// Makes the kernel neither execute nor restart the call.
+    pub fn without_call(mut self) -> Self {
+        self.0[ORIG_RAX] = u64::MAX;
+        self
+    }
+
+    /// Makes the thread execute its `syscall` instruction again.
+    pub fn rewound(mut self) -> Self {
+        self.0[RIP] -= 2;
+        self.with_result(self.number() as i64).without_call()
+    }
+}
+
+/// If the thread faulted at `rdtsc` or `rdtscp`, completes the instruction with `counter` and returns true.
+pub(crate) fn emulate_counter(tid: Pid, counter: impl FnOnce() -> u64) -> io::Result<bool> {
+    let Registers(mut words) = Registers::load(tid)?;
+    let mut code = [0; 3];
+    match sys::read_memory(tid, words[RIP], &mut code).map(|()| code) {
+        Ok([0x0f, 0x31, _]) => words[RIP] += 2,
+        Ok([0x0f, 0x01, 0xf9]) => {
+            words[RIP] += 3;
+            words[RCX] = 0;
+        }
+        _ => return Ok(false),
+    }
+    let counter = counter();
+    words[RAX] = counter & 0xffff_ffff;
+    words[RDX] = counter >> 32;
+    Registers(words).store(tid).map(|()| true)
+}
+
+/// Returns the name of a call, unless the call is newer than the supervisor.
+pub(crate) fn known_call_name(number: u64) -> Option<&'static str> {
+    Sysno::new(number as usize).map(|call| call.name())
+}
+
+/// Names a call in a message.
+pub(crate) fn call_name(number: u64) -> String {
+    known_call_name(number).map_or_else(|| format!("system call {number}"), |name| format!("`{name}`"))
+}
+
+/// Classifies a call. Calls that fail with `ENOSYS` here are recent, so programs have a fallback for them.
+pub(crate) fn decode(number: u64, args: &Args) -> Call {
+    use Sysno::*;
+    let Some(call) = Sysno::new(number as usize) else { return Call::Skip(failure(libc::ENOSYS)) };
+    match call {
+        futex => Call::Futex,
+        getrandom => Call::Random,
+        sched_yield => Call::Yield,
+        fsync | fdatasync => Call::SyncFile,
+        sync | syncfs => Call::Sync,
+        msync if args[2] as i32 & libc::MS_SYNC != 0 => Call::Sync,
+        sched_getaffinity => Call::GetAffinity,
+        getcpu => Call::GetCpu,
+        kill | tkill | rt_sigqueueinfo => Call::Kill(args[0] as i32),
+        tgkill | rt_tgsigqueueinfo => Call::Kill(args[1] as i32),
+        pidfd_send_signal => Call::Kill(0),
+        exit => Call::ExitThread,
+        exit_group => Call::ExitProcess,
+        pidfd_open => Call::Share,
+        inotify_add_watch => Call::Watch,
+        fcntl if matches!(args[1] as i32, libc::F_SETOWN | F_SETOWN_EX) => Call::SetOwner,
+        ioctl if matches!(args[1] as u32, FIOSETOWN | SIOCSPGRP) => Call::SetOwner,
+        sched_setaffinity | sync_file_range => Call::Skip(0),
+        // The supervisor could not read the memory of a process that is not dumpable.
+        prctl if args[0] as i32 == libc::PR_SET_DUMPABLE => Call::Skip(0),
+        clock_settime | settimeofday => Call::Skip(failure(libc::EPERM)),
+        io_uring_setup | io_setup | rseq | openat2 | futex_waitv => Call::Skip(failure(libc::ENOSYS)),
+        ptrace | mq_timedsend | mq_timedreceive | mq_notify => Call::Unsupported,
+        _ => decode_time(call)
+            .or_else(|| decode_transfer(call, args))
+            .or_else(|| decode_wait(call, args))
+            .or_else(|| decode_file(call, args))
+            .or_else(|| decode_socket(call))
+            .unwrap_or(Call::Plain),
+    }
+}
+
+fn decode_time(call: Sysno) -> Option<Call> {
+    use Sysno::*;
+    Some(match call {
+        clock_gettime => Call::Clock(ClockCall::GetTime),
+        gettimeofday => Call::Clock(ClockCall::TimeOfDay),
+        time => Call::Clock(ClockCall::Seconds),
+        times => Call::Clock(ClockCall::Times),
+        getrusage => Call::Clock(ClockCall::Usage),
+        sysinfo => Call::Clock(ClockCall::SystemInfo),
+        alarm => Call::Timer(TimerCall::Alarm),
+        setitimer => Call::Timer(TimerCall::SetInterval),
+        getitimer => Call::Timer(TimerCall::GetInterval),
+        timer_create => Call::Timer(TimerCall::Create),
+        timer_settime => Call::Timer(TimerCall::Set),
+        timer_gettime => Call::Timer(TimerCall::Get),
+        timer_getoverrun => Call::Timer(TimerCall::Overrun),
+        timer_delete => Call::Timer(TimerCall::Delete),
+        timerfd_create => Call::Timer(TimerCall::CreateFd),
+        timerfd_settime => Call::Timer(TimerCall::SetFd),
+        timerfd_gettime => Call::Timer(TimerCall::GetFd),
+        _ => return None,
+    })
+}
+
+fn decode_transfer(call: Sysno, args: &Args) -> Option<Call> {
+    use Sysno::*;
+    let (fd, buffers, flags) = match call {
+        read | write | pread64 | pwrite64 => (args[0], Buffers::Single, 0),
+        readv | writev | preadv | pwritev | preadv2 | pwritev2 => (args[0], Buffers::Vector, 0),
+        recvfrom | sendto => (args[0], Buffers::Addressed, args[3]),
+        recvmsg | sendmsg => (args[0], Buffers::Message, args[2]),
+        recvmmsg | sendmmsg => (args[0], Buffers::Messages, args[3]),
+        sendfile => (args[0], Buffers::File, 0),
+        vmsplice => (args[0], Buffers::Spliced, 0),
+        tee => (args[1], Buffers::Spliced, 0),
+        splice | copy_file_range => (args[2], Buffers::Spliced, 0),
+        _ => return None,
+    };
+    let writes = !matches!(call, read | pread64 | readv | preadv | preadv2 | recvfrom | recvmsg | recvmmsg);
+    let source = match call {
+        sendfile => Some(args[1]),
+        splice | tee | copy_file_range => Some(args[0]),
+        _ => None,
+    };
+    let splice_flags = match call {
+        splice => Some(5),
+        tee | vmsplice => Some(3),
+        _ => None,
+    };
+    Some(Call::Transfer(Transfer { fd, writes, buffers, flags: flags as i32, source, splice_flags }))
+}
+
+fn decode_wait(call: Sysno, args: &Args) -> Option<Call> {
+    use Sysno::*;
+    let (kind, timeout) = match call {
+        nanosleep => (WaitKind::Sleep { remainder: GuestPtr::new(args[1]) }, Timeout::Relative(0)),
+        clock_nanosleep if args[1] & 1 == 0 => {
+            (WaitKind::Sleep { remainder: GuestPtr::new(args[3]) }, Timeout::Relative(2))
+        }
+        clock_nanosleep => (WaitKind::Sleep { remainder: GuestPtr::NULL }, Timeout::Absolute(2, args[0] as i32)),
+        poll => (WaitKind::Poll, Timeout::Millis(2)),
+        ppoll => (WaitKind::Poll, Timeout::Updated(2, Unit::Nanos)),
+        select => (WaitKind::Select, Timeout::Updated(4, Unit::Micros)),
+        pselect6 => (WaitKind::Select, Timeout::Updated(4, Unit::Nanos)),
+        epoll_wait | epoll_pwait => (WaitKind::Epoll, Timeout::Millis(3)),
+        epoll_pwait2 => (WaitKind::Epoll, Timeout::Relative(3)),
+        pause | rt_sigsuspend => (WaitKind::Signal, Timeout::Never),
+        rt_sigtimedwait => (WaitKind::Signal, Timeout::Relative(2)),
+        wait4 => (WaitKind::Child { usage: GuestPtr::new(args[3]) }, Timeout::Never),
+        waitid => (WaitKind::Child { usage: GuestPtr::new(args[4]) }, Timeout::Never),
+        flock | semop | msgsnd | msgrcv => (WaitKind::Lock, Timeout::Never),
+        fcntl if matches!(args[1] as i32, libc::F_SETLKW | libc::F_OFD_SETLKW) => (WaitKind::Lock, Timeout::Never),
+        semtimedop => (WaitKind::Lock, Timeout::Relative(3)),
+        _ => return None,
+    };
+    Some(Call::Wait(kind, timeout))
+}
+
+fn decode_file(call: Sysno, args: &Args) -> Option<Call> {
+    use Sysno::*;
+    let path = |index: usize| PathAt { base: libc::AT_FDCWD, path: GuestPtr::new(args[index]) };
+    let path_at = |index: usize| PathAt { base: args[index] as i32, path: GuestPtr::new(args[index + 1]) };
+    let descriptor = PathAt { base: args[0] as i32, path: GuestPtr::NULL };
+    let set_times =
+        |at, address| FileCall::SetTimes { at, times: GuestPtr::new(address), unit: Unit::Micros, follows_links: true };
+    Some(Call::File(match call {
+        open => FileCall::Open(path(0), args[1] as i32),
+        creat => FileCall::Open(path(0), libc::O_CREAT | libc::O_TRUNC),
+        openat => FileCall::Open(path_at(0), args[2] as i32),
+        mkdir | mknod => FileCall::Create(path(0)),
+        mkdirat | mknodat => FileCall::Create(path_at(0)),
+        symlink => FileCall::Create(path(1)),
+        symlinkat => FileCall::Create(path_at(1)),
+        rmdir | unlink => FileCall::ChangeEntry(path(0)),
+        unlinkat => FileCall::ChangeEntry(path_at(0)),
+        rename | link => FileCall::ChangeEntry(path(1)),
+        renameat | renameat2 | linkat => FileCall::ChangeEntry(path_at(2)),
+        getdents64 => FileCall::List,
+        truncate => FileCall::Resize(path(0)),
+        ftruncate | fallocate => FileCall::Resize(descriptor),
+        utime | utimes => set_times(path(0), args[1]),
+        futimesat => set_times(path_at(0), args[2]),
+        utimensat => {
+            let follows_links = args[3] as i32 & libc::AT_SYMLINK_NOFOLLOW == 0;
+            FileCall::SetTimes { at: path_at(0), times: GuestPtr::new(args[2]), unit: Unit::Nanos, follows_links }
+        }
+        stat | lstat => FileCall::Stat(path(0), StatLayout::Stat(GuestPtr::new(args[1]))),
+        fstat => FileCall::Stat(descriptor, StatLayout::Stat(GuestPtr::new(args[1]))),
+        newfstatat => FileCall::Stat(path_at(0), StatLayout::Stat(GuestPtr::new(args[2]))),
+        statx => FileCall::Stat(path_at(0), StatLayout::Statx(GuestPtr::new(args[4]))),
+        _ => return None,
+    }))
+}
+
+fn decode_socket(call: Sysno) -> Option<Call> {
+    use Sysno::*;
+    Some(Call::Socket(match call {
+        socket => SocketCall::Create,
+        bind => SocketCall::Bind,
+        listen => SocketCall::Listen,
+        connect => SocketCall::Connect,
+        accept | accept4 => SocketCall::Accept,
+        shutdown => SocketCall::Shutdown,
+        getsockname => SocketCall::LocalName,
+        getpeername => SocketCall::PeerName,
+        setsockopt => SocketCall::SetOption,
+        getsockopt => SocketCall::GetOption,
+        _ => return None,
+    }))
+}

@@ -1,0 +1,100 @@
+//! Checks that no thread stays parked although Linux would run it.
+//!
+//! A parked call is attempted again after each event that the supervisor knows could end it. In case that knowledge has
+//! a gap, all parked calls are also attempted at each full second of virtual time, when no thread is runnable. A call
+//! that finishes then was woken late. The thread continues, and the delay is reported as Ferret's error.
+
+use std::mem;
+
+use super::{Scheduler, threads::State};
+use crate::{
+    clock::{Nanos, SECOND},
+    guest::{Pid, Tracee, call::WaitKind, tracee::proc_field},
+    log::Log,
+    programs::Programs,
+    report::NOTES_MAX,
+};
+
+#[derive(Default)]
+pub(super) struct Audit {
+    /// The second of the last audit.
+    second: u64,
+    /// Whether a thread has run since the last audit.
+    is_needed: bool,
+    /// The threads whose next attempt has no other cause than the audit.
+    suspects: Vec<Pid>,
+    late_wakeups: Vec<String>,
+}
+
+impl Audit {
+    /// Returns when the supervisor must be stepped for an audit.
+    pub fn due(&self) -> Option<Nanos> {
+        self.is_needed.then_some((self.second + 1) * SECOND)
+    }
+}
+
+impl Scheduler {
+    /// Describes the threads that an audit has found.
+    pub fn late_wakeups(&self) -> &[String] {
+        &self.audit.late_wakeups
+    }
+
+    /// Notes that something has happened that can end a wait, so that the audit does not count it as late.
+    pub fn clear_suspects(&mut self) {
+        self.audit.suspects.clear();
+    }
+
+    /// If an audit is due, schedules an attempt for each parked call that may be able to finish, and returns true.
+    /// `has_outside` says whether any program is connected to a server outside.
+    pub fn start_audit(&mut self, now: Nanos, programs: &Programs, has_outside: bool, log: &mut Log) -> bool {
+        if now / SECOND == self.audit.second {
+            return false;
+        }
+        log.note("supervisor", "audits the waiting threads");
+        self.audit.second = now / SECOND;
+        let threads_have_run = mem::take(&mut self.audit.is_needed);
+        for thread in &mut self.threads {
+            let State::Parked(parked) = &mut thread.state else { continue };
+            let wait = &parked.wait;
+            let is_scheduled = parked.retry || thread.signalled || wait.deadline.is_some_and(|it| it.due() <= now);
+            if is_scheduled {
+                continue;
+            }
+            // The attempt of a futex wait could also end because its waker has not made its call yet.
+            let has_missed_signal = || threads_have_run && has_deliverable_signal(&thread.tracee);
+            parked.retry = wait.is_polled() || has_missed_signal();
+            // Processes outside the supervisor can end these waits at any time.
+            let is_open =
+                has_outside || wait.kind == WaitKind::Lock || programs.command(thread.command).watches_files();
+            if parked.retry && !is_open {
+                self.audit.suspects.push(thread.tracee.tid);
+            }
+        }
+        true
+    }
+
+    /// Notes that the current thread makes progress.
+    pub(super) fn audit_progress(&mut self, log: &mut Log) {
+        let thread = self.current();
+        if self.audit.suspects.contains(&thread.tracee.tid) {
+            log.note(thread.name(), "was woken late");
+            if self.audit.late_wakeups.len() < NOTES_MAX {
+                let message = format!(
+                    "Ferret kept thread {} of `{}` waiting in {} for up to 1 s, although Linux would have run it",
+                    thread.inner_id(),
+                    thread.name().command,
+                    thread.last_call_name(),
+                );
+                self.audit.late_wakeups.push(message);
+            }
+        }
+        self.clear_suspects();
+        self.audit.is_needed = true;
+    }
+}
+
+fn has_deliverable_signal(tracee: &Tracee) -> bool {
+    let status = tracee.proc_file("status");
+    let pending = proc_field(&status, "SigPnd:", 16) | proc_field(&status, "ShdPnd:", 16);
+    pending & !proc_field(&status, "SigBlk:", 16) != 0
+}

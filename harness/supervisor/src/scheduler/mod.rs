@@ -1,0 +1,193 @@
+//! Keeps the state of every thread, and chooses which one runs and for how long.
+//!
+//! Between turns every thread is in a ptrace stop. A turn ends when the thread blocks, or after a number of calls that
+//! is drawn from the seed. Calls use up a [`Budget`], so a program that never sleeps still lets virtual time advance.
+//!
+//! There are three kinds of draw: the next thread, the length of its turn, and the waiters that a futex wakes. All are
+//! logged. Stored seeds depend on their order.
+//!
+//! - [`threads`] adds and removes threads.
+//! - [`wakeups`] parks threads, and decides when their calls are attempted again.
+//! - [`audit`] checks those decisions.
+
+mod audit;
+mod budget;
+mod threads;
+mod wakeups;
+
+use std::{mem, time::Duration};
+
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64Mcg;
+
+use self::{audit::Audit, budget::Budget, threads::State};
+pub(crate) use self::{threads::Thread, wakeups::Wakeup};
+use crate::{
+    ProcessId,
+    clock::{MILLISECOND, Nanos},
+    guest::watchdog::SLICE,
+    log::{Log, Seconds},
+};
+
+const TURN_CALLS_MAX: u32 = 128;
+/// How long the other threads run before a preempted thread continues.
+const PREEMPTION: Nanos = 100 * MILLISECOND;
+
+pub(crate) struct Scheduler {
+    /// The source of all draws.
+    random: Pcg64Mcg,
+    /// In order of creation, which is the same in every run.
+    threads: Vec<Thread>,
+    threads_created: u64,
+    /// The index of the thread whose turn it is. It is `None` after a thread has been removed.
+    current: Option<usize>,
+    /// Indexed by [`ProcessId`].
+    groups: Vec<Group>,
+    audit: Audit,
+}
+
+/// The state that the threads of one command share.
+#[derive(Default)]
+struct Group {
+    budget: Budget,
+    paused: bool,
+}
+
+impl Scheduler {
+    pub fn new(seed: u64) -> Self {
+        Self {
+            random: Pcg64Mcg::seed_from_u64(seed),
+            threads: Vec::new(),
+            threads_created: 0,
+            current: None,
+            groups: Vec::new(),
+            audit: Audit::default(),
+        }
+    }
+
+    /// Returns the thread whose turn it is.
+    pub fn current(&self) -> &Thread {
+        &self.threads[self.current.expect("a thread has been chosen")]
+    }
+
+    /// Returns the earliest time at which a thread can run or an audit is due.
+    pub fn next_due(&self) -> Option<Nanos> {
+        let audit = self.audit.due().filter(|_| !self.threads.is_empty());
+        self.threads.iter().filter_map(|thread| self.runnable_at(thread)).chain(audit).min()
+    }
+
+    /// Draws the current thread from those that can run. Returns false if there is none.
+    pub fn choose(&mut self, now: Nanos, log: &mut Log) -> bool {
+        let is_runnable = |index: &usize| self.runnable_at(&self.threads[*index]).is_some_and(|at| at <= now);
+        let runnable: Vec<_> = (0..self.threads.len()).filter(is_runnable).collect();
+        if runnable.is_empty() {
+            return false;
+        }
+        let position = self.random.random_range(0..runnable.len());
+        let drawn = &self.threads[runnable[position]];
+        log.note(drawn.name(), format_args!("drawn: {} of {} runnable", position + 1, runnable.len()));
+        // The first thread to resume takes a process's signal. Linux prefers the main thread, and CPython needs that.
+        let main = runnable.iter().copied().find(|index| self.threads[*index].tracee.tid == drawn.tracee.pid);
+        let chosen = main.filter(|index| self.threads[*index].signalled).unwrap_or(runnable[position]);
+        if chosen != runnable[position] {
+            log.note(self.threads[chosen].name(), "runs instead, to take a signal");
+        }
+        self.current = Some(chosen);
+        true
+    }
+
+    /// Draws the number of calls after which the current thread's turn ends.
+    pub fn begin_turn(&mut self, log: &mut Log) -> u32 {
+        self.audit_progress(log);
+        let calls = self.random.random_range(1..=TURN_CALLS_MAX);
+        log.note(self.current().name(), format_args!("drawn: turn of {calls} calls"));
+        calls
+    }
+
+    /// Returns whether the current thread is neither suspended nor out of budget.
+    pub fn can_continue(&self, now: Nanos) -> bool {
+        let thread = self.current();
+        matches!(thread.state, State::Ready) && self.group(thread).budget.available_at() <= now
+    }
+
+    /// Charges calls to the current thread's command, and returns their virtual CPU time.
+    pub fn charge(&mut self, calls: u64, now: Nanos) -> Nanos {
+        self.current_budget().charge(calls, now)
+    }
+
+    /// Charges one call that does not count towards the length of the turn.
+    pub fn charge_quiet(&mut self, now: Nanos) {
+        self.current_budget().charge_quiet(now);
+    }
+
+    /// Records that the current thread has reached a call.
+    pub fn note_call(&mut self, number: u64) {
+        let thread = self.current_mut();
+        thread.last_call = number;
+        thread.busy = Duration::ZERO;
+    }
+
+    /// Sets the signal that the current thread receives when it resumes.
+    pub fn deliver_signal(&mut self, signal: i32) {
+        self.current_mut().deliver = signal;
+    }
+
+    /// Takes the signal that the current thread receives when it resumes, or 0.
+    pub fn take_signal(&mut self) -> i32 {
+        mem::take(&mut self.current_mut().deliver)
+    }
+
+    /// Suspends the current thread until `end`. Signals do not end the delay.
+    pub fn delay(&mut self, end: Nanos, log: &mut Log) {
+        log.note(self.current().name(), format_args!("is delayed until {}", Seconds(end)));
+        self.suspend(State::Delayed(end));
+    }
+
+    /// Suspends the current thread, which has used a slice of CPU time without a call.
+    pub fn preempt(&mut self, now: Nanos, log: &mut Log) {
+        log.note(self.current().name(), "is preempted");
+        self.current_mut().busy += SLICE;
+        self.delay(now + PREEMPTION, log);
+    }
+
+    pub fn set_paused(&mut self, command: ProcessId, paused: bool) {
+        self.groups[command.0].paused = paused;
+    }
+
+    /// Returns the threads of the commands that are not paused.
+    pub fn unpaused_threads(&self) -> impl Iterator<Item = &Thread> {
+        self.threads.iter().filter(|thread| !self.group(thread).paused)
+    }
+
+    fn suspend(&mut self, state: State) {
+        let thread = self.current_mut();
+        assert!(matches!(thread.state, State::Ready), "only a running thread can be suspended");
+        thread.state = state;
+    }
+
+    fn runnable_at(&self, thread: &Thread) -> Option<Nanos> {
+        let group = self.group(thread);
+        let time = match &thread.state {
+            _ if group.paused => return None,
+            State::Ready => 0,
+            State::Parked(parked) if parked.retry || thread.signalled => 0,
+            State::Parked(parked) => parked.wait.deadline?.due(),
+            State::Delayed(end) => *end,
+            State::Vforked(_) | State::Zombie => return None,
+        };
+        Some(time.max(group.budget.available_at()))
+    }
+
+    fn current_mut(&mut self) -> &mut Thread {
+        &mut self.threads[self.current.expect("a thread has been chosen")]
+    }
+
+    fn current_budget(&mut self) -> &mut Budget {
+        let command = self.current().command;
+        &mut self.groups[command.0].budget
+    }
+
+    fn group(&self, thread: &Thread) -> &Group {
+        &self.groups[thread.command.0]
+    }
+}

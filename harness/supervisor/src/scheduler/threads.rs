@@ -1,0 +1,180 @@
+//! The list of threads: their creation, `exec` and removal.
+
+use std::time::Duration;
+
+use super::{Group, Scheduler, wakeups::Parked};
+use crate::{
+    ProcessId,
+    clock::Nanos,
+    guest::{Pid, Sysno, Tracee, tracee::proc_field, watchdog::BUSY_MAX, x86_64::call_name},
+    log::{Log, ThreadName},
+    wait::Wait,
+};
+
+pub(crate) struct Thread {
+    pub(super) tracee: Tracee,
+    name: ThreadName,
+    inner_id: Pid,
+    pub(super) command: ProcessId,
+    pub(super) state: State,
+    /// Whether a signal may be pending.
+    pub(super) signalled: bool,
+    /// The signal to deliver when the thread resumes, or 0.
+    pub(super) deliver: i32,
+    pub(super) last_call: u64,
+    /// The CPU time in slices that ended with a preemption, since the last call.
+    pub(super) busy: Duration,
+}
+
+pub(super) enum State {
+    Ready,
+    Parked(Parked),
+    /// In `fsync` or preempted, until this time. Signals do not end the delay.
+    Delayed(Nanos),
+    /// In `vfork`, until this child executes a program or exits.
+    Vforked(Pid),
+    /// A main thread that has exited before the other threads.
+    Zombie,
+}
+
+impl Thread {
+    pub fn tracee(&self) -> &Tracee {
+        &self.tracee
+    }
+
+    pub fn name(&self) -> &ThreadName {
+        &self.name
+    }
+
+    /// Returns the thread's id as programs see it.
+    pub fn inner_id(&self) -> Pid {
+        self.inner_id
+    }
+
+    pub fn command(&self) -> ProcessId {
+        self.command
+    }
+
+    /// Names the thread's last call in a message.
+    pub fn last_call_name(&self) -> String {
+        call_name(self.last_call)
+    }
+
+    /// Returns the call in which the thread is parked.
+    pub fn wait(&self) -> Option<&Wait> {
+        let State::Parked(parked) = &self.state else { return None };
+        Some(&parked.wait)
+    }
+
+    /// Returns whether the thread has used more CPU time since its last call than is allowed.
+    pub fn is_spinning(&self) -> bool {
+        self.busy >= BUSY_MAX
+    }
+}
+
+impl Scheduler {
+    pub fn threads(&self) -> impl Iterator<Item = &Thread> {
+        self.threads.iter()
+    }
+
+    /// Finds a thread by the id that programs see.
+    pub fn find(&self, inner_id: Pid) -> Option<&Tracee> {
+        self.threads.iter().find(|thread| thread.inner_id == inner_id).map(Thread::tracee)
+    }
+
+    pub fn processes_of(&self, command: ProcessId) -> Vec<Pid> {
+        let threads = self.threads.iter().filter(|thread| thread.command == command);
+        threads.filter(|thread| thread.tracee.is_main_thread()).map(|thread| thread.tracee.pid).collect()
+    }
+
+    /// Returns whether `tracee` is a main thread whose process has other threads. The kernel reports its death last.
+    pub fn leads_other_threads(&self, tracee: &Tracee) -> bool {
+        let is_sibling = |other: &Thread| other.tracee.pid == tracee.pid && other.tracee.tid != tracee.tid;
+        tracee.is_main_thread() && self.threads.iter().any(is_sibling)
+    }
+
+    /// Adds the first thread of a new command, and makes it the current thread.
+    pub fn add_command(&mut self, command: ProcessId, name: &str, tracee: Tracee, log: &mut Log) {
+        assert_eq!(command.0, self.groups.len(), "commands are added in the order of their ids");
+        self.groups.push(Group::default());
+        self.current = Some(self.threads.len());
+        let name = ThreadName { command: name.into(), number: self.next_number() };
+        self.push(tracee, name, command, log);
+    }
+
+    /// Adds a thread or process that the current thread has created. After `vfork`, the current thread waits for it.
+    pub fn add_child(&mut self, child: Tracee, vfork: bool, log: &mut Log) {
+        if vfork {
+            self.suspend(State::Vforked(child.pid));
+        }
+        let name = ThreadName { number: self.next_number(), ..self.current().name.clone() };
+        self.push(child, name, self.current().command, log);
+    }
+
+    /// After an `execve` of the current thread, leaves only the main thread of its process, and makes that current.
+    pub fn after_exec(&mut self, log: &mut Log) {
+        let pid = self.current().tracee.pid;
+        for other in self.threads.extract_if(.., |thread| thread.tracee.pid == pid && thread.tracee.tid != pid) {
+            other.tracee.forget();
+            log.abandon_call(&other.name);
+            log.note(&other.name, "ends, because its process executes a new program");
+        }
+        self.current = self.threads.iter().position(|thread| thread.tracee.tid == pid);
+        let thread = self.current_mut();
+        thread.state = State::Ready;
+        thread.last_call = Sysno::execve as u64;
+        log.abandon_call(&thread.name);
+        self.end_vfork(pid);
+    }
+
+    /// Records that the current thread has exited, and that the kernel keeps it until the other threads have ended.
+    pub fn note_zombie(&mut self) {
+        self.suspend(State::Zombie);
+        self.retry_after_death();
+    }
+
+    /// Removes the newest thread that is dying and can be reaped. There is then no current thread.
+    pub fn remove_dying(&mut self) -> Option<Thread> {
+        let can_be_reaped = |thread: &Thread| thread.tracee.is_dying() && !self.leads_other_threads(&thread.tracee);
+        let index = self.threads.iter().rposition(can_be_reaped)?;
+        self.current = None;
+        let thread = self.threads.remove(index);
+        self.retry_after_death();
+        if thread.tracee.is_main_thread() {
+            self.end_vfork(thread.tracee.pid);
+            // The parent receives `SIGCHLD`.
+            self.note_signal(|other| other.command == thread.command);
+        }
+        Some(thread)
+    }
+
+    fn end_vfork(&mut self, child: Pid) {
+        for thread in &mut self.threads {
+            if matches!(thread.state, State::Vforked(pid) if pid == child) {
+                thread.state = State::Ready;
+            }
+        }
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.threads_created += 1;
+        self.threads_created
+    }
+
+    fn push(&mut self, tracee: Tracee, name: ThreadName, command: ProcessId, log: &mut Log) {
+        let inner_id = proc_field(&tracee.proc_file("status"), "NSpid:", 10) as Pid;
+        let kind = if tracee.is_main_thread() { "process" } else { "thread" };
+        log.note(&name, format_args!("starts as {kind} {inner_id}"));
+        self.threads.push(Thread {
+            tracee,
+            name,
+            inner_id,
+            command,
+            state: State::Ready,
+            signalled: false,
+            deliver: 0,
+            last_call: Sysno::clone as u64,
+            busy: Duration::ZERO,
+        });
+    }
+}

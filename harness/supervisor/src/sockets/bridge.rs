@@ -1,0 +1,170 @@
+//! The caller's end of the connections that programs make to bridged ports.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, Read},
+    mem,
+    os::{
+        linux::net::SocketAddrExt,
+        unix::net::{SocketAddr, UnixListener, UnixStream},
+    },
+};
+
+use super::{
+    Phase, Sockets, TcpTimeouts,
+    relay::{BRIDGE_BUFFER_BYTES, End, Peer},
+};
+use crate::{ConnectionId, Event, guest::FileId, report::Report};
+
+pub(super) struct Bridge {
+    /// Every TCP socket of a program connects to this.
+    listener: UnixListener,
+    ports: BTreeMap<u16, Handshake>,
+    /// For each connection, whether [`Event::Readable`] has been reported since the last transfer.
+    announced: BTreeMap<ConnectionId, bool>,
+    /// The connections whose options the caller has not seen.
+    reconfigured: BTreeSet<ConnectionId>,
+}
+
+/// When a connection to a bridged port is established.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Handshake {
+    Immediate,
+    /// At [`Sockets::complete_handshake`].
+    Delayed,
+}
+
+impl Bridge {
+    pub fn new(name: &str) -> io::Result<Self> {
+        let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(name)?)?;
+        listener.set_nonblocking(true)?;
+        Ok(Self { listener, ports: BTreeMap::new(), announced: BTreeMap::new(), reconfigured: BTreeSet::new() })
+    }
+
+    pub fn has_port(&self, port: u16) -> bool {
+        self.ports.contains_key(&port)
+    }
+
+    pub fn handshake(&self, port: u16) -> Option<Handshake> {
+        self.ports.get(&port).copied()
+    }
+
+    /// Returns the supervisor's end of the Unix connection that a program has just made.
+    pub fn accept(&self) -> io::Result<UnixStream> {
+        let (stream, _) = self.listener.accept()?;
+        stream.set_nonblocking(true).map(|()| stream)
+    }
+
+    pub fn add(&mut self, id: ConnectionId) {
+        self.announced.insert(id, false);
+    }
+
+    pub fn note_data(&mut self, id: ConnectionId) {
+        self.announced.entry(id).and_modify(|announced| *announced = false);
+    }
+
+    pub fn note_option(&mut self, id: ConnectionId) {
+        if self.announced.contains_key(&id) {
+            self.reconfigured.insert(id);
+        }
+    }
+}
+
+/// [`Supervisor`](crate::Supervisor) documents the methods of the same names.
+impl Sockets {
+    pub fn is_bridged(&self, file: FileId) -> bool {
+        self.find(file).is_some_and(|id| self.bridge.announced.contains_key(&id))
+    }
+
+    pub fn open_bridged_port(&mut self, handshake: Handshake) -> io::Result<u16> {
+        let port = self.free_port()?;
+        self.bridge.ports.insert(port, handshake);
+        Ok(port)
+    }
+
+    pub fn complete_handshake(&mut self, id: ConnectionId) {
+        if self.bridged_end(id).is_ok() && self[id].phase == Phase::Connecting {
+            self[id].phase = Phase::JustConnected;
+            self.update(id);
+            self.after_handshake(id);
+        }
+    }
+
+    pub fn fail(&mut self, id: ConnectionId, errno: i32) {
+        if self.bridge.announced.remove(&id).is_some() {
+            self.reset(id, errno);
+            self.after_handshake(id);
+        }
+    }
+
+    pub fn timeouts(&self, id: ConnectionId) -> TcpTimeouts {
+        self[id].options.timeouts()
+    }
+
+    pub fn take_reconfigured(&mut self) -> BTreeSet<ConnectionId> {
+        mem::take(&mut self.bridge.reconfigured)
+    }
+
+    pub fn read(&mut self, id: ConnectionId, buffer: &mut [u8]) -> io::Result<usize> {
+        let end = self.bridged_end(id)?;
+        if end.sent.is_empty() {
+            return if end.has_sent_all { Ok(0) } else { Err(io::ErrorKind::WouldBlock.into()) };
+        }
+        // Otherwise the size of the read would depend on where the ring buffer wraps around.
+        end.sent.make_contiguous();
+        let count = end.sent.read(buffer)?;
+        self.bridge.note_data(id);
+        self.update(id);
+        self.relay_changes();
+        Ok(count)
+    }
+
+    pub fn write(&mut self, id: ConnectionId, bytes: &[u8]) -> io::Result<usize> {
+        let end = self.bridged_end(id)?;
+        if end.is_closed {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+        let count = bytes.len().min(BRIDGE_BUFFER_BYTES - end.received.len());
+        if count == 0 && !bytes.is_empty() {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        end.received.extend(&bytes[..count]);
+        self.update(id);
+        self.relay_changes();
+        Ok(count)
+    }
+
+    pub fn close(&mut self, id: ConnectionId) {
+        let Ok(end) = self.bridged_end(id) else { return };
+        if !end.sent.is_empty() {
+            self.fail(id, libc::ECONNRESET);
+        } else if self[id].phase == Phase::Connecting {
+            self.fail(id, libc::ECONNREFUSED);
+        } else {
+            self.bridge.announced.remove(&id);
+            self.finish(id);
+            self.relay_changes();
+        }
+    }
+
+    /// Reports [`Event::Readable`] for each connection that has become readable.
+    pub fn announce_readable(&mut self, report: &mut Report) {
+        for (id, announced) in &mut self.bridge.announced {
+            let end = &self.relay.ends[id];
+            let is_readable = !end.sent.is_empty() || end.has_sent_all;
+            if is_readable && !mem::replace(announced, true) {
+                report.push(Event::Readable(*id));
+            }
+        }
+    }
+
+    fn after_handshake(&mut self, id: ConnectionId) {
+        self.wakeups.handshakes.insert(id);
+        self.relay_changes();
+    }
+
+    fn bridged_end(&mut self, id: ConnectionId) -> io::Result<&mut End> {
+        let end = self.relay.ends.get_mut(&id).filter(|end| end.peer == Peer::Caller);
+        end.ok_or(io::ErrorKind::NotConnected.into())
+    }
+}

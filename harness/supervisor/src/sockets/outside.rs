@@ -1,0 +1,306 @@
+//! Sockets that lead to servers outside the supervisor.
+//!
+//! Such a server answers in real time. While a thread waits for one, virtual time advances no faster than the real
+//! clock, so that the program's timeouts keep their meaning. The run is then not replayable.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ffi::OsStr,
+    fs, io,
+    net::SocketAddr,
+    os::unix::ffi::OsStrExt,
+    path::Path,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
+
+use super::{
+    Direction, Sockets,
+    address::{is_local, read_address},
+    descriptors::{replace_descriptor, watched_descriptors},
+};
+use crate::{
+    ConnectionId,
+    clock::{Clock, Nanos, SECOND},
+    files::reach,
+    guest::{
+        Caller, FileId, GuestPtr, Sysno,
+        abi::{MessageHeader, PollEntry, Time},
+        call::{Buffers, Transfer, WaitKind},
+        failure, file_id,
+        memory::{field, guest_structs},
+        sys,
+    },
+    programs::Context,
+    report::NOTES_MAX,
+    wait::{Outcome, Wait},
+};
+
+/// The real sockets of the programs, and their contacts with servers outside.
+#[derive(Default)]
+pub(crate) struct Outside {
+    notes: BTreeSet<String>,
+    sockets: BTreeSet<FileId>,
+    /// Internet datagram sockets, with the address that each is connected to.
+    datagrams: BTreeMap<FileId, Option<SocketAddr>>,
+    /// The real addresses that programs have bound.
+    bound: BTreeSet<Endpoint>,
+    /// Until this time, a program is assumed to be polling an outside socket between sleeps.
+    polling_until: Nanos,
+    /// The real time at which virtual time last advanced.
+    advanced_at: Duration,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Endpoint {
+    File(Option<FileId>),
+    Abstract(Vec<u8>),
+    UdpPort(u16),
+}
+
+/// A `sockaddr_un`.
+struct UnixAddress {
+    endpoint: Endpoint,
+    /// The path, or `@` and the abstract name.
+    name: String,
+}
+
+/// The result of [`Sockets::connect_outside`].
+pub(super) enum Connection {
+    /// A real socket has replaced the emulated one.
+    Started(Outcome),
+    /// The connection has failed at once with this `errno`. The call is unanswered.
+    Failed(i32),
+}
+
+guest_structs! {
+    /// The arguments of an injected `ppoll`.
+    struct TimedPoll {
+        entry: PollEntry,
+        timeout: Time,
+    }
+
+    /// The arguments of an injected `getsockname`.
+    struct NameBuffer {
+        length: u32,
+        name: [u64; 16],
+    }
+}
+
+impl Outside {
+    /// Describes each contact with a server outside.
+    pub fn notes(&self) -> Vec<String> {
+        self.notes.iter().cloned().collect()
+    }
+
+    pub fn has_contacts(&self) -> bool {
+        !self.sockets.is_empty()
+    }
+
+    pub fn is_datagram(&self, file: FileId) -> bool {
+        self.datagrams.contains_key(&file)
+    }
+
+    /// Returns whether a call waits for a socket that leads outside.
+    pub fn is_watched_by(&self, wait: &Wait) -> bool {
+        let is_outside = |fd| wait.caller.fd_id(fd).is_some_and(|file| self.sockets.contains(&file));
+        self.has_contacts() && watched_descriptors(wait).into_iter().any(is_outside)
+    }
+
+    /// Records that a call returns without having found its descriptors ready.
+    pub fn note_empty_poll(&mut self, wait: &Wait, clock: &Clock) {
+        if self.is_watched_by(wait) {
+            self.polling_until = clock.now() + SECOND;
+        }
+    }
+
+    /// Returns whether a program is assumed to be polling an outside socket between sleeps.
+    pub fn is_polled(&self, clock: &Clock) -> bool {
+        clock.now() < self.polling_until
+    }
+
+    /// Sleeps until `elapsed` has passed in real time since virtual time last advanced, or until `stop` is set.
+    #[expect(clippy::disallowed_methods, reason = "servers outside the supervisor answer in real time")]
+    pub fn wait_for_real_clock(&self, elapsed: Nanos, stop: &AtomicBool) {
+        let end = self.advanced_at + Duration::from_nanos(elapsed);
+        while let Some(left) = end.checked_sub(sys::real_time()).filter(|_| !stop.load(Relaxed)) {
+            std::thread::sleep(left.min(Duration::from_millis(50)));
+        }
+    }
+
+    /// Records that virtual time has just advanced.
+    pub fn note_advance(&mut self) {
+        self.advanced_at = sys::real_time();
+    }
+
+    /// Detects a successful `connect` to a Unix socket outside.
+    pub fn after_connect(&mut self, context: &Context) -> io::Result<()> {
+        let caller = context.caller;
+        let address = caller.pointer(1);
+        let length = caller.args[2];
+        let Some(file) = caller.fd_id(caller.args[0]) else { return Ok(()) };
+        if let Some(peer) = self.datagrams.get_mut(&file) {
+            // This sends nothing. `getaddrinfo` does it to sort addresses.
+            *peer = read_address(caller, address, length)?;
+        } else if let Some(peer) = read_unix_address(caller, address, length)?
+            && !self.bound.contains(&peer.endpoint)
+        {
+            self.add_contact(context, file, &format!("connected to {}", peer.name));
+        }
+        Ok(())
+    }
+
+    /// Detects a datagram that has left the supervisor.
+    pub fn after_send(&mut self, context: &mut Context, transfer: Transfer, file: FileId) -> io::Result<()> {
+        let caller = context.caller;
+        let (address, length) = match transfer.buffers {
+            Buffers::Addressed => (caller.pointer(4), caller.args[5]),
+            Buffers::Message | Buffers::Messages => {
+                let header: MessageHeader = caller.read(caller.pointer(1))?;
+                (header.name, header.name_length.into())
+            }
+            _ => (GuestPtr::NULL, 0),
+        };
+        let (is_inside, name) = if let Some(connected) = self.datagrams.get(&file) {
+            let peer = if address.is_null() { *connected } else { read_address(caller, address, length)? };
+            let Some(peer) = peer else { return Ok(()) };
+            (self.bound.contains(&Endpoint::UdpPort(peer.port())) && is_local(peer.ip()), peer.to_string())
+        } else if !address.is_null()
+            && let Some(peer) = read_unix_address(caller, address, length)?
+        {
+            (self.bound.contains(&peer.endpoint), peer.name)
+        } else {
+            return Ok(());
+        };
+        if is_inside {
+            context.command.note_shared_descriptor();
+        } else {
+            self.add_contact(context, file, &format!("sent a datagram to {name}"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn add_datagram(&mut self, file: FileId) {
+        self.datagrams.insert(file, None);
+    }
+
+    /// Handles `bind` on a socket that is not emulated.
+    pub(super) fn bind(&mut self, context: &mut Context) -> io::Result<i64> {
+        let caller = context.caller;
+        let address = caller.pointer(1);
+        let length = caller.args[2];
+        let result = caller.inject(Sysno::bind, &caller.args)?;
+        let endpoint = if result != 0 {
+            None
+        } else if read_address(caller, address, length)?.is_some() {
+            context.add_caveat("bound a UDP port, which is a real port of this machine");
+            read_local_address(context, caller.args[0])?.map(|local| Endpoint::UdpPort(local.port()))
+        } else {
+            read_unix_address(caller, address, length)?.map(|local| local.endpoint)
+        };
+        if let Some(endpoint) = endpoint {
+            context.command.note_shared_descriptor();
+            self.bound.insert(endpoint);
+        }
+        Ok(result)
+    }
+
+    fn add_contact(&mut self, context: &Context, file: FileId, action: &str) {
+        self.sockets.insert(file);
+        self.note_advance();
+        if self.notes.len() < NOTES_MAX {
+            self.notes.insert(format!("{} {action}", context.command.name()));
+        }
+    }
+}
+
+impl Sockets {
+    /// Connects a real TCP socket, and puts it in the place of the emulated one.
+    pub(super) fn connect_outside(
+        &mut self,
+        context: &mut Context,
+        file: FileId,
+        id: ConnectionId,
+        peer: SocketAddr,
+    ) -> io::Result<Connection> {
+        let caller = context.caller;
+        let [fd, address, length, ..] = caller.args;
+        let kind = libc::SOCK_STREAM | libc::SOCK_NONBLOCK;
+        let created = caller.inject(Sysno::socket, &[self[id].family as u64, kind as u64])?;
+        let Ok(real) = u64::try_from(created) else { return Ok(Connection::Failed(-created as i32)) };
+        self[id].options.apply(context, real)?;
+        let mut result = caller.inject(Sysno::connect, &[real, address, length])?;
+        // This machine answers at once. A refusal then takes no virtual time, and leaves the run replayable.
+        let is_answered_soon = result == failure(libc::EINPROGRESS) && is_local(peer.ip());
+        if is_answered_soon && wait_until_writable(context, real)? {
+            result = caller.inject(Sysno::connect, &[real, address, length])?;
+        }
+        if result != 0 && result != failure(libc::EINPROGRESS) {
+            context.add_caveat(&format!("tried to connect to {peer}, where none of the programs was listening"));
+            caller.inject(Sysno::close, &[real])?;
+            return Ok(Connection::Failed(-result as i32));
+        }
+        replace_descriptor(context, fd, real)?;
+        let real = file_id(&fs::metadata(caller.fd_path(fd))?);
+        self.copy_timeouts(file, real);
+        self.outside.add_contact(context, real, &format!("connected to {peer}"));
+        let outcome = if !caller.is_blocking(fd) {
+            Outcome::answer(caller, failure(libc::EINPROGRESS))?
+        } else if result == 0 {
+            Outcome::answer(caller, 0)?
+        } else {
+            self.connect_real(context, real)?
+        };
+        Ok(Connection::Started(outcome))
+    }
+
+    /// Handles `connect` on a socket that is not emulated.
+    pub(super) fn connect_real(&self, context: &mut Context, file: FileId) -> io::Result<Outcome> {
+        let caller = context.caller;
+        if let Some(peer) = read_unix_address(caller, caller.pointer(1), caller.args[2])? {
+            // Without its cache daemon, the C library resolves names itself.
+            if peer.name.ends_with("/run/nscd/socket") {
+                return Outcome::answer(caller, failure(libc::ENOENT));
+            }
+            if self.outside.bound.contains(&peer.endpoint) {
+                context.command.note_shared_descriptor();
+            }
+        }
+        let deadline = self.deadline(file, Direction::Send, context.clock);
+        Ok(Outcome::Waits(Wait::new(caller, WaitKind::Connect, deadline)))
+    }
+}
+
+/// Waits for up to a second of real time. Returns whether the socket is ready.
+fn wait_until_writable(context: &mut Context, fd: u64) -> io::Result<bool> {
+    let entry = PollEntry { fd: fd as u32, requested: libc::POLLOUT, returned: 0 };
+    let poll = context.put(TimedPoll { entry, timeout: Time { seconds: 1, fraction: 0 } })?;
+    let args = [field!(poll, TimedPoll.entry).address(), 1, field!(poll, TimedPoll.timeout).address()];
+    Ok(context.caller.inject(Sysno::ppoll, &args)? == 1)
+}
+
+/// Returns the address of a real Internet socket.
+fn read_local_address(context: &mut Context, fd: u64) -> io::Result<Option<SocketAddr>> {
+    let buffer = context.scratch::<NameBuffer>()?;
+    let length = field!(buffer, NameBuffer.length);
+    let name = field!(buffer, NameBuffer.name);
+    let capacity = size_of::<libc::sockaddr_storage>() as u32;
+    context.caller.write(length, capacity)?;
+    context.caller.inject(Sysno::getsockname, &[fd, name.address(), length.address()])?;
+    read_address(context.caller, name.cast(), capacity.into())
+}
+
+/// Reads a `sockaddr`, if it is a Unix address.
+fn read_unix_address(caller: &Caller, address: GuestPtr<u8>, length: u64) -> io::Result<Option<UnixAddress>> {
+    let bytes = caller.read_bytes(address, (length as u32 as usize).min(size_of::<libc::sockaddr_un>()))?;
+    Ok(bytes.strip_prefix(&(libc::AF_UNIX as u16).to_ne_bytes()).map(|name| match name {
+        [0, name @ ..] => {
+            UnixAddress { endpoint: Endpoint::Abstract(name.into()), name: format!("@{}", name.escape_ascii()) }
+        }
+        _ => {
+            let path = Path::new(OsStr::from_bytes(name.split(|byte| *byte == 0).next().unwrap_or(name)));
+            let file = reach(caller, libc::AT_FDCWD, path).metadata().ok().as_ref().map(file_id);
+            UnixAddress { endpoint: Endpoint::File(file), name: path.display().to_string() }
+        }
+    }))
+}

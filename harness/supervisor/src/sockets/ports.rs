@@ -1,0 +1,155 @@
+//! Binding and listening, with Linux's rules for sharing a port.
+//!
+//! Each bound socket has an abstract name of its own. `close` is not traced, so a free name shows that it was closed.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    net::{IpAddr, SocketAddr},
+    ops::Range,
+};
+
+use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, bind, socket_with};
+
+use super::{
+    Phase, Sockets, TcpSocket,
+    address::{is_local, unix_address},
+};
+use crate::{
+    ConnectionId,
+    guest::{Sysno, failure},
+    programs::Context,
+};
+
+/// Ports for listeners. They are above Linux's ephemeral range, so they rarely hide a server outside.
+const SERVER_PORTS: Range<u16> = 61_000..65_535;
+const CLIENT_PORTS: Range<u16> = 32_768..61_000;
+
+#[derive(Default)]
+pub(super) struct Ports {
+    /// Ports that have been reserved or listened on. A connection to one of them never goes outside.
+    reserved: BTreeSet<u16>,
+    /// The sockets that were bound to each port. Some may have been closed.
+    bound: BTreeMap<u16, Vec<ConnectionId>>,
+    drawn: usize,
+}
+
+impl TcpSocket {
+    /// Returns whether the socket's local address includes `ip`.
+    fn covers(&self, ip: IpAddr) -> bool {
+        let own = self.local().ip();
+        let is_dual_stack = own.is_ipv6() && !self.options.is_set(libc::IPPROTO_IPV6, libc::IPV6_V6ONLY);
+        let accepts_family = own.is_ipv6() == ip.is_ipv6() || is_dual_stack;
+        own == ip || (own.is_unspecified() && accepts_family)
+    }
+
+    /// Returns whether `other`, which is bound to the same port, keeps this socket from using its address.
+    fn conflicts_with(&self, other: &Self) -> bool {
+        let both_have = |option| [self, other].iter().all(|socket| socket.options.is_set(libc::SOL_SOCKET, option));
+        let overlaps = self.covers(other.local().ip()) || other.covers(self.local().ip());
+        let reuses_address = both_have(libc::SO_REUSEADDR) && other.phase != Phase::Listening;
+        let may_share = both_have(libc::SO_REUSEPORT) || reuses_address;
+        overlaps && !may_share
+    }
+}
+
+impl Sockets {
+    /// Returns whether a connection to `peer` stays among the programs and the bridge.
+    pub(super) fn is_inside(&mut self, peer: SocketAddr) -> bool {
+        let is_known = self.ports.reserved.contains(&peer.port()) || !self.open_sockets(peer.port()).is_empty();
+        is_known && is_local(peer.ip())
+    }
+
+    pub(super) fn ephemeral_port(&mut self) -> Option<u16> {
+        for _ in CLIENT_PORTS {
+            self.ports.drawn += 1;
+            let port = CLIENT_PORTS.start + (self.ports.drawn % CLIENT_PORTS.len()) as u16;
+            if self.open_sockets(port).is_empty() {
+                return Some(port);
+            }
+        }
+        None
+    }
+
+    /// Returns the listener with the most specific address for `server`. In an `SO_REUSEPORT` group, the client's port
+    /// decides.
+    pub(super) fn listener_for(&mut self, server: SocketAddr, client_port: u16) -> Option<ConnectionId> {
+        let mut listeners = self.open_sockets(server.port());
+        listeners.retain(|id| self[*id].phase == Phase::Listening && self[*id].covers(server.ip()));
+        let distance = |id: &ConnectionId| {
+            let ip = self[*id].local().ip();
+            u8::from(ip != server.ip()) + u8::from(ip.is_ipv6() != server.is_ipv6())
+        };
+        let nearest = listeners.iter().map(distance).min()?;
+        listeners.retain(|id| distance(id) == nearest);
+        Some(listeners[usize::from(client_port) % listeners.len()])
+    }
+
+    fn has_conflict(&mut self, id: ConnectionId, socket: &TcpSocket) -> bool {
+        let bound = self.open_sockets(socket.local().port());
+        bound.into_iter().any(|other| other != id && socket.conflicts_with(&self[other]))
+    }
+
+    /// Returns the sockets that are bound to `port`, and forgets those that have been closed.
+    fn open_sockets(&mut self, port: u16) -> Vec<ConnectionId> {
+        let Some(sockets) = self.ports.bound.get_mut(&port) else { return Vec::new() };
+        sockets.retain(|id| try_bind(&self.names.of_socket(*id)).is_err());
+        sockets.clone()
+    }
+}
+
+fn try_bind(name: &str) -> rustix::io::Result<()> {
+    let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    bind(&socket, &SocketAddrUnix::new_abstract_name(name.as_bytes())?)
+}
+
+impl Sockets {
+    /// Reserves a port for a listener.
+    pub fn free_port(&mut self) -> io::Result<u16> {
+        let reserved = &mut self.ports.reserved;
+        SERVER_PORTS.into_iter().find(|port| reserved.insert(*port)).ok_or(io::ErrorKind::AddrInUse.into())
+    }
+
+    pub(super) fn bind(&mut self, context: &mut Context, id: ConnectionId, mut local: SocketAddr) -> io::Result<i64> {
+        if !is_local(local.ip()) {
+            return Ok(failure(libc::EADDRNOTAVAIL));
+        }
+        if self[id].local.is_some() {
+            return Ok(failure(libc::EINVAL));
+        }
+        if local.port() == 0 {
+            let Some(port) = self.ephemeral_port() else { return Ok(failure(libc::EADDRINUSE)) };
+            local.set_port(port);
+        }
+        let bound = TcpSocket { local: Some(local), ..self[id].clone() };
+        if self.bridge.has_port(local.port()) || self.has_conflict(id, &bound) {
+            return Ok(failure(libc::EADDRINUSE));
+        }
+        let address = unix_address(&self.names.of_socket(id));
+        let args = [context.caller.args[0], context.put_bytes(&address)?.address(), address.len() as u64];
+        let result = context.caller.inject(Sysno::bind, &args)?;
+        if result == 0 {
+            self[id] = bound;
+            self.ports.bound.entry(local.port()).or_default().push(id);
+        }
+        Ok(result)
+    }
+
+    pub(super) fn listen_call(&mut self, context: &mut Context, id: ConnectionId) -> io::Result<i64> {
+        if self[id].local.is_none() {
+            self.bind(context, id, self[id].local())?;
+        }
+        let socket = self[id].clone();
+        if self.has_conflict(id, &socket) {
+            return Ok(failure(libc::EADDRINUSE));
+        }
+        // A TCP client retries when the backlog is full. The largest backlog has nearly the same effect.
+        let result = context.caller.inject(Sysno::listen, &[context.caller.args[0], i32::MAX as u64])?;
+        if result == 0 {
+            self[id].phase = Phase::Listening;
+            self.ports.reserved.insert(socket.local().port());
+            context.command.note_shared_descriptor();
+        }
+        Ok(result)
+    }
+}

@@ -1,0 +1,100 @@
+//! The interface for ports, and for the caller's end of bridged connections.
+
+use std::{collections::BTreeSet, io};
+
+use super::Supervisor;
+use crate::{
+    ConnectionId,
+    sockets::{Handshake, Sockets, TcpTimeouts},
+};
+
+impl Supervisor {
+    /// Reserves a TCP port for a server among the programs. It exists only for this supervisor's programs.
+    ///
+    /// # Errors
+    /// If no port is left.
+    pub fn free_port(&mut self) -> io::Result<u16> {
+        self.sockets.free_port()
+    }
+
+    /// Opens a bridged port of 127.0.0.1. It exists only for this supervisor's programs.
+    ///
+    /// # Errors
+    /// If no port is left.
+    pub fn listen(&mut self) -> io::Result<u16> {
+        self.sockets.open_bridged_port(Handshake::Immediate)
+    }
+
+    /// Like [`Supervisor::listen`], but each `connect` stays in progress until [`Supervisor::accept`] or
+    /// [`Supervisor::fail`]. Until then, [`Readable`](crate::Event::Readable) means that the program has closed its
+    /// socket.
+    ///
+    /// # Errors
+    /// If no port is left.
+    #[doc(hidden)]
+    pub fn listen_delayed(&mut self) -> io::Result<u16> {
+        self.sockets.open_bridged_port(Handshake::Delayed)
+    }
+
+    /// Completes the handshake of a connection to a port from [`Supervisor::listen_delayed`].
+    #[doc(hidden)]
+    pub fn accept(&mut self, id: ConnectionId) {
+        self.change_sockets(|sockets| sockets.complete_handshake(id));
+    }
+
+    /// Ends a connection or its handshake with an error such as `ECONNREFUSED`, `ECONNRESET` or `ETIMEDOUT`.
+    #[doc(hidden)]
+    pub fn fail(&mut self, id: ConnectionId, errno: i32) {
+        self.change_sockets(|sockets| sockets.fail(id, errno));
+    }
+
+    /// Returns the timeouts that the program has set on a connection's socket.
+    #[doc(hidden)]
+    pub fn timeouts(&self, id: ConnectionId) -> TcpTimeouts {
+        self.sockets.timeouts(id)
+    }
+
+    /// Returns the connections whose program has set an option since the last call.
+    #[doc(hidden)]
+    pub fn take_reconfigured(&mut self) -> BTreeSet<ConnectionId> {
+        self.sockets.take_reconfigured()
+    }
+
+    /// Reads bytes that the program has sent. Returns 0 at the end of the stream.
+    ///
+    /// # Errors
+    /// `WouldBlock` if there are none, and `NotConnected` after [`Supervisor::close`].
+    pub fn read(&mut self, id: ConnectionId, buffer: &mut [u8]) -> io::Result<usize> {
+        self.change_sockets(|sockets| sockets.read(id, buffer))
+    }
+
+    /// Sends bytes to the program, and returns how many fitted into its socket.
+    ///
+    /// # Errors
+    /// `WouldBlock` if the socket is full, `BrokenPipe` if the program has closed it, and `NotConnected` after
+    /// [`Supervisor::close`].
+    pub fn write(&mut self, id: ConnectionId, bytes: &[u8]) -> io::Result<usize> {
+        self.change_sockets(|sockets| sockets.write(id, bytes))
+    }
+
+    /// Closes a connection as TCP does. The program reads the remaining bytes and then the end of the stream. If it has
+    /// sent bytes that were not read, or sends more, the connection is reset.
+    pub fn close(&mut self, id: ConnectionId) {
+        self.change_sockets(|sockets| sockets.close(id));
+    }
+
+    /// Passes on the programs' writes, reads and closes since the last call, and retries the waits that they affect.
+    pub(super) fn update_sockets(&mut self) {
+        self.change_sockets(Sockets::relay_changes);
+    }
+
+    /// Calls `change`, and retries the waits that it affects.
+    fn change_sockets<T>(&mut self, change: impl FnOnce(&mut Sockets) -> T) -> T {
+        let result = change(&mut self.sockets);
+        let wakeups = self.sockets.take_wakeups();
+        if !wakeups.is_empty() {
+            self.scheduler.retry_waits(|command, wait| wakeups.may_end(command, wait));
+        }
+        result
+    }
+}

@@ -1,0 +1,115 @@
+//! Passes each system call to its part, and handles those for randomness, CPUs, syncing and sending signals.
+
+use std::io;
+
+use super::{Flow, Supervisor};
+use crate::{
+    Event,
+    clock::MILLISECOND,
+    files::can_sync,
+    guest::{
+        Caller, Pid,
+        call::{Call, SocketCall, WaitKind},
+        invalid,
+        x86_64::decode,
+    },
+    log::LoggedCall,
+    wait::Outcome,
+};
+
+impl Supervisor {
+    /// Handles the call at whose entry the current thread has stopped.
+    pub(super) fn dispatch(&mut self, caller: &Caller) -> io::Result<Flow> {
+        let number = caller.registers.number();
+        let call = decode(number, &caller.args);
+        self.scheduler.note_call(number);
+        self.log.enter_call(self.scheduler.current().name(), LoggedCall { number, fd: descriptor(caller, call) });
+        self.handle(caller, call).or_else(|error| caller.answer_bad_argument(error).map(|()| Flow::Counted))
+    }
+
+    fn handle(&mut self, caller: &Caller, call: Call) -> io::Result<Flow> {
+        if matches!(call, Call::Plain | Call::Transfer(_) | Call::Wait(..) | Call::Socket(_)) {
+            // The call may depend on this thread's own writes and closes.
+            self.update_sockets();
+        }
+        let mut context = self.programs.context(caller, &self.clock, &mut self.report);
+        match call {
+            Call::Plain => return Ok(Flow::Quiet),
+            Call::File(call) => {
+                let outcome = self.files.handle(&mut context, call)?;
+                return self.finish(outcome).map(|()| Flow::Quiet);
+            }
+            Call::Socket(call) => {
+                let outcome = self.sockets.handle(&mut context, call)?;
+                self.finish(outcome)?;
+            }
+            Call::Clock(call) => {
+                let cpu_time = self.programs.process(caller.pid).virtual_cpu_time();
+                caller.answer(self.clock.handle(caller, call, cpu_time)?)?;
+            }
+            Call::Timer(call) => {
+                let find_thread = |inner_id| self.scheduler.find(inner_id).map(|tracee| tracee.tid);
+                caller.answer(self.timers.handle(&mut context, call, find_thread)?)?;
+            }
+            Call::Transfer(transfer) => return self.transfer(caller, transfer),
+            Call::Wait(kind, timeout) => return self.wait_call(caller, kind, timeout),
+            Call::Futex => return self.futex(caller),
+            Call::Yield => return caller.answer(0).map(|()| Flow::Yield),
+            Call::Kill(target) => return self.send_signal(caller, target),
+            Call::Unsupported => return Err(io::Error::other("the call is not supported")),
+            Call::Skip(result) => caller.answer(result)?,
+            Call::Random => {
+                caller.answer(context.command.write_random(caller, caller.pointer(0), caller.args[1])?)?
+            }
+            Call::SyncFile if !can_sync(caller) => {}
+            Call::Sync | Call::SyncFile => self.sync(caller)?,
+            Call::GetAffinity if caller.args[1] < 8 => return Err(invalid()),
+            Call::GetAffinity => {
+                caller.write(caller.pointer::<u64>(2), 1)?;
+                caller.answer(8)?;
+            }
+            Call::GetCpu => {
+                caller.write(caller.pointer::<u32>(0), 0)?;
+                caller.write(caller.pointer::<u32>(1), 0)?;
+                caller.answer(0)?;
+            }
+            Call::ExitThread => self.exit_thread(caller)?,
+            Call::ExitProcess => self.programs.sample_cpu_time(caller.pid),
+            Call::Share => context.command.note_shared_descriptor(),
+            Call::Watch => context.command.note_file_watch(),
+            Call::SetOwner => context.command.note_kernel_signals(),
+        }
+        Ok(Flow::Counted)
+    }
+
+    fn finish(&mut self, outcome: Outcome) -> io::Result<()> {
+        match outcome {
+            Outcome::Done => Ok(()),
+            Outcome::Waits(wait) => self.begin_wait(wait),
+        }
+    }
+
+    /// Skips an fsync, and lets it take a millisecond.
+    fn sync(&mut self, caller: &Caller) -> io::Result<()> {
+        caller.answer(0)?;
+        self.scheduler.delay(self.clock.now() + MILLISECOND, &mut self.log);
+        self.report.push(Event::Synced(self.scheduler.current().command()));
+        Ok(())
+    }
+
+    fn send_signal(&mut self, caller: &Caller, target: Pid) -> io::Result<Flow> {
+        let receiver = self.scheduler.find(target).map(|tracee| tracee.pid);
+        self.scheduler.note_signal(|thread| target < 1 || Some(thread.tracee().pid) == receiver);
+        caller.execute().map(|_| Flow::Killed)
+    }
+}
+
+/// Returns the descriptor that the log shows for a call.
+fn descriptor(caller: &Caller, call: Call) -> Option<i32> {
+    match call {
+        Call::Transfer(transfer) => Some(transfer.fd as i32),
+        Call::Socket(SocketCall::Create) => None,
+        Call::Socket(_) | Call::SyncFile | Call::Wait(WaitKind::Epoll, _) => Some(caller.args[0] as i32),
+        _ => None,
+    }
+}

@@ -1,0 +1,123 @@
+//! Informs the parts of the supervisor of new threads, new programs and deaths.
+//!
+//! The kernel ends threads asynchronously. The supervisor waits for every dying thread before another one runs, so the
+//! effects of a death (closed descriptors, released locks, `SIGCHLD`) appear at the same point in every run.
+
+use std::{io, os::unix::process::ExitStatusExt, process::ExitStatus};
+
+use super::Supervisor;
+use crate::{
+    Event, ProcessId,
+    guest::{
+        Caller, GuestPtr, Tracee,
+        abi::AuxiliaryEntry,
+        launch::auxiliary_vector,
+        memory::field,
+        sys::{self, Request},
+    },
+    scheduler::Thread,
+};
+
+/// The number of random bytes that `AT_RANDOM` points to.
+const AT_RANDOM_BYTES: u64 = 16;
+
+impl Supervisor {
+    /// Adds the thread or process that the current thread, `parent`, has just created.
+    pub(super) fn add_child(&mut self, parent: &Tracee, vfork: bool) -> io::Result<()> {
+        let child = parent.child()?;
+        self.programs.add_process(child.pid, self.scheduler.current().command());
+        self.files.after_clone(parent, &child);
+        self.scheduler.add_child(child, vfork, &mut self.log);
+        Ok(())
+    }
+
+    /// Makes the current thread the only one of its process, and prepares the new program.
+    pub(super) fn after_exec(&mut self) -> io::Result<()> {
+        self.scheduler.after_exec(&mut self.log);
+        let tracee = self.scheduler.current().tracee().clone();
+        self.programs.process(tracee.pid).after_exec();
+        self.files.after_exec(&tracee);
+        self.timers.after_exec(tracee.pid);
+        self.patch_auxiliary_vector(&tracee)
+    }
+
+    /// Hides the vDSO, so that the program reads clocks by system calls, and seeds `AT_RANDOM`.
+    fn patch_auxiliary_vector(&mut self, tracee: &Tracee) -> io::Result<()> {
+        let command = self.programs.command_mut(self.scheduler.current().command());
+        let mut entry = auxiliary_vector(tracee)?;
+        loop {
+            let AuxiliaryEntry { key, value } = tracee.read(entry)?;
+            match key as libc::c_ulong {
+                libc::AT_NULL => return Ok(()),
+                libc::AT_RANDOM => drop(command.write_random(tracee, GuestPtr::new(value), AT_RANDOM_BYTES)?),
+                libc::AT_SYSINFO_EHDR => tracee.write(field!(entry, AuxiliaryEntry.key), libc::AT_IGNORE as _)?,
+                _ => {}
+            }
+            entry = entry.element(1);
+        }
+    }
+
+    /// Handles `exit`. The kernel does not report the exit of a main thread while other threads exist.
+    pub(super) fn exit_thread(&mut self, caller: &Caller) -> io::Result<()> {
+        self.programs.sample_cpu_time(caller.pid);
+        if self.scheduler.leads_other_threads(caller) {
+            sys::ptrace(Request::Continue, caller.tid, 0)?;
+            let is_alive = |status: String| !status.is_empty() && !status.contains("State:\tZ");
+            while is_alive(caller.proc_file("status")) {
+                std::thread::yield_now();
+            }
+            self.scheduler.note_zombie();
+        }
+        Ok(())
+    }
+
+    /// Sends `SIGTERM` to the main process, as `docker stop` and Kubernetes do.
+    pub(super) fn terminate_command(&mut self, command: ProcessId) {
+        let main = self.programs.command(command).main_process();
+        self.signal_processes(libc::SIGTERM, |thread| thread.command() == command && thread.tracee().pid == main);
+    }
+
+    pub(super) fn kill_command(&mut self, command: ProcessId) {
+        self.signal_processes(libc::SIGKILL, |thread| thread.command() == command);
+    }
+
+    pub(super) fn kill_all(&mut self) {
+        self.signal_processes(libc::SIGKILL, |_| true);
+        self.reap_dead();
+    }
+
+    fn signal_processes(&mut self, signal: i32, select: impl Fn(&Thread) -> bool) {
+        self.scheduler.note_signal(&select);
+        for tracee in self.scheduler.threads().filter(|thread| select(thread)).map(Thread::tracee) {
+            if tracee.is_main_thread() {
+                self.programs.sample_cpu_time(tracee.pid);
+                tracee.signal_process(signal);
+            }
+        }
+    }
+
+    /// Waits for all dying threads and removes them. This ends the current turn.
+    pub(super) fn reap_dead(&mut self) {
+        let mut exits = Vec::new();
+        while let Some(thread) = self.scheduler.remove_dying() {
+            let tracee = thread.tracee();
+            let status = ExitStatus::from_raw(tracee.reap());
+            self.log.end_thread(thread.name(), status);
+            if !tracee.is_main_thread() {
+                continue;
+            }
+            self.programs.remove_process(tracee.pid);
+            self.files.after_exit(tracee.pid);
+            self.timers.after_exit(tracee.pid);
+            if self.programs.command(thread.command()).main_process() == tracee.pid {
+                self.kill_command(thread.command());
+                exits.push((thread.command(), status));
+            }
+        }
+        self.update_sockets();
+        for (command, status) in exits {
+            self.programs.command_mut(command).close_output(&mut self.report);
+            self.report.push(Event::Exited(command, status));
+        }
+    }
+}

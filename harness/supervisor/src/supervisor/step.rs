@@ -1,0 +1,231 @@
+//! Runs the threads in the turns that the scheduler draws, and handles their ptrace stops.
+
+use std::{io, sync::atomic::Ordering::Relaxed, time::Duration};
+
+use super::{Flow, Supervisor};
+use crate::{
+    Error, Step,
+    clock::{Expiry, MILLISECOND, Nanos},
+    guest::{
+        Caller, Tracee,
+        sys::Request,
+        tracee::{Stop, proc_field},
+        watchdog::{BUSY_MAX, Limit, SLICE, Verdict},
+        x86_64::{Registers, emulate_counter},
+    },
+};
+
+/// The cost of a new program, in calls.
+const EXEC_CALLS: u64 = 100;
+
+impl Supervisor {
+    /// Sets the clock, fires due timers, and runs threads until all of them sleep.
+    ///
+    /// The step returns early when much output has accumulated, and after each write to a bridged connection. The
+    /// writer has then executed nothing after that call.
+    ///
+    /// # Errors
+    /// If the run was stopped or a program cannot continue. All programs are killed, and later steps fail too.
+    pub fn step(&mut self, now: Duration) -> Result<Step, Error> {
+        if self.failure.is_none() {
+            self.failure = self.run(now).err();
+        }
+        self.log.flush();
+        if let Some(error) = self.failure.clone() {
+            self.kill_all();
+            return Err(error);
+        }
+        self.sockets.announce_readable(&mut self.report);
+        let outside = self.waits_for_outside().then_some(self.clock.now() + MILLISECOND);
+        let next = [self.scheduler.next_due(), self.timers.next_due(), outside].into_iter().flatten().min();
+        Ok(Step { events: self.report.finish_step(), next: next.map(|next| Duration::from_nanos(next).max(now)) })
+    }
+
+    fn run(&mut self, time: Duration) -> Result<(), Error> {
+        let previous = self.clock.now();
+        self.clock.set(time);
+        let now = self.clock.now();
+        self.log.set_time(now);
+        self.follow_real_clock(now - previous);
+        self.scheduler.clear_suspects();
+        self.fire_timers();
+        while !self.stop.load(Relaxed) {
+            if self.report.ends_step() {
+                return Ok(());
+            }
+            if !self.scheduler.choose(now, &mut self.log) {
+                let has_outside = self.sockets.outside().has_contacts();
+                if self.scheduler.start_audit(now, &self.programs, has_outside, &mut self.log) {
+                    continue;
+                }
+                return Ok(());
+            }
+            if let Err(error) = self.turn() {
+                self.explain(&error)?;
+                self.scheduler.clear_suspects();
+                self.reap_dead();
+            }
+        }
+        Err(Error::Stopped)
+    }
+
+    fn fire_timers(&mut self) {
+        for expiry in self.timers.fire(&mut self.clock) {
+            match expiry {
+                Expiry::Readable(owner) => {
+                    self.scheduler.retry_waits(|command, wait| command == owner && wait.is_polled());
+                }
+                Expiry::Signalled(pid) => self.scheduler.note_signal(|thread| thread.tracee().pid == pid),
+            }
+        }
+    }
+
+    /// If a thread waits for an outside server, sleeps until `elapsed` has also passed in real time.
+    fn follow_real_clock(&mut self, elapsed: Nanos) {
+        if elapsed == 0 || !self.sockets.outside().has_contacts() {
+            return;
+        }
+        if self.waits_for_outside() {
+            self.sockets.outside().wait_for_real_clock(elapsed, &self.stop);
+            self.scheduler.retry_waits(|_, wait| wait.outside);
+        }
+        self.sockets.outside_mut().note_advance();
+    }
+
+    fn waits_for_outside(&self) -> bool {
+        let is_polled = self.sockets.outside().is_polled(&self.clock);
+        self.scheduler.unpaused_threads().any(|thread| is_polled || thread.wait().is_some_and(|wait| wait.outside))
+    }
+
+    fn turn(&mut self) -> io::Result<()> {
+        if let Some((wait, wakeup)) = self.scheduler.unpark()
+            && !self.continue_wait(wait, wakeup)?
+        {
+            return Ok(());
+        }
+        let mut calls_left = self.scheduler.begin_turn(&mut self.log);
+        let mut flow = Flow::Counted;
+        while calls_left > 0 && self.can_continue() {
+            flow = self.advance()?;
+            match flow {
+                Flow::Quiet => {
+                    self.scheduler.charge_quiet(self.clock.now());
+                    continue;
+                }
+                Flow::Counted => calls_left -= 1,
+                Flow::Yield | Flow::Killed => calls_left = 0,
+            }
+            self.charge(1);
+        }
+        self.update_sockets();
+        self.scheduler.retry_after_turn(&self.programs, self.files.has_named_pipes());
+        if flow == Flow::Killed {
+            self.reap_dead();
+        }
+        Ok(())
+    }
+
+    fn can_continue(&self) -> bool {
+        let step_continues = !self.report.ends_step() && !self.stop.load(Relaxed);
+        step_continues && self.scheduler.can_continue(self.clock.now())
+    }
+
+    fn charge(&mut self, calls: u64) {
+        let time = self.scheduler.charge(calls, self.clock.now());
+        self.programs.process(self.scheduler.current().tracee().pid).add_virtual_cpu_time(time);
+    }
+
+    /// Runs the current thread to its next stop, and handles that stop.
+    fn advance(&mut self) -> io::Result<Flow> {
+        let tracee = self.scheduler.current().tracee().clone();
+        match self.resume(&tracee)? {
+            Stop::CallEntry => self.dispatch(&Caller::new(tracee)?),
+            Stop::Signal(libc::SIGSEGV) if emulate_counter(tracee.tid, || self.clock.read(libc::CLOCK_MONOTONIC))? => {
+                self.log.note(self.scheduler.current().name(), "reads the cycle counter");
+                Ok(Flow::Counted)
+            }
+            Stop::Signal(libc::SIGSTOP) if tracee.tracer.watchdog.take_preemption() => self.preempt(),
+            Stop::Signal(signal) => self.accept_signal(&tracee, signal).map(|_| Flow::Quiet),
+            Stop::Spawned { vfork } => self.add_child(&tracee, vfork).map(|()| Flow::Yield),
+            Stop::Exec => {
+                self.log.leave_call(self.scheduler.current().name(), 0);
+                self.charge(EXEC_CALLS);
+                self.after_exec().map(|()| Flow::Yield)
+            }
+            Stop::CallExit | Stop::Idle => Ok(Flow::Quiet),
+        }
+    }
+
+    /// Runs the current thread to its next stop, and logs the result with which it leaves its call.
+    ///
+    /// The log may need an extra stop at the exit of the call. That stop is not returned, so it uses no budget.
+    fn resume(&mut self, tracee: &Tracee) -> io::Result<Stop> {
+        let signal = self.scheduler.take_signal();
+        let thread = self.scheduler.current().name();
+        if self.log.awaits_result(thread) {
+            if tracee.is_in_call() {
+                // A signal is only delivered from a signal stop, so there is none to pass on here.
+                match tracee.resume(Request::UntilCallExit, 0)? {
+                    Stop::CallExit => {}
+                    stop => return Ok(stop),
+                }
+            }
+            self.log.leave_call(thread, Registers::load(tracee.tid)?.result());
+        }
+        tracee.resume(Request::Continue, signal)
+    }
+
+    /// Suspends a thread that has used its slice. The instruction at which it stopped differs between runs.
+    fn preempt(&mut self) -> io::Result<Flow> {
+        let name = self.programs.command(self.scheduler.current().command()).name();
+        let seconds = SLICE.as_secs_f32();
+        self.report.add_caveat(format!("{name} was preempted after {seconds} s of CPU time without a system call"));
+        self.scheduler.preempt(self.clock.now(), &mut self.log);
+        if self.scheduler.current().is_spinning() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(Flow::Yield) }
+    }
+
+    /// Arranges the delivery of the signal at which the current thread stopped. Returns false if it is ignored.
+    pub(super) fn accept_signal(&mut self, tracee: &Tracee, signal: i32) -> io::Result<bool> {
+        let status = tracee.proc_file("status");
+        let is_in = |set| proc_field(&status, set, 16) >> (signal - 1) & 1 == 1;
+        match signal {
+            _ if is_in("SigCgt:") => {}
+            _ if is_in("SigIgn:") => return Ok(false),
+            libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH => return Ok(false),
+            libc::SIGSTOP if tracee.tracer.watchdog.take_preemption() => return Ok(false),
+            libc::SIGSTOP | libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU => {
+                return Err(io::Error::other("it received a stop signal, and job control is not supported"));
+            }
+            _ => self.programs.sample_cpu_time(tracee.pid),
+        }
+        self.log.note(self.scheduler.current().name(), format_args!("receives signal {signal}"));
+        self.scheduler.deliver_signal(signal);
+        Ok(true)
+    }
+
+    /// Turns the error that ended a turn into a message, unless the thread has simply died.
+    fn explain(&mut self, error: &io::Error) -> Result<(), Error> {
+        let thread = self.scheduler.current();
+        let tracee = thread.tracee();
+        let call = thread.last_call_name();
+        let seconds = BUSY_MAX.as_secs();
+        let spinning =
+            thread.is_spinning().then(|| Verdict { limit: Limit::Busy, thread_name: tracee.proc_file("comm") });
+        let verdict = tracee.tracer.watchdog.verdict().cloned().or(spinning);
+        let problem = match verdict.as_ref().map(|verdict| verdict.limit) {
+            Some(Limit::Busy) => {
+                format!("is in a busy loop: it used {seconds} s of CPU time after its last call, {call}")
+            }
+            Some(Limit::Blocked) => format!("blocked in {call}, which cannot wait in virtual time"),
+            None if tracee.is_dying() => return Ok(()),
+            None => format!("cannot continue in virtual time at {call}: {error}"),
+        };
+        self.log.note(thread.name(), &problem);
+        let name = verdict.map_or_else(|| tracee.proc_file("comm"), |verdict| verdict.thread_name);
+        Err(Error::Program {
+            process: self.programs.command(thread.command()).name().to_owned(),
+            thread: format!("{} ({})", thread.inner_id(), name.trim_end().escape_debug()),
+            problem,
+        })
+    }
+}
