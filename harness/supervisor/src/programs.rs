@@ -53,7 +53,7 @@ pub(crate) struct Process {
     real_cpu_time: Duration,
 }
 
-/// What the handler of a call may use, apart from the state of its own part of the supervisor.
+/// The state that the handler of a call may use, besides that of its own part of the supervisor.
 pub(crate) struct Context<'a> {
     pub caller: &'a Caller,
     pub clock: &'a Clock,
