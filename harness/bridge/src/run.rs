@@ -37,7 +37,7 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
         let data_folder = data.path().to_owned();
         let work = move |stop: &_, progress: &_| execute(&trial, data_folder, stop, progress);
         let mut judged = ferret_run::on_simulation_thread(seed, stop, progress, work).map_err(Error::Simulation)??;
-        if scenario.application().keeps_data {
+        if scenario.application.keeps_data {
             judged.observations.application.notes.push(format!("FERRET_DATA is kept in {}", data.keep().display()));
         }
         Ok(judged)
@@ -46,7 +46,7 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
         let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };
         let output = evaluate(Evaluation { scenario: &scenario, seed, options, raw: RawRun::default(), clients });
         let mut judged = Judged { output, observations: Observations::default() };
-        judged.output.record.scenario.text = ferret_app::mask_scenario(&scenario.text, &scenario.application());
+        judged.output.record.scenario.text = ferret_app::mask_scenario(&scenario.text, &scenario.application);
         judged.output.record.replay = ferret_app::mask_command(&judged.output.record.replay);
         abandon(&mut judged.output.record, error);
         judged

@@ -18,7 +18,6 @@ use std::{
 use ferret_events::{ClusterView, EventKind, History, Nanos, nanos, recorder::Recorder};
 use ferret_model::{
     Action, DrawnStep, DrawnTarget, Scenario, Step, Target, Trigger, TriggerEvent,
-    application::StepDetails,
     faults::{ResolvedTargets, format_duration},
     resolve,
 };
@@ -47,8 +46,6 @@ pub struct Scheduler {
     awaiting: Vec<(u32, DrawnStep)>,
     triggers: TriggerTracker,
     records: Vec<FaultRecord>,
-    /// By fault number.
-    details: Vec<StepDetails>,
     /// The faults that have begun and not ended, and whether each has a duration.
     active: BTreeMap<u32, bool>,
     due_for_processes: Vec<(u32, DrawnStep)>,
@@ -100,27 +97,23 @@ impl Scheduler {
         leaders: Leaders,
         steps: Vec<DrawnStep>,
     ) -> Self {
-        let application = scenario.application();
-        let (pending, awaiting, records, details, active, due_for_processes, armed, heal) = Default::default();
         let mut scheduler = Self {
             scenario,
             recorder,
             view,
             leaders,
             origin: None,
-            pending,
-            awaiting,
+            pending: Vec::new(),
+            awaiting: Vec::new(),
             triggers: TriggerTracker::default(),
-            records,
-            details,
-            active,
-            due_for_processes,
-            armed,
-            heal,
+            records: Vec::new(),
+            active: BTreeMap::new(),
+            due_for_processes: Vec::new(),
+            armed: 0,
+            heal: None,
         };
         for step in steps {
-            let details = application.details(&scheduler.scenario.steps[step.step]);
-            scheduler.enqueue(step, details);
+            scheduler.enqueue(step);
         }
         scheduler
     }
@@ -128,7 +121,7 @@ impl Scheduler {
     /// Starts the timeline's clock.
     pub fn begin(&mut self) {
         self.origin = Some(self.recorder.now());
-        self.recorder.with(|history| self.triggers.begin(history));
+        self.recorder.read(|history| self.triggers.begin(history));
     }
 
     /// Returns the time since [`Self::begin`].
@@ -142,7 +135,7 @@ impl Scheduler {
             return;
         }
         let Some(elapsed) = self.elapsed() else { return };
-        self.recorder.with(|history| self.triggers.update(history));
+        self.recorder.read(|history| self.triggers.update(history));
         if self.leaders == Leaders::Polled {
             for queue in 0..self.scenario.queues.len() {
                 if let Some(leader) = self.leader(queue) {
@@ -157,7 +150,7 @@ impl Scheduler {
     pub fn next_due(&mut self) -> Option<DueStep> {
         let elapsed = self.elapsed()?;
         let due = self.pending.partition_point(|(_, step)| step.at <= elapsed);
-        let targets_process = |(fault, _): &mut (u32, DrawnStep)| self.details[*fault as usize].action.is_some();
+        let targets_process = |(_, step): &mut (u32, DrawnStep)| step.action.of_process().is_some();
         self.due_for_processes.extend(self.pending.extract_if(..due, targets_process));
         for (position, (fault, step)) in self.pending.iter().enumerate() {
             let waited = elapsed.checked_sub(step.at)?;
@@ -194,7 +187,7 @@ impl Scheduler {
             resolved
         });
         let description =
-            action.describe(step.lasts, &self.scenario.queues, &roster.members) + &self.trigger_clause(fault, &step);
+            action.describe(step.lasts, &self.scenario.queues, &roster.members) + &self.trigger_clause(&step);
         self.active.insert(fault, step.lasts.is_some());
         if action == Action::Heal {
             self.heal = Some(fault);
@@ -204,7 +197,7 @@ impl Scheduler {
         record.nodes = target_nodes(&action).iter().map(ToString::to_string).collect();
         record.began_ns = Some(began.0);
         self.recorder.record(EventKind::FaultBegan { fault });
-        for victim in self.recorder.with(|history| victims(&action, &roster.members, history)) {
+        for victim in self.recorder.read(|history| victims(&action, &roster.members, history)) {
             self.recorder.record(EventKind::FaultHits { fault, victim });
         }
         let ends = step.lasts.map(|lasts| Nanos(began.0.saturating_add(nanos(lasts))));
@@ -230,14 +223,15 @@ impl Scheduler {
     }
 
     /// Adds a step that is in no file, and returns its fault number. The time of `drawn` counts from now.
-    pub fn add(&mut self, (step, details): (Step, StepDetails), mut drawn: DrawnStep) -> u32 {
+    #[doc(hidden)]
+    pub fn add_step(&mut self, step: Step, mut drawn: DrawnStep) -> u32 {
         drawn.step = self.scenario.steps.len();
         // A trigger adds the elapsed time when it fires.
         if step.trigger.is_none() {
             drawn.at += self.elapsed().unwrap_or_default();
         }
         Rc::make_mut(&mut self.scenario).steps.push(Step { number: drawn.step as u32 + 1, line: 0, ..step });
-        self.enqueue(drawn, details)
+        self.enqueue(drawn)
     }
 
     /// Cancels a step. Its lack of effect then does not fail the run.
@@ -261,8 +255,8 @@ impl Scheduler {
     /// Takes the events so far from the recorder, after the triggers have seen them. Call it between two ticks.
     #[doc(hidden)]
     pub fn release_history(&mut self) -> History {
-        self.recorder.with(|history| self.triggers.update(history));
-        let batch = self.recorder.take_finalized();
+        self.recorder.read(|history| self.triggers.update(history));
+        let batch = self.recorder.take_batch();
         self.triggers.on_events_released(batch.events.len());
         batch
     }
@@ -290,11 +284,10 @@ impl Scheduler {
         records
     }
 
-    fn enqueue(&mut self, step: DrawnStep, details: StepDetails) -> u32 {
+    fn enqueue(&mut self, step: DrawnStep) -> u32 {
         let fault = self.records.len() as u32;
         let written = &self.scenario.steps[step.step];
-        let kind = details.action.as_ref().map_or(step.action.kind(), |action| action.fault.key());
-        self.details.push(details);
+        let kind = step.action.kind();
         self.records.push(FaultRecord {
             step: written.number,
             line: written.line,

@@ -2,10 +2,14 @@
 //!
 //! Events are listed in the order in which they happened. The order is total because the simulation is single-threaded.
 //! The history is the only input of the checkers.
+//!
+//! This crate is internal to Ferret, and any release may change it. `ferret-history` is the stable interface. Append a
+//! new kind of event at the end of [`EventKind`], because the trace hash includes the position of each variant.
 
 mod close_reason;
 mod cluster_view;
-mod compat;
+#[doc(hidden)]
+pub mod compat;
 pub mod exercise;
 mod pruned;
 pub mod recorder;
@@ -18,7 +22,7 @@ use std::time::Duration;
 
 pub use close_reason::{CloseReason, CloseScope};
 pub use cluster_view::ClusterView;
-use ferret_reports::{DiskSample, LinkSample};
+use ferret_record::{DiskSample, LinkSample};
 use serde::{Deserialize, Serialize};
 use warren_platform::{NodeId, Observation, Reason};
 
@@ -26,8 +30,6 @@ pub use self::{
     pruned::{Overview, PrunedEvents, ToleratedCounts},
     spool::Spool,
 };
-#[doc(hidden)]
-pub use crate::compat::root::*;
 
 /// Virtual nanoseconds since the start of the simulation. In a run's output, time is counted from the start of the load
 /// instead.
@@ -351,6 +353,23 @@ pub enum EventKind {
         channel: ChannelId,
         tag: u64,
     },
+    /// The tenant client got the reply to a request.
+    #[serde(skip)]
+    TenantCall {
+        request: Box<tenant::Request>,
+        reply: tenant::Reply,
+    },
+    /// An exercise of the model client ended.
+    #[serde(skip)]
+    Exercised(exercise::Outcome),
+}
+
+impl EventKind {
+    /// Returns whether events of this kind enter the trace hash and the history file. The others are checked and then
+    /// removed, because released readers of the file reject unknown kinds, and stored seeds must keep their traces.
+    pub fn is_stored(&self) -> bool {
+        !matches!(self, Self::TenantCall { .. } | Self::Exercised(_))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -557,8 +576,23 @@ impl History {
     pub fn rebase_time(&mut self, zero: Nanos) {
         for event in &mut self.events {
             event.at = event.at.since(zero);
+            if let EventKind::Exercised(exercise::Outcome::Failed(failure)) = &mut event.kind {
+                failure.requests.iter_mut().for_each(|(at, _)| *at = at.since(zero));
+            }
         }
         self.samples.rebase_time(zero);
+    }
+
+    /// Returns the events that the history file has.
+    pub fn stored_events(&self) -> impl Iterator<Item = &Event> {
+        self.events.iter().filter(|event| event.kind.is_stored())
+    }
+
+    /// Removes the events for which `keep` returns false.
+    pub fn retain(&mut self, keep: impl Fn(&EventKind) -> bool) {
+        let checked = self.events.iter().take(self.forgotten.gaps_end);
+        self.forgotten.gaps_end -= checked.filter(|event| !keep(&event.kind)).count();
+        self.events.retain(|event| keep(&event.kind));
     }
 }
 

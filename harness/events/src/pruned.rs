@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use ferret_reports::{AvailabilityByQueue, InvariantResult, Quantiles};
+use ferret_record::{AvailabilityByQueue, InvariantResult, Quantiles};
 use rangemap::RangeSet;
 use warren_platform::GroupId;
 

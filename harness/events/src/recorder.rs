@@ -44,7 +44,8 @@ pub struct Milestones {
 }
 
 impl Recorder {
-    pub fn new(history: History, clock: impl Fn() -> Nanos + 'static, trace: impl Fn(&Event) + 'static) -> Self {
+    #[doc(hidden)]
+    pub fn start(history: History, clock: impl Fn() -> Nanos + 'static, trace: impl Fn(&Event) + 'static) -> Self {
         Self {
             world: RefCell::new(Some(WorldHooks { clock: Box::new(clock), trace: Box::new(trace) })),
             history: RefCell::new(history),
@@ -59,7 +60,7 @@ impl Recorder {
     }
 
     /// Records an event at the current time. Does nothing once the history is finished.
-    pub fn record(&self, kind: EventKind) {
+    pub fn record(&self, kind: impl Into<EventKind>) {
         let at = self.world.borrow().as_ref().map(|hooks| (hooks.clock)());
         if let Some(at) = at {
             self.record_at(at, kind);
@@ -74,7 +75,11 @@ impl Recorder {
     ///
     /// Events are never reordered across ticks or across run-wide events such as faults. Time never goes backwards in a
     /// history.
-    pub fn record_at(&self, at: Nanos, kind: EventKind) {
+    pub fn record_at(&self, at: Nanos, kind: impl Into<EventKind>) {
+        self.insert(at, kind.into());
+    }
+
+    fn insert(&self, at: Nanos, kind: EventKind) {
         match &kind {
             EventKind::Publish { message, .. } => drop(self.open_unseen.borrow_mut().insert(*message)),
             EventKind::PublishOutcome { message, outcome } => {
@@ -98,9 +103,11 @@ impl Recorder {
         }
         let finalized = self.finalized.get();
         let position = finalized + history.events[finalized..].partition_point(|other| other.at <= at);
-        let at = position.checked_sub(1).map_or(at, |before| history.events[before].at.max(at));
+        // An event that is not stored must not change the time of one that is.
+        let before = history.events[..position].iter().rfind(|other| other.kind.is_stored());
+        let at = before.map_or(at, |before| before.at.max(at));
         let event = Event { at, kind };
-        if !matches!(event.kind, EventKind::Observed { .. }) {
+        if event.kind.is_stored() && !matches!(event.kind, EventKind::Observed { .. }) {
             let world = self.world.borrow();
             world.as_ref().inspect(|hooks| (hooks.trace)(&event));
         }
@@ -178,22 +185,25 @@ impl Recorder {
     }
 
     /// Calls `read` with the history recorded so far.
-    pub fn with<T>(&self, read: impl FnOnce(&History) -> T) -> T {
+    #[doc(hidden)]
+    pub fn read<T>(&self, read: impl FnOnce(&History) -> T) -> T {
         read(&self.history.borrow())
     }
 
-    /// Removes and returns the events whose order is final. The last such event stays, as a lower bound for later
+    /// Removes and returns the events whose order is final. The last stored one stays, as a lower bound for later
     /// timestamps.
-    pub fn take_finalized(&self) -> History {
+    #[doc(hidden)]
+    pub fn take_batch(&self) -> History {
         let mut history = self.history.borrow_mut();
-        let count = self.finalized.get().saturating_sub(1);
+        let count = history.events[..self.finalized.get()].iter().rposition(|it| it.kind.is_stored()).unwrap_or(0);
         self.finalized.set(self.finalized.get() - count);
         let rest = history.events.split_off(count);
         History { events: std::mem::replace(&mut history.events, rest), ..history.without_events() }
     }
 
     /// Returns the finished history and drops the references to the world.
-    pub fn finish(&self) -> History {
+    #[doc(hidden)]
+    pub fn close(&self) -> History {
         self.world.take();
         self.history.take()
     }
@@ -239,7 +249,7 @@ mod tests {
     fn recorder(history: History) -> (Rc<Recorder>, Rc<Cell<u64>>) {
         let clock = Rc::new(Cell::new(0));
         let read = Rc::clone(&clock);
-        (Rc::new(Recorder::new(history, move || Nanos(read.get() * MS), |_| {})), clock)
+        (Rc::new(Recorder::start(history, move || Nanos(read.get() * MS), |_| {})), clock)
     }
 
     /// Returns each event as (time in milliseconds, node). The node is 0 for a barrier event.
@@ -248,7 +258,7 @@ mod tests {
             EventKind::ChannelOpened { node, .. } => (at.0 / MS, node.0),
             _ => (at.0 / MS, 0),
         };
-        recorder.with(|history| history.events.iter().map(summarize).collect())
+        recorder.read(|history| history.events.iter().map(summarize).collect())
     }
 
     #[test]
@@ -259,6 +269,26 @@ mod tests {
             recorder.record(up(node));
         }
         assert_eq!(recorded(&recorder), [(11, 2), (13, 1), (13, 2), (18, 2), (19, 1)]);
+    }
+
+    #[test]
+    fn an_event_that_is_not_stored_changes_neither_the_trace_nor_the_stored_events() {
+        let run = |has_exercise: bool| {
+            let traced = Rc::new(RefCell::new(Vec::new()));
+            let trace = Rc::clone(&traced);
+            let recorder =
+                Recorder::start(History::default(), Nanos::default, move |it| trace.borrow_mut().push(it.clone()));
+            recorder.record_at(Nanos(1), up(1));
+            if has_exercise {
+                recorder.record_at(Nanos(9), EventKind::Exercised(crate::exercise::Outcome::Passed));
+            }
+            recorder.record_at(Nanos(5), EventKind::DrainBegan);
+            let mut history = recorder.close();
+            assert_eq!(history.events.len(), 2 + usize::from(has_exercise));
+            history.retain(EventKind::is_stored);
+            (history, traced.take())
+        };
+        assert_eq!(run(true), run(false));
     }
 
     #[test]

@@ -45,9 +45,11 @@ impl SpoolWriter {
 
     /// Appends events. On a write error, the file is deleted and [`Spool::copy_to`] reports the error later, so the run
     /// still reaches a verdict.
-    pub fn write(&mut self, events: &[Event]) {
+    #[doc(hidden)]
+    pub fn append(&mut self, events: &[Event]) {
+        let events: Vec<&Event> = events.iter().filter(|event| event.kind.is_stored()).collect();
         if let Ok(lines) = &mut self.0
-            && let Err(error) = lines.write(events)
+            && let Err(error) = lines.write(&events)
         {
             self.0 = Err(error);
         }

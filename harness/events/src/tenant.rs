@@ -1,11 +1,9 @@
 //! The requests of the tenant client, which acts as several users in two virtual hosts, one request at a time.
-//!
-//! They are recorded beside the history, because [`crate::EventKind`] is a stable API.
 
-use crate::Nanos;
+use crate::{Event, EventKind, History, Nanos};
 
 /// A user, who has permissions in one virtual host only.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct User {
     pub name: &'static str,
     pub vhost: &'static str,
@@ -14,7 +12,7 @@ pub struct User {
     pub read: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Operation {
     /// Declares the queue, and binds it to `amq.direct` by its name.
     Declare,
@@ -26,7 +24,7 @@ pub enum Operation {
     Delete,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reply {
     /// For a publish: it was confirmed, and not returned.
     Done,
@@ -39,7 +37,7 @@ pub enum Reply {
     Unknown,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Request {
     pub user: User,
     pub vhost: &'static str,
@@ -49,6 +47,17 @@ pub struct Request {
 
 /// A request, its reply, and the time of that reply.
 pub type Call = (Request, Reply, Nanos);
+
+impl History {
+    /// Returns the requests of the tenant client, in the order of their replies.
+    pub fn tenant_calls(&self) -> Vec<Call> {
+        let call = |event: &Event| match &event.kind {
+            EventKind::TenantCall { request, reply } => Some((**request, *reply, event.at)),
+            _ => None,
+        };
+        self.events.iter().filter_map(call).collect()
+    }
+}
 
 impl Request {
     pub fn is_permitted(&self) -> bool {

@@ -215,7 +215,7 @@ impl LiveBackend {
     /// Returns a copy of the current history and fault records.
     pub fn snapshot(&self) -> (History, Vec<FaultRecord>) {
         let faults = self.injector.scheduler.records();
-        let mut history = self.recorder.with(|history| history.clone());
+        let mut history = self.recorder.read(|history| history.clone());
         history.events.push(Event { at: self.recorder.now(), kind: EventKind::Ended });
         history.faults = faults.iter().map(|fault| fault.description.clone()).collect();
         (history, faults)
@@ -226,7 +226,7 @@ impl LiveBackend {
         self.recorder.record(EventKind::Ended);
         let mut faults = self.injector.scheduler.records();
         faults.iter_mut().for_each(|fault| rebase_fault_times(fault, self.zero));
-        let mut history = self.recorder.finish();
+        let mut history = self.recorder.close();
         history.samples = self.growth.finish();
         history.rebase_time(self.zero);
         history.faults = faults.iter().map(|fault| fault.description.clone()).collect();
@@ -297,7 +297,7 @@ impl Backend for LiveBackend {
 }
 
 fn start_recording(history: History, began: Instant, cluster: &Cluster) -> Rc<Recorder> {
-    let recorder = Rc::new(Recorder::new(history, move || Nanos(nanos(began.elapsed())), |_| {}));
+    let recorder = Rc::new(Recorder::start(history, move || Nanos(nanos(began.elapsed())), |_| {}));
     cluster.nodes().into_iter().for_each(|node| recorder.record(EventKind::NodeUp { node }));
     recorder
 }

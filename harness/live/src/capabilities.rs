@@ -52,9 +52,9 @@ pub fn unsupported_steps<'a>(scenario: &'a Scenario, broker: &Broker, has_app: b
 
 /// Like [`explain_unsupported`], for a scenario that may have processes. Built-in clients run beside those.
 pub fn refusal(scenario: &Scenario, step: &Step, broker: &Broker, has_app: bool) -> Option<String> {
-    let reason = broker.support(has_app && !scenario.has_processes()).refusal(&scenario.needs_of(step))?;
+    let reason = broker.support(has_app && !scenario.has_processes()).refusal(&step.needs())?;
     let suffix = if step.trigger.is_some() { ", with its trigger" } else { "" };
-    Some(format!("{}{suffix} ({reason})", scenario.kind_of(step)))
+    Some(format!("{}{suffix} ({reason})", step.action.kind()))
 }
 
 /// Names `step` and the reason why it cannot run on `broker`. Returns `None` if it can run.

@@ -124,7 +124,7 @@ impl<'a> Runner<'a> {
         earlier.as_deref().filter(is_unused).into_iter().for_each(|earlier| remove_data(earlier, &self.secrets));
         let is_kept = !is_unused(&folder);
         let command = app.iter().flat_map(|app| app.command).map(|word| word.to_string_lossy().into_owned());
-        self.secrets = Secrets::of(&scenario.application(), &command.collect::<Vec<_>>());
+        self.secrets = Secrets::of(&scenario.application, &command.collect::<Vec<_>>());
         if !is_kept {
             remove_data(folder, &self.secrets);
         }
@@ -151,7 +151,8 @@ impl Drop for Runner<'_> {
 
 /// Returns whether the cluster is slow to start, and is as good as new after the scenario's faults.
 fn is_reusable(broker: &Broker, scenario: &Scenario) -> bool {
-    let leaves_no_trace = |action: &Action<_>| matches!(action, Action::Kill { .. } | Action::Client { .. });
+    let leaves_no_trace =
+        |action: &Action<_>| matches!(action, Action::Kill { .. } | Action::Client { .. } | Action::Process(_));
     let is_one_rabbitmq = matches!(broker, Broker::RabbitMq(program) if program.older.is_none());
     is_one_rabbitmq && scenario.steps.iter().all(|step| leaves_no_trace(&step.action))
 }

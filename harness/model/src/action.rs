@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{
     Spread,
+    application::ProcessAction,
     faults::{Fault, client, clock, cluster, disk, network, process},
 };
 
@@ -90,6 +91,8 @@ pub enum Action<N> {
         node: N,
         admin_action: AdminAction,
     },
+    /// A fault of one of the application's processes, or of its connections. The workload injects it, not the backend.
+    Process(ProcessAction),
 }
 
 /// An operator's request to the cluster. Queues are indices into [`super::Scenario::queues`].
@@ -300,6 +303,11 @@ impl<N> Action<N> {
         }
     }
 
+    /// Returns the fault of a process, if this action is one.
+    pub fn of_process(&self) -> Option<&ProcessAction> {
+        if let Self::Process(action) = self { Some(action) } else { None }
+    }
+
     /// Returns the action's key in scenario files.
     pub fn kind(&self) -> &'static str {
         self.descriptor().key
@@ -354,6 +362,7 @@ impl<N> Action<N> {
             Self::Operate { admin_action: AdminAction::Shrink { .. }, .. } => &cluster::SHRINK,
             Self::Operate { admin_action: AdminAction::AddMember, .. } => &cluster::ADD_MEMBER,
             Self::Operate { admin_action: AdminAction::RemoveMember, .. } => &cluster::REMOVE_MEMBER,
+            Self::Process(action) => &action.fault.descriptor().fault,
         }
     }
 
@@ -395,6 +404,7 @@ impl<N> Action<N> {
             Self::Operate { node, admin_action } => {
                 Action::Operate { node: replace(node), admin_action: *admin_action }
             }
+            Self::Process(action) => Action::Process(action.clone()),
         }
     }
 }

@@ -1,9 +1,12 @@
 //! Parses and validates a scenario file into a [`Scenario`], or reports all of its errors.
 
+mod clients;
+mod expect;
 mod fields;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
     time::Duration,
 };
 
@@ -11,16 +14,13 @@ use ferret_text::problem::{Problem, Problems};
 use warren_platform::Sabotage;
 
 use super::{
-    AckMode, BACKLOG, CONSUMER_TIMEOUT, ClientKind, Cluster, Consumers, DISK_MIN, DISK_UNLIMITED, DiskSpeed, Exchange,
-    Expect, Getters, Invariant, Metric, Net, Publishers, Queue, QueueKind, Repro, Run, SECTOR, SPARES_MAX, Scenario,
-    Seeds, Sometimes, Spread, Threshold,
-    application::Application,
-    file::{ConsumersTable, ExpectTable, File, GettersTable, PublishersTable, QueueTable, ReproTable, RunTable},
-    findings::{LIKE_STANDSTILL, STANDSTILL_MAX},
-    required, schema, shape,
+    BACKLOG, CONSUMER_TIMEOUT, ClientKind, Cluster, DISK_MIN, DISK_UNLIMITED, DefinitionsSource, DiskSpeed, Exchange,
+    Expect, Net, Publishers, Queue, QueueKind, Repro, Run, SECTOR, SPARES_MAX, Scenario, Seeds, Spread,
+    file::{File, QueueTable, ReproTable, RunTable},
+    findings::STANDSTILL_MAX,
+    schema, shape,
     steps::StepChecker,
     target::TargetScope,
-    text,
     values::{At, Field, Name, SizeText},
 };
 
@@ -36,13 +36,24 @@ const EXAMPLE: &str = "a minimal scenario:\n\
     queues = [{ name = \"orders\" }]\n\
     publishers = [{ name = \"pub\", queue = \"orders\", rate = 100 }]";
 
+/// The clients with which a scenario is about to run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Clients {
+    /// The built-in clients or the processes of the file.
+    OfFile,
+    /// The same, and thresholds that only an application has are refused for built-in clients.
+    OfFileOnly,
+    /// An application from outside the file, so the file needs no clients.
+    External,
+}
+
 impl Scenario {
     /// Parses and validates a scenario. `path` is used only in messages and records.
     ///
     /// # Errors
     /// Returns all problems in file order. Only TOML syntax errors prevent further validation.
     pub fn parse(path: &str, text: &str) -> Result<Self, Vec<Problem>> {
-        Self::read(path, text, true)
+        Self::read(path, text, Clients::OfFile)
     }
 
     /// Parses a scenario whose workload is an external application, so built-in clients are optional.
@@ -50,23 +61,52 @@ impl Scenario {
     /// # Errors
     /// See [`Self::parse`].
     pub fn parse_for_application(path: &str, text: &str) -> Result<Self, Vec<Problem>> {
-        Self::read(path, text, false)
+        Self::read(path, text, Clients::External)
     }
 
-    fn read(path: &str, text: &str, needs_clients: bool) -> Result<Self, Vec<Problem>> {
+    /// Parses a scenario that is about to run with its built-in clients.
+    ///
+    /// # Errors
+    /// See [`Self::parse`].
+    pub fn parse_for_builtin_clients(path: &str, text: &str) -> Result<Self, Vec<Problem>> {
+        Self::read(path, text, Clients::OfFileOnly)
+    }
+
+    /// Parses a scenario for an application if it needs one, and for its built-in clients otherwise.
+    ///
+    /// # Errors
+    /// See [`Self::parse`].
+    pub fn parse_for_any_clients(path: &str, text: &str) -> Result<Self, Vec<Problem>> {
+        let lacks_application = |problem: &Problem| [NO_CLIENTS, NO_APPLICATION].contains(&&*problem.message);
+        match Self::parse(path, text) {
+            Err(problems) if problems.iter().any(lacks_application) => Self::parse_for_application(path, text),
+            parsed => parsed,
+        }
+    }
+
+    /// Parses a text without reporting problems. Invalid values become placeholders, so the text should have been
+    /// validated before. Returns `None` if it does not have the structure of a scenario.
+    pub fn parse_unchecked(path: &str, text: &str) -> Option<Self> {
+        let checker = Checker { problems: &mut Problems::new(path, text), text, needs_clients: false };
+        Some(checker.scenario(path, toml::from_str(text).ok()?))
+    }
+
+    fn read(path: &str, text: &str, clients: Clients) -> Result<Self, Vec<Problem>> {
         let mut problems = Problems::new(path, text);
         let Some(file) = shape::read::<File>("scenario", EXAMPLE, schema().as_value(), text, &mut problems) else {
             return Err(problems.into_sorted());
         };
-        let (scenario, _) = Checker { problems: &mut problems, text, needs_clients }.scenario(path, file);
+        let standstill = file.expect.thresholds.get(STANDSTILL_MAX).map(|at| at.span.clone());
+        let needs_clients = clients != Clients::External;
+        let scenario = Checker { problems: &mut problems, text, needs_clients }.scenario(path, file);
+        let has_only_builtin_clients = clients == Clients::OfFileOnly && !scenario.has_processes();
+        if let Some(span) = standstill.filter(|_| has_only_builtin_clients && problems.is_empty()) {
+            let message = format!("`{STANDSTILL_MAX}` is measured only for an application");
+            let help = "use `unavailable.max`, or run `ferret live SCENARIO -- COMMAND`".to_owned();
+            problems.add(&span, message, "this run has built-in clients", Some(help));
+        }
         if problems.is_empty() { Ok(scenario) } else { Err(problems.into_sorted()) }
     }
-}
-
-/// Returns the application of a scenario whose `text` has been validated.
-pub(super) fn application_of(text: &str) -> Option<Application> {
-    let checker = Checker { problems: &mut Problems::new("", text), text, needs_clients: false };
-    Some(checker.scenario("", toml::from_str(text).ok()?).1)
 }
 
 /// Validates deserialized tables and converts them to the scenario model.
@@ -80,7 +120,7 @@ pub(super) struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    fn scenario(mut self, path: &str, file: File) -> (Scenario, Application) {
+    fn scenario(mut self, path: &str, file: File) -> Scenario {
         if let Field(Some(version)) = &file.version
             && version.value != 1
         {
@@ -93,7 +133,7 @@ impl Checker<'_> {
             );
         }
         let name = self.name(&file.name, "a scenario");
-        let mut application = self.application(&file);
+        let application = self.application(&file);
         let run = self.run(&file.run, default_tick(!file.processes.is_empty()));
         self.check_definitions_expanded(&file.cluster);
         let nodes = file.cluster.nodes.or(3).clamp(1, 7);
@@ -123,15 +163,16 @@ impl Checker<'_> {
             publishers: &publishers,
             run: &run,
             joining: BTreeSet::new(),
-            application: &mut application,
+            processes: &application.processes,
         };
         let steps = steps.check(&file.timeline.steps);
         if self.needs_clients && file.processes.is_empty() {
-            for step in steps.iter().filter(|step| application.steps.contains_key(&step.span.start)) {
+            for step in steps.iter().filter(|step| step.needs_application()) {
                 self.report_needs_application(&step.span);
             }
         }
         let swarm = self.swarm(&file.swarm, !file.processes.is_empty());
+        let definitions = DefinitionsSource::new(&file.cluster, self.text);
         let mut scenario = Scenario {
             name,
             description: file.description.0.map(|at| at.value).unwrap_or_default(),
@@ -150,11 +191,12 @@ impl Checker<'_> {
                 consumer_timeout: self.duration(
                     &file.cluster.consumer_timeout,
                     Spread::exactly(CONSUMER_TIMEOUT),
-                    (Duration::ZERO, Duration::from_secs(86_400)),
+                    Duration::ZERO..=Duration::from_secs(86_400),
                 ),
             },
             from: file.cluster.from.0.map(|at| at.value),
             rabbitmq_conf: file.cluster.rabbitmq_conf.0.map(|at| at.value).unwrap_or_default(),
+            definitions,
             queues,
             exchanges,
             publishers,
@@ -163,6 +205,7 @@ impl Checker<'_> {
             lockers,
             subscribers,
             admins,
+            application,
             steps,
             swarm,
             expect: Expect::default(),
@@ -172,41 +215,41 @@ impl Checker<'_> {
         scenario.expect = self.expect(&file.expect, &scenario);
         self.check_publisher_routes(&file.publishers, &scenario);
         self.check_admin_targets(&file.admins, &scenario);
-        self.check_swarm(&file.swarm, &scenario, &application);
-        (scenario, application)
+        self.check_swarm(&file.swarm, &scenario);
+        scenario
     }
 
     fn run(&mut self, table: &RunTable, tick: Duration) -> Run {
         let seconds = |count| Spread::exactly(Duration::from_secs(count));
         let millis = |min, max| Spread { min: Duration::from_millis(min), max: Duration::from_millis(max) };
-        let long = (Duration::from_millis(100), Duration::from_secs(86_400));
-        let duration = self.duration(&table.duration, seconds(60), long);
+        const LONG: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(86_400);
+        let duration = self.duration(&table.duration, seconds(60), LONG);
         let tick =
-            self.duration(&table.tick, Spread::exactly(tick), (Duration::from_micros(100), Duration::from_millis(100)));
-        let latency_bounds = (Duration::ZERO, Duration::from_secs(60));
+            self.duration(&table.tick, Spread::exactly(tick), Duration::from_micros(100)..=Duration::from_millis(100));
+        const LATENCY: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(60);
         let seeds = match &table.seeds {
             Field(Some(seeds)) => Seeds { from: seeds.value.from.or(1), count: seeds.value.count.or(1) },
             Field(None) => Seeds { from: 1, count: 1 },
         };
         Run {
             duration,
-            drain: self.duration(&table.drain, seconds(20), long),
+            drain: self.duration(&table.drain, seconds(20), LONG),
             seeds,
             tick,
             client: named(&table.client, ClientKind::from_name).unwrap_or(ClientKind::Native),
             net: Net {
-                latency: self.duration_range(&table.net.latency, millis(1, 5), latency_bounds),
+                latency: self.duration_range(&table.net.latency, millis(1, 5), LATENCY),
                 loss: table.net.loss.or(0.0),
                 duplicate: table.net.duplicate.or(0.0),
             },
             disk: DiskSpeed {
-                sync: self.duration_range(&table.disk.sync, millis(1, 3), latency_bounds),
+                sync: self.duration_range(&table.disk.sync, millis(1, 3), LATENCY),
                 sector: self.sector(&table.disk.sector),
                 size: self.disk_size(&table.disk.size),
             },
             chaos: table.chaos.or(0.0),
-            liveness: self.duration(&table.liveness, seconds(15), long),
-            publish_timeout: self.duration(&table.publish_timeout, seconds(10), long),
+            liveness: self.duration(&table.liveness, seconds(15), LONG),
+            publish_timeout: self.duration(&table.publish_timeout, seconds(10), LONG),
         }
     }
 
@@ -275,170 +318,6 @@ impl Checker<'_> {
         }
         exchanges
     }
-
-    fn publishers(
-        &mut self,
-        table: &PublishersTable,
-        queues: &[&str],
-        exchanges: &[Exchange],
-        roles: TargetScope<'_>,
-    ) -> Publishers {
-        let hour = Duration::from_secs(3_600);
-        Publishers {
-            name: self.name(&table.name, "a group of clients"),
-            count: table.count.or(1),
-            queue: self.queue(&table.queue, queues),
-            exchange: self.exchange_named(&table.exchange, exchanges),
-            routing: self.routing(table),
-            expires: self.optional_duration(&table.expires, (Duration::from_millis(10), hour)),
-            delay: self.optional_duration(&table.delay, (Duration::from_millis(1), hour)),
-            properties: table.properties.or(false),
-            priority: u8::try_from(table.priority.or(0)).unwrap_or(u8::MAX),
-            channels: table.channels.or(1),
-            mandatory: table.mandatory.or(true),
-            declare: table.declare.or(true),
-            confirms: table.confirms.or(true),
-            transactions: table.transactions.or(false),
-            bcc: table.bcc.or(false),
-            rate: self.rate(&table.rate),
-            messages: table.messages.0.as_ref().map(|at| at.value),
-            body: self.body(table),
-            in_flight: table.in_flight.or(100),
-            retry: table.retry.or(true),
-            start: self.load_offset(&table.start),
-            ramp: self.load_offset(&table.ramp),
-            until: self.load_offset(&table.until),
-            node: self.placement(&table.node, roles),
-        }
-    }
-
-    fn consumers(&mut self, table: &ConsumersTable, queues: &[&str], roles: TargetScope<'_>) -> Consumers {
-        let ack = ack_mode(&table.ack);
-        let requeue = table.requeue.or(0.0);
-        if ack == AckMode::Auto
-            && requeue > 0.0
-            && let Field(Some(at)) = &table.requeue
-        {
-            let help = "write `ack = \"manual\"`, or leave `requeue` out".to_owned();
-            self.problems.add(&at.span, "only manual acks can requeue", "the ack mode is auto", Some(help));
-        }
-        for (field, key) in [(&table.reject, "reject"), (&table.poison, "poison")] {
-            if let (AckMode::Auto, Field(Some(at))) = (ack, field) {
-                self.report_needs_manual_ack(&at.span, key);
-            }
-        }
-        let longest = (Duration::ZERO, Duration::from_secs(3_600));
-        let queue = self.queue(&table.queue, queues);
-        let limited = roles.queues.get(queue).is_some_and(|queue| queue.rules.delivery_limit.is_some());
-        Consumers {
-            name: self.name(&table.name, "a group of clients"),
-            count: table.count.or(1),
-            queue,
-            declare: table.declare.or(true),
-            ack,
-            prefetch: u16::try_from(table.prefetch.or(50)).unwrap_or(u16::MAX),
-            work: self.duration_range(&table.work, Spread::exactly(Duration::ZERO), longest),
-            requeue,
-            reject: table.reject.or(0.0),
-            poison: self.poison(table, limited),
-            until: self.load_offset(&table.until),
-            channels: table.channels.or(1),
-            also: self.additional_queues(table, ack, queues),
-            habits: self.consumer_behavior(table, ack, queues),
-            node: self.placement(&table.node, roles),
-        }
-    }
-
-    fn getters(&mut self, table: &GettersTable, queues: &[&str], roles: TargetScope<'_>) -> Getters {
-        Getters {
-            name: self.name(&table.name, "a group of clients"),
-            count: table.count.or(1),
-            queue: self.queue(&table.queue, queues),
-            declare: table.declare.or(true),
-            rate: self.rate(&table.rate),
-            ack: ack_mode(&table.ack),
-            until: self.load_offset(&table.until),
-            node: self.placement(&table.node, roles),
-        }
-    }
-
-    /// Returns the names of all client groups. Reports duplicates, and a scenario that needs clients but has none.
-    fn client_names(&mut self, file: &File) -> Vec<String> {
-        let publishers = file.publishers.iter().map(|table| &table.value.name);
-        let consumers = file.consumers.iter().map(|table| &table.value.name);
-        let getters = file.getters.iter().map(|table| &table.value.name);
-        let lockers = file.lockers.iter().map(|table| &table.value.name);
-        let subscribers = file.subscribers.iter().map(|table| &table.value.name);
-        let admins = file.admins.iter().map(|table| &table.value.name);
-        let mut seen = BTreeMap::new();
-        let mut names = Vec::new();
-        let mut clients = 0;
-        for field in publishers.chain(consumers).chain(getters).chain(lockers).chain(subscribers).chain(admins) {
-            clients += 1;
-            self.check_unique(&mut seen, field, "group of clients");
-            names.extend(field.0.as_ref().map(|at| at.value.clone()));
-        }
-        for table in &file.processes {
-            self.check_unique(&mut seen, &table.value.name, "group of clients");
-        }
-        if file.queues.is_empty() && (clients > 0 || self.needs_clients && file.processes.is_empty()) {
-            let help = "add `[[queues]]` with `name = \"orders\"`".to_owned();
-            self.problems.add(&(0..0), "the scenario has no queues", "no `[[queues]]` here", Some(help));
-        }
-        if clients == 0 && self.needs_clients && file.processes.is_empty() {
-            let help = "add `[[publishers]]` with `name = \"pub\"`, `queue`, `rate = 100`, or \
-                        `[[processes]]`; only a run with `-- COMMAND` needs none";
-            let label = "no publishers or consumers";
-            self.problems.add(&(0..0), NO_CLIENTS, label, Some(help.to_owned()));
-        }
-        names
-    }
-
-    fn expect(&mut self, table: &ExpectTable, scenario: &Scenario) -> Expect {
-        let violated = table.violated.iter().filter_map(|at| crate::expect::invariant_of(&at.value.text)).collect();
-        let all = |at: &At<Vec<At<Name<_>>>>| at.value.iter().any(|item| item.value.text == "all");
-        let listed = table.invariants.0.iter().flat_map(|list| &list.value);
-        let named: BTreeSet<Invariant> = listed.filter_map(|at| crate::expect::invariant_of(&at.value.text)).collect();
-        let invariants = match &table.invariants {
-            Field(Some(list)) if !all(list) => named,
-            // An invariant listed next to `all` is required even if the scenario does not exercise it.
-            _ => &(&required::exercised_invariants(scenario) - &violated) | &named,
-        };
-        for at in &table.violated {
-            if crate::expect::invariant_of(&at.value.text).is_some_and(|violated| invariants.contains(&violated)) {
-                let message = format!("`{}` is expected both to hold and to be violated", at.value.text);
-                self.problems.add(
-                    &at.span,
-                    message,
-                    "also under `invariants`",
-                    Some("remove it from one of the two lists".into()),
-                );
-            }
-        }
-        Expect {
-            invariants,
-            violated,
-            sometimes: table.sometimes.iter().filter_map(|at| Sometimes::from_name(&at.value.text)).collect(),
-            thresholds: self.thresholds(table),
-            effective_faults: table.effective_faults.or(0),
-        }
-    }
-
-    fn thresholds(&mut self, table: &ExpectTable) -> Vec<Threshold> {
-        let mut thresholds = Vec::new();
-        for (name, at) in &table.thresholds {
-            let is_standstill = name == STANDSTILL_MAX;
-            let Some(metric) = Metric::from_name(name).or(is_standstill.then_some(LIKE_STANDSTILL)) else { continue };
-            match text::limit(metric, &at.value) {
-                Ok(_) if is_standstill => {}
-                Ok((comparison, limit)) => {
-                    thresholds.push(Threshold { metric, comparison, limit, text: at.value.trim().to_owned() });
-                }
-                Err(error) => self.report_invalid(&at.span, &format!("`{name}` has no valid limit"), error),
-            }
-        }
-        thresholds
-    }
 }
 
 impl<T: Copy> Field<T> {
@@ -466,11 +345,6 @@ fn repro(table: ReproTable) -> Repro {
 /// Converts an optional name to its value. The schema has already rejected unknown names.
 pub(super) fn named<K, T>(field: &Field<Name<K>>, from_name: impl Fn(&str) -> Option<T>) -> Option<T> {
     field.0.as_ref().and_then(|at| from_name(&at.value.text))
-}
-
-fn ack_mode<K>(field: &Field<Name<K>>) -> AckMode {
-    let mode = |name: &str| if name == "auto" { AckMode::Auto } else { AckMode::Manual };
-    field.0.as_ref().map_or(AckMode::Manual, |at| mode(&at.value.text))
 }
 
 /// The 1-based line of the byte at `offset`.

@@ -205,8 +205,8 @@ impl Checker<'_> {
     }
 
     fn interval(&mut self, field: &Field<DurationRangeText>) -> Option<Spread<Duration>> {
-        let bounds = (Duration::from_millis(10), Duration::from_secs(3_600));
-        field.0.is_some().then(|| self.duration_range(field, Spread::exactly(bounds.0), bounds))
+        let bounds = Duration::from_millis(10)..=Duration::from_secs(3_600);
+        field.0.is_some().then(|| self.duration_range(field, Spread::exactly(*bounds.start()), bounds))
     }
 }
 

@@ -20,6 +20,7 @@ use std::{
 };
 
 use broker::{Mentions, VhostDefinitions};
+pub use source::DefinitionsSource;
 pub use starter::scenario_for;
 use tables::{Table, Tables};
 use toml::{

@@ -1,8 +1,13 @@
 //! The pass criteria of a scenario: invariants, coverage conditions and thresholds.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use ferret_check::{Invariant, LivenessCheck};
+
+use crate::{fates::ExpectedFates, findings::Severity};
 
 /// The pass criteria of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -10,11 +15,20 @@ pub struct Expect {
     /// Invariants that must hold and must be exercised. `["all"]` in the file selects every invariant that the
     /// scenario's clients and faults exercise. The others are checked too, but may hold vacuously.
     pub invariants: BTreeSet<Invariant>,
+    /// The invariants that the file lists by name, as opposed to through `all`.
+    pub named: Vec<Invariant>,
     /// The run passes only if exactly these invariants are violated. Used in scenarios with a planted bug.
     pub violated: BTreeSet<Invariant>,
+    /// The checks to which the file narrows an expected violation of `liveness`. Empty if it does not narrow it.
+    pub violated_liveness: Vec<LivenessCheck>,
     /// Coverage conditions: events that must each occur in at least one seed.
     pub sometimes: BTreeSet<Sometimes>,
     pub thresholds: Vec<Threshold>,
+    /// The threshold [`crate::findings::STANDSTILL_MAX`].
+    pub standstill: Option<StandstillLimit>,
+    /// The severities that the file sets, by the name of the finding.
+    pub severities: BTreeMap<String, Severity>,
+    pub fates: ExpectedFates,
     /// The minimum number of faults that must have an effect for the run to pass.
     pub effective_faults: u64,
 }
@@ -90,6 +104,15 @@ pub struct Threshold {
     pub comparison: Comparison,
     pub limit: Limit,
     /// The limit as written in the scenario, such as `< 400ms`.
+    pub text: String,
+}
+
+/// A limit on the longest standstill of an application's client.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StandstillLimit {
+    pub comparison: Comparison,
+    pub limit: Limit,
+    /// The limit as written in the scenario, such as `< 5s`.
     pub text: String,
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use schemars::{Schema, SchemaGenerator, json_schema};
-use serde::Deserialize;
 
 use crate::write::quoted;
 
@@ -11,8 +10,8 @@ use crate::write::quoted;
 const EXPECTABLE: [&str; 7] = ["queued", "purged", "rejected", "expired", "dropped", "unroutable", "returned"];
 
 /// For each fate, the names of the queues or exchanges in which it is intended. `*` in a name matches any text.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-pub struct ExpectedFates(BTreeMap<String, Vec<String>>);
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExpectedFates(pub(crate) BTreeMap<String, Vec<String>>);
 
 impl ExpectedFates {
     /// Returns whether the scenario expects `fate` in the queue or exchange `name`.
@@ -58,7 +57,7 @@ mod tests {
     #[test]
     fn a_fate_is_expected_only_in_the_named_queues_and_survives_rewriting() {
         let scenario = parse("{ queued = ['audit', 'log.*.old', '*a*b'], expired = ['*'] }").unwrap();
-        let fates = Scenario::parse("s", &scenario.to_toml()).unwrap().expected_fates();
+        let fates = Scenario::parse("s", &scenario.to_toml()).unwrap().expect.fates;
         for name in ["audit", "log.web.old", "log..old", "ab", "xaxb"] {
             assert!(fates.allows("queued", name), "{name}");
         }

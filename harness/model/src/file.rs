@@ -539,11 +539,11 @@ pub(super) struct ExpectTable {
     pub(super) thresholds: BTreeMap<String, At<String>>,
     /// Turns a finding into a warning, or a warning into a failure: `{ app-poison = "warn", app-drops = "fail" }`.
     #[schemars(schema_with = "findings::schema")]
-    findings: BTreeMap<String, At<String>>,
+    pub(super) findings: BTreeMap<String, At<String>>,
     /// The queues in which an application's messages are meant to end without an ack: `{ queued = ["audit"] }`. For
     /// `unroutable` and `returned`, name the exchange. `*` matches any text.
     #[schemars(schema_with = "crate::fates::schema")]
-    fates: BTreeMap<String, Vec<At<String>>>,
+    pub(super) fates: BTreeMap<String, Vec<At<String>>>,
     /// The minimum number of faults that must have an effect, regardless of `may-miss`. Default 0.
     #[schemars(range(min = 0))]
     pub(super) effective_faults: Field<u64>,

@@ -1,4 +1,8 @@
-//! Scenario files: parsing, validation, the JSON schema and timeline generation.
+//! The scenario model: parsing, validation, the JSON schema and timeline generation.
+//!
+//! This crate is internal to Ferret, and any release may change it. `ferret-scenario` is the stable interface. That
+//! crate re-exports the types that have not changed since they were released, and `.ci/public-api` fails if one of
+//! them gains a field or a variant. Give such a type a frozen copy there first.
 //!
 //! A file passes through these stages:
 //! 1. [`shape`] validates it against the JSON schema.
@@ -17,7 +21,6 @@ mod dead_letters;
 mod definitions;
 mod draw;
 mod expect;
-#[doc(hidden)]
 pub mod fates;
 pub mod faults;
 mod file;
@@ -48,10 +51,10 @@ pub use action::{
 };
 pub use check::line_of;
 pub use consumer_behavior::{ConsumerBehavior, DisconnectMode, OnCancel};
-pub use definitions::{expand_definitions, parse_with_definitions, scenario_for};
+pub use definitions::{DefinitionsSource, expand_definitions, parse_with_definitions, scenario_for};
 pub use draw::{DrawnStep, DrawnTarget, resolve};
-pub use expect::{Comparison, Expect, Limit, Metric, Quantile, Sometimes, Threshold};
-pub use ferret_check::Invariant;
+pub use expect::{Comparison, Expect, Limit, Metric, Quantile, Sometimes, StandstillLimit, Threshold};
+pub use ferret_check::{Invariant, LivenessCheck};
 pub use ferret_text::problem::{Problem, is_unrelated_file};
 pub(crate) use ferret_text::problem::{Problems, suggestion};
 pub use model::{
@@ -61,24 +64,14 @@ pub use model::{
 };
 pub use repro::{PANIC, Repro};
 pub use required::skews_clocks;
+pub use risks::Risk;
 pub use routes::{Binding, BindingPath, Exchange, ExchangeKind, Routing, binding_matches};
 pub use subscribers::Subscribers;
 pub use swarm::{Kind as SwarmKind, Swarm};
 pub use target::Target;
-pub use text::{budget, limit, parse_size};
+pub use text::{ValueError, budget, duration, limit, parse_size};
 pub use trigger::{MessageCounter, Repeat, TRIGGER_EVENTS, Trigger, TriggerEvent};
 pub use values::{At, Field, Name, names};
-
-#[doc(hidden)]
-pub use crate::compat::root::*;
-
-/// Parses a duration in scenario syntax, such as `5s` or `1.5ms`.
-///
-/// # Errors
-/// Returns an error message and a help text.
-pub fn duration(text: &str) -> Result<std::time::Duration, (String, String)> {
-    text::duration(text).map_err(|error| (error.label, error.help))
-}
 
 /// The JSON schema of scenario files.
 pub fn schema() -> schemars::Schema {

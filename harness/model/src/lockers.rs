@@ -39,9 +39,9 @@ impl Checker<'_> {
             count: table.count.or(3),
             queue: self.queue(&table.queue, queues),
             take: take.unwrap_or(AcquireMode::Get),
-            hold: self.duration_range(&table.hold, millis(100, 500), (Duration::ZERO, hour)),
+            hold: self.duration_range(&table.hold, millis(100, 500), Duration::ZERO..=hour),
             // Without a delay between gets, one locker would starve the others.
-            retry: self.duration_range(&table.retry, millis(50, 200), (Duration::from_millis(1), hour)),
+            retry: self.duration_range(&table.retry, millis(50, 200), Duration::from_millis(1)..=hour),
             node: self.placement(&table.node, roles),
         }
     }

@@ -7,7 +7,10 @@ use std::{ops::Range, time::Duration};
 use ferret_events::QueueRules;
 use warren_platform::{NodeId, Sabotage};
 
-use super::{Action, ConsumerBehavior, Exchange, Expect, Repeat, Repro, Routing, Swarm, Target, Trigger};
+use super::{
+    Action, ConsumerBehavior, DefinitionsSource, Exchange, Expect, Repeat, Repro, Routing, Swarm, Target, Trigger,
+    application::Application,
+};
 
 /// A scenario, ready to be run with any seed.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,7 +20,7 @@ pub struct Scenario {
     pub tags: Vec<String>,
     /// The path of the scenario file, as given on the command line.
     pub path: String,
-    /// The file's text.
+    /// The file's text, for records, hashes and edited copies. The other fields have everything that it says.
     pub text: String,
     /// The planted bug that the scenario enables.
     pub sabotage: Option<Sabotage>,
@@ -29,6 +32,7 @@ pub struct Scenario {
     pub from: Option<String>,
     /// Lines for the `rabbitmq.conf` of nodes that run RabbitMQ.
     pub rabbitmq_conf: String,
+    pub definitions: DefinitionsSource,
     /// Empty only if there are no built-in clients.
     pub queues: Vec<Queue>,
     pub exchanges: Vec<Exchange>,
@@ -38,6 +42,7 @@ pub struct Scenario {
     pub lockers: Vec<Lockers>,
     pub subscribers: Vec<super::Subscribers>,
     pub admins: Vec<Admins>,
+    pub application: Application,
     /// The timeline steps in file order. [`Scenario::draw`] sorts them by time.
     pub steps: Vec<Step>,
     /// The settings for generating random faults from each seed. See [`Scenario::drawn_by_swarm`].
@@ -462,4 +467,11 @@ pub struct Step {
     /// Whether the run can pass even if this step has no effect.
     pub may_miss: bool,
     pub action: Action<Vec<Target>>,
+}
+
+impl Step {
+    /// Returns whether the step's fault or trigger refers to the user's application.
+    pub fn needs_application(&self) -> bool {
+        matches!(self.action, Action::Process(_)) || matches!(self.trigger, Some(Trigger::Protocol(_)))
+    }
 }

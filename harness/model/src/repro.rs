@@ -1,6 +1,6 @@
 //! The `[repro]` table: the failure that a reproducer expects, and a hash that detects edits to the file.
 
-pub use ferret_reports::PANIC;
+pub use ferret_record::PANIC;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The key of [`Repro::text_hash`].

@@ -14,8 +14,12 @@ use super::{
 impl Checker<'_> {
     /// Parses a queue's arguments. `dead_letters` is filled in later, once all queues are known.
     pub(super) fn rules(&mut self, table: &QueueTable) -> QueueRules {
-        let bounds = (Duration::from_millis(10), Duration::from_secs(3_600));
-        let ttl = table.ttl.0.is_some().then(|| self.duration_range(&table.ttl, Spread::exactly(bounds.0), bounds).min);
+        let bounds = Duration::from_millis(10)..=Duration::from_secs(3_600);
+        let ttl = table
+            .ttl
+            .0
+            .is_some()
+            .then(|| self.duration_range(&table.ttl, Spread::exactly(*bounds.start()), bounds).min);
         let bytes_max = table.max_length_bytes.size(self.problems, None);
         if let (Field(Some(at)), None, None) = (&table.overflow, &table.max_length.0, &table.max_length_bytes.0) {
             let help = "add `max-length = 100`, or leave `overflow` out".to_owned();

@@ -6,8 +6,8 @@ use ferret_text::problem::{Problems, suggestion};
 use warren_platform::NodeId;
 
 use super::{
-    Action, ClientFault, MachineFault, Publishers, Run, Spread, Step, Target,
-    application::{Application, ProcessAction, ProcessFault, StepDetails},
+    Action, MachineFault, Publishers, Run, Spread, Step, Target,
+    application::{Process, ProcessFault},
     check::line_of,
     step_table::StepTable,
     target::TargetScope,
@@ -27,8 +27,7 @@ pub(super) struct StepChecker<'a> {
     pub(super) run: &'a Run,
     /// The spare nodes that earlier `add-member` steps have used.
     pub(super) joining: BTreeSet<NodeId>,
-    /// Receives the details of steps.
-    pub(super) application: &'a mut Application,
+    pub(super) processes: &'a [Process],
 }
 
 impl StepChecker<'_> {
@@ -57,22 +56,14 @@ impl StepChecker<'_> {
                 Some("leave `for` out".into()),
             );
         }
-        let (action, of_process) = self.action(at)?;
-        let (key, accepts_for) = match &of_process {
-            Some(ProcessAction { fault, .. }) => (fault.key(), fault.accepts_for()),
-            None => (action.kind(), action.descriptor().accepts_for),
-        };
+        let action = self.action(at)?;
         if let Field(Some(field)) = &table.lasts
-            && !accepts_for
+            && !action.descriptor().accepts_for
         {
-            let message = format!("`{key}` does not accept `for`");
+            let message = format!("`{}` does not accept `for`", action.kind());
             self.problems.add(&field.span, message, "this action ends by itself", Some("leave `for` out".into()));
         }
         let StepSchedule { at: begins, trigger, repeat } = begins?;
-        let details = StepDetails { trigger: self.protocol_trigger(table, trigger.as_ref()), action: of_process };
-        if details != StepDetails::default() {
-            self.application.steps.insert(at.span.start, details);
-        }
         Some(Step {
             number: u32::try_from(position + 1).expect("the step number fits in u32"),
             line: line_of(self.text, at.span.start),
@@ -87,7 +78,7 @@ impl StepChecker<'_> {
     }
 
     /// Parses the action of a step. Reports a step that has no action or more than one.
-    fn action(&mut self, at: &At<StepTable>) -> Option<(Action<Vec<Target>>, Option<ProcessAction>)> {
+    fn action(&mut self, at: &At<StepTable>) -> Option<Action<Vec<Target>>> {
         let actions = at.value.actions();
         let process_keys = at.value.process_keys();
         let mut given: Vec<_> = actions.iter().filter_map(|&(fault, span)| Some((fault.key, span?))).collect();
@@ -98,12 +89,10 @@ impl StepChecker<'_> {
         match given[..] {
             [_] => {
                 if let Some(key) = process_keys.iter().find(|key| key.targets_process()) {
-                    let action = self.process_action(key, &at.value)?;
-                    let client = action.process.clone().unwrap_or_default();
-                    return Some((Action::Client { client, trouble: ClientFault::Crash }, Some(action)));
+                    return self.process_action(key, &at.value).map(Action::Process);
                 }
                 let (fault, _) = actions.iter().find(|(_, span)| span.is_some())?;
-                return Some(((fault.parse)(self, &at.value)?, None));
+                return (fault.parse)(self, &at.value);
             }
             // A misspelled or invalid action may have been reported already.
             [] if self.problems.any_within(&at.span) => {}

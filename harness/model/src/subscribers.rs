@@ -58,7 +58,7 @@ impl Checker<'_> {
             name: self.name(&table.name, "a group of clients"),
             count: table.count.or(1),
             kinds: if kinds.is_empty() { Kind::ALL.to_vec() } else { kinds },
-            stay: self.duration_range(&table.stay, stay, (Duration::from_millis(10), Duration::from_secs(3_600))),
+            stay: self.duration_range(&table.stay, stay, Duration::from_millis(10)..=Duration::from_secs(3_600)),
             rate: table.rate.or(20.0),
             node: self.placement(&table.node, roles),
         }

@@ -10,7 +10,7 @@ use warren_types::quantity::{self, bytes};
 use super::{Comparison, Limit, Metric, Spread};
 
 /// Parses a duration such as `5s` or `1.5ms`. The maximum is one year.
-pub(crate) fn duration(text: &str) -> Result<Duration, ValueError> {
+pub fn duration(text: &str) -> Result<Duration, ValueError> {
     let duration = quantity::duration(text)?;
     if duration > Duration::from_hours(365 * 24) {
         return Err(ValueError::new("more than a year", "write a shorter duration"));
@@ -34,9 +34,9 @@ pub(super) fn size_range(text: &str) -> Result<Spread<u64>, ValueError> {
     range(text, bytes)
 }
 
-/// Parses a size such as `1KiB` into bytes. The error is a single line that includes the help text.
-pub fn parse_size(text: &str) -> Result<u64, String> {
-    bytes(text).map_err(|error| format!("{}: {}", error.label, error.help))
+/// Parses a size such as `1KiB` into bytes.
+pub fn parse_size(text: &str) -> Result<u64, ValueError> {
+    bytes(text)
 }
 
 /// Parses a limit for `metric`, such as `< 400ms`, or `> 100` for a throughput.

@@ -1,6 +1,6 @@
 //! Validates exchanges, bindings, publisher routes and admin clients.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
 use super::{
     Admins, Binding, BindingPath, ConsumerBehavior, Exchange, ExchangeKind, Publishers, Request, Routing, Scenario,
@@ -306,15 +306,15 @@ impl Checker<'_> {
 
     /// Parses an optional time relative to the start of the load, such as `start` or `until`.
     pub(super) fn load_offset(&mut self, field: &Field<DurationText>) -> Option<Duration> {
-        self.optional_duration(field, (Duration::from_millis(1), Duration::from_secs(86_400)))
+        self.optional_duration(field, Duration::from_millis(1)..=Duration::from_secs(86_400))
     }
 
     /// Parses an optional duration that must be within `bounds`.
     pub(super) fn optional_duration(
         &mut self,
         field: &Field<DurationText>,
-        bounds: (Duration, Duration),
+        bounds: RangeInclusive<Duration>,
     ) -> Option<Duration> {
-        field.0.is_some().then(|| self.duration_range(field, super::Spread::exactly(bounds.0), bounds).min)
+        field.0.is_some().then(|| self.duration_range(field, super::Spread::exactly(*bounds.start()), bounds).min)
     }
 }

@@ -21,6 +21,28 @@ pub enum Trigger {
     Reached(MessageCounter, u64),
     /// The event has occurred since the start of the load.
     Happened(TriggerEvent),
+    /// The proxy has seen this event of the application. Unlike [`Self::Reached`], it can filter the events, and can
+    /// start the step before the event is forwarded.
+    Protocol(ProtocolTrigger),
+}
+
+impl Trigger {
+    /// Returns the trigger as a count of protocol events, unless it waits for an event of the cluster.
+    pub fn as_protocol(&self) -> Option<ProtocolTrigger> {
+        match self {
+            Self::Reached(counter, count) => Some(ProtocolTrigger::after(*counter, *count)),
+            Self::Protocol(trigger) => Some(trigger.clone()),
+            Self::Happened(_) => None,
+        }
+    }
+}
+
+impl From<ProtocolTrigger> for Trigger {
+    /// Returns [`Trigger::Reached`] if that says the same, because built-in clients support only that form.
+    fn from(trigger: ProtocolTrigger) -> Self {
+        let is_plain_count = trigger == ProtocolTrigger::after(trigger.kind, trigger.nth);
+        if is_plain_count { Self::Reached(trigger.kind, trigger.nth) } else { Self::Protocol(trigger) }
+    }
 }
 
 /// A message counter, summed over all clients and queues.
@@ -135,8 +157,8 @@ impl StepChecker<'_> {
             return None;
         }
         let trigger = match (after, before, when) {
-            (Field(Some(after)), ..) => Some(self.count_trigger(after, "`after`")?),
-            (_, Field(Some(before)), _) => Some(self.count_trigger(before, "`before`")?),
+            (Field(Some(after)), ..) => Some(self.count_trigger(after, Moment::After)?),
+            (_, Field(Some(before)), _) => Some(self.count_trigger(before, Moment::Before)?),
             (.., Field(Some(when))) => Some(self.event_trigger(when)?),
             _ => None,
         };
@@ -241,15 +263,7 @@ impl StepChecker<'_> {
         Some(begins)
     }
 
-    /// Returns the step's trigger if it is more specific than `trigger`.
-    pub(super) fn protocol_trigger(&mut self, step: &StepTable, trigger: Option<&Trigger>) -> Option<ProtocolTrigger> {
-        let &Trigger::Reached(kind, nth) = trigger? else { return None };
-        let moment = if step.before.0.is_some() { Moment::Before } else { Moment::After };
-        let filter = self.event_filter(step.before.value().or(step.after.value())?);
-        Some(ProtocolTrigger { moment, kind, nth, filter }).filter(|it| *it != ProtocolTrigger::after(kind, nth))
-    }
-
-    fn count_trigger(&mut self, at: &At<AfterTable>, key: &str) -> Option<Trigger> {
+    fn count_trigger(&mut self, at: &At<AfterTable>, moment: Moment) -> Option<Trigger> {
         let AfterTable { published, confirmed, delivered, acked, .. } = &at.value;
         let counts = [published, confirmed, delivered, acked];
         let mut given = MessageCounter::ALL
@@ -259,10 +273,11 @@ impl StepChecker<'_> {
         let (Some((counter, count)), None) = (given.next(), given.next()) else {
             let any = counts.iter().any(|field| field.0.is_some());
             let keys = "`published`, `confirmed`, `delivered` or `acked`";
-            self.report_not_exactly_one_key(any, &at.span, key, keys);
+            self.report_not_exactly_one_key(any, &at.span, &format!("`{}`", moment.name()), keys);
             return None;
         };
-        Some(Trigger::Reached(counter, count.value))
+        let filter = self.event_filter(&at.value);
+        Some(ProtocolTrigger { moment, kind: counter, nth: count.value, filter }.into())
     }
 
     fn event_trigger(&mut self, at: &At<EventText>) -> Option<Trigger> {

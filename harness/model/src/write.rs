@@ -40,7 +40,7 @@ impl Scenario {
         if let Some(from) = &self.from {
             line(out, "from", quoted(from));
         }
-        self.write_definitions_source(out);
+        self.definitions.write(out);
         if self.cluster.compact_after != 4096 {
             line(out, "compact-after", self.cluster.compact_after);
         }
@@ -70,7 +70,7 @@ impl Scenario {
         self.write_exchanges(out);
         self.write_clients(out);
         self.write_admins(out);
-        self.write_application(out);
+        self.application.write(out);
         if !self.steps.is_empty() {
             out.push_str("\n[timeline]\nsteps = [\n");
             for step in &self.steps {
@@ -342,7 +342,7 @@ impl Scenario {
         line(out, "invariants", list(&names(&expect.invariants)));
         if !expect.violated.is_empty() {
             let mut violated = names(&expect.violated);
-            let checks = self.expected_liveness_checks();
+            let checks = &expect.violated_liveness;
             violated.retain(|name| checks.is_empty() || *name != super::Invariant::Liveness.name());
             violated.extend(checks.iter().map(|check| check.name()));
             line(out, "violated", list(&violated));
@@ -354,12 +354,10 @@ impl Scenario {
             line(out, "effective-faults", expect.effective_faults);
         }
         let limits = expect.thresholds.iter().map(|one| (one.metric.name(), one.text.clone()));
-        let limits = limits.chain(self.standstill_limit().map(|(text, ..)| (STANDSTILL_MAX, text)));
+        let limits = limits.chain(expect.standstill.as_ref().map(|limit| (STANDSTILL_MAX, limit.text.clone())));
         let limits: Vec<String> = limits.map(|(name, text)| format!("{} = {}", quoted(name), quoted(&text))).collect();
-        let findings = self.severities().iter().map(|(name, it)| format!("{name} = {}", quoted(it.name()))).collect();
-        for (key, entries) in
-            [("thresholds", limits), ("findings", findings), ("fates", self.expected_fates().entries())]
-        {
+        let findings = expect.severities.iter().map(|(name, it)| format!("{name} = {}", quoted(it.name()))).collect();
+        for (key, entries) in [("thresholds", limits), ("findings", findings), ("fates", expect.fates.entries())] {
             if !entries.is_empty() {
                 line(out, key, format!("{{ {} }}", entries.join(", ")));
             }

@@ -23,10 +23,7 @@ use ferret_events::{ClusterView, Event, EventKind, History, Nanos, recorder::Rec
 use ferret_model::Scenario;
 use ferret_record::{ChaosRecord, InvariantVerdict};
 use ferret_sim::{ChaosCount, LogLine, MachineId, SimError, StreamConfig, TraceMode, World, WorldConfig, stable_hash};
-use ferret_workload::{
-    Phase, WorkloadState,
-    model::{Disturbances, Model},
-};
+use ferret_workload::{Phase, WorkloadState, model::Disturbances};
 use warren_platform::{Chaos, NodeId, Observation};
 
 use self::recovery::{EVENTS_MAX, Replicas};
@@ -34,7 +31,7 @@ use super::{event_sink::BatchSender, machines, nodes, samples::Sampler};
 use crate::{
     faults::{Machines, Nemesis},
     model::{self, ModelGroups},
-    tenants::{Tenants, has_client_for},
+    tenants::{self, has_client_for},
 };
 
 /// The client group name of the operator's machine. It is not a valid name in a scenario, so it cannot collide.
@@ -93,8 +90,6 @@ pub struct SimBackend<'a> {
     slowed: BTreeSet<NodeId>,
     roles: Vec<ClientRole>,
     sampler: Sampler,
-    tenants: Option<Tenants>,
-    model: Option<Rc<Model>>,
     /// Sends batches of events to the event sink when the history grows too large.
     handover: Option<BatchSender>,
 }
@@ -145,7 +140,7 @@ impl<'a> SimBackend<'a> {
                 world.trace(None, event.at.0, stable_hash(&event.kind));
             }
         };
-        let recorder = Rc::new(Recorder::new(history, world.clock(), trace));
+        let recorder = Rc::new(Recorder::start(history, world.clock(), trace));
         *recorder_cell.borrow_mut() = Some(recorder.clone());
         world.set_sabotage(scenario.sabotage);
         world.set_chaos(scenario.run.chaos);
@@ -161,10 +156,12 @@ impl<'a> SimBackend<'a> {
         for node in scenario.cluster.node_ids() {
             recorder.record(EventKind::NodeUp { node });
         }
-        let model = has_client_for(&scenario, Invariant::AmqpModel)
-            .then(|| model::add(&world, &scenario, &workload_state, disturbances));
-        let tenants = has_client_for(&scenario, Invariant::TenantIsolation)
-            .then(|| Tenants::add(&world, &scenario, &workload_state));
+        if has_client_for(&scenario, Invariant::AmqpModel) {
+            model::add(&world, &scenario, &workload_state, disturbances);
+        }
+        if has_client_for(&scenario, Invariant::TenantIsolation) {
+            tenants::add(&world, &scenario, &workload_state);
+        }
         let sampler = Sampler::new(&nodes, clients.values().flatten().copied());
         let drawn = scenario.draw(seed);
         let machines = Machines { world: world.clone(), nodes: nodes.clone(), clients, controls, operator };
@@ -187,8 +184,6 @@ impl<'a> SimBackend<'a> {
             slowed: BTreeSet::new(),
             roles,
             sampler,
-            tenants,
-            model,
             handover: None,
         }
     }
@@ -232,12 +227,12 @@ impl<'a> SimBackend<'a> {
     }
 
     fn flush_events(&mut self) {
-        let held = self.recorder.with(|history| history.events.len());
+        let held = self.recorder.read(|history| history.events.len());
         let Some(handover) = self.handover.as_mut().filter(|handover| handover.is_due(held)) else { return };
         let Some(zero) = self.workload_state.load_began.get() else { return };
         let mut batch = self.nemesis.scheduler.release_history();
-        self.released.take_if(|released| released.len() + batch.events.len() > EVENTS_MAX);
-        self.released.iter_mut().for_each(|released| released.extend_from_slice(&batch.events));
+        self.released.take_if(|released| released.len() + batch.stored_events().count() > EVENTS_MAX);
+        self.released.iter_mut().for_each(|released| released.extend(batch.stored_events().cloned()));
         batch.rebase_time(zero);
         batch.faults = self.nemesis.scheduler.records().into_iter().map(|fault| fault.description).collect();
         handover.send(batch);
@@ -262,7 +257,7 @@ impl<'a> SimBackend<'a> {
         self.recorder.record(EventKind::Ended);
         let (trace_hash, trace_events) = self.world.trace_hash();
         let mut faults = self.nemesis.records();
-        let mut history = self.recorder.finish();
+        let mut history = self.recorder.close();
         history.stored_at_end = self.sampler.stored(&self.world);
         history.samples = self.sampler.finish();
         let zero = self.workload_state.load_began.get().unwrap_or_default();
@@ -287,12 +282,6 @@ impl<'a> SimBackend<'a> {
             trace,
             packets,
             load_began: zero,
-            found: self
-                .tenants
-                .map(|tenants| tenants.check(&self.scenario, zero))
-                .into_iter()
-                .chain(self.model.map(|model| model::check(&model, zero)))
-                .collect(),
             machines: self.world.machine_names(),
             ..RawRun::default()
         }

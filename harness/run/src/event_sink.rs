@@ -91,6 +91,6 @@ impl EventSink {
     fn record(&mut self, batch: &History) {
         self.checker.history().faults.clone_from(&batch.faults);
         batch.events.iter().for_each(|event| self.meter.observe(event));
-        self.spool.iter_mut().for_each(|spool| spool.write(&batch.events));
+        self.spool.iter_mut().for_each(|spool| spool.append(&batch.events));
     }
 }

@@ -357,7 +357,7 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
         F: Future<Output = ()> + 'static,
     {
         let workload = self.workload.clone();
-        let name = workload.recorder.with(|history| history.clients[self.client_next as usize].clone());
+        let name = workload.recorder.read(|history| history.clients[self.client_next as usize].clone());
         self.client_next += 1;
         let boot = move |platform: V::Platform| {
             Box::pin(run_client(platform, workload.clone())) as ferret_sim::LocalBoxFuture<'static, ()>

@@ -1,15 +1,13 @@
-//! Adds the model client to a simulation that names `amqp-model`, and collects its results.
+//! Adds the model client to a simulation that names `amqp-model`.
 
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc};
 
-use ferret_check::check_exercises;
-use ferret_events::Nanos;
+use ferret_events::EventKind;
 use ferret_model::{DISK_UNLIMITED, Scenario};
-use ferret_record::InvariantResult;
 use ferret_sim::World;
 use ferret_workload::{
     WorkloadState,
-    model::{self, Disturbances, Model, VHOST_PREFIX},
+    model::{self, Disturbances, ModelClient, VHOST_PREFIX},
 };
 use warren_platform::{GroupId, Observation};
 
@@ -25,9 +23,10 @@ pub(crate) fn add(
     scenario: &Scenario,
     workload: &Rc<WorkloadState>,
     disturbances: Rc<RefCell<Disturbances>>,
-) -> Rc<Model> {
+) {
     let Scenario { run, cluster, .. } = scenario;
-    let model = Rc::new(Model {
+    let recorder = Rc::clone(&workload.recorder);
+    let model = Rc::new(ModelClient {
         nodes: cluster.node_ids().map(|node| (node, client_address(node), cluster_address(node))).collect(),
         workload: Rc::clone(workload),
         disturbances,
@@ -37,19 +36,10 @@ pub(crate) fn add(
             || run.disk.size != DISK_UNLIMITED
             || cluster.memory.is_some(),
         loses_packets: run.net.loss > 0.0,
-        results: RefCell::default(),
+        on_outcome: Box::new(move |outcome| recorder.record(EventKind::Exercised(outcome))),
         started: 0.into(),
     });
-    let shared = Rc::clone(&model);
-    world.add_client(MACHINE, move |platform| model::run(platform, Rc::clone(&shared)));
-    model
-}
-
-/// `zero` is the start of the load.
-pub(crate) fn check(model: &Model, zero: Nanos) -> InvariantResult {
-    let mut results = model.results.take();
-    results.first_failure.iter_mut().flat_map(|it| &mut it.requests).for_each(|(at, _)| *at = at.since(zero));
-    check_exercises(results)
+    world.add_client(MACHINE, move |platform| model::run_client(platform, Rc::clone(&model)));
 }
 
 /// The Raft groups of the model client's queues. The other checkers do not know the rules of these queues, so the

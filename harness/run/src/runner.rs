@@ -22,6 +22,7 @@ use crate::{
     cpu_time::thread_cpu,
     event_sink::{BatchSender, EventSink},
     nodes::release_of,
+    tenants::check_client_events,
 };
 
 /// The wall-clock timeout for one tick. A tick normally takes microseconds, but takes seconds if it moves hundreds of
@@ -53,7 +54,10 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
     let Simulated { mut raw, cpu } = simulated
         .unwrap_or_else(|error| Simulated { raw: RawRun { failure: Some(error), ..RawRun::default() }, cpu: None });
     progress.enter(Phase::Judging);
-    let evaluation = |raw| Evaluation { scenario: &scenario, seed, options, raw, clients: Clients::Builtin };
+    let evaluation = |mut raw| {
+        check_client_events(&scenario, &mut raw);
+        Evaluation { scenario: &scenario, seed, options, raw, clients: Clients::Builtin }
+    };
     let mut output = match sink {
         Some(sink) => {
             let (history, metrics, spool) = sink.finish(std::mem::take(&mut raw.history));

@@ -1,11 +1,12 @@
-//! Adds the tenant client to a simulation that names `tenant-isolation`, and checks its requests.
+//! Adds the tenant client to a simulation that names `tenant-isolation`, and checks the events of the clients that an
+//! invariant adds.
 
-use std::{cell::RefCell, rc::Rc};
+use std::rc::Rc;
 
-use ferret_check::{Invariant, check_tenants};
-use ferret_events::{Nanos, tenant::Call};
+use ferret_check::{Invariant, check_exercises, check_tenants};
+use ferret_engine::RawRun;
+use ferret_events::EventKind;
 use ferret_model::{Action, Scenario};
-use ferret_record::InvariantResult;
 use ferret_sim::World;
 use ferret_workload::{WorkloadState, tenant};
 
@@ -14,34 +15,36 @@ use crate::client_address;
 /// No scenario can give this name to a client.
 const MACHINE: &str = "the tenants";
 
-pub(crate) struct Tenants(Rc<RefCell<Vec<Call>>>);
-
 /// Returns whether the run has the client that `invariant` needs. Older releases and applications have their own users.
 pub(crate) fn has_client_for(scenario: &Scenario, invariant: Invariant) -> bool {
     let mut named = scenario.expect.invariants.union(&scenario.expect.violated);
     named.any(|it| *it == invariant) && scenario.from.is_none() && !scenario.has_processes()
 }
 
-impl Tenants {
-    pub(crate) fn add(world: &World, scenario: &Scenario, workload: &Rc<WorkloadState>) -> Self {
-        let addresses: Vec<String> = scenario.cluster.node_ids().map(client_address).collect();
-        let calls = Rc::default();
-        let workload = Rc::clone(workload);
-        let tenants = Self(Rc::clone(&calls));
-        world.add_client(MACHINE, move |platform| {
-            Box::pin(tenant::run(platform, addresses.clone(), Rc::clone(&calls), Rc::clone(&workload)))
-        });
-        tenants
-    }
+pub(crate) fn add(world: &World, scenario: &Scenario, workload: &Rc<WorkloadState>) {
+    let addresses: Vec<String> = scenario.cluster.node_ids().map(client_address).collect();
+    let workload = Rc::clone(workload);
+    world.add_client(MACHINE, move |platform| {
+        let recorder = Rc::clone(&workload.recorder);
+        let record = move |request, reply| recorder.record(EventKind::TenantCall { request: Box::new(request), reply });
+        Box::pin(tenant::run_client(platform, addresses.clone(), Rc::clone(&workload), record))
+    });
+}
 
-    /// `zero` is the start of the load.
-    pub(crate) fn check(self, scenario: &Scenario, zero: Nanos) -> InvariantResult {
-        let mut calls = self.0.take();
-        calls.iter_mut().for_each(|(.., at)| *at = at.since(zero));
+/// Checks the events of the tenant and model clients, if the run has them, and then removes the events that are not
+/// stored.
+pub(crate) fn check_client_events(scenario: &Scenario, raw: &mut RawRun) {
+    if raw.failure.is_none() {
         let loses_data = scenario.steps.iter().any(|step| match &step.action {
             Action::Trouble { trouble, .. } => trouble.loses_data(),
             action => matches!(action, Action::Wipe { .. }),
         });
-        check_tenants(&calls, loses_data)
+        if has_client_for(scenario, Invariant::TenantIsolation) {
+            raw.found.push(check_tenants(&raw.history.tenant_calls(), loses_data));
+        }
+        if has_client_for(scenario, Invariant::AmqpModel) {
+            raw.found.push(check_exercises(raw.history.exercises()));
+        }
     }
+    raw.history.retain(EventKind::is_stored);
 }

@@ -1,3 +1,69 @@
-//! The released interface of scenario files.
+//! Scenario files: parsing, validation, the JSON schema and timeline generation. Start at [`Scenario::parse`].
+//!
+//! This crate is the stable interface to Ferret's internal model. The types that are defined here are frozen copies,
+//! which convert to and from the model. The others are the model's own, and have not changed since their release.
 
-pub use ferret_model::*;
+mod action;
+pub mod application;
+mod expect;
+pub mod faults;
+mod renamed;
+mod scenario;
+mod step;
+mod swarm;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+pub use ferret_model::{
+    AckMode, AcquireMode, AdminAction, Admins, At, BACKLOG, BODY_BYTES_MIN, Binding, BindingPath, CONSUMER_TIMEOUT,
+    ChannelEnd, ClientFault, ClientKind, Cluster, Comparison, ConsumerBehavior, Consumers, DISK_MIN, DISK_UNLIMITED,
+    DisconnectMode, DiskError, DiskSpeed, DrawnTarget, Exchange, ExchangeKind, Field, Getters, Invariant, Limit,
+    LinkFault, Lockers, MachineFault, MessageCounter, Metric, NAME_BYTES_MAX, Name, Net, OnCancel, PANIC, Partition,
+    Placement, Problem, Publishers, Quantile, Queue, QueueKind, Repeat, Repro, Request, Reset, Routing, Run, SECTOR,
+    SPARES_MAX, Seeds, Sometimes, Spread, StallScope, Subscribers, SwarmKind, TRIGGER_EVENTS, Target, Threshold,
+    TriggerEvent, binding_matches, budget, expand_definitions, is_policy, is_unrelated_file, limit, line_of, names,
+    parse_with_definitions, resolve, scenario_for, schema,
+};
+
+#[doc(hidden)]
+pub use self::renamed::root::*;
+pub use self::{
+    action::Action,
+    expect::Expect,
+    scenario::Scenario,
+    step::{DrawnStep, Step, Trigger},
+    swarm::Swarm,
+};
+
+/// The names of findings, and their severities.
+pub mod findings {
+    pub use ferret_model::findings::{ACKS, DROPS, DURABILITY, POISON, STANDSTILL_MAX, Severity, is_finding};
+}
+
+/// Validates a TOML file against a JSON schema.
+pub mod shape {
+    pub use ferret_model::shape::read;
+}
+
+/// Parses a duration in scenario syntax, such as `5s` or `1.5ms`.
+///
+/// # Errors
+/// Returns an error message and a help text.
+pub fn duration(text: &str) -> Result<Duration, (String, String)> {
+    ferret_model::duration(text).map_err(|error| (error.label, error.help))
+}
+
+/// Parses a size such as `1KiB` into bytes.
+///
+/// # Errors
+/// Returns a single line that includes the help text.
+pub fn parse_size(text: &str) -> Result<u64, String> {
+    ferret_model::parse_size(text).map_err(|error| format!("{}: {}", error.label, error.help))
+}
+
+/// Returns whether any step injects a clock fault. Such faults affect when messages expire.
+pub fn skews_clocks(scenario: &Scenario) -> bool {
+    ferret_model::skews_clocks(&scenario.fields())
+}

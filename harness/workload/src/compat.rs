@@ -24,6 +24,76 @@ pub(crate) mod drain {
     pub use crate::drain::max_duration as longest;
 }
 
+pub(crate) mod model {
+    use std::{
+        cell::{Cell, RefCell},
+        rc::Rc,
+    };
+
+    use ferret_events::exercise::Exercises;
+    use ferret_sim::{LocalBoxFuture, SimPlatform};
+    use warren_platform::NodeId;
+
+    use crate::{
+        WorkloadState,
+        model::{Disturbances, ModelClient, run_client},
+    };
+
+    /// The state that the model client shares with the run.
+    pub struct Model {
+        /// Each node with its addresses for clients and for operators.
+        pub nodes: Vec<(NodeId, String, String)>,
+        pub workload: Rc<WorkloadState>,
+        pub disturbances: Rc<RefCell<Disturbances>>,
+        /// Chaos points, packet loss or resource alarms can delay any answer in this run.
+        pub may_stall: bool,
+        pub loses_packets: bool,
+        pub results: RefCell<Exercises>,
+        pub started: Cell<u64>,
+    }
+
+    /// Returns the process of the client's machine.
+    pub fn run(platform: SimPlatform, model: Rc<Model>) -> LocalBoxFuture<'static, ()> {
+        let client = Rc::new_cyclic(|client: &std::rc::Weak<ModelClient>| {
+            let client = client.clone();
+            ModelClient {
+                nodes: model.nodes.clone(),
+                workload: Rc::clone(&model.workload),
+                disturbances: Rc::clone(&model.disturbances),
+                may_stall: model.may_stall,
+                loses_packets: model.loses_packets,
+                started: model.started.clone(),
+                on_outcome: Box::new(move |outcome| {
+                    model.results.borrow_mut().add(&outcome);
+                    client.upgrade().inspect(|client| model.started.set(client.started.get()));
+                }),
+            }
+        });
+        run_client(platform, client)
+    }
+}
+
+pub(crate) mod tenant {
+    use std::{cell::RefCell, rc::Rc};
+
+    use ferret_events::tenant::Call;
+    use warren_platform::Platform;
+
+    use crate::{WorkloadState, tenant::run_client};
+
+    /// Makes requests to the nodes at `addresses` until the load ends, and appends them to `calls`.
+    pub async fn run<P: Platform>(
+        platform: P,
+        addresses: Vec<String>,
+        calls: Rc<RefCell<Vec<Call>>>,
+        workload: Rc<WorkloadState>,
+    ) {
+        let recorder = Rc::clone(&workload.recorder);
+        let on_reply = |request, reply| calls.borrow_mut().push((request, reply, recorder.now()));
+        run_client(platform, addresses, workload, on_reply).await;
+    }
+}
+
 pub(crate) mod root {
     #[deprecated = "renamed"]
     pub use crate::{

@@ -60,7 +60,7 @@ pub fn is_poison(message: MessageId, share: f64) -> bool {
 /// Records the source queue and reason of a message that was just received, if it was dead-lettered.
 pub(super) fn record_origin(workload: &WorkloadState, channel: ChannelId, incoming: &Incoming) {
     let Some((queue, reason, count)) = latest_death(&incoming.properties) else { return };
-    let known = workload.recorder.with(|history| history.queues.iter().position(|name| *name == queue));
+    let known = workload.recorder.read(|history| history.queues.iter().position(|name| *name == queue));
     if let Some(from) = known {
         workload.recorder.record(EventKind::CameDead { channel, from: QueueId(from as u32), reason, count });
     }

@@ -1,7 +1,7 @@
 //! The tenant client: four users make random requests, permitted or not, to queues that have the same names in two
 //! virtual hosts. A refusal closes the channel, so each request has its own connection, to a random node.
 
-use std::{cell::RefCell, rc::Rc, time::Duration};
+use std::{rc::Rc, time::Duration};
 
 use amq_protocol::{
     frame::AMQPFrame,
@@ -10,13 +10,14 @@ use amq_protocol::{
 };
 use ferret_events::{
     CloseReason,
-    tenant::{Call, Operation, Reply, Request, User},
+    tenant::{Operation, Reply, Request, User},
 };
 use ferret_model::QueueKind;
 use serde_json::{Value as Json, json};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use warren_platform::Platform;
 
+pub use crate::compat::tenant::*;
 use crate::{
     BusyGuard, Phase, WorkloadState,
     link::LinkSetup,
@@ -57,18 +58,19 @@ pub fn add_definitions(definitions: &mut Json) {
     definitions["permissions"] = json!(USERS.map(permission));
 }
 
-/// Makes requests to the nodes at `addresses` until the load ends, and appends them to `calls`.
-pub async fn run<P: Platform>(
+/// Makes requests to the nodes at `addresses` until the load ends, and passes each to `on_reply`.
+#[doc(hidden)]
+pub async fn run_client<P: Platform>(
     platform: P,
     addresses: Vec<String>,
-    calls: Rc<RefCell<Vec<Call>>>,
     workload: Rc<WorkloadState>,
+    on_reply: impl Fn(Request, Reply),
 ) {
     let _busy = BusyGuard::new(&workload);
     for number in (1..).take_while(|_| workload.phase.get() == Phase::Load) {
         let request = draw(&platform, number);
         if let Some(reply) = call(&platform, pick::<String>(&platform, &addresses), request).await {
-            calls.borrow_mut().push((request, reply, workload.recorder.now()));
+            on_reply(request, reply);
         }
         platform.sleep(PAUSE).await;
     }

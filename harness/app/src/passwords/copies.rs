@@ -41,7 +41,7 @@ pub enum UnmaskError {
 pub fn mask_copy(text: &str, scenario: &Scenario, folder: &Path) -> String {
     let text: String = text.split_inclusive('\n').filter(|line| !line.starts_with(ORIGINAL)).collect();
     let Some(mut copy) = text.parse::<DocumentMut>().ok().filter(|_| scenario.has_processes()) else { return text };
-    let secrets = Secrets::of(&scenario.application(), &[]).without_words(|_| true);
+    let secrets = Secrets::of(&scenario.application, &[]).without_words(|_| true);
     let has_secret = |text: &str| mask_scenario_patterns(&secrets.mask_values(text)) != text;
     let mut is_masked = false;
     let mut mask = |value: &mut Value| {

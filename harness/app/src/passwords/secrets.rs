@@ -172,7 +172,7 @@ mod tests {
         let text = format!(
             "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n[[processes]]\nname = 'p'\n{process}"
         );
-        let application = Scenario::parse("s.toml", &text).unwrap().application();
+        let application = Scenario::parse("s.toml", &text).unwrap().application;
         let inherited = inherited.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
         Secrets::with_environment(&application, &[], &inherited)
     }

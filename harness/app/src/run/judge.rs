@@ -45,8 +45,8 @@ impl AppRun<'_> {
             (None, Some(conclusion)) => conclusion.clone(),
             (interim, _) => Conclusion::at(interim.unwrap_or(self.ending(true))),
         };
-        conclusion.expected = self.scenario.expected_fates();
-        conclusion.severities = self.scenario.severities();
+        conclusion.expected = self.scenario.expect.fates.clone();
+        conclusion.severities = self.scenario.expect.severities.clone();
         if !self.checks.is_empty() && self.checks.iter().all(CheckRun::holds) {
             conclusion.checks = Checks::Hold;
         }

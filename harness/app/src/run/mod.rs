@@ -100,7 +100,7 @@ impl<'a> AppRun<'a> {
         attached: Option<Attached<'a>>,
         stop: &'a AtomicBool,
     ) -> Result<Self, H::Error> {
-        let application = scenario.application();
+        let application = scenario.application.clone();
         let run = host.shared_cluster_run();
         let recorder = Recorder::new(host.clock(), run.unwrap_or(1), run.is_none());
         let export = host.definitions().await.or_else(|| Some(scenario.definitions_file().ok()??.0));
@@ -139,7 +139,7 @@ impl<'a> AppRun<'a> {
             // The proxy records these clients like any other, so their own history is not used.
             let history = ferret_engine::empty_history(scenario);
             let clock = host.clock();
-            let unused = ferret_events::recorder::Recorder::new(history, move || Nanos(clock()), |_| {});
+            let unused = ferret_events::recorder::Recorder::start(history, move || Nanos(clock()), |_| {});
             let state = builtin.insert(BuiltinClients::initial_state(scenario, &Rc::new(unused)));
             host.start_builtin_clients(proxy("built-in clients", true), state)?;
         }
@@ -148,7 +148,7 @@ impl<'a> AppRun<'a> {
             needs_attention: Box::new(|| false),
             is_complete: true,
             faults: ProcessFaults::new(&interceptor, served),
-            quiet: QuietDetector::new(Limits::new(scenario, &application), scenario.expected_fates()),
+            quiet: QuietDetector::new(Limits::new(scenario, &application), scenario.expect.fates.clone()),
             checks: Vec::new(),
             final_activity: Activity::Finished,
             began: recorder.now(),

@@ -93,7 +93,7 @@ impl CodeVersion {
     /// Reads the code of the scenario's commands, and of `attached`, which runs in the current folder. Returns `None`
     /// if there is no command.
     pub fn of(scenario: &Scenario, attached: &[String]) -> Option<Self> {
-        let application = scenario.application();
+        let application = &scenario.application;
         let mut trees = Vec::new();
         if application.commands().next().is_some() {
             let words = application.commands().flat_map(|command| command.words.iter().chain(command.env.values()));

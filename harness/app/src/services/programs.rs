@@ -38,7 +38,7 @@ pub fn find_program(program: &OsStr, folder: &Path) -> Option<PathBuf> {
 /// # Errors
 /// If the working directory or a program does not exist.
 pub fn check_programs(scenario: &Scenario) -> Result<(), ProgramError> {
-    let application = scenario.application();
+    let application = &scenario.application;
     let folder = scenario.working_directory();
     let path = scenario.path.clone();
     if application.commands().next().is_some() && !folder.is_dir() {
@@ -71,7 +71,7 @@ pub fn check_programs(scenario: &Scenario) -> Result<(), ProgramError> {
 /// working directory. Libraries in other folders are not covered.
 pub fn programs_hash(scenario: &Scenario) -> String {
     const SOURCES: [&str; 10] = ["py", "js", "mjs", "cjs", "ts", "rb", "php", "sh", "jar", "class"];
-    let application = scenario.application();
+    let application = &scenario.application;
     let folder = scenario.working_directory();
     let words = application.commands().flat_map(|command| &command.words[1..]);
     let mut files: BTreeSet<PathBuf> = words.map(|word| folder.join(word)).filter(|file| file.is_file()).collect();

@@ -45,7 +45,7 @@ fn nack_publish() -> AMQPClass {
 fn expect_queued(conclusion: &mut Conclusion, queue: &str) {
     let text =
         format!("version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\nexpect.fates.queued = ['{queue}']");
-    conclusion.expected = Scenario::parse_for_application("s", &text).unwrap().expected_fates();
+    conclusion.expected = Scenario::parse_for_application("s", &text).unwrap().expect.fates.clone();
 }
 
 #[test]

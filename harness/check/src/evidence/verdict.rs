@@ -316,6 +316,8 @@ impl Ledger<'_> {
             EventKind::UpToSpeed { node } => (node.to_string(), "resumed normal speed".to_owned()),
             EventKind::AskedToStop { node, .. } => (node.to_string(), "was asked to stop".to_owned()),
             EventKind::Observed { node, observation } => (node.to_string(), self.observation(observation)),
+            EventKind::TenantCall { request, reply } => (request.user.name.to_owned(), request.describe(*reply)),
+            EventKind::Exercised(_) => ("model".to_owned(), "ended an exercise".to_owned()),
             EventKind::LoadStopped => ("run".to_owned(), "the load stopped".to_owned()),
             EventKind::Healed => ("run".to_owned(), "all faults were healed".to_owned()),
             EventKind::DrainBegan => ("run".to_owned(), "the final drain started a pass over the nodes".to_owned()),

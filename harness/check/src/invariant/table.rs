@@ -389,7 +389,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         impact: "a user reached data without permission",
         applies: Some(("a simulated scenario names it, which adds the tenant client", |_| false)),
         excuses: "A missing message after a permitted request without an answer, or after a loss of fsynced data.",
-        // The tenant's requests are not in the history. The result of `check_tenants` replaces this one.
+        // The result of `check_tenants` replaces this one.
         ..Descriptor::new(Invariant::TenantIsolation, |_, _| Judgement::holds(0))
     },
     Descriptor {

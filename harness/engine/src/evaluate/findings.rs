@@ -13,8 +13,8 @@ use crate::measure::{Cause, Discards};
 ///
 /// Built-in clients do what the scenario asks for, so all findings about them are warnings by default.
 pub(super) fn apply_severities(scenario: &Scenario, has_application: bool, found: &mut [InvariantResult]) {
-    let severities = scenario.severities();
-    let has_checks = has_application && !scenario.application().checks.is_empty();
+    let severities = &scenario.expect.severities;
+    let has_checks = has_application && !scenario.application.checks.is_empty();
     for result in found {
         let configured = severities.get(&result.name).copied();
         let default = match has_application {
@@ -62,7 +62,7 @@ pub(super) fn of_builtin_clients(
         of_messages(POISON, "no message is dropped at a delivery limit"),
         of_messages(DROPS, "no message is dropped by a TTL, a length limit or a reject"),
     ];
-    let mut failing = scenario.severities();
+    let mut failing = scenario.expect.severities.clone();
     failing.retain(|_, severity| *severity == Severity::Fail);
     results.retain(|result| failing.remove(&result.name).is_some() || result.verdict == InvariantVerdict::Violated);
     results.extend(failing.keys().map(|name| holding(name, "checked only for an application", 0, "applications")));

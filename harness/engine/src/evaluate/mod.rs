@@ -208,8 +208,7 @@ impl Evaluator<'_> {
         if ended_early {
             (record.verdict, record.reasons) = verdict::partial_verdict(expect, &record.invariants);
         }
-        let expected_checks = self.scenario.expected_liveness_checks();
-        if let Some(result) = verdict::unexpected_liveness_check(&expected_checks, &record.invariants) {
+        if let Some(result) = verdict::unexpected_liveness_check(&expect.violated_liveness, &record.invariants) {
             record.verdict = record.verdict.max(Verdict::Violated);
             record.reasons.insert(0, result.reason());
         }

@@ -12,7 +12,7 @@ const UNCHECKED: &str = "a live run or a run of an application may be unable to 
 
 /// Adds a vacuous result for each invariant that the scenario names and that no checker has evaluated.
 pub(super) fn add_missing(scenario: &Scenario, results: &mut Vec<InvariantResult>) {
-    let named = scenario.named_invariants().into_iter().filter(|it| scenario.expect.invariants.contains(it));
+    let named = scenario.expect.named.iter().copied().filter(|it| scenario.expect.invariants.contains(it));
     for invariant in named.chain(scenario.expect.violated.iter().copied()) {
         if results.iter().all(|result| result.name != invariant.name()) {
             results.push(holding(invariant.name(), "checked only with the built-in clients", 0, "clients"));
@@ -23,7 +23,7 @@ pub(super) fn add_missing(scenario: &Scenario, results: &mut Vec<InvariantResult
 /// Makes the vacuous invariants that only `all` selects optional, so that one scenario serves every backend. One that
 /// the scenario names stays required. Adds a warning about a bug that was not planted.
 pub(super) fn excuse(scenario: &Scenario, unplanted: Option<String>, results: &mut Vec<InvariantResult>) {
-    let named = scenario.named_invariants();
+    let named = &scenario.expect.named;
     for result in results.iter_mut().filter(|result| result.verdict == InvariantVerdict::Vacuous) {
         match Invariant::from_name(&result.name) {
             Some(invariant) if named.contains(&invariant) => {

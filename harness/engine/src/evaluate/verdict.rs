@@ -121,7 +121,7 @@ pub(super) fn thresholds(expect: &Expect, record: &RunRecord, figures: &RunMetri
 
 /// The threshold `standstill.max`, if the scenario sets it. `standstills` is `None` if they were not measured.
 pub(super) fn standstill(scenario: &Scenario, standstills: Option<&[Standstill]>) -> Option<ThresholdResult> {
-    let (text, comparison, limit) = scenario.standstill_limit()?;
+    let ferret_model::StandstillLimit { text, comparison, limit } = scenario.expect.standstill.clone()?;
     let worst = standstills.and_then(|all| all.iter().max_by_key(|one| (!one.went_on, one.lasted_ns())));
     let amount = worst.map_or(0, Standstill::lasted_ns);
     let length = Duration::from_nanos(amount);

@@ -5,7 +5,7 @@ use std::{mem, time::Duration};
 
 use ferret_events::{EventKind, nanos};
 use ferret_model::{
-    DrawnStep, MessageCounter, Trigger, TriggerEvent,
+    Action, DrawnStep, MessageCounter, Trigger, TriggerEvent,
     application::{ProcessAction, ProtocolTrigger},
     faults::format_duration,
 };
@@ -33,18 +33,16 @@ impl Scheduler {
     pub fn take_armed(&mut self) -> Vec<ArmedStep> {
         let first = mem::replace(&mut self.armed, self.records.len() as u32);
         let arm = |(fault, step): &(u32, DrawnStep)| {
-            let details = self.details[*fault as usize].clone();
             let trigger = match self.scenario.steps[step.step].trigger.as_ref()? {
-                Trigger::Reached(kind, nth) => details.trigger.unwrap_or(ProtocolTrigger::after(*kind, *nth)),
                 Trigger::Happened(TriggerEvent::Redelivered(queue)) => {
                     let mut trigger = ProtocolTrigger::after(MessageCounter::Delivered, 1);
                     trigger.filter.queue = Some(self.queue_name(*queue));
                     trigger.filter.redelivered = Some(true);
                     trigger
                 }
-                Trigger::Happened(_) => return None,
+                other => other.as_protocol()?,
             };
-            Some(ArmedStep { fault: *fault, trigger, delay: step.at, action: details.action })
+            Some(ArmedStep { fault: *fault, trigger, delay: step.at, action: step.action.of_process().cloned() })
         };
         self.awaiting.iter().filter(|(fault, _)| *fault >= first).filter_map(arm).collect()
     }
@@ -54,8 +52,11 @@ impl Scheduler {
     /// The trigger fired `ago`. The process has been held since then, so its fault is recorded with that time.
     pub fn fire(&mut self, fault: u32, ago: Duration, (process, group): (&str, &str)) {
         let Some((_, mut step)) = self.awaiting.extract_if(.., |(other, _)| *other == fault).next() else { return };
-        let target = self.details[fault as usize].action.as_mut().and_then(|action| action.process.as_mut());
-        target.filter(|name| *name == group).into_iter().for_each(|name| process.clone_into(name));
+        if let Action::Process(ProcessAction { process: Some(target), .. }) = &mut step.action
+            && target == group
+        {
+            process.clone_into(target);
+        }
         step.at = self.elapsed().unwrap_or_default().saturating_sub(ago);
         self.pending.insert(self.pending.partition_point(|(_, other)| other.at <= step.at), (fault, step));
     }
@@ -65,9 +66,10 @@ impl Scheduler {
         let due = mem::take(&mut self.due_for_processes);
         let begin = |(fault, step): (u32, DrawnStep)| {
             let now = self.recorder.now();
-            let action = self.details[fault as usize].action.clone()?;
-            let description = action.describe(step.lasts) + &self.trigger_clause(fault, &step);
-            let held = self.elapsed().filter(|_| self.details[fault as usize].trigger.is_some());
+            let action = step.action.of_process()?.clone();
+            let description = action.describe(step.lasts) + &self.trigger_clause(&step);
+            let was_held = matches!(self.scenario.steps[step.step].trigger, Some(Trigger::Protocol(_)));
+            let held = self.elapsed().filter(|_| was_held);
             let held = nanos(held.unwrap_or_default().saturating_sub(step.at));
             let record = &mut self.records[fault as usize];
             record.description = description;
@@ -99,10 +101,10 @@ impl Scheduler {
     }
 
     /// Describes the step's trigger, as the end of the step's description.
-    pub(super) fn trigger_clause(&self, fault: u32, step: &DrawnStep) -> String {
+    pub(super) fn trigger_clause(&self, step: &DrawnStep) -> String {
         let written = &self.scenario.steps[step.step];
-        match (&self.details[fault as usize].trigger, &written.trigger) {
-            (Some(trigger), _) => {
+        match &written.trigger {
+            Some(Trigger::Protocol(trigger)) => {
                 let delay = match written.at {
                     at if at.max.is_zero() => "just".to_owned(),
                     at if at.min == at.max => format_duration(at.min),
@@ -110,8 +112,8 @@ impl Scheduler {
                 };
                 format!(", {delay} {} {}", trigger.moment.name(), trigger.describe())
             }
-            (None, Some(trigger)) => format!(", {}", describe_fired(trigger, |queue| self.queue_name(queue))),
-            (None, None) => String::new(),
+            Some(trigger) => format!(", {}", describe_fired(trigger, |queue| self.queue_name(queue))),
+            None => String::new(),
         }
     }
 }

@@ -34,7 +34,7 @@ impl Fixture {
         let scenario = Rc::new(scenario(steps));
         let seconds = Rc::new(Cell::new(0));
         let clock = Rc::clone(&seconds);
-        let recorder = Rc::new(Recorder::new(History::default(), move || Nanos(clock.get() * 1_000_000_000), |_| {}));
+        let recorder = Rc::new(Recorder::start(History::default(), move || Nanos(clock.get() * 1_000_000_000), |_| {}));
         let mut scheduler =
             Scheduler::new(scenario.clone(), recorder.clone(), Rc::default(), leaders, scenario.draw(seed));
         scheduler.begin();
@@ -81,7 +81,7 @@ fn an_added_step_begins_as_soon_as_its_trigger_fires() {
     let mut fixture = Fixture::new(Leaders::Polled, 1, r#"{ at = "1s", kill = { node = "n2" } }"#);
     assert_eq!(fixture.begun_at(5), [0]);
     let added = scenario(AFTER_A_KILL);
-    let fault = fixture.scheduler.add((added.steps[0].clone(), Default::default()), added.draw(1).remove(0));
+    let fault = fixture.scheduler.add_step(added.steps[0].clone(), added.draw(1).remove(0));
     fixture.record_kill();
     assert_eq!(fixture.begun_at(6), [fault]);
 }

@@ -54,6 +54,8 @@ impl TriggerTracker {
     pub fn has_fired(&self, trigger: &Trigger) -> bool {
         match trigger {
             Trigger::Reached(counter, count) => self.count(*counter) >= *count,
+            // The workload counts these events, and calls `Scheduler::fire`.
+            Trigger::Protocol(_) => false,
             Trigger::Happened(event) => self.fired.contains(event),
         }
     }
@@ -163,6 +165,7 @@ impl TriggerTracker {
 /// Explains, at the end of the run, why a step's trigger never fired.
 pub fn describe_unfired(trigger: &Trigger, tracker: &TriggerTracker, queue: impl Fn(usize) -> String) -> String {
     let reason = match trigger {
+        Trigger::Protocol(trigger) => format!("it waits for {}", trigger.describe()),
         Trigger::Reached(counter, count) => {
             return format!(
                 "its trigger never fired: {} of {count} messages were {}",
@@ -188,6 +191,7 @@ pub fn describe_unfired(trigger: &Trigger, tracker: &TriggerTracker, queue: impl
 /// Describes the trigger as a clause, such as "once 1000 messages were confirmed".
 pub fn describe_fired(trigger: &Trigger, queue: impl Fn(usize) -> String) -> String {
     match trigger {
+        Trigger::Protocol(trigger) => format!("{} {}", trigger.moment.name(), trigger.describe()),
         Trigger::Reached(counter, count) => format!("once {count} messages were {}", counter.name()),
         Trigger::Happened(event) => match event {
             TriggerEvent::LeaderChanged(of) => format!("once {} had a new leader", queue(*of)),

@@ -83,7 +83,7 @@ pub async fn run_application(
     let mut session = Session { run, control, scenario, seed, broker };
     run_phases(&mut host, &mut session, &Progress::default()).await?;
     let mut judged = session.judge(&host, None);
-    if scenario.application().keeps_data {
+    if scenario.application.keeps_data {
         judged.observations.application.notes.push(format!("FERRET_DATA is kept in {}", data.keep().display()));
     }
     Ok((judged, host.backend))

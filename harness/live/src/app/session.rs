@@ -93,16 +93,17 @@ impl Session<'_> {
             Ok(read) => read,
             Err(why) => return Ok(Err(why)),
         };
-        let details = scenario.details(&step);
         let written = scenario.step(&step);
-        let waits_for_event = matches!(step.trigger, Some(ferret_model::Trigger::Reached(..)));
-        let targets_process = details.action.is_some();
-        let names_nodes =
-            !matches!(step.action, Action::Heal | Action::Partition(Partition::Ring) | Action::Client { .. });
+        let waits_for_event = step.trigger.as_ref().is_some_and(|trigger| trigger.as_protocol().is_some());
+        let targets_process = step.action.of_process().is_some();
+        let names_nodes = !matches!(
+            step.action,
+            Action::Heal | Action::Partition(Partition::Ring) | Action::Client { .. } | Action::Process(_)
+        );
         // A restart is preceded by a kill that only makes the timeline valid.
         let drawn = scenario.draw(self.seed).into_iter().find(|drawn| drawn.step + 1 == scenario.steps.len());
         let Some(drawn) = drawn else { return Ok(Err(StepError::TooLate)) };
-        let fault = host.scheduler().add((step, details), drawn);
+        let fault = host.scheduler().add_step(step, drawn);
 
         // The fault must be in effect, or armed, when the application gets the response.
         let has_begun = |host: &LiveHost| waits_for_event || host.backend.injector.has_begun(fault);

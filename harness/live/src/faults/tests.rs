@@ -15,7 +15,7 @@ fn run(steps: &str, add_node: impl FnOnce(&mut Cluster, String) -> Result<(), Li
          queues = [{{ name = 'q' }}]\ntimeline = {{ steps = [{steps}] }}"
     );
     let scenario = Scenario::parse_for_application("s.toml", &text).expect("the steps are valid");
-    let recorder = Recorder::new(History::default(), Nanos::default, |_| {});
+    let recorder = Recorder::start(History::default(), Nanos::default, |_| {});
     let mut injector = FaultInjector::new(Rc::new(scenario), Rc::new(recorder), Rc::default(), 1, false);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     LocalSet::new().block_on(&runtime, async {
@@ -44,7 +44,7 @@ fn bit_rot_loses_data_only_if_a_bit_was_flipped() {
         let injector =
             run("{ at = '0s', bit-rot = { node = 'n1' } }", |cluster, at| cluster.add(NodeId(1), launch, at));
         let loss = EventKind::SyncedDataLost { node: NodeId(1) };
-        let is_lost = injector.recorder.with(|history| history.events.iter().any(|event| event.kind == loss));
+        let is_lost = injector.recorder.read(|history| history.events.iter().any(|event| event.kind == loss));
         assert_eq!(is_lost, !contents.is_empty() && is_preload_available());
     }
 }

@@ -6,19 +6,19 @@ use toml_edit::{Array, ArrayOfTables, DocumentMut, InlineTable, Item, Table, Val
 
 use crate::{Problem, Scenario, swarm::put_steps};
 
-/// The top-level keys that only the scenario's text has.
+/// The top-level keys of an application.
 const TABLES: [&str; 3] = ["application", "processes", "checks"];
 
 /// The name of the process that [`with_command`] adds.
 const COMMAND_LINE: &str = "app";
 /// Marks a text that differs from its file by that process.
-const ADDED: &str = "# The last process is from the command line.";
+pub(super) const ADDED: &str = "# The last process is from the command line.";
 
 impl Scenario {
     /// Returns the command that [`with_command`] has added, unless the scenario's own file has it.
     pub fn command_line(&self) -> Option<Vec<String>> {
-        let process = self.text.contains(ADDED).then(|| self.application().processes.pop())??;
-        Some(process.command.words)
+        let process = self.application.processes.last().filter(|_| self.application.has_command_line)?;
+        Some(process.command.words.clone())
     }
 
     /// Returns the scenario with `steps` (inline TOML tables) as its timeline, and with one seed. The swarm and the
@@ -62,20 +62,11 @@ impl Scenario {
         if directory != "." || file.get("application").is_some_and(|table| table.get("folder").is_some()) {
             file.entry("application").or_insert(Table::new().into())["folder"] = directory.into();
         }
-        if let Some(name) = file["cluster"].get("defined-by").and_then(Item::as_str) {
+        if let Some(name) = &self.definitions.file {
             file["cluster"]["defined-by"] = from_copy(&Path::new(&self.path).with_file_name(name)).into();
         }
         let text = file.to_string();
         text.split_inclusive('\n').filter(|line| !line.starts_with("#:schema") && !line.starts_with(ADDED)).collect()
-    }
-
-    /// Writes the tables of the application.
-    pub(crate) fn write_application(&self, out: &mut String) {
-        let mut tables: toml::Table = toml::from_str(&self.text).unwrap_or_default();
-        tables.retain(|key, value| TABLES.contains(&key) && value.as_array().is_none_or(|list| !list.is_empty()));
-        if !tables.is_empty() {
-            *out += &format!("\n{tables}");
-        }
     }
 
     fn document(&self) -> DocumentMut {

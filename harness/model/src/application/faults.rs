@@ -1,13 +1,20 @@
 //! Faults that target a process of the application or its connections.
+//!
+//! To add one:
+//! 1. In this file, add its variant, its descriptor, and its entries in `ProcessFault::ALL` and `process_keys`.
+//! 2. Add its key in `step_table.rs`.
+//! 3. Inject it in `run/faults.rs` of `ferret-app`.
+//! 4. If it acts on single frames, handle it in `proxy/relay.rs` of that crate.
 
-use std::{fmt::Write, ops::Range, time::Duration};
+use std::{ops::Range, time::Duration};
 
 use ferret_text::problem::suggestion;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::{
-    faults::format_duration,
+    Action,
+    faults::{DEFAULTS, Fault, format_duration},
     step_table::StepTable,
     steps::StepChecker,
     values::{At, Field},
@@ -32,7 +39,6 @@ pub enum ProcessFault {
 
 /// The fault of a step, with its target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ProcessAction {
     pub fault: ProcessFault,
     /// A group, or one process of a group. `None` targets the whole application.
@@ -43,14 +49,25 @@ pub struct ProcessAction {
     pub every: Option<Duration>,
 }
 
-/// The texts of one fault.
-struct Descriptor {
-    key: &'static str,
+/// The syntax and the texts of one fault.
+pub(crate) struct Descriptor {
+    pub(crate) fault: Fault,
     /// Precedes the target in a description.
     verb: &'static str,
     summary: &'static str,
-    no_effect: &'static str,
 }
+
+/// A fault that ends by itself. Every backend supports the faults of processes, so none needs a capability.
+const INSTANT: Fault = Fault { accepts_for: false, ..LASTING };
+/// A fault that accepts `for`.
+const LASTING: Fault = Fault {
+    write: |action, _| of_process(action).table(),
+    describe: |action, _| of_process(action).describe(None),
+    ..DEFAULTS
+};
+
+const NOT_RUNNING: &str = "the process was not running";
+const NOT_CONNECTED: &str = "the process had no connection";
 
 impl ProcessFault {
     pub const ALL: [Self; 12] = {
@@ -58,60 +75,73 @@ impl ProcessFault {
         [Kill, Stop, Pause, Restart, Reset, Churn, BlackHole, LoseConfirm, LoseAck, Nack, Cancel, Block]
     };
 
-    fn descriptor(self) -> Descriptor {
-        const DOWN: &str = "the process was not running";
-        const UNCONNECTED: &str = "the process had no connection";
-        let (key, verb, summary, no_effect) = match self {
-            Self::Kill => ("kill", "kill", "the process and its children get SIGKILL", DOWN),
-            Self::Stop => ("stop", "stop", "the process gets SIGTERM, and SIGKILL after 10 s", DOWN),
-            Self::Pause => ("pause", "pause", "the process and its children are suspended, as by SIGSTOP", DOWN),
-            Self::Restart => ("restart", "start", "a process that is down is started", "the process was running"),
-            Self::Reset => ("reset", "cut the connections of", "the process loses its connections", UNCONNECTED),
-            Self::Churn => {
-                ("churn", "repeatedly cut the connections of", "the connections are cut at an interval", UNCONNECTED)
-            }
-            Self::BlackHole => (
-                "black-hole",
-                "stall the connections of",
-                "no data passes between the process and the cluster",
-                "no data was sent",
-            ),
-            Self::LoseConfirm => (
-                "lose-confirm",
-                "lose the next confirm of",
-                "the connection breaks before the next confirm arrives, so the queue has the message",
-                "no confirm was sent",
-            ),
-            Self::LoseAck => (
-                "lose-ack",
-                "lose the next ack of",
-                "the connection breaks before the next ack reaches the broker, so the message is redelivered",
-                "no ack was sent",
-            ),
-            Self::Nack => (
-                "nack",
-                "nack the next publish of",
-                "the next publish in confirm mode reaches no queue, and is answered with basic.nack",
-                "nothing was published in confirm mode",
-            ),
-            Self::Cancel => (
-                "cancel",
-                "cancel the consumers of",
-                "the broker cancels the consumers with basic.cancel; `queue` selects those of one queue",
-                "there was no consumer that accepts basic.cancel",
-            ),
-            Self::Block => (
-                "block",
-                "block the publishers of",
-                "a connection that publishes gets connection.blocked and is no longer read, as in a resource alarm",
-                "nothing was published",
-            ),
-        };
-        Descriptor { key, verb, summary, no_effect }
+    pub(crate) fn descriptor(self) -> &'static Descriptor {
+        match self {
+            Self::Kill => &Descriptor {
+                fault: Fault { key: "kill", no_effect: NOT_RUNNING, ..LASTING },
+                verb: "kill",
+                summary: "the process and its children get SIGKILL",
+            },
+            Self::Stop => &Descriptor {
+                fault: Fault { key: "stop", no_effect: NOT_RUNNING, ..LASTING },
+                verb: "stop",
+                summary: "the process gets SIGTERM, and SIGKILL after 10 s",
+            },
+            Self::Pause => &Descriptor {
+                fault: Fault { key: "pause", no_effect: NOT_RUNNING, ..LASTING },
+                verb: "pause",
+                summary: "the process and its children are suspended, as by SIGSTOP",
+            },
+            Self::Restart => &Descriptor {
+                fault: Fault { key: "restart", no_effect: "the process was running", ..INSTANT },
+                verb: "start",
+                summary: "a process that is down is started",
+            },
+            Self::Reset => &Descriptor {
+                fault: Fault { key: "reset", no_effect: NOT_CONNECTED, ..INSTANT },
+                verb: "cut the connections of",
+                summary: "the process loses its connections",
+            },
+            Self::Churn => &Descriptor {
+                fault: Fault { key: "churn", no_effect: NOT_CONNECTED, ..LASTING },
+                verb: "repeatedly cut the connections of",
+                summary: "the connections are cut at an interval",
+            },
+            Self::BlackHole => &Descriptor {
+                fault: Fault { key: "black-hole", no_effect: "no data was sent", ..LASTING },
+                verb: "stall the connections of",
+                summary: "no data passes between the process and the cluster",
+            },
+            Self::LoseConfirm => &Descriptor {
+                fault: Fault { key: "lose-confirm", no_effect: "no confirm was sent", ..INSTANT },
+                verb: "lose the next confirm of",
+                summary: "the connection breaks before the next confirm arrives, so the queue has the message",
+            },
+            Self::LoseAck => &Descriptor {
+                fault: Fault { key: "lose-ack", no_effect: "no ack was sent", ..INSTANT },
+                verb: "lose the next ack of",
+                summary: "the connection breaks before the next ack reaches the broker, so the message is redelivered",
+            },
+            Self::Nack => &Descriptor {
+                fault: Fault { key: "nack", no_effect: "nothing was published in confirm mode", ..INSTANT },
+                verb: "nack the next publish of",
+                summary: "the next publish in confirm mode reaches no queue, and is answered with basic.nack",
+            },
+            Self::Cancel => &Descriptor {
+                fault: Fault { key: "cancel", no_effect: "there was no consumer that accepts basic.cancel", ..INSTANT },
+                verb: "cancel the consumers of",
+                summary: "the broker cancels the consumers with basic.cancel; `queue` selects those of one queue",
+            },
+            Self::Block => &Descriptor {
+                fault: Fault { key: "block", no_effect: "nothing was published", ..LASTING },
+                verb: "block the publishers of",
+                summary: "a connection that publishes gets connection.blocked and is no longer read, as in a resource alarm",
+            },
+        }
     }
 
     pub fn key(self) -> &'static str {
-        self.descriptor().key
+        self.descriptor().fault.key
     }
 
     pub fn summary(self) -> &'static str {
@@ -120,11 +150,11 @@ impl ProcessFault {
 
     /// Returns the reason to report if the fault had no effect.
     pub fn no_effect(self) -> &'static str {
-        self.descriptor().no_effect
+        self.descriptor().fault.no_effect
     }
 
     pub fn accepts_for(self) -> bool {
-        matches!(self, Self::Kill | Self::Stop | Self::Pause | Self::Churn | Self::BlackHole | Self::Block)
+        self.descriptor().fault.accepts_for
     }
 
     /// Returns a step for a process `billing`.
@@ -149,19 +179,25 @@ impl ProcessAction {
 
     /// Returns the key and the value as they are written in a step.
     pub fn to_toml(&self) -> String {
+        format!("{} = {}", self.fault.key(), self.table())
+    }
+
+    fn table(&self) -> String {
         let process = self.process.as_deref().map(quoted);
         let queue = self.queue.as_deref().map(quoted);
-        inline_table(self.fault.key(), [("process", process), ("queue", queue), ("every", self.every.map(time))])
+        inline_table(&[("process", process), ("queue", queue), ("every", self.every.map(time))])
     }
 }
 
-/// Formats `key = { … }` with the fields that have a value.
-pub(super) fn inline_table<const N: usize>(key: &str, fields: [(&str, Option<String>); N]) -> String {
-    let mut text = format!("{key} = {{");
-    for (name, value) in fields.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))) {
-        let _ = write!(text, "{} {name} = {value}", if text.ends_with('{') { "" } else { "," });
-    }
-    text + " }"
+fn of_process<N>(action: &Action<N>) -> &ProcessAction {
+    action.of_process().expect("a descriptor is called only with its own kind of action")
+}
+
+/// Formats an inline TOML table with the fields that have a value.
+pub(super) fn inline_table(fields: &[(&str, Option<String>)]) -> String {
+    let fields: Vec<String> =
+        fields.iter().filter_map(|(name, value)| Some(format!(" {name} = {}", value.as_ref()?))).collect();
+    format!("{{{} }}", fields.join(","))
 }
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -250,7 +286,7 @@ impl StepChecker<'_> {
     /// Returns the name in `field`, and reports it if it is not that of a process or a group.
     pub(super) fn process(&mut self, field: &Field<String>) -> Option<String> {
         let At { value: name, span } = field.0.as_ref()?;
-        let groups = &self.application.processes;
+        let groups = self.processes;
         if !groups.iter().any(|group| group.name == *name || group.instances().contains(name)) {
             let known: Vec<&str> = groups.iter().map(|group| group.name.as_str()).collect();
             let help = match known.is_empty() {

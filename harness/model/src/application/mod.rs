@@ -1,7 +1,4 @@
 //! The user's application in a scenario: its processes, its checks, and the steps that refer to them.
-//!
-//! The fields of [`Scenario`] and the variants of [`crate::Action`] and [`crate::Trigger`] are a stable API. So this
-//! part of a scenario has its own types, and [`Scenario::application`] reads it from the scenario's text.
 
 mod edit;
 pub(crate) mod faults;
@@ -9,6 +6,7 @@ pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
 pub(crate) mod trigger;
+mod write;
 
 use std::{
     collections::BTreeMap,
@@ -17,25 +15,21 @@ use std::{
     time::Duration,
 };
 
-#[doc(hidden)]
-pub use self::edit::relative as relative_path;
 pub use self::{
-    edit::with_command,
+    edit::{relative as relative_path, with_command},
     faults::{ProcessAction, ProcessFault},
     trigger::{EventFilter, Moment, ProtocolEvent, ProtocolTrigger},
 };
-use crate::{Action, ClientFault, Scenario, Step, Trigger, faults::Capability};
+use crate::{Scenario, Step};
 
 /// Replaces a secret in reports.
-#[doc(hidden)]
 pub const MASK: &str = "PASSWORD";
 
 /// The default of [`Application::quiet`].
 const QUIET: Duration = Duration::from_secs(1);
 
 /// The tables `[application]`, `[[processes]]` and `[[checks]]`.
-#[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Application {
     /// The working directory of all commands, relative to the scenario's folder.
     pub folder: PathBuf,
@@ -50,10 +44,8 @@ pub struct Application {
     pub programs_hash: Option<String>,
     /// The value and the position of each variable whose name marks it as a secret.
     pub secrets: Vec<(String, Range<usize>)>,
-    /// The faults of processes that `[swarm]` allows.
-    pub(crate) swarm_faults: Vec<ProcessFault>,
-    /// By the start of [`Step::span`].
-    pub(crate) steps: BTreeMap<usize, StepDetails>,
+    /// Whether the last process is the command that [`with_command`] has added.
+    pub has_command_line: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -120,16 +112,6 @@ pub struct Check {
     pub timeout: Duration,
 }
 
-/// The parts of a step that [`Step`] cannot express.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct StepDetails {
-    /// Narrows the step's [`Trigger::Reached`].
-    pub trigger: Option<ProtocolTrigger>,
-    /// Replaces the step's action, which is then an [`Action::Client`] that names the process.
-    pub action: Option<ProcessAction>,
-}
-
 impl Process {
     /// Returns one service that has no command yet and is never restarted.
     pub fn named(name: &str) -> Self {
@@ -146,6 +128,13 @@ impl Process {
         }
     }
 
+    /// Returns the set-up, the command and the readiness probe.
+    #[doc(hidden)]
+    pub fn commands(&self) -> impl Iterator<Item = &Command> {
+        let probe = if let Ready::Command(probe) = &self.ready { Some(probe) } else { None };
+        self.setup.iter().chain([&self.command]).chain(probe)
+    }
+
     /// Returns the name of each process of the group: `billing`, or `billing-1` and `billing-2`.
     pub fn instances(&self) -> Vec<String> {
         match self.count {
@@ -155,17 +144,27 @@ impl Process {
     }
 }
 
-impl Application {
-    pub fn details(&self, step: &Step) -> StepDetails {
-        self.steps.get(&step.span.start).filter(|_| may_have_details(step)).cloned().unwrap_or_default()
+impl Default for Application {
+    /// Returns the application of a scenario that has none of its tables.
+    fn default() -> Self {
+        Self {
+            folder: PathBuf::new(),
+            setup: None,
+            quiet: QUIET,
+            keeps_data: false,
+            processes: Vec::new(),
+            checks: Vec::new(),
+            programs_hash: None,
+            secrets: Vec::new(),
+            has_command_line: false,
+        }
     }
+}
 
+impl Application {
     /// Returns every command of the application.
     pub fn commands(&self) -> impl Iterator<Item = &Command> {
-        let of_processes = self.processes.iter().flat_map(|process| {
-            let probe = if let Ready::Command(probe) = &process.ready { Some(probe) } else { None };
-            process.setup.iter().chain([&process.command]).chain(probe)
-        });
+        let of_processes = self.processes.iter().flat_map(Process::commands);
         self.setup.iter().chain(of_processes).chain(self.checks.iter().map(|check| &check.command))
     }
 }
@@ -177,20 +176,9 @@ pub fn is_secret_name(name: &str) -> bool {
     WORDS.iter().any(|word| name.contains(word))
 }
 
-fn may_have_details(step: &Step) -> bool {
-    matches!(step.action, Action::Client { trouble: ClientFault::Crash, .. })
-        || matches!(step.trigger, Some(Trigger::Reached(..)))
-}
-
 impl Scenario {
-    /// Reads the application from the scenario's text. Keep the result instead of calling this in a loop.
-    pub fn application(&self) -> Application {
-        // The text is valid, unless a caller of the library built the scenario by hand.
-        crate::check::application_of(&self.text).unwrap_or(Application { quiet: QUIET, ..Application::default() })
-    }
-
     pub fn has_processes(&self) -> bool {
-        self.text.contains("processes") && !self.application().processes.is_empty()
+        !self.application.processes.is_empty()
     }
 
     pub fn has_builtin_clients(&self) -> bool {
@@ -198,26 +186,17 @@ impl Scenario {
         publishers.len() + consumers.len() + getters.len() + lockers.len() + subscribers.len() + admins.len() > 0
     }
 
+    /// Returns whether the scenario can only run with a command from the command line.
+    pub fn needs_application(&self) -> bool {
+        let refers_to_application = self.expect.standstill.is_some()
+            || !self.application.checks.is_empty()
+            || self.steps.iter().any(Step::needs_application);
+        !self.has_processes() && (refers_to_application || !self.has_builtin_clients())
+    }
+
     /// Returns the absolute working directory of the application's commands.
     pub fn working_directory(&self) -> PathBuf {
-        let folder = Path::new(&self.path).with_file_name(".").join(self.application().folder);
+        let folder = Path::new(&self.path).with_file_name(".").join(&self.application.folder);
         folder.canonicalize().unwrap_or(folder)
-    }
-
-    pub fn details(&self, step: &Step) -> StepDetails {
-        if may_have_details(step) { self.application().details(step) } else { StepDetails::default() }
-    }
-
-    /// Returns the key of the step's fault.
-    pub fn kind_of(&self, step: &Step) -> &'static str {
-        self.details(step).action.map_or(step.action.kind(), |action| action.fault.key())
-    }
-
-    /// Returns the capabilities that the step needs. Every backend can inject the faults of processes.
-    pub fn needs_of(&self, step: &Step) -> Vec<Capability> {
-        match self.details(step).action {
-            Some(_) => Step { action: Action::Heal, ..step.clone() }.needs(),
-            None => step.needs(),
-        }
     }
 }

@@ -112,14 +112,13 @@ impl Checker<'_> {
         let application = Application {
             folder: table.folder.value().cloned().unwrap_or_default().into(),
             setup: self.command(&table.setup, &[&table.env]),
-            quiet: self.duration(&table.quiet, Spread::exactly(QUIET), (Duration::from_millis(50), 24 * HOUR)),
+            quiet: self.duration(&table.quiet, Spread::exactly(QUIET), Duration::from_millis(50)..=24 * HOUR),
             keeps_data: table.keep_data.or(false),
             processes: file.processes.iter().map(|at| self.process(&at.value, file)).collect(),
             checks: self.checks(file),
             programs_hash: file.repro.value().and_then(|repro| repro.programs.value().cloned()),
             secrets: secrets.map(|(_, at)| (at.value.clone(), at.span.clone())).collect(),
-            swarm_faults: crate::swarm::allowed_process_faults(&file.swarm),
-            steps: BTreeMap::new(),
+            has_command_line: self.text.contains(super::edit::ADDED),
         };
         self.check_process_graph(&application.processes, &file.processes);
         self.check_reproduced_invariant(&application, file);
@@ -158,7 +157,7 @@ impl Checker<'_> {
                 Some("on-failure") => Restart::OnFailure,
                 _ => Restart::Never,
             },
-            restart_delay: self.duration(&table.restart_delay, delay, (Duration::from_millis(1), HOUR)),
+            restart_delay: self.duration(&table.restart_delay, delay, Duration::from_millis(1)..=HOUR),
             depends_on,
             ready: table.ready.0.as_ref().map_or(Ready::Started, |at| self.ready(at, &envs)),
         }
@@ -193,7 +192,7 @@ impl Checker<'_> {
                 name,
                 description: table.description.value().cloned(),
                 command: self.command(&table.command, &[&file.application.env, &table.env]).unwrap_or_default(),
-                timeout: self.duration(&table.timeout, timeout, (Duration::from_millis(100), HOUR)),
+                timeout: self.duration(&table.timeout, timeout, Duration::from_millis(100)..=HOUR),
             });
         }
         checks

@@ -1,7 +1,7 @@
 //! Tests of the application's tables and steps.
 
 use super::*;
-use crate::MessageCounter;
+use crate::{Action, MessageCounter, Trigger};
 
 const HEAD: &str = "version = 1\nname = 'shop'\nrun = { duration = '5s' }\ncluster = { nodes = 3 }\n";
 const BILLING: &str = "[[processes]]\nname = 'billing'\ncommand = ['python3', 'billing.py']\ncount = 2\n";
@@ -20,18 +20,34 @@ fn every_fault_and_trigger_survives_writing_and_parsing() {
     for step in ProcessFault::ALL.map(ProcessFault::example).into_iter().chain([before.to_owned()]) {
         let scenario = with_step(&step).unwrap();
         let again = Scenario::parse("shop.toml", &scenario.to_toml()).unwrap();
-        let details = scenario.details(&scenario.steps[0]);
-        assert!(step.contains(details.action.as_ref().unwrap().fault.key()));
-        assert_eq!(again.details(&again.steps[0]), details);
-        assert_eq!(again.application().processes, scenario.application().processes);
+        let Step { action, trigger, .. } = &scenario.steps[0];
+        assert!(step.contains(action.of_process().unwrap().fault.key()));
+        assert_eq!(again.steps[0].action, *action);
+        assert_eq!(again.steps[0].trigger, *trigger);
     }
+}
+
+#[test]
+fn the_application_is_written_from_the_model_and_not_from_the_text() {
+    let mut scenario = parse(&format!(
+        "application = {{ folder = 'app', env.A = '1', setup = ['migrate'], quiet = '3s', keep-data = true }}\n\
+         checks = [{{ name = 'c', description = 'd', command = ['sh', '-c', \"a\\nb\"], env.A = '2', timeout = '9s' }}]\n\
+         {BILLING}depends-on = ['db']\nrestart = 'always'\nrole = 'load'\nready.consumes = 'q'\nsetup = ['x']\n\
+         [[processes]]\nname = 'db'\ncommand = ['db']\nrole = 'helper'\nready.command = ['ping']\nenv.B = '3'\n\
+         restart = 'on-failure'\nrestart-delay = '7ms'"
+    ))
+    .unwrap();
+    scenario.text.clear();
+    scenario.application.processes[0].count = 5;
+    assert_eq!(Scenario::parse("shop.toml", &scenario.to_toml()).unwrap().application, scenario.application);
 }
 
 #[test]
 fn a_protocol_event_can_trigger_the_fault_of_a_node() {
     let scenario = with_step("{ before = { confirmed = 2 }, kill = { node = 'n1' } }").unwrap();
     let trigger = ProtocolTrigger { moment: Moment::Before, ..ProtocolTrigger::after(MessageCounter::Confirmed, 2) };
-    assert_eq!(scenario.details(&scenario.steps[0]), StepDetails { trigger: Some(trigger), action: None });
+    assert_eq!(scenario.steps[0].trigger, Some(Trigger::Protocol(trigger)));
+    assert!(matches!(scenario.steps[0].action, Action::Kill { .. }));
 }
 
 #[test]
@@ -69,7 +85,7 @@ fn built_in_clients_alone_cannot_have_checks_or_faults_of_processes() {
 #[test]
 fn a_copy_in_another_folder_has_the_same_working_directory() {
     let copy = Scenario::parse("src/a.toml", &parse(BILLING).unwrap().text_for_folder(Path::new("src"))).unwrap();
-    assert_eq!(copy.application().folder, Path::new(".."));
+    assert_eq!(copy.application.folder, Path::new(".."));
     assert_eq!(copy.working_directory(), Path::new(".").canonicalize().unwrap());
 }
 
@@ -77,9 +93,9 @@ fn a_copy_in_another_folder_has_the_same_working_directory() {
 fn a_swarm_draws_every_allowed_fault_and_crashes_only_processes_that_restart() {
     let kinds = |rest: &str| {
         let scenario = parse(&format!("{BILLING}{rest}")).unwrap();
-        let drawn = (1..40).map(|seed| scenario.clone().drawn_by_swarm(seed).application());
-        let actions = drawn.flat_map(|application| application.steps.into_values()).filter_map(|step| step.action);
-        actions.map(|action| action.fault.key()).collect::<std::collections::BTreeSet<_>>()
+        let drawn = (1..40).map(|seed| scenario.clone().drawn_by_swarm(seed));
+        let steps = drawn.flat_map(|scenario| scenario.steps);
+        steps.filter_map(|step| Some(step.action.of_process()?.fault.key())).collect::<std::collections::BTreeSet<_>>()
     };
     assert_eq!(kinds("restart = 'always'\n[swarm]").len(), 10);
     assert_eq!(kinds("[swarm]\nfaults = ['kill', 'nack', 'block']\nwithout = ['block']"), ["nack"].into());
@@ -90,5 +106,5 @@ fn a_new_timeline_does_not_have_to_exercise_durability() {
     let text = "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\n\
                 processes = [{ name = 'p', command = ['true'] }]\nexpect.invariants = ['durability', 'liveness']";
     let scenario = Scenario::parse("s", text).unwrap().with_steps(&[], 1).unwrap();
-    assert_eq!(scenario.named_invariants(), [crate::Invariant::Liveness]);
+    assert_eq!(scenario.expect.named, [crate::Invariant::Liveness]);
 }

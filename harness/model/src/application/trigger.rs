@@ -120,7 +120,7 @@ impl ProtocolTrigger {
             ("key", text(key)),
             ("redelivered", redelivered.map(|flag| flag.to_string())),
         ];
-        inline_table(self.moment.name(), fields)
+        format!("{} = {}", self.moment.name(), inline_table(&fields))
     }
 }
 

@@ -1,6 +1,10 @@
 //! Validates single values of a scenario file: names, references, rates, sizes and durations.
 
-use std::{collections::BTreeMap, ops::Range, time::Duration};
+use std::{
+    collections::BTreeMap,
+    ops::{Range, RangeInclusive},
+    time::Duration,
+};
 
 use super::{Checker, line_of};
 use crate::{
@@ -109,7 +113,7 @@ impl Checker<'_> {
         &mut self,
         field: &Field<T>,
         default: Spread<Duration>,
-        bounds: (Duration, Duration),
+        bounds: RangeInclusive<Duration>,
     ) -> Duration {
         let Field(Some(at)) = field else { return default.min };
         match text::duration(at.value.as_ref()) {
@@ -128,7 +132,7 @@ impl Checker<'_> {
         &mut self,
         field: &Field<T>,
         default: Spread<Duration>,
-        bounds: (Duration, Duration),
+        bounds: RangeInclusive<Duration>,
     ) -> Spread<Duration> {
         let Field(Some(at)) = field else { return default };
         match text::duration_range(at.value.as_ref()) {
@@ -143,7 +147,8 @@ impl Checker<'_> {
         }
     }
 
-    fn check_bounds(&mut self, span: &Range<usize>, spread: Spread<Duration>, (min, max): (Duration, Duration)) {
+    fn check_bounds(&mut self, span: &Range<usize>, spread: Spread<Duration>, bounds: RangeInclusive<Duration>) {
+        let (min, max) = bounds.into_inner();
         if spread.min < min || spread.max > max {
             let label = format!("must be between {min:?} and {max:?}");
             self.problems.add(span, "this duration is out of range", label, None);

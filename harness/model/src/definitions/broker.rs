@@ -36,7 +36,7 @@ pub(crate) type ImportError = (String, Option<&'static str>);
 pub(super) type Arguments = Map<String, Json>;
 
 /// The queue and exchange names that a scenario refers to or defines.
-#[derive(Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Mentions {
     pub(super) texts: BTreeSet<String>,
     /// The exchange names that the scenario refers to.
@@ -112,7 +112,7 @@ impl VhostDefinitions {
     /// # Errors
     /// Fails if the text has no definitions, or the virtual host is unknown or ambiguous.
     pub(super) fn read(text: &str, vhost: Option<&str>, mentions: &Mentions) -> Result<Self, ImportError> {
-        let json = cluster_export(text, vhost.unwrap_or(ROOT)).map_err(|reason| (reason, None))?;
+        let json = cluster_export(text, vhost.unwrap_or(ROOT)).map_err(|error| (error.to_string(), None))?;
         let list = |name: &str| json[name].as_array().map(Vec::as_slice).unwrap_or_default();
         if LISTS.iter().all(|name| list(name).is_empty()) {
             let help = "export them with `rabbitmqctl export_definitions FILE`, or in the console";

@@ -6,15 +6,57 @@ use serde_json::{Value as Json, json};
 use toml::de::DeTable;
 use warren_types::ROOT;
 
-use super::{EXPANDED_KEY, broker::VhostDefinitions, mentions};
+use super::{
+    EXPANDED_KEY,
+    broker::{Mentions, VhostDefinitions},
+    mentions,
+};
 use crate::{
     Scenario,
+    file::ClusterTable,
     write::{line, quoted},
 };
 
 /// The lists whose entries belong to a virtual host.
 const VHOST_LISTS: [&str; 7] =
     ["queues", "exchanges", "bindings", "policies", "parameters", "permissions", "topic_permissions"];
+
+/// The keys of `[cluster]` that name the definitions from which queues and exchanges were imported.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DefinitionsSource {
+    /// The path of the file, relative to the scenario's folder.
+    pub file: Option<String>,
+    vhost: Option<String>,
+    /// The names to which the scenario refers. Without `vhost`, they select the virtual host.
+    mentions: Mentions,
+}
+
+/// Why a text is not a definitions file.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ExportError {
+    #[error("it is not JSON: {0}")]
+    NotJson(#[from] serde_json::Error),
+    #[error("it is not a JSON object")]
+    NotAnObject,
+}
+
+impl DefinitionsSource {
+    /// `text` is the scenario that `table` is a part of.
+    pub(crate) fn new(table: &ClusterTable, text: &str) -> Self {
+        let file = table.defined_by.value().cloned();
+        let document = file.as_ref().and_then(|_| DeTable::parse(text).ok());
+        let mentions = document.map(|document| mentions(document.get_ref())).unwrap_or_default();
+        Self { file, vhost: table.vhost.value().cloned(), mentions }
+    }
+
+    pub(crate) fn write(&self, out: &mut String) {
+        for (key, value) in [(EXPANDED_KEY, &self.file), ("vhost", &self.vhost)] {
+            if let Some(value) = value {
+                line(out, key, quoted(value));
+            }
+        }
+    }
+}
 
 impl Scenario {
     /// Reads the file of `[cluster] definitions`, if there is one. Returns it as an export of a whole cluster, and the
@@ -23,10 +65,7 @@ impl Scenario {
     /// # Errors
     /// If the file is no longer readable, or is not a JSON object.
     pub fn definitions_file(&self) -> io::Result<Option<(Json, String)>> {
-        let Ok(document) = DeTable::parse(&self.text) else { return Ok(None) };
-        let document = document.get_ref();
-        let setting = |key| cluster_setting(document, key);
-        let Some(name) = setting(EXPANDED_KEY) else { return Ok(None) };
+        let DefinitionsSource { file: Some(name), vhost, mentions } = &self.definitions else { return Ok(None) };
         let path = Path::new(&self.path).with_file_name(name);
         let invalid = |why: String| io::Error::other(format!("{}: {why}", path.display()));
         if !path.is_file() {
@@ -34,31 +73,17 @@ impl Scenario {
         }
         let bytes = fs::read(&path).map_err(|error| invalid(error.to_string()))?;
         let text = warren_types::text::decode(bytes).map_err(|error| invalid(error.to_string()))?;
-        let default_vhost = setting("vhost").unwrap_or(ROOT);
-        let json = cluster_export(&text, default_vhost).map_err(invalid)?;
-        let broker = VhostDefinitions::read(&text, setting("vhost"), &mentions(document));
+        let default_vhost = vhost.as_deref().unwrap_or(ROOT);
+        let json = cluster_export(&text, default_vhost).map_err(|error| invalid(error.to_string()))?;
+        let broker = VhostDefinitions::read(&text, vhost.as_deref(), mentions);
         Ok(Some((json, broker.map_or_else(|_| default_vhost.to_owned(), |broker| broker.vhost))))
     }
-
-    /// Writes the `[cluster]` keys that name the imported definitions. Only the scenario's text has them.
-    pub(crate) fn write_definitions_source(&self, out: &mut String) {
-        let Ok(document) = DeTable::parse(&self.text) else { return };
-        for key in [EXPANDED_KEY, "vhost"] {
-            if let Some(value) = cluster_setting(document.get_ref(), key) {
-                line(out, key, quoted(value));
-            }
-        }
-    }
-}
-
-fn cluster_setting<'a>(document: &'a DeTable<'_>, key: &str) -> Option<&'a str> {
-    document.get("cluster")?.get_ref().as_table()?.get(key)?.get_ref().as_str()
 }
 
 /// Parses definitions, so that every entry names its virtual host and `vhosts` lists all of them.
-pub(super) fn cluster_export(text: &str, default_vhost: &str) -> Result<Json, String> {
-    let json = serde_json::from_str(text).map_err(|error| format!("it is not JSON: {error}"))?;
-    let Json::Object(mut file) = json else { return Err("it is not a JSON object".to_owned()) };
+pub(super) fn cluster_export(text: &str, default_vhost: &str) -> Result<Json, ExportError> {
+    let json = serde_json::from_str(text)?;
+    let Json::Object(mut file) = json else { return Err(ExportError::NotAnObject) };
     let mut used = BTreeSet::new();
     for name in VHOST_LISTS {
         let entries = file.get_mut(name).and_then(Json::as_array_mut).into_iter().flatten();
@@ -98,7 +123,7 @@ mod tests {
             "queues": [{ "name": "q", "vhost": "shop" }],
             "vhosts": [{ "name": "shop", "metadata": { "default_queue_type": "quorum" } }],
         });
-        assert_eq!(cluster_export(text, "shop").as_ref(), Ok(&expected));
-        assert_eq!(cluster_export(&expected.to_string(), ROOT), Ok(expected));
+        assert_eq!(cluster_export(text, "shop").unwrap(), expected);
+        assert_eq!(cluster_export(&expected.to_string(), ROOT).unwrap(), expected);
     }
 }

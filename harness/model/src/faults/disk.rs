@@ -165,7 +165,7 @@ pub(crate) const DISK_FILL: Fault = Fault {
     },
     describe: |action, _| {
         let Action::Trouble { node, trouble: MachineFault::DiskFill { bytes } } = action else { unreachable!() };
-        format!("occupy {} byte{} on the disk of {node}", ferret_reports::grouped(*bytes), plural(*bytes))
+        format!("occupy {} byte{} on the disk of {node}", ferret_record::grouped(*bytes), plural(*bytes))
     },
     ..DEFAULTS
 };

@@ -1,11 +1,13 @@
 //! One descriptor for each kind of fault: its syntax, its texts, and the capability that it needs of a backend.
 //!
-//! To add a fault:
+//! To add a fault of the cluster:
 //! 1. Add a variant in `action.rs`.
 //! 2. Add its [`Fault`] and its TOML table to the file of its group, and list it in that file's `FAULTS`.
 //! 3. Add its key in `step_table.rs`.
 //! 4. Implement it in the simulation (`faults` in `ferret-run`).
 //! 5. If real processes have the capability, implement it in `ferret-live` too.
+//!
+//! The faults of processes are in [`crate::application`].
 //!
 //! A swarm draws only the faults in [`crate::SwarmKind`], so a new fault does not change the runs of stored seeds.
 
@@ -59,7 +61,7 @@ pub struct Fault {
     /// Returns the TOML value that `parse` reads back to the same action.
     pub(crate) write: fn(&Action<TomlTargets>, &[Queue]) -> String,
     /// Describes the action for users. A trailing comma is kept only if a duration follows.
-    describe: fn(&Action<ResolvedTargets>, &ClusterNames<'_>) -> String,
+    pub(crate) describe: fn(&Action<ResolvedTargets>, &ClusterNames<'_>) -> String,
 }
 
 /// A setting of a fault that needs a further capability.
@@ -81,7 +83,7 @@ pub const GROUPS: &[(&str, &[Fault])] = &[
     ("timeline", &[cluster::HEAL]),
 ];
 
-const DEFAULTS: Fault = Fault {
+pub(crate) const DEFAULTS: Fault = Fault {
     notes: "",
     option: None,
     accepts_for: true,
@@ -100,7 +102,7 @@ const DEFAULTS: Fault = Fault {
 type WrittenAction = Action<Vec<Target>>;
 
 /// The queues and nodes to which a description can refer.
-struct ClusterNames<'a> {
+pub(crate) struct ClusterNames<'a> {
     queues: &'a [Queue],
     nodes: &'a [NodeId],
 }

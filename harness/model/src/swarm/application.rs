@@ -24,32 +24,39 @@ const STREAM: u128 = 0x7072_6f63_6573_7365;
 /// The limit on each of the two kinds of steps.
 const STEPS_MAX: u64 = 100;
 
-/// The key and the table of each fault of the cluster, and whether it has a duration. `NODE` stands for its target.
-const CLUSTER_FAULTS: [(&str, &str, bool); 9] = [
-    ("kill", "node = NODE", true),
-    ("power-loss", "node = NODE", true),
-    ("pause", "node = NODE", true),
-    ("black-hole", "node = NODE", true),
-    ("reset", "node = NODE", false),
-    ("disk-stall", "node = \"majority\"", true),
-    ("partition", "isolate = NODE", true),
-    ("latency", "from = NODE, to = \"all\", add = \"20ms..200ms\"", true),
-    ("loss", "from = NODE, to = \"all\", share = 0.2", true),
+#[derive(Clone, Copy)]
+struct ClusterFault {
+    key: &'static str,
+    /// The contents of the fault's table. `NODE` stands for its target.
+    table: &'static str,
+    has_duration: bool,
+}
+
+const CLUSTER_FAULTS: [ClusterFault; 9] = [
+    ClusterFault { key: "kill", table: "node = NODE", has_duration: true },
+    ClusterFault { key: "power-loss", table: "node = NODE", has_duration: true },
+    ClusterFault { key: "pause", table: "node = NODE", has_duration: true },
+    ClusterFault { key: "black-hole", table: "node = NODE", has_duration: true },
+    ClusterFault { key: "reset", table: "node = NODE", has_duration: false },
+    ClusterFault { key: "disk-stall", table: "node = \"majority\"", has_duration: true },
+    ClusterFault { key: "partition", table: "isolate = NODE", has_duration: true },
+    ClusterFault { key: "latency", table: "from = NODE, to = \"all\", add = \"20ms..200ms\"", has_duration: true },
+    ClusterFault { key: "loss", table: "from = NODE, to = \"all\", share = 0.2", has_duration: true },
 ];
 /// The faults from this index on need a second node.
 const FIRST_LINK_FAULT: usize = 6;
 
 /// The faults of processes that a swarm can draw.
-pub(crate) const PROCESS_FAULTS: [ProcessFault; 10] =
+pub(super) const PROCESS_FAULTS: [ProcessFault; 10] =
     [Kill, Stop, Pause, Reset, BlackHole, LoseConfirm, LoseAck, Nack, Cancel, Block];
 
 /// Returns the text of the scenario with the steps of `seed`.
 pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> String {
-    let application = scenario.application();
+    let application = &scenario.application;
     let mut draw =
         Draw { rng: Pcg64::new(seed.into(), STREAM), swarm, millis: scenario.run.duration.as_millis() as u64 };
     let of_cluster = cluster_faults(scenario, swarm);
-    let mut of_processes = process_faults(&application);
+    let mut of_processes = process_faults(application, swarm);
     // Each seed leaves out some kinds, which could otherwise hide the effect of the others.
     let omitted: Vec<ProcessFault> = PROCESS_FAULTS.into_iter().filter(|_| draw.rng.one_in(3)).collect();
     if of_processes.iter().any(|(_, fault)| !omitted.contains(fault)) {
@@ -57,7 +64,8 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> String {
     }
     let most = ((swarm.intensity * draw.millis as f64 / 60_000.0) as u64).clamp(1, STEPS_MAX);
     // A run in which no fault has an effect fails, and these faults always have one.
-    let certain: Vec<_> = of_cluster.iter().copied().filter(|(key, ..)| ["kill", "power-loss"].contains(key)).collect();
+    let certain: Vec<_> =
+        of_cluster.iter().copied().filter(|fault| ["kill", "power-loss"].contains(&fault.key)).collect();
     let mut steps = Vec::from_iter(draw.rng.one_of(&certain).map(|fault| draw.cluster_step(fault)));
     for _ in 0..draw.rng.random_range(u64::from(certain.is_empty())..=most) {
         steps.extend(draw.rng.one_of(&of_cluster).map(|fault| draw.cluster_step(fault)));
@@ -82,23 +90,23 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> String {
 
 /// Returns the keys of all the faults that this module draws.
 pub(super) fn fault_keys() -> BTreeSet<&'static str> {
-    CLUSTER_FAULTS.map(|(key, ..)| key).into_iter().chain(PROCESS_FAULTS.map(ProcessFault::key)).collect()
+    CLUSTER_FAULTS.map(|fault| fault.key).into_iter().chain(PROCESS_FAULTS.map(ProcessFault::key)).collect()
 }
 
-pub(super) fn can_draw(scenario: &Scenario, swarm: &Swarm, application: &Application) -> bool {
-    !cluster_faults(scenario, swarm).is_empty() || !process_faults(application).is_empty()
+pub(super) fn can_draw(scenario: &Scenario, swarm: &Swarm) -> bool {
+    !cluster_faults(scenario, swarm).is_empty() || !process_faults(&scenario.application, swarm).is_empty()
 }
 
-fn cluster_faults(scenario: &Scenario, swarm: &Swarm) -> Vec<(&'static str, &'static str, bool)> {
+fn cluster_faults(scenario: &Scenario, swarm: &Swarm) -> Vec<ClusterFault> {
     let possible = if scenario.cluster.nodes > 1 { &CLUSTER_FAULTS[..] } else { &CLUSTER_FAULTS[..FIRST_LINK_FAULT] };
     let is_allowed = |key| swarm.faults.iter().any(|kind| kind.name() == key);
-    possible.iter().copied().filter(|(key, ..)| is_allowed(*key)).collect()
+    possible.iter().copied().filter(|fault| is_allowed(fault.key)).collect()
 }
 
 /// Lists a pair several times if it should be likelier.
-fn process_faults(application: &Application) -> Vec<(&Process, ProcessFault)> {
+fn process_faults<'a>(application: &'a Application, swarm: &Swarm) -> Vec<(&'a Process, ProcessFault)> {
     let processes = application.processes.iter().filter(|process| process.role != Role::Helper);
-    let pairs = processes.flat_map(|process| application.swarm_faults.iter().map(move |fault| (process, *fault)));
+    let pairs = processes.flat_map(|process| swarm.process_faults.iter().map(move |fault| (process, *fault)));
     let weight = |(process, fault): (&Process, ProcessFault)| match fault {
         Kill | Stop if process.restart == Restart::Never => 0,
         Kill => 6,
@@ -116,10 +124,12 @@ struct Draw<'a> {
 }
 
 impl Draw<'_> {
-    fn cluster_step(&mut self, (key, table, lasts): (&str, &str, bool)) -> String {
+    fn cluster_step(&mut self, fault: ClusterFault) -> String {
         // `AMQP_URL` names the first node.
-        let table = table.replace("NODE", self.rng.pick(["\"n1\"", "\"any\""]));
-        format!("{}, {key} = {{ {table} }}{}", self.time(), if lasts { self.duration() } else { String::new() })
+        let table = fault.table.replace("NODE", self.rng.pick(["\"n1\"", "\"any\""]));
+        let start = self.time();
+        let lasts = if fault.has_duration { self.duration() } else { String::new() };
+        format!("{start}, {} = {{ {table} }}{lasts}", fault.key)
     }
 
     fn process_step(&mut self, process: &Process, fault: ProcessFault) -> String {

@@ -65,7 +65,7 @@ pub(super) fn draw(scenario: &Scenario, seed: u64) -> ClientEdits {
         draw.consumers(index, group.ack == AckMode::Manual && group.habits.forward.is_none());
     }
     for index in 0..scenario.getters.len() {
-        draw.maybe_set(4, ("getters", index, "declare"), |_| false.into());
+        draw.maybe_set(4, Key::new("getters", index, "declare"), |_| false.into());
     }
     // `properties` generates its own headers and expiration, so it conflicts with `headers` and `expires`.
     let sets_headers_or_ttl = |index: usize| {
@@ -94,8 +94,8 @@ pub(super) fn draw(scenario: &Scenario, seed: u64) -> ClientEdits {
     draw.multi_queue_consumers(scenario, &free);
     draw.rng = Pcg64::new(u128::from(seed), SENDERS_STREAM);
     for index in 0..scenario.publishers.len() {
-        draw.maybe_set(8, ("publishers", index, "transactions"), |_| true.into());
-        draw.maybe_set(8, ("publishers", index, "bcc"), |_| true.into());
+        draw.maybe_set(8, Key::new("publishers", index, "transactions"), |_| true.into());
+        draw.maybe_set(8, Key::new("publishers", index, "bcc"), |_| true.into());
     }
     draw.rng = Pcg64::new(u128::from(seed), SUBSCRIBERS_STREAM);
     draw.subscribers(scenario);
@@ -119,7 +119,18 @@ fn may_be_vacuous(invariant: Invariant) -> bool {
     matches!(invariant, Durability | DeadLetter | Delay | Ttl | Priority | SingleActiveConsumer | ConsumerPriority)
 }
 
-type Key = (&'static str, usize, &'static str);
+/// A key in one table of an array of tables.
+struct Key {
+    list: &'static str,
+    index: usize,
+    name: &'static str,
+}
+
+impl Key {
+    fn new(list: &'static str, index: usize, name: &'static str) -> Self {
+        Self { list, index, name }
+    }
+}
 
 impl ClientGenerator {
     fn one_in(&mut self, parts: u32) -> bool {
@@ -127,15 +138,15 @@ impl ClientGenerator {
     }
 
     /// Sets the key to a generated value with probability `1 / parts`.
-    fn maybe_set(&mut self, parts: u32, (table, index, key): Key, value: impl FnOnce(&mut Pcg64) -> Value) {
+    fn maybe_set(&mut self, parts: u32, key: Key, value: impl FnOnce(&mut Pcg64) -> Value) {
         if self.one_in(parts) {
             let value = value(&mut self.rng);
-            self.clients.keys.push((table, index, key, value));
+            self.clients.keys.push((key.list, key.index, key.name, value));
         }
     }
 
     fn publishers(&mut self, index: usize, exchange: bool) {
-        let of = |key| ("publishers", index, key);
+        let of = |key| Key::new("publishers", index, key);
         self.maybe_set(3, of("declare"), |_| false.into());
         self.maybe_set(3, of("mandatory"), |_| false.into());
         self.maybe_set(3, of("properties"), |_| true.into());
@@ -146,7 +157,7 @@ impl ClientGenerator {
     }
 
     fn consumers(&mut self, index: usize, acks_many: bool) {
-        let of = |key| ("consumers", index, key);
+        let of = |key| Key::new("consumers", index, key);
         let times = |rng: &mut Pcg64| {
             let least = rng.random_range(500..=4_000);
             format!("{least}ms..{}ms", 2 * least).into()
@@ -170,7 +181,7 @@ impl ClientGenerator {
             if group.ack == AckMode::Auto || others.is_empty() || !self.one_in(5) {
                 continue;
             }
-            let of = |key| ("consumers", index, key);
+            let of = |key| Key::new("consumers", index, key);
             let other = others[self.rng.random_range(0..others.len())];
             self.maybe_set(1, of("also"), |_| Value::from_iter([scenario.queues[other].name.as_str()]));
             self.maybe_set(1, of("prefetch"), |rng| rng.random_range(1..=8i64).into());
@@ -189,7 +200,7 @@ impl ClientGenerator {
     fn consumer_priorities(&mut self, scenario: &Scenario) {
         if self.one_in(6) && scenario.consumers.len() > 1 {
             for index in 0..scenario.consumers.len() {
-                self.maybe_set(1, ("consumers", index, "priority"), |rng| rng.random_range(-1..=2i64).into());
+                self.maybe_set(1, Key::new("consumers", index, "priority"), |rng| rng.random_range(-1..=2i64).into());
             }
             self.pin_required_invariants(scenario);
         }
@@ -212,7 +223,7 @@ impl ClientGenerator {
     /// Generates arguments for `queue`. Priorities break FIFO order, so they are added only if another queue can still
     /// exercise the order checks.
     fn rules(&mut self, scenario: &Scenario, queue: usize, has_other_queues: bool) {
-        let of = |key| ("queues", queue, key);
+        let of = |key| Key::new("queues", queue, key);
         let mut required = scenario.expect.invariants.clone();
         required.retain(|invariant| !may_be_vacuous(*invariant));
         let publishers = scenario.publishers.iter();
@@ -227,11 +238,11 @@ impl ClientGenerator {
         if self.one_in(2) && !letters && scenario.queues[queue].rules.letter_exchange.is_none() {
             self.clients.tables.push(("queues", [("name", Value::from(DEAD_LETTER_QUEUE))].into_iter().collect()));
             self.maybe_set(1, of("dead-letters"), |_| DEAD_LETTER_QUEUE.into());
-            consumers().for_each(|at| self.maybe_set(1, ("consumers", at, "reject"), |_| 0.05.into()));
+            consumers().for_each(|at| self.maybe_set(1, Key::new("consumers", at, "reject"), |_| 0.05.into()));
         }
         if self.one_in(3) {
             self.maybe_set(1, of("delivery-limit"), |rng| rng.random_range(0..=5i64).into());
-            consumers().for_each(|at| self.maybe_set(1, ("consumers", at, "poison"), |_| 0.02.into()));
+            consumers().for_each(|at| self.maybe_set(1, Key::new("consumers", at, "poison"), |_| 0.02.into()));
         }
         self.maybe_set(4, of("ttl"), |rng| format!("{}ms", rng.random_range(500..=10_000)).into());
         self.maybe_set(4, of("single-active"), |_| true.into());
@@ -243,7 +254,7 @@ impl ClientGenerator {
             self.maybe_set(1, of("priorities"), |_| 5.into());
             required.retain(|invariant| !matches!(invariant, Invariant::RequeueOrder | Invariant::PublisherOrder));
             publishers().for_each(|at| {
-                self.maybe_set(2, ("publishers", at, "priority"), |rng| rng.random_range(1..=5i64).into());
+                self.maybe_set(2, Key::new("publishers", at, "priority"), |rng| rng.random_range(1..=5i64).into());
             });
         }
         let policy_keys = ["ttl", "max-length", "delivery-limit", "dead-letters"];
@@ -291,12 +302,14 @@ impl ClientGenerator {
             if !self.one_in(2) || by_headers && group.properties {
                 continue;
             }
-            let of = |key| ("publishers", index, key);
+            let of = |key| Key::new("publishers", index, key);
             let name = scenario.queues[group.queue].name.as_str();
             self.maybe_set(1, of("exchange"), |_| EXCHANGE.into());
             match by_headers {
                 true => {
-                    self.clients.keys.retain(|(table, at, key, _)| (*table, *at, *key) != of("properties"));
+                    self.clients
+                        .keys
+                        .retain(|(table, at, key, _)| (*table, *at, *key) != ("publishers", index, "properties"));
                     let headers = [("to", name)].map(|(key, to)| (key, Value::from(to)));
                     self.maybe_set(1, of("headers"), |_| Value::from_iter(headers));
                 }

@@ -342,7 +342,7 @@ impl FaultGenerator<'_> {
                 let pause = self.rng.log_uniform(100, 3_000);
                 let target = [("node", "all".into()), ("down", time(down).into()), ("pause", time(pause).into())];
                 // Derived from `down` instead of the RNG, so that existing seeds keep the rest of their timeline.
-                let how = (down % 2 == 0).then_some(("how", "stop".into()));
+                let how = down.is_multiple_of(2).then_some(("how", "stop".into()));
                 let mut rolling = step(kind, at, None, table(target.into_iter().chain(how)));
                 rolling.lasts = Some((down + pause) * self.nodes.len() as u64);
                 vec![rolling]

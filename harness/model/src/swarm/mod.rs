@@ -31,12 +31,7 @@ pub use kind::Kind;
 pub(crate) use text::put_steps;
 
 use super::{
-    Scenario, Spread,
-    application::{Application, ProcessFault},
-    check::Checker,
-    file::SwarmTable,
-    trigger::span,
-    values::Field,
+    Scenario, Spread, application::ProcessFault, check::Checker, file::SwarmTable, trigger::span, values::Field,
 };
 
 /// The settings for random fault generation.
@@ -44,6 +39,8 @@ use super::{
 pub struct Swarm {
     /// The fault kinds that seeds choose from. Empty only if the scenario has processes.
     pub faults: BTreeSet<Kind>,
+    /// The faults of processes that seeds choose from.
+    pub process_faults: Vec<ProcessFault>,
     /// The maximum number of faults per virtual minute. Each seed uses 25% to 100% of this rate.
     pub intensity: f64,
     /// The range of fault durations, sampled on a logarithmic scale.
@@ -66,6 +63,7 @@ impl Default for Swarm {
         let millis = Duration::from_millis;
         Self {
             faults: Kind::ALL.into_iter().filter(|kind| !kind.is_opt_in()).collect(),
+            process_faults: application::PROCESS_FAULTS.to_vec(),
             intensity: 24.0,
             lasts: Spread { min: millis(100), max: millis(8_000) },
             weather: true,
@@ -111,13 +109,6 @@ impl Scenario {
     }
 }
 
-impl Swarm {
-    /// Returns whether the file's own steps are kept.
-    pub fn keeps(&self) -> bool {
-        self.keeps
-    }
-}
-
 /// Returns the names that `faults` and `without` accept.
 pub(crate) fn fault_names() -> Vec<&'static str> {
     let of_processes =
@@ -125,21 +116,23 @@ pub(crate) fn fault_names() -> Vec<&'static str> {
     Kind::ALL.into_iter().map(Kind::name).chain(of_processes).collect()
 }
 
-pub(crate) fn allowed_process_faults(field: &Field<SwarmTable>) -> Vec<ProcessFault> {
+fn allowed_process_faults(table: &SwarmTable) -> Vec<ProcessFault> {
     let is_allowed = |fault: &ProcessFault| {
-        field.value().is_none_or(|SwarmTable { faults, without, .. }| {
-            faults.value().is_none_or(|names| names.iter().any(|name| name.value.text == fault.key()))
-                && without.iter().all(|name| name.value.text != fault.key())
-        })
+        let is_listed =
+            table.faults.value().is_none_or(|names| names.iter().any(|name| name.value.text == fault.key()));
+        is_listed && table.without.iter().all(|name| name.value.text != fault.key())
     };
     application::PROCESS_FAULTS.into_iter().filter(is_allowed).collect()
 }
 
 impl Checker<'_> {
     /// Reports swarm settings that conflict with the scenario or cannot generate a fault for any seed.
-    pub(super) fn check_swarm(&mut self, field: &Field<SwarmTable>, scenario: &Scenario, application: &Application) {
-        let (Field(Some(at)), Some(swarm), true) = (field, &scenario.swarm, self.problems.is_empty()) else { return };
-        if !application.processes.is_empty() {
+    pub(super) fn check_swarm(&mut self, field: &Field<SwarmTable>, scenario: &Scenario) {
+        let Some((at, swarm)) = field.0.as_ref().zip(scenario.swarm.as_ref()) else { return };
+        if !self.problems.is_empty() {
+            return;
+        }
+        if scenario.has_processes() {
             let keys = Vec::from_iter(application::fault_keys());
             for name in at.value.faults.value().into_iter().flatten().filter(|name| !keys.contains(&&*name.value.text))
             {
@@ -147,11 +140,8 @@ impl Checker<'_> {
                 let help = format!("write it as a timeline step, or choose from: {}", keys.join(", "));
                 self.problems.add(&name.span, message, "only for built-in clients", Some(help));
             }
-            if swarm.combinations
-                || swarm.clients
-                || swarm.growth
-                || !application::can_draw(scenario, swarm, application)
-            {
+            let needs_builtin_clients = swarm.combinations || swarm.clients || swarm.growth;
+            if needs_builtin_clients || !application::can_draw(scenario, swarm) {
                 let help = "remove `combinations`, `clients` and `growth`, and allow a fault such as `kill` or `reset`";
                 let message = "this swarm cannot generate faults for `[[processes]]`";
                 self.problems.add(&at.span, message, "these settings are for built-in clients", Some(help.to_owned()));
@@ -203,7 +193,7 @@ impl Checker<'_> {
             kinds.retain(|kind| kind.name() != name.value.text);
         }
         let shortest = Duration::from_millis(1);
-        let lasts = self.duration_range(lasts, defaults.lasts, (shortest, Duration::from_secs(3_600)));
+        let lasts = self.duration_range(lasts, defaults.lasts, shortest..=Duration::from_secs(3_600));
         if kinds.is_empty() && !has_processes && !self.problems.any_within(&at.span) {
             let help = "list a kind under `faults` that is not under `without`, or remove both keys".to_owned();
             self.problems.add(&at.span, "all fault kinds are excluded", "no usable fault kind", Some(help));
@@ -215,6 +205,7 @@ impl Checker<'_> {
         }
         Some(Swarm {
             faults: kinds,
+            process_faults: allowed_process_faults(&at.value),
             intensity: intensity.or(defaults.intensity),
             lasts,
             weather: weather.or(defaults.weather),

@@ -16,9 +16,7 @@ use super::{
 impl Scenario {
     /// Formats a step as an inline TOML table on one line.
     pub fn step(&self, step: &Step) -> String {
-        let details = self.details(step);
-        let action = details.action.map_or_else(|| self.format_action(&step.action), |action| action.to_toml());
-        let mut text = format!("{{ {}, {action}", self.format_schedule(step, details.trigger));
+        let mut text = format!("{{ {}, {}", self.format_schedule(step), self.format_action(&step.action));
         if let Some(lasts) = step.lasts {
             let _ = write!(text, ", for = {}", times(lasts));
         }
@@ -28,7 +26,7 @@ impl Scenario {
         text + " }"
     }
 
-    fn format_schedule(&self, step: &Step, narrowed: Option<ProtocolTrigger>) -> String {
+    fn format_schedule(&self, step: &Step) -> String {
         let delay = if step.at == Spread::exactly(Duration::ZERO) {
             String::new()
         } else {
@@ -36,10 +34,12 @@ impl Scenario {
         };
         match &step.trigger {
             Some(Trigger::Reached(counter, count)) => {
-                let trigger = narrowed.unwrap_or(ProtocolTrigger::after(*counter, *count));
+                return ProtocolTrigger::after(*counter, *count).to_toml() + &delay;
+            }
+            Some(Trigger::Protocol(trigger)) => {
                 // Only `after` can have a delay.
                 let moment = if delay.is_empty() { trigger.moment } else { Moment::After };
-                return ProtocolTrigger { moment, nth: *count, ..trigger }.to_toml() + &delay;
+                return ProtocolTrigger { moment, ..trigger.clone() }.to_toml() + &delay;
             }
             Some(Trigger::Happened(happening)) => return format!("when = {}{delay}", self.format_event(happening)),
             None => {}

@@ -2,9 +2,12 @@
 
 use super::*;
 
-/// Returns `scenario` with its source text, line numbers and spans cleared.
+/// Returns `scenario` without the fields that depend on how its file is written.
 fn without_source(mut scenario: Scenario) -> Scenario {
     scenario.text.clear();
+    // `all` is written as a list of names.
+    scenario.expect.named.clear();
+    scenario.application.secrets.clear();
     for step in &mut scenario.steps {
         step.line = 0;
         step.span = 0..0;

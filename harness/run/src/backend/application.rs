@@ -49,7 +49,7 @@ impl SimBackend<'_> {
     /// Returns a copy of the history and of the fault records so far.
     pub fn snapshot(&self) -> (History, Vec<FaultRecord>) {
         let zero = self.workload_state.load_began.get().unwrap_or_default();
-        let mut history = self.recorder.with(History::clone);
+        let mut history = self.recorder.read(History::clone);
         let mut faults = self.nemesis.scheduler.records();
         history.rebase_time(zero);
         faults.iter_mut().for_each(|fault| rebase_fault_times(fault, zero));

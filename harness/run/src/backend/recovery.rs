@@ -59,7 +59,7 @@ impl SimBackend<'_> {
 
     /// Returns the verdict of `liveness` if nothing more happened. Returns `None` if the cluster may have work left.
     pub(super) fn liveness_at_rest(&self) -> Option<InvariantVerdict> {
-        let held = self.recorder.with(|history| history.events.len());
+        let held = self.recorder.read(|history| history.stored_events().take(EVENTS_MAX + 1).count());
         let released = self.released.as_ref().filter(|released| released.len() + held <= EVENTS_MAX)?;
         let is_at_rest = self.replicas.borrow().are_empty()
             && self.converged()
@@ -69,10 +69,12 @@ impl SimBackend<'_> {
         is_at_rest.then(|| {
             let liveness_bound = self.scenario.run.liveness;
             let at = Nanos(self.world.now().0.saturating_add(nanos(liveness_bound.saturating_mul(2))));
-            let end = [Event { at, kind: EventKind::Ended }];
-            let ended =
-                |it: &History| History { events: [released, &it.events, &end[..]].concat(), ..it.without_events() };
-            ferret_check::check(&self.recorder.with(ended), &CheckConfig { liveness_bound }, &[Invariant::Liveness])[0]
+            let end = Event { at, kind: EventKind::Ended };
+            let ended = |held: &History| {
+                let events = released.iter().chain(held.stored_events()).chain([&end]).cloned().collect();
+                History { events, ..held.without_events() }
+            };
+            ferret_check::check(&self.recorder.read(ended), &CheckConfig { liveness_bound }, &[Invariant::Liveness])[0]
                 .verdict
         })
     }

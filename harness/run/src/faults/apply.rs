@@ -102,6 +102,7 @@ impl Nemesis {
             }
             // `start_recurring` sends the admin request, and `run_recurring` polls for the reply.
             Action::Operate { .. } => Vec::new(),
+            Action::Process(_) => unreachable!("the scheduler gives the faults of processes to the workload"),
         }
     }
 

@@ -32,7 +32,7 @@ impl Nemesis {
     /// Whether the node's last process gave a deleted file as the reason for its exit.
     pub(super) fn exited_for_lost_file(&self, node: NodeId) -> bool {
         let Some(files) = self.missing_files.get(&node) else { return false };
-        self.recorder.with(|history| {
+        self.recorder.read(|history| {
             let kinds = history.events.iter().rev().map(|event| &event.kind);
             kinds.take_while(|kind| **kind != EventKind::NodeUp { node }).any(|kind| {
                 matches!(kind, EventKind::Observed { node: exited, observation: Observation::Fatal { reason } }

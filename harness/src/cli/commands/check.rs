@@ -116,7 +116,7 @@ fn validate_policy(path: &Path, streams: &mut Streams<'_>) -> Result<(), Command
 
 /// Formats the numbers of processes and checks, if there are any. Each instance of a process counts.
 fn describe_application(scenario: &Scenario) -> String {
-    let application = scenario.application();
+    let application = &scenario.application;
     let checks = pluralize(application.checks.len() as u64, "check");
     match application.processes.iter().map(|process| u64::from(process.count)).sum::<u64>() {
         0 if application.checks.is_empty() => String::new(),
@@ -134,7 +134,7 @@ struct Risks {
 }
 
 fn describe_risks(scenario: &Scenario, width: usize) -> Risks {
-    let severities = scenario.severities();
+    let severities = &scenario.expect.severities;
     let mut text = String::new();
     let mut any_fails = false;
     for risk in scenario.risks() {

@@ -120,7 +120,7 @@ fn reject_second_broker(_: &str) -> Result<String, ArgumentError> {
 }
 
 fn body_parser(text: &str) -> Result<usize, ArgumentError> {
-    let bytes = parse_size(text).map_err(|error| ArgumentError::Size(error.into()))?;
+    let bytes = parse_size(text).map_err(|error| ArgumentError::Size { what: error.label, help: error.help })?;
     match usize::try_from(bytes) {
         Ok(bytes @ BODY_BYTES_MIN..=BODY_BYTES_MAX) => Ok(bytes),
         _ => Err(ArgumentError::BodySize),

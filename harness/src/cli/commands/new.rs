@@ -213,7 +213,7 @@ mod tests {
         assert_eq!(new_services(folder.path()).unwrap(), Exit::Pass);
         let path = folder.path().join("shop.toml");
         let scenario = Scenario::parse(&path.to_string_lossy(), &fs::read_to_string(&path).unwrap()).unwrap();
-        let application = scenario.application();
+        let application = &scenario.application;
         let programs = scenario.working_directory();
         assert_eq!(application.commands().filter(|command| programs.join(&command.words[1]).is_file()).count(), 4);
     }

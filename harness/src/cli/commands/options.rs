@@ -28,7 +28,7 @@ pub(crate) fn client_parser() -> impl TypedValueParser<Value = ClientKind> {
 /// Fails if the run would execute a scenario step that `client` does not support.
 pub(crate) fn check_client(client: Option<ClientKind>, scenario: &Scenario, swarm: bool) -> Result<(), UsageError> {
     let is_other_client = client.is_some_and(|client| client != ClientKind::Native);
-    let runs_own_steps = scenario.swarm.as_ref().map_or(!swarm, |swarm| swarm.keeps());
+    let runs_own_steps = scenario.swarm.as_ref().map_or(!swarm, |swarm| swarm.keeps);
     match scenario.steps.iter().find(|step| step.action.is_native_only()) {
         Some(step) if is_other_client && runs_own_steps => {
             Err(UsageError::NativeOnlyStep { path: scenario.path.clone(), line: step.line, kind: step.action.kind() })

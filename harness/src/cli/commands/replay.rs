@@ -66,7 +66,7 @@ pub(crate) struct ReplayArgs {
 }
 
 fn virtual_time(text: &str) -> Result<Duration, ArgumentError> {
-    duration(text).map_err(|(what, help)| ArgumentError::VirtualTime { what, help })
+    duration(text).map_err(|error| ArgumentError::VirtualTime { what: error.label, help: error.help })
 }
 
 /// The number of events printed before the `--until` time if `--node` is not given.
@@ -109,8 +109,8 @@ pub(crate) fn replay<S: Simulate>(
     let run_again = || simulate_on_new_thread(simulate, request, interrupt).record.trace_hash;
     let is_unchanged = || repro.build == build_id() && !repro.was_edited(&scenario.text);
     let trace = &simulated.record.trace_hash;
-    let application_change = match scenario.application().programs_hash {
-        Some(hash) if hash != ferret_app::programs_hash(scenario) => Some("the application's code has changed since"),
+    let application_change = match &scenario.application.programs_hash {
+        Some(hash) if *hash != ferret_app::programs_hash(scenario) => Some("the application's code has changed since"),
         // The hash covers neither libraries nor the environment. A change there gives a new trace that repeats.
         Some(_) if *trace != repro.trace && is_unchanged() && run_again() == *trace => {
             Some("the application's libraries, files or environment have changed since")

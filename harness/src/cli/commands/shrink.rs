@@ -110,7 +110,7 @@ pub(crate) struct ShrinkArgs {
 
 /// Fails if the scenario has no invariant of this name.
 fn check_goal(name: &str, scenario: &Scenario) -> Result<(), UsageError> {
-    let checks = scenario.application().checks;
+    let checks = &scenario.application.checks;
     let mut known: Vec<&str> = Invariant::ALL.map(Invariant::name).into_iter().chain([PANIC]).collect();
     known.extend(checks.iter().map(|check| check.name.as_str()));
     let is_application_finding = scenario.has_processes() && is_finding(name);
@@ -326,7 +326,8 @@ fn prepare_reproducer(mut scenario: Scenario, goal: Goal) -> Scenario {
     scenario.repro = None;
     // Naming these invariants changes the clients.
     let named = [Invariant::QuorumPriority, Invariant::TenantIsolation, Invariant::AmqpModel].into();
-    scenario.expect = Expect { invariants: &scenario.expect.invariants & &named, ..Expect::default() };
+    let Expect { invariants, severities, fates, .. } = scenario.expect;
+    scenario.expect = Expect { invariants: &invariants & &named, severities, fates, ..Expect::default() };
     if let Goal::Violates(invariant) = goal {
         scenario.expect.invariants.insert(invariant);
     }

@@ -23,8 +23,8 @@ pub(crate) enum ArgumentError {
     Budget { what: String, help: String },
     #[error("{what}; {help}")]
     VirtualTime { what: String, help: String },
-    #[error(transparent)]
-    Size(Box<dyn std::error::Error + Send + Sync>),
+    #[error("{what}: {help}")]
+    Size { what: String, help: String },
     #[error("the body size must be from {BODY_BYTES_MIN} bytes to 128 MiB")]
     BodySize,
     #[error("this number would be rounded: write it as text, in the history too")]

@@ -50,7 +50,7 @@ impl Explorer<'_> {
     /// # Errors
     /// If a live run fails, or a file cannot be written.
     pub(crate) fn run(&self, mut progress: impl FnMut(&RunRecord, &Path, usize)) -> Result<Exploration, LiveError> {
-        let application = &self.scenario.application();
+        let application = &self.scenario.application;
         let mut search = Search::new(application, self.can_kill_nodes());
         let mut runs = Vec::new();
         let mut scenarios = vec![self.derive(self.name.to_owned(), None)?];

@@ -15,7 +15,7 @@ use warren::operator::{Reply, Request, send_request};
 use warren_platform::Platform;
 
 use super::{
-    Error, Model, Result, VHOST_PREFIX,
+    Error, ModelClient, Result, VHOST_PREFIX,
     connection::{Connection, Login},
     requests::Kind,
 };
@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) struct Context {
     pub(super) platform: SimPlatform,
-    pub(super) model: Rc<Model>,
+    pub(super) model: Rc<ModelClient>,
     pub(super) vhost: String,
     /// The exercises of a run are numbered from 1.
     pub(super) number: usize,
@@ -41,7 +41,7 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub(super) fn new(platform: &SimPlatform, model: &Rc<Model>, seed: u64, is_long: bool) -> Self {
+    pub(super) fn new(platform: &SimPlatform, model: &Rc<ModelClient>, seed: u64, is_long: bool) -> Self {
         model.started.update(|started| started + 1);
         let mut rng = Pcg64::seed_from_u64(seed);
         Self {

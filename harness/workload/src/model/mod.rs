@@ -24,12 +24,13 @@ use std::{
     time::Duration,
 };
 
-use ferret_events::exercise::{Exercises, Failure};
+use ferret_events::exercise::{Failure, Outcome};
 use ferret_sim::{LocalBoxFuture, SimPlatform};
 use warren_platform::{NodeId, Platform};
 
 use self::context::Context;
 pub use self::disturbances::Disturbances;
+pub use crate::compat::model::*;
 use crate::{BusyGuard, PHASE_POLL, Phase, WorkloadState};
 
 /// The names of the client's virtual hosts begin with this.
@@ -71,7 +72,8 @@ enum Error {
 }
 
 /// The state that the client shares with the run.
-pub struct Model {
+#[doc(hidden)]
+pub struct ModelClient {
     /// Each node with its addresses for clients and for operators.
     pub nodes: Vec<(NodeId, String, String)>,
     pub workload: Rc<WorkloadState>,
@@ -79,12 +81,13 @@ pub struct Model {
     /// Chaos points, packet loss or resource alarms can delay any answer in this run.
     pub may_stall: bool,
     pub loses_packets: bool,
-    pub results: RefCell<Exercises>,
+    pub on_outcome: Box<dyn Fn(Outcome)>,
     pub started: Cell<u64>,
 }
 
 /// Returns the process of the client's machine.
-pub fn run(platform: SimPlatform, model: Rc<Model>) -> LocalBoxFuture<'static, ()> {
+#[doc(hidden)]
+pub fn run_client(platform: SimPlatform, model: Rc<ModelClient>) -> LocalBoxFuture<'static, ()> {
     Box::pin(async move {
         while model.workload.load_began.get().is_none() {
             platform.sleep(PHASE_POLL).await;
@@ -101,7 +104,7 @@ pub fn run(platform: SimPlatform, model: Rc<Model>) -> LocalBoxFuture<'static, (
     })
 }
 
-impl Model {
+impl ModelClient {
     async fn repeat(self: Rc<Self>, platform: SimPlatform, exercises: &[Exercise]) {
         let _busy = BusyGuard::new(&self.workload);
         let mut suspect = None;
@@ -136,16 +139,17 @@ impl Model {
             result = async { context.create_vhost().await?; run(&context).await } => result,
         };
         tracing::debug!(name, is_long, ?result, "an exercise ended");
-        match result.as_ref().map_err(|error| self.unexcused(&context, error)) {
-            Ok(()) => self.results.borrow_mut().passed += 1,
-            Err(None) => self.results.borrow_mut().excused += 1,
+        let outcome = match result.as_ref().map_err(|error| self.unexcused(&context, error)) {
+            Ok(()) => Outcome::Passed,
+            Err(None) => Outcome::Excused,
             Err(Some(what)) => {
                 let requests = context.requests.take();
                 let last = requests.last().map_or("", |(_, request)| request);
                 let explanation = format!("in an exercise of {name}, {what} (last request: {last})");
-                self.results.borrow_mut().first_failure.get_or_insert(Failure { explanation, requests });
+                Outcome::Failed(Box::new(Failure { explanation, requests }))
             }
-        }
+        };
+        (self.on_outcome)(outcome);
         if self.workload.phase.get() < Phase::Drain {
             // A virtual host that stays behind does no harm.
             _ = context.api("DELETE", "vhosts/{}", ().into()).await;

@@ -16,7 +16,7 @@ fn application() -> Application {
                              { name = 'web', command = ['true'] },\
                              { name = 'db', command = ['true'], role = 'helper' }]\n\
                 checks = [{ name = 'billed', command = ['true'] }]";
-    Scenario::parse("s.toml", text).unwrap().application()
+    Scenario::parse("s.toml", text).unwrap().application
 }
 
 fn relay_events() -> Vec<ProtocolEvent> {

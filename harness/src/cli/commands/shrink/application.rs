@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io, path::Path, thread, time::Duration};
 
-use ferret_model::{Repro, Scenario, Spread, Step, Trigger};
+use ferret_model::{Repro, Scenario, Spread, Step, Trigger, application::ProtocolTrigger};
 use ferret_reports::{RunRecord, Verdict};
 use ferret_search::shrink::shrink_steps;
 use warren_types::text::quoted;
@@ -130,8 +130,8 @@ impl Search<'_> {
 
 /// Returns `step` at other protocol events. A step often needs other steps only because they shift its moment.
 fn moved(step: &Step) -> Vec<Step> {
-    let Some(Trigger::Reached(counter, _)) = step.trigger else { return Vec::new() };
-    let at = |(nth, at)| Step { trigger: Some(Trigger::Reached(counter, nth)), at, ..step.clone() };
+    let Some(trigger) = step.trigger.as_ref().and_then(Trigger::as_protocol) else { return Vec::new() };
+    let at = |(nth, at)| Step { trigger: Some(ProtocolTrigger { nth, ..trigger.clone() }.into()), at, ..step.clone() };
     let delays = [step.at, Spread::exactly(step.at.max + Duration::from_millis(5))];
     (1..=4).flat_map(|nth| delays.map(|delay| (nth, delay))).map(at).collect()
 }

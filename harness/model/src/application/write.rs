@@ -1,0 +1,96 @@
+//! Serializes the application to TOML. Each table gets all variables of its command, so none is in `[application]`
+//! unless the set-up has it.
+
+use std::time::Duration;
+
+use toml::{Table, Value};
+
+use super::{Application, Check, Command, Process, QUIET, Ready, Restart, Role};
+use crate::write::format_duration;
+
+impl Application {
+    /// Appends the tables `[application]`, `[[processes]]` and `[[checks]]`, except empty ones.
+    pub(crate) fn write(&self, out: &mut String) {
+        let settings = self.settings();
+        let processes: Vec<Table> = self.processes.iter().map(|process| self.process_table(process)).collect();
+        let checks: Vec<Table> = self.checks.iter().map(check_table).collect();
+        let tables = table([
+            ("application", (!settings.is_empty()).then(|| settings.into())),
+            ("processes", (!processes.is_empty()).then(|| processes.into())),
+            ("checks", (!checks.is_empty()).then(|| checks.into())),
+        ]);
+        if !tables.is_empty() {
+            *out += &format!("\n{tables}");
+        }
+    }
+
+    fn settings(&self) -> Table {
+        let folder = self.folder.to_string_lossy();
+        table([
+            ("folder", (!folder.is_empty()).then(|| folder.as_ref().into())),
+            ("setup", self.setup.as_ref().map(words)),
+            ("env", self.setup.as_ref().and_then(env)),
+            ("quiet", (self.quiet != QUIET).then(|| duration(self.quiet))),
+            ("keep-data", self.keeps_data.then_some(true.into())),
+        ])
+    }
+
+    fn process_table(&self, process: &Process) -> Table {
+        let role = match process.role {
+            Role::Service => None,
+            Role::Load => Some("load"),
+            Role::Helper => Some("helper"),
+        };
+        let restart = match process.restart {
+            Restart::Never => None,
+            Restart::OnFailure => Some("on-failure"),
+            Restart::Always => Some("always"),
+        };
+        let ready = match &process.ready {
+            Ready::Started => None,
+            Ready::Output(text) => Some(("output", text.as_str().into())),
+            Ready::Consumes(queue) => Some(("consumes", queue.as_str().into())),
+            Ready::Command(command) => Some(("command", words(command))),
+        };
+        let depends_on: Vec<&str> = process.depends_on.iter().map(|index| &*self.processes[*index].name).collect();
+        table([
+            ("name", Some(process.name.as_str().into())),
+            ("command", Some(words(&process.command))),
+            ("env", env(&process.command)),
+            ("setup", process.setup.as_ref().map(words)),
+            ("count", (process.count != 1).then(|| process.count.into())),
+            ("role", role.map(Value::from)),
+            ("restart", restart.map(Value::from)),
+            ("restart-delay", Some(duration(process.restart_delay))),
+            ("depends-on", (!depends_on.is_empty()).then(|| depends_on.into())),
+            ("ready", ready.map(|(key, value)| table([(key, Some(value))]).into())),
+        ])
+    }
+}
+
+fn check_table(check: &Check) -> Table {
+    table([
+        ("name", Some(check.name.as_str().into())),
+        ("description", check.description.as_deref().map(Value::from)),
+        ("command", Some(words(&check.command))),
+        ("env", env(&check.command)),
+        ("timeout", Some(duration(check.timeout))),
+    ])
+}
+
+/// Returns a table of the keys that have a value.
+fn table<const N: usize>(keys: [(&str, Option<Value>); N]) -> Table {
+    keys.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
+}
+
+fn words(command: &Command) -> Value {
+    command.words.clone().into()
+}
+
+fn env(command: &Command) -> Option<Value> {
+    (!command.env.is_empty()).then(|| command.env.clone().into())
+}
+
+fn duration(duration: Duration) -> Value {
+    format_duration(duration).into()
+}

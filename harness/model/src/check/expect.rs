@@ -1,0 +1,82 @@
+//! Validates `[expect]`.
+
+use std::collections::BTreeSet;
+
+use ferret_check::{Invariant, LivenessCheck};
+
+use super::Checker;
+use crate::{
+    Expect, Metric, Scenario, Sometimes, StandstillLimit, Threshold,
+    expect::invariant_of,
+    fates::ExpectedFates,
+    file::ExpectTable,
+    findings::{LIKE_STANDSTILL, STANDSTILL_MAX, Severity},
+    required, text,
+    values::At,
+};
+
+impl Checker<'_> {
+    pub(super) fn expect(&mut self, table: &ExpectTable, scenario: &Scenario) -> Expect {
+        let violated = table.violated.iter().filter_map(|at| invariant_of(&at.value.text)).collect();
+        let listed = table.invariants.value();
+        let selects_all = listed.is_none_or(|names| names.iter().any(|at| at.value.text == "all"));
+        let named: Vec<Invariant> =
+            listed.into_iter().flatten().filter_map(|at| invariant_of(&at.value.text)).collect();
+        // An invariant listed next to `all` is required even if the scenario does not exercise it.
+        let mut invariants: BTreeSet<Invariant> = named.iter().copied().collect();
+        if selects_all {
+            invariants.extend(&required::exercised_invariants(scenario) - &violated);
+        }
+        for at in &table.violated {
+            if invariant_of(&at.value.text).is_some_and(|violated| invariants.contains(&violated)) {
+                let message = format!("`{}` is expected both to hold and to be violated", at.value.text);
+                let help = "remove it from one of the two lists".to_owned();
+                self.problems.add(&at.span, message, "also under `invariants`", Some(help));
+            }
+        }
+        let severity = |(name, at): (&String, &At<String>)| Some((name.clone(), Severity::from_name(&at.value)?));
+        let mut expect = Expect {
+            invariants,
+            named,
+            violated,
+            violated_liveness: violated_liveness(table),
+            sometimes: table.sometimes.iter().filter_map(|at| Sometimes::from_name(&at.value.text)).collect(),
+            thresholds: Vec::new(),
+            standstill: None,
+            severities: table.findings.iter().filter_map(severity).collect(),
+            fates: fates(table),
+            effective_faults: table.effective_faults.or(0),
+        };
+        for (name, limit) in &table.thresholds {
+            self.add_threshold(name, limit, &mut expect);
+        }
+        expect
+    }
+
+    fn add_threshold(&mut self, name: &str, written: &At<String>, expect: &mut Expect) {
+        let is_standstill = name == STANDSTILL_MAX;
+        let Some(metric) = Metric::from_name(name).or(is_standstill.then_some(LIKE_STANDSTILL)) else { return };
+        let text = written.value.trim().to_owned();
+        match text::limit(metric, &written.value) {
+            Ok((comparison, limit)) if is_standstill => {
+                expect.standstill = Some(StandstillLimit { comparison, limit, text });
+            }
+            Ok((comparison, limit)) => expect.thresholds.push(Threshold { metric, comparison, limit, text }),
+            Err(error) => self.report_invalid(&written.span, &format!("`{name}` has no valid limit"), error),
+        }
+    }
+}
+
+/// Returns the liveness checks that `violated` names, unless it also names `liveness` as a whole.
+fn violated_liveness(table: &ExpectTable) -> Vec<LivenessCheck> {
+    let names = || table.violated.iter().map(|at| at.value.text.as_str());
+    if names().any(|name| name == Invariant::Liveness.name()) {
+        return Vec::new();
+    }
+    names().filter_map(LivenessCheck::from_name).collect()
+}
+
+fn fates(table: &ExpectTable) -> ExpectedFates {
+    let texts = |names: &[At<String>]| names.iter().map(|at| at.value.clone()).collect();
+    ExpectedFates(table.fates.iter().map(|(fate, names)| (fate.clone(), texts(names))).collect())
+}
