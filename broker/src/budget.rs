@@ -106,7 +106,8 @@ impl Budget {
 
     fn change(&self, before: u64, after: u64) {
         self.used.set(self.used() + after - before);
-        if after < before && self.waiters.get() > 0 && !self.is_exceeded() {
+        let has_made_room = after < before && !self.is_exceeded();
+        if has_made_room && self.waiters.get() > 0 {
             self.released.notify_waiters();
         }
         if let Some(parent) = &self.parent {

@@ -1,6 +1,14 @@
-//! Deprecated names of renamed public items, so that programs written against an earlier release still compile.
+//! Released names and signatures that Warren no longer uses, so that programs written against them still compile.
 
-use crate::routing::User;
+use std::rc::Rc;
+
+use crate::{
+    management::Definitions,
+    platform::Platform,
+    replication::{Driver, DriverHandle, DriverInputs, Host, Links, Recovered, ReplicationConfig, Storage},
+    routing::User,
+    storage::{Pages, Wal},
+};
 
 pub(crate) mod operator {
     #[deprecated = "renamed"]
@@ -14,6 +22,50 @@ pub(crate) mod platform_real {
     pub use crate::platform::real::RealAdminTransport as RealAsker;
 }
 
+pub(crate) mod process {
+    use std::path::Path;
+
+    use crate::{
+        internal::{Launch, TlsListener},
+        node::Config,
+        platform::real::{Identity, Secret},
+    };
+
+    /// Runs a node with its files in `data` until it fails or `stop` yields a shutdown reason. The node then shuts
+    /// down gracefully. A second signal aborts the shutdown, which is safe because all acknowledged data is on disk.
+    /// `identities` lists the TLS listen addresses and their certificates.
+    ///
+    /// # Errors
+    /// Returns a message if the node cannot start or continue.
+    pub fn run(
+        config: Config,
+        data: &Path,
+        (identities, secret): (Vec<(String, Identity)>, Option<Secret>),
+        stop: impl Future<Output = &'static str>,
+    ) -> Result<(), String> {
+        launch(config, data, identities, secret).run(stop).map_err(|error| error.to_string())
+    }
+
+    /// As [`run`], for a program whose only job is the node. If the node has to start again with a higher session
+    /// number, the program is executed again with the same arguments and process id.
+    ///
+    /// # Errors
+    /// Returns a message if the node cannot start or continue.
+    pub fn run_as_program(
+        config: Config,
+        data: &Path,
+        (identities, secret): (Vec<(String, Identity)>, Option<Secret>),
+        stop: impl Future<Output = &'static str>,
+    ) -> Result<(), String> {
+        launch(config, data, identities, secret).run_as_program(stop).map_err(|error| error.to_string())
+    }
+
+    fn launch(config: Config, data: &Path, identities: Vec<(String, Identity)>, secret: Option<Secret>) -> Launch {
+        let tls_listeners = identities.into_iter().map(|(address, identity)| TlsListener { address, identity });
+        Launch { tls_listeners: tls_listeners.collect(), secret, ..Launch::new(config, data) }
+    }
+}
+
 pub(crate) mod queue {
     #[deprecated = "renamed"]
     pub use crate::queue::{MessageAttributes as Terms, MessageLocation as Spot};
@@ -24,5 +76,46 @@ impl User {
     #[deprecated = "renamed to `verify_password`"]
     pub fn knows(&self, password: &[u8]) -> bool {
         self.verify_password(password)
+    }
+}
+
+impl Definitions {
+    /// Parses a definitions file in which every entry must be valid and supported.
+    ///
+    /// # Errors
+    /// Fails if the file is not a JSON object, or with a list of all unsupported and invalid entries.
+    pub fn read(text: &[u8]) -> Result<Self, String> {
+        Self::parse(text).map_err(|error| error.to_string())
+    }
+
+    /// Reads a file without its unsupported and invalid entries: see [`Self::skipped`]. Entries that name no virtual
+    /// host belong to `default_vhost`.
+    ///
+    /// # Errors
+    /// Fails if the file is not a JSON object.
+    pub fn read_supported(text: &[u8], default_vhost: &str) -> Result<Self, String> {
+        Self::parse_supported(text, default_vhost).map_err(|error| error.to_string())
+    }
+
+    /// Checks that no entry was skipped.
+    ///
+    /// # Errors
+    /// Returns a message that lists all skipped entries.
+    pub fn require_all(&self) -> Result<(), String> {
+        self.check_none_skipped().map_err(|error| error.to_string())
+    }
+}
+
+impl<P: Platform, H: Host> Driver<P, H> {
+    /// A driver over the recovered groups, none of them open yet. Spawns the task that owns the log.
+    pub fn new(
+        platform: P,
+        config: ReplicationConfig,
+        host: Rc<H>,
+        links: Links,
+        (handle, inputs): (&DriverHandle, DriverInputs),
+        (wal, recovered, pages): (Wal<P::Disk>, Recovered, Pages<P::Disk>),
+    ) -> Self {
+        Self::start(platform, config, host, links, handle, inputs, Storage { wal, recovered, pages })
     }
 }

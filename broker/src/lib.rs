@@ -28,5 +28,14 @@ pub mod storage;
 
 pub use warren_types::text;
 
+/// Items that only Warren's program and Ferret's crates use. This module is not a stable interface.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        management::DefinitionsError,
+        process::launch::{Launch, LaunchError, TlsListener},
+    };
+}
+
 /// The RabbitMQ version whose protocol, HTTP API and definitions format Warren implements.
 pub(crate) const RABBITMQ_VERSION: &str = "3.10.8";

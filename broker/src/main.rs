@@ -1,30 +1,25 @@
-//! `warren serve`: a broker node on real sockets and files. `warren ctl`: see [`ctl`].
+//! The command line. [`serve`] runs a node on real sockets and files, and [`ctl`] administers a running cluster.
 
 mod ctl;
+mod operator_files;
+mod option_values;
+mod serve;
 mod settings;
 
-use std::{
-    collections::BTreeMap,
-    ffi::OsString,
-    io::Write,
-    os::unix::fs::PermissionsExt,
-    path::{Path, PathBuf},
-    process::ExitCode,
-    time::Duration,
-};
+use std::{ffi::OsString, io::Write, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use warren::{
-    amqp::{CONTENTS_MAX_LEAST, CertificateName},
     log,
-    node::{Config, Definitions, Http},
-    platform::{
-        NodeId,
-        real::{Identity, Secret, build, memory},
-    },
-    process,
-    routing::ROOT,
-    text::{NotText, decode},
+    platform::{NodeId, real::build},
+};
+
+use crate::{
+    ctl::CtlError,
+    operator_files::{FileError, read_text},
+    option_values::{duration, host_port, memory_size, node_id, peer, size},
+    serve::ServeError,
+    settings::InvalidSettings,
 };
 
 const CLUSTER_EXAMPLE: &str = "\
@@ -41,9 +36,6 @@ To add a fourth node later, start it with its own address and the founders' addr
 
   warren serve --node n4 --listen 127.0.0.1:5675 --peers $P,n4=127.0.0.1:25675 --founders n1,n2,n3 --data data/n4
   warren ctl add-member --node n4 --address 127.0.0.1:25675";
-
-/// The default HTTP address: RabbitMQ's management port, on the loopback interface.
-const HTTP_ADDRESS: &str = "127.0.0.1:15672";
 
 /// A clustered AMQP 0-9-1 broker with Raft-replicated quorum queues.
 #[derive(Parser)]
@@ -206,34 +198,58 @@ enum LogFormat {
     Json,
 }
 
-fn main() -> ExitCode {
-    let args = match arguments() {
-        Ok(arguments) => arguments,
-        Err(error) => {
-            eprintln!("warren: {error}");
-            return ExitCode::from(2);
+/// The reason why the program fails. It decides the exit code.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    SettingsFile(FileError),
+    #[error(transparent)]
+    Settings(#[from] InvalidSettings),
+    #[error(transparent)]
+    Serve(#[from] ServeError),
+    #[error(transparent)]
+    Ctl(#[from] CtlError),
+}
+
+impl Failure {
+    fn exit_code(&self) -> ExitCode {
+        match self {
+            // Settings are options, and clap exits with 2 for an invalid option.
+            Self::SettingsFile(_) | Self::Settings(_) => ExitCode::from(2),
+            Self::Serve(_) | Self::Ctl(_) => ExitCode::FAILURE,
         }
-    };
-    let arguments = match parse(args).verb {
-        Verb::Serve(arguments) => *arguments,
-        Verb::Ctl(ctl) => return ctl::run(ctl),
+    }
+}
+
+fn main() -> ExitCode {
+    match run() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            match &failure {
+                Failure::Ctl(CtlError::Unhealthy { report }) => ctl::print_result(report),
+                failure => eprintln!("warren: {failure}"),
+            }
+            failure.exit_code()
+        }
+    }
+}
+
+fn run() -> Result<(), Failure> {
+    match parse(arguments()?).verb {
+        Verb::Serve(arguments) => {
+            log::to_stderr(match arguments.log_format {
+                LogFormat::Text => log::Format::Text,
+                LogFormat::Json => log::Format::Json,
+            });
+            serve::run(*arguments)?;
+        }
+        Verb::Ctl(ctl) => ctl::run(ctl)?,
         Verb::Schema => {
             // Ignore write errors: the reader may have closed the pipe.
             let _ = writeln!(std::io::stdout(), "{:#}", settings::schema(&Cli::command()));
-            return ExitCode::SUCCESS;
-        }
-    };
-    log::to_stderr(match arguments.log_format {
-        LogFormat::Text => log::Format::Text,
-        LogFormat::Json => log::Format::Json,
-    });
-    match serve(arguments) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(message) => {
-            eprintln!("warren: {message}");
-            ExitCode::FAILURE
         }
     }
+    Ok(())
 }
 
 /// Parses the command line. `ctl` subcommands also accept the `rabbitmqctl` spelling, such as `list_queues`.
@@ -253,235 +269,16 @@ fn parse(mut args: Vec<OsString>) -> Cli {
 }
 
 /// Returns the command-line arguments, extended with the options from the `--config` file.
-fn arguments() -> Result<Vec<OsString>, String> {
+fn arguments() -> Result<Vec<OsString>, Failure> {
     let args: Vec<OsString> = std::env::args_os().collect();
     let Some(file) = settings::config_path(&args) else { return Ok(args) };
-    let text = read_text("settings", &file)?;
-    settings::merge_into_arguments(&Cli::command(), args, &file.display().to_string(), &text)
-}
-
-/// Reads a file given by the operator. `what` describes its contents in the error message.
-fn read(what: &str, file: &Path) -> Result<Vec<u8>, String> {
-    #[expect(clippy::disallowed_methods, reason = "an operator's file, read before there is a node")]
-    let bytes = std::fs::read(file);
-    bytes.map_err(|error| format!("cannot read the {what} in {}: {error}", file.display()))
-}
-
-/// Writes `text` to `file`. The error message includes the path.
-fn write(file: &Path, text: &str) -> Result<(), String> {
-    #[expect(clippy::disallowed_methods, reason = "an operator's file, without a node")]
-    let written = std::fs::write(file, text);
-    written.map_err(|error| format!("cannot write {}: {error}", file.display()))
-}
-
-fn read_text(what: &str, file: &Path) -> Result<String, String> {
-    let refused = |error: NotText| format!("{}: {error}; {}", file.display(), error.help(Some(file)));
-    decode(read(what, file)?).map_err(refused)
-}
-
-/// Reads the `--definitions` file and logs any skipped entries.
-fn read_definitions(file: &Path, skip_unsupported: bool) -> Result<Definitions, String> {
-    let text = read_text("definitions", file)?;
-    let read = match skip_unsupported {
-        true => Definitions::read_supported(text.as_bytes(), ROOT),
-        false => Definitions::read(text.as_bytes()),
-    };
-    let definitions = read.map_err(|error| format!("{}: {error}", file.display()))?;
-    definitions.skipped().iter().for_each(|line| tracing::warn!("definitions: skipped {line}"));
-    Ok(definitions)
-}
-
-/// Runs the node until it fails or is asked to stop.
-fn serve(arguments: Serve) -> Result<(), String> {
-    let mut config = configure(&arguments)?;
-    if let Some(file) = &arguments.users {
-        config.clients.users =
-            users(&read_text("users", file)?).map_err(|error| format!("{}: {error}", file.display()))?;
-    }
-    if let Some(file) = &arguments.definitions {
-        let definitions = read_definitions(file, arguments.skip_unsupported)?;
-        if arguments.users.is_none() && definitions.has_users() {
-            // As in RabbitMQ, importing users removes the default `guest` user, whose password is publicly known.
-            config.clients.users.clear();
-        }
-        config.definitions = Some(definitions);
-    }
-    config.clients.guest_is_local = arguments.users.is_none() && !arguments.remote_guest;
-    let identities = tls_identities(&arguments)?;
-    let secret = match &arguments.secret {
-        Some(file) => Some(Secret::read(file).map_err(|error| error.to_string())?),
-        None => None,
-    };
-    if let Some(file) = arguments.secret.as_ref().filter(|file| is_accessible_to_others(file)) {
-        let file = file.display();
-        tracing::warn!("other users of this machine can read the secret in {file}: chmod 600 {file}");
-    }
-    if secret.is_none()
-        && !config.cluster_address.starts_with("127.")
-        && !config.cluster_address.starts_with("localhost:")
-    {
-        tracing::warn!(
-            "anyone who can reach {} can join the cluster and read all data: give all nodes the same --secret",
-            config.cluster_address
-        );
-    }
-    process::run_as_program(config, &arguments.data, (identities, secret), process::stop_signal())
-}
-
-/// Returns whether `file` grants any permission to its group or to other users.
-fn is_accessible_to_others(file: &Path) -> bool {
-    std::fs::metadata(file).is_ok_and(|about| about.permissions().mode() & 0o077 != 0)
-}
-
-/// Returns each TLS listen address with its TLS identity. The console never requests client certificates.
-fn tls_identities(arguments: &Serve) -> Result<Vec<(String, Identity)>, String> {
-    let (Some(certificate), Some(key)) = (&arguments.tls_cert, &arguments.tls_key) else { return Ok(Vec::new()) };
-    let clients = arguments.tls_listen.as_ref().map(|address| (address, arguments.tls_client_ca.as_deref()));
-    let console = arguments.http.as_ref().filter(|_| arguments.http_tls).map(|address| (address, None));
-    if clients.is_none() && console.is_none() {
-        return Err("--tls-cert is unused: add --tls-listen, or --http with --http-tls".to_owned());
-    }
-    let identity = |(address, authority): (&String, Option<&Path>)| {
-        let identity = Identity::read(certificate, key, authority);
-        Ok((address.clone(), identity.map_err(|error| format!("cannot set up TLS: {error}"))?))
-    };
-    clients.into_iter().chain(console).map(identity).collect()
-}
-
-fn configure(arguments: &Serve) -> Result<Config, String> {
-    let mut peers = BTreeMap::new();
-    for (node, address) in &arguments.peers {
-        if peers.insert(*node, address.clone()).is_some() {
-            return Err(format!("--peers names {node} twice"));
-        }
-    }
-    let node = arguments.node;
-    if peers.is_empty() {
-        let own = arguments.cluster_listen.clone().unwrap_or_else(|| "127.0.0.1:25672".to_owned());
-        peers.insert(node, own);
-    }
-    if !peers.contains_key(&node) {
-        return Err(format!("--peers does not name this node: add {node}=HOST:PORT, or set --node"));
-    }
-    if let Some(name) = arguments.vhosts.iter().find(|name| name.contains('\0') || name.len() > usize::from(u8::MAX)) {
-        return Err(format!("--vhost {name:?}: a name has at most 255 bytes, and no zero byte"));
-    }
-    let mut config = Config::new(node, arguments.listen.clone(), peers);
-    config.clients.vhosts = arguments.vhosts.iter().cloned().collect();
-    config.clients.contents_max = arguments.memory.unwrap_or_else(|| memory() / 8);
-    config.clients.connections_max = arguments.max_connections.map_or(usize::MAX, |count| count as usize);
-    config.clients.delivery_limit = arguments.delivery_limit.try_into().ok();
-    config.clients.consumer_timeout = arguments.consumer_timeout;
-    config.clients.certificate_login = arguments.tls_login.map(|name| match name {
-        TlsLogin::CommonName => CertificateName::Common,
-        TlsLogin::DistinguishedName => CertificateName::Distinguished,
-    });
-    config.disk_min = arguments.disk_free_limit;
-    config.client_tls_address.clone_from(&arguments.tls_listen);
-    config.http = (!arguments.no_http).then(|| Http {
-        address: arguments.http.clone().unwrap_or_else(|| HTTP_ADDRESS.to_owned()),
-        required: arguments.http.is_some(),
-        secure: arguments.http_tls,
-    });
-    if let Some(unknown) = arguments.founders.iter().find(|founder| !config.peers.contains_key(founder)) {
-        return Err(format!("--peers has no address for founder {unknown}: add {unknown}=HOST:PORT"));
-    }
-    config.rejoin = arguments.rejoin;
-    if !arguments.founders.is_empty() {
-        config.founders.clone_from(&arguments.founders);
-    }
-    if let Some(address) = &arguments.cluster_listen {
-        config.cluster_address.clone_from(address);
-    }
-    Ok(config)
-}
-
-/// Parses `NAME:PASSWORD` lines. Skips empty lines and lines that start with `#`.
-fn users(text: &str) -> Result<BTreeMap<String, String>, String> {
-    let mut users = BTreeMap::new();
-    let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'));
-    for (number, line) in lines {
-        let (name, password) = line
-            .split_once(':')
-            .filter(|(name, _)| !name.is_empty())
-            .ok_or_else(|| format!("line {number} is not NAME:PASSWORD, as in shop:secret"))?;
-        if users.insert(name.to_owned(), password.to_owned()).is_some() {
-            return Err(format!("line {number} names '{name}' a second time"));
-        }
-    }
-    if users.is_empty() { Err("the file has no users: write one NAME:PASSWORD per line".to_owned()) } else { Ok(users) }
-}
-
-fn node_id(text: &str) -> Result<NodeId, String> {
-    text.strip_prefix('n')
-        .and_then(|number| number.parse().ok())
-        .filter(|number| *number > 0)
-        .map(NodeId)
-        .ok_or_else(|| "expected a node name: n1, n2, n3, …".to_owned())
-}
-
-fn duration(text: &str) -> Result<Duration, String> {
-    warren_types::quantity::duration(text).map_err(|_| "expected a duration such as 500ms, 10s, 30min or 2h".to_owned())
-}
-
-fn size(text: &str) -> Result<u64, String> {
-    let (number, unit) = text.split_at(text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len()));
-    let factor: u64 = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "kb" => 1000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        "kib" | "k" => 1 << 10,
-        "mib" | "m" => 1 << 20,
-        "gib" | "g" => 1 << 30,
-        "tb" => 1_000_000_000_000,
-        "tib" | "t" => 1 << 40,
-        _ => 0,
-    };
-    let bytes = number.parse().ok().and_then(|number: u64| number.checked_mul(factor)).filter(|bytes| *bytes > 0);
-    bytes.ok_or_else(|| "expected a size such as 2GiB or 500MB".to_owned())
-}
-
-/// Parses a memory limit like [`size()`], but rejects a value so small that the unit was probably omitted.
-fn memory_size(text: &str) -> Result<u64, String> {
-    size(text).and_then(|bytes| match bytes {
-        ..CONTENTS_MAX_LEAST => Err(format!("{bytes} bytes is too small: use a size such as 4GiB or 500MB")),
-        _ => Ok(bytes),
-    })
-}
-
-fn peer(text: &str) -> Result<(NodeId, String), String> {
-    let (node, address) = text.split_once('=').ok_or("expected NODE=HOST:PORT, as in n1=127.0.0.1:25672")?;
-    Ok((node_id(node)?, host_port(address)?))
-}
-
-fn host_port(address: &str) -> Result<String, String> {
-    let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty());
-    match port.and_then(|(_, port)| port.parse::<u16>().ok()) {
-        Some(_) => Ok(address.to_owned()),
-        None => Err(format!("'{address}' is not HOST:PORT, as in 127.0.0.1:5672")),
-    }
+    let text = read_text("settings", &file).map_err(Failure::SettingsFile)?;
+    Ok(settings::merge_into_arguments(&Cli::command(), args, &file.display().to_string(), &text)?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn users_file_errors_include_the_line_number() {
-        let expected = BTreeMap::from([("a".to_owned(), "b:c".to_owned()), ("d".to_owned(), String::new())]);
-        assert_eq!(users("# staff\n\na:b:c\nd:\n"), Ok(expected));
-        for (wrong, line) in [("a:b\nc", "line 2"), (":b", "line 1"), ("a:b\na:c", "line 2"), ("", "no users")] {
-            assert!(users(wrong).expect_err(wrong).contains(line));
-        }
-    }
-
-    #[test]
-    fn a_vhost_name_with_a_zero_byte_is_refused() {
-        let cli = Cli::try_parse_from(["warren", "serve", "--vhost", "bank\0pay"]).expect("valid options");
-        let Verb::Serve(arguments) = cli.verb else { panic!("the verb is serve") };
-        assert!(configure(&arguments).is_err_and(|error| error.contains("zero byte")));
-    }
 
     #[test]
     fn one_node_needs_no_options() {

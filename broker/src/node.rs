@@ -18,7 +18,9 @@ use crate::{
     operator::{AdminServer, ApiHandler},
     planted::EnabledBug,
     platform::{GroupId, NodeId, Observation, Platform},
-    replication::{Compaction, Driver, DriverError, DriverHandle, Links, LogError, OpenGroup, ReplicationConfig},
+    replication::{
+        Compaction, Driver, DriverError, DriverHandle, Links, LogError, OpenGroup, ReplicationConfig, Storage,
+    },
     routing::MetaState,
     session::Session,
     storage::{self, DiskId, Members, PAGE_FILE_BYTES, Pages, StorageError, Wal, WalConfig},
@@ -165,7 +167,8 @@ fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
 /// Returns advice for an operator whose configured founders (`named`) differ from the stored founders (`began`).
 fn founders_mismatch_advice(began: &BTreeSet<NodeId>, named: &BTreeSet<NodeId>) -> String {
     if began.is_subset(named) {
-        let (began, others) = (format_nodes(began), format_nodes(&(named - began)));
+        let others = format_nodes(&(named - began));
+        let began = format_nodes(began);
         format!(
             "start it with --founders {began}, and let {others} join it, on empty data folders: warren ctl add-member"
         )
@@ -327,7 +330,9 @@ async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Re
     let began: BTreeSet<NodeId> = wal.known().keys().copied().chain([config.node]).collect();
     // A node that took part in the bootstrap has recorded all other founders.
     let knows_all = wal.home().is_some_and(|home| home.original);
-    if wal.known().keys().any(|founder| !named.contains(founder)) || knows_all && began != named {
+    let omits_known_founder = wal.known().keys().any(|founder| !named.contains(founder));
+    let differs_from_bootstrap = knows_all && began != named;
+    if omits_known_founder || differs_from_bootstrap {
         // With the wrong founders, the node would either run alone and ignore the other nodes' data, or wait forever
         // for a quorum.
         return Err(NodeError::OtherFounders { began, named });
@@ -348,7 +353,7 @@ async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Re
     // Peers would stop a node with one of these bugs before a checker sees it.
     planted!(
         platform,
-        links.track_positions(&platform, start.disk, (wal.recovered_position(), wal.synced_position())).await,
+        links.track_positions(&platform, start.disk, wal.recovered_position(), wal.synced_position()).await,
         MissingSegmentIgnored | CorruptStartsEmpty | DamageCut => {}
     );
     let cluster_config = ClusterConfig {
@@ -359,13 +364,14 @@ async fn join_with_admin_server<P: Platform>(platform: P, config: &Config) -> Re
     let cluster = Cluster::new(platform.clone(), cluster_config, session, &founders, handle.clone(), links.clone());
     cluster.page_to(pages.clone());
     cluster.enforce_resource_limits(config.clients.contents_max, config.disk_min);
-    let driver = Driver::new(
+    let driver = Driver::start(
         platform.clone(),
         config.replication(start.disk),
         cluster.host(),
         links.clone(),
-        (&handle, inputs),
-        (wal, recovered, pages),
+        &handle,
+        inputs,
+        Storage { wal, recovered, pages },
     );
     if config.rejoin {
         links.bootstrap().borrow_mut().disable();

@@ -3,7 +3,7 @@
 //! Command-line options override the file. Settings are converted to arguments before parsing, so options are defined
 //! and validated in one place.
 
-use std::{ffi::OsString, fmt::Write, ops::Range, path::PathBuf};
+use std::{ffi::OsString, fmt, ops::Range, path::PathBuf};
 
 use clap::{
     ArgAction, Command,
@@ -35,13 +35,13 @@ pub(crate) fn config_path(arguments: &[OsString]) -> Option<PathBuf> {
 /// precedence. `command` is the top-level clap command.
 ///
 /// # Errors
-/// Returns a message that shows the invalid line.
+/// Fails at the first invalid setting.
 pub(crate) fn merge_into_arguments(
     command: &Command,
     mut arguments: Vec<OsString>,
     file: &str,
     text: &str,
-) -> Result<Vec<OsString>, String> {
+) -> Result<Vec<OsString>, InvalidSettings> {
     let given: Vec<String> = arguments.iter().map(|argument| argument.to_string_lossy().into_owned()).collect();
     let is_given = |name: &str| {
         let of = |name: &str| {
@@ -49,16 +49,28 @@ pub(crate) fn merge_into_arguments(
                 |given: &String| given.strip_prefix("--").and_then(|given| given.split('=').next()) == Some(name);
             given.iter().any(option)
         };
-        of(name) || name == "http" && of("no-http")
+        let is_turned_off = name == "http" && of("no-http");
+        of(name) || is_turned_off
     };
     let settings =
-        read(command, text).map_err(|SettingError { span, text: what }| render_error(file, text, &span, &what))?;
+        read(command, text).map_err(|error| InvalidSettings { file: file.to_owned(), text: text.to_owned(), error })?;
     let settings = settings.into_iter().filter(|(name, _)| !is_given(name));
     let settings: Vec<OsString> = settings.flat_map(|(_, arguments)| arguments).map(OsString::from).collect();
     arguments.splice(2..2, settings);
     Ok(arguments)
 }
 
+/// A mistake in a configuration file. It is displayed with the file name, the source line, and carets below the
+/// mistake.
+#[derive(Debug, thiserror::Error)]
+pub(crate) struct InvalidSettings {
+    file: String,
+    /// The content of the file.
+    text: String,
+    error: SettingError,
+}
+
+#[derive(Debug)]
 struct SettingError {
     span: Range<usize>,
     text: String,
@@ -121,23 +133,21 @@ fn options(command: &Command) -> Vec<&clap::Arg> {
     serve.get_arguments().filter(is_setting).collect()
 }
 
-/// Formats an error with its file name, its source line, and carets under `span`.
-fn render_error(file: &str, text: &str, span: &Range<usize>, what: &str) -> String {
-    let start = text[..span.start.min(text.len())].rfind('\n').map_or(0, |end| end + 1);
-    let number = text[..start].matches('\n').count() + 1;
-    let line = text[start..].lines().next().unwrap_or_default();
-    let before = text[start..span.start.min(text.len())].chars().count();
-    let marked = text.get(span.clone()).map_or(1, |marked| marked.lines().next().unwrap_or_default().chars().count());
-    let mut rendered = format!("{file}:{number}: {what}\n");
-    let _ = write!(
-        rendered,
-        "  {number} | {line}\n  {:width$} | {:before$}{}",
-        "",
-        "",
-        "^".repeat(marked.max(1)),
-        width = number.to_string().len()
-    );
-    rendered
+impl fmt::Display for InvalidSettings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { file, text, error } = self;
+        let span = &error.span;
+        let start = text[..span.start.min(text.len())].rfind('\n').map_or(0, |end| end + 1);
+        let number = text[..start].matches('\n').count() + 1;
+        let line = text[start..].lines().next().unwrap_or_default();
+        let before = text[start..span.start.min(text.len())].chars().count();
+        let marked =
+            text.get(span.clone()).map_or(1, |marked| marked.lines().next().unwrap_or_default().chars().count());
+        let width = number.to_string().len();
+        writeln!(f, "{file}:{number}: {}", error.text)?;
+        writeln!(f, "  {number} | {line}")?;
+        write!(f, "  {:width$} | {:before$}{}", "", "", "^".repeat(marked.max(1)))
+    }
 }
 
 /// Returns the JSON schema of the configuration file, for editors.
@@ -167,8 +177,12 @@ mod tests {
     use super::*;
     use crate::Cli;
 
-    fn parse_settings(text: &str) -> Result<Vec<String>, String> {
-        let settings = read(&Cli::command(), text).map_err(|it| render_error("w.toml", text, &it.span, &it.text))?;
+    fn parse_settings(text: &str) -> Result<Vec<String>, InvalidSettings> {
+        let settings = read(&Cli::command(), text).map_err(|error| InvalidSettings {
+            file: "w.toml".to_owned(),
+            text: text.to_owned(),
+            error,
+        })?;
         Ok(settings.into_iter().flat_map(|(_, arguments)| arguments).collect())
     }
 
@@ -185,7 +199,7 @@ mod tests {
 
     #[test]
     fn errors_point_to_their_line() {
-        let wrong = |text: &str| parse_settings(text).expect_err(text);
+        let wrong = |text: &str| parse_settings(text).expect_err(text).to_string();
         let unknown = wrong("node = \"n1\"\nlisen = \"a:1\"\n");
         assert!(
             unknown.starts_with("w.toml:2: there is no setting `lisen`") && unknown.ends_with("| ^^^^^"),

@@ -164,7 +164,7 @@ def check_paused(cluster):
     process = cluster.process["n3"]
     process.send_signal(signal.SIGSTOP)
     try:
-        until("the queue to be given up", lambda: "n3 is silent: the queues that live there" in "".join(
+        until("the queue to be given up", lambda: "n3 is unreachable: its transient queues" in "".join(
             cluster.plain_log(node) for node in ("n1", "n2")))
     finally:
         process.send_signal(signal.SIGCONT)
@@ -599,7 +599,7 @@ def check_farewell(cluster):
     thread.join()
     assert ends == [320]
     log = cluster.plain_log("n2")
-    handed_over = log.index("leads queue 'farewell' in vhost '/' no longer")
+    handed_over = log.index("no longer leads queue 'farewell' in vhost '/'")
     assert handed_over < log.index("CONNECTION_FORCED", log.index("stopping on SIGTERM"))
     connection = cluster.connect("n1")
     kept = connection.channel().queue_delete("farewell").method.message_count

@@ -81,7 +81,7 @@ def connections(cluster):
     for node in NODES:
         if cluster.process[node].poll() is not None:
             raise Failed(f"{node} ended")
-        if "turned away" not in cluster.plain_log(node):
+        if "connections is reached" not in cluster.plain_log(node):
             raise Failed(f"{node} turned nobody away: nothing was shown")
         wait_for(lambda: cluster.lets_in(node), 15, f"{node} takes no clients any more")
     kept = channel.queue_declare(QUEUE, passive=True).method.message_count

@@ -50,7 +50,7 @@ def check_default_limit(cluster):
         channel.queue_declare(name, durable=True, arguments=arguments)
         assert deliveries(channel, name) == expected, name
     assert got(channel, "buried") == b"poison"
-    assert "queue 'usual' in vhost '/' gave up a message" in cluster.plain_log("n1")
+    assert "queue 'usual' in vhost '/' dropped or dead-lettered a message" in cluster.plain_log("n1")
     for step in (cluster.kill, cluster.start, cluster.wait_ready):
         for node in NODES:
             step(node)

@@ -15,7 +15,7 @@ use super::{
     channel::Channel,
     connection::Peer,
     error::{AmqpError, ReplyCode},
-    handshake::Authenticator,
+    handshake::{Authenticator, VhostRefusal},
 };
 use crate::{
     platform::Platform,
@@ -104,15 +104,15 @@ impl<P: Platform> Server<P> {
     /// Checks that the virtual host exists and that the user may access it.
     ///
     /// # Errors
-    /// Returns RabbitMQ's error text if either check fails.
-    pub(super) async fn check_vhost_access(&self, user: &str, vhost: &str) -> Result<(), String> {
+    /// Fails if either check fails.
+    pub(super) async fn check_vhost_access(&self, user: &str, vhost: &str) -> Result<(), VhostRefusal> {
         if !self.cluster.has_vhost(vhost).await {
-            return Err(format!("vhost {vhost} not found"));
+            return Err(VhostRefusal::NotFound { vhost: vhost.to_owned() });
         }
         if !self.cluster.meta().access().may_enter(user, vhost) {
             self.refresh_metadata().await;
             if !self.cluster.meta().access().may_enter(user, vhost) {
-                return Err(format!("access to vhost '{vhost}' refused for user '{user}'"));
+                return Err(VhostRefusal::NoPermission { vhost: vhost.to_owned(), user: user.to_owned() });
             }
         }
         Ok(())
@@ -168,7 +168,7 @@ impl<P: Platform> Authenticator for ClientOrigin<'_, P> {
         is_user
     }
 
-    async fn check_vhost_access(&self, user: &str, vhost: &str) -> Result<(), String> {
+    async fn check_vhost_access(&self, user: &str, vhost: &str) -> Result<(), VhostRefusal> {
         self.server.check_vhost_access(user, vhost).await
     }
 }

@@ -94,7 +94,8 @@ impl Addressing {
         let published = self.parsed();
         let headers = published.as_ref().and_then(|properties| properties.headers().as_ref());
         let bcc = headers.and_then(|headers| headers.inner().get(BCC_HEADER));
-        let (Some(bcc), Ok(properties)) = (bcc, codec::decode_properties(visible)) else { return visible.clone() };
+        let Some(bcc) = bcc else { return visible.clone() };
+        let Ok(properties) = codec::decode_properties(visible) else { return visible.clone() };
         let mut headers = properties.headers().clone().unwrap_or_default();
         headers.insert(BCC_HEADER.into(), bcc.clone());
         codec::encode_properties(&properties.with_headers(headers))
@@ -121,7 +122,8 @@ impl Addressing {
 /// Returns stored properties without the headers that are hidden from consumers.
 pub(super) fn without_hidden_headers(stored: Bytes) -> Bytes {
     // Search for the length-prefixed header names first. Most messages have neither header and need no parsing.
-    if stored.windows(4).any(|bytes| bytes == b"\x03BCC" || bytes == b"\x14x-w")
+    let may_have_hidden_header = stored.windows(4).any(|bytes| bytes == b"\x03BCC" || bytes == b"\x14x-w");
+    if may_have_hidden_header
         && let Ok(properties) = codec::decode_properties(&stored)
         && let Some(headers) = properties.headers()
         && (headers.contains_key(BCC_HEADER) || headers.contains_key(REPUBLISHED))

@@ -232,8 +232,9 @@ impl<P: Platform> Channel<P> {
             let mut idle = true;
             self.extra_copies = 0;
             for taken in 0..BATCH {
-                if self.backlogged.is_some() || !self.context.outgoing.has_space() || taken + self.extra_copies >= BATCH
-                {
+                let is_paused = self.backlogged.is_some() || !self.context.outgoing.has_space();
+                let is_batch_full = taken + self.extra_copies >= BATCH;
+                if is_paused || is_batch_full {
                     break;
                 }
                 let Some((barrier, request)) = self.next_request() else { break };

@@ -282,7 +282,9 @@ impl<P: Platform> Channel<P> {
         }
         let acks = consumer.acks;
         let consumer_tag = short_string(&consumer.tag);
-        if acks == Acks::Manual && (!self.has_shared_credit() || self.sharing.overtakes(group, delivery.number)) {
+        let exceeds_shared_prefetch =
+            acks == Acks::Manual && (!self.has_shared_credit() || self.sharing.overtakes(group, delivery.number));
+        if exceeds_shared_prefetch {
             self.decline(group, id, delivery);
             return;
         }
@@ -315,7 +317,9 @@ impl<P: Platform> Channel<P> {
         let held = self.unacked.consumed_by(id);
         let headroom = self.context.server.config.window;
         let fits = held + headroom / 2 <= consumer.window && consumer.window <= held + 4 * headroom;
-        if fits || effective_prefetch(consumer.prefetch, self.prefetch_shared).is_some() || consumer.cancelling {
+        let needs_window =
+            effective_prefetch(consumer.prefetch, self.prefetch_shared).is_none() && !consumer.cancelling;
+        if fits || !needs_window {
             return;
         }
         consumer.window = held + headroom;
@@ -349,7 +353,7 @@ impl<P: Platform> Channel<P> {
                 consumer.credit = Credit::Withheld;
                 let cluster = &self.context.server.cluster;
                 let shared = self.prefetch_shared;
-                restore_credit(cluster, self.context.id, (id, &mut consumer), shared, &self.unacked);
+                restore_credit(cluster, self.context.id, id, &mut consumer, shared, &self.unacked);
             }
             self.consumers.insert(id, consumer);
         }
@@ -361,7 +365,7 @@ impl<P: Platform> Channel<P> {
             if consumer.credit != Credit::Full && !consumer.cancelling {
                 let cluster = &self.context.server.cluster;
                 let shared = self.prefetch_shared;
-                restore_credit(cluster, self.context.id, (*id, consumer), shared, &self.unacked);
+                restore_credit(cluster, self.context.id, *id, consumer, shared, &self.unacked);
             }
         }
     }
@@ -461,7 +465,8 @@ pub(super) fn attach_operation(channel: u64, id: u64, consumer: &Consumer, prefe
 fn restore_credit<P: Platform>(
     cluster: &Cluster<P>,
     channel: u64,
-    (id, consumer): (u64, &mut Consumer),
+    id: u64,
+    consumer: &mut Consumer,
     shared: u16,
     unacked: &Unacked,
 ) {

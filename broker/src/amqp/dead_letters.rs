@@ -166,10 +166,10 @@ impl<P: Platform> Forwarder<'_, P> {
             let fits = cluster.try_reserve_copies(&targets, bytes);
             let fanout = cluster.fanout(&targets, bytes);
             for target in targets {
-                if !fits && !target.is_transient()
-                    || cluster.must_shrink_first(target)
-                    || cluster.is_out_of_memory(target)
-                {
+                let lacks_reservation = !fits && !target.is_transient();
+                let must_pause =
+                    lacks_reservation || cluster.must_shrink_first(target) || cluster.is_out_of_memory(target);
+                if must_pause {
                     self.progress.pause(target, cluster.platform().now());
                 }
                 self.progress.route(letter.number, target, || {

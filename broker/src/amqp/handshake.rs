@@ -86,7 +86,16 @@ pub(super) trait Authenticator {
     ///
     /// # Errors
     /// Returns the reason if access is refused.
-    async fn check_vhost_access(&self, user: &str, vhost: &str) -> Result<(), String>;
+    async fn check_vhost_access(&self, user: &str, vhost: &str) -> Result<(), VhostRefusal>;
+}
+
+/// The reason why a user cannot open a virtual host. The texts are RabbitMQ's.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum VhostRefusal {
+    #[error("vhost {vhost} not found")]
+    NotFound { vhost: String },
+    #[error("access to vhost '{vhost}' refused for user '{user}'")]
+    NoPermission { vhost: String, user: String },
 }
 
 /// Performs the server side of the handshake.
@@ -137,9 +146,9 @@ pub(super) async fn accept<P: Platform>(
         other => return Err(unexpected_method("connection.open", other).into()),
     };
     let vhost: Rc<str> = open.virtual_host.as_str().into();
-    if let Err(text) = authenticator.check_vhost_access(&user, &vhost).await {
+    if let Err(refusal) = authenticator.check_vhost_access(&user, &vhost).await {
         let open = AMQPClass::Connection(connection::AMQPMethod::Open(open));
-        return Err(AmqpError::new(ReplyCode::NotAllowed, text).caused_by(&open).into());
+        return Err(AmqpError::new(ReplyCode::NotAllowed, refusal.to_string()).caused_by(&open).into());
     }
     send(output, connection::AMQPMethod::OpenOk(connection::OpenOk {})).await?;
     Ok(Negotiated {

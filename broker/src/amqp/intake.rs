@@ -102,7 +102,8 @@ impl Intake {
     pub(super) fn check_unfinished(&self) -> Result<Option<Pause>, AmqpError> {
         let IntakeLimits { unfinished, waiting, turns_from_bytes, exempt_bytes, .. } = &self.limits;
         let needs_turn = unfinished.used() > *turns_from_bytes && self.bodies.used() > *exempt_bytes as u64;
-        if needs_turn && self.had_turn && unfinished.is_exceeded() {
+        let is_over_limit = self.had_turn && unfinished.is_exceeded();
+        if needs_turn && is_over_limit {
             let text = format!(
                 "unfinished messages exceed this node's limit of {} bytes: send fewer large \
                  messages at once, or raise --memory",

@@ -235,9 +235,7 @@ impl<P: Platform> Server<P> {
         let Some(permit) = permit else {
             if !was_full {
                 let limit = self.connection_slots.max;
-                tracing::warn!(
-                    "{peer} and further clients are turned away: the limit of {limit} connections is reached"
-                );
+                tracing::warn!("refusing {peer} and further clients: the limit of {limit} connections is reached");
             }
             return;
         };

@@ -218,7 +218,9 @@ impl Outgoing {
             let writes = shared.writes.get();
             platform.sleep(STALL_TIMEOUT).await;
             let bytes = self.pending_bytes();
-            if shared.writes.get() == writes && bytes as u64 > GUARANTEED_BYTES && shared.budget.starves_others() {
+            let is_stalled = shared.writes.get() == writes;
+            let starves_others = bytes as u64 > GUARANTEED_BYTES && shared.budget.starves_others();
+            if is_stalled && starves_others {
                 tracing::warn!(
                     "closing a connection that has not read {bytes} bytes for {} s while other consumers wait for \
                      memory: set a prefetch limit in its client, or raise --memory",

@@ -83,7 +83,8 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Returns the request to handle now. Occasionally swaps two consecutive publishes.
-    pub(super) fn sometimes_swap_with_next(&self, first: (u64, Request)) -> (u64, Request) {
+    pub(super) fn sometimes_swap_with_next(&self, barrier: u64, request: Request) -> (u64, Request) {
+        let first = (barrier, request);
         if !self.cluster().platform().random().is_multiple_of(50) {
             return first;
         }

@@ -179,7 +179,9 @@ impl<P: Platform> Channel<P> {
             let channel = self.context.id;
             let delay = addressing.delay.filter(|_| self.cluster().is_waiting_queue(group));
             let delay = planted!(self, delay, DelayIgnored => delay.map(|_| 0));
-            if delay.is_some() || !addressing.copies.is_empty() && self.dead_letters_by_original_keys(group) {
+            let is_routed_again =
+                delay.is_some() || (!addressing.copies.is_empty() && self.dead_letters_by_original_keys(group));
+            if is_routed_again {
                 let properties = || addressing.restore_bcc(&message.properties);
                 message.properties = with_bcc.get_or_insert_with(properties).clone();
             }
@@ -309,11 +311,9 @@ impl<P: Platform> Channel<P> {
         for group in groups.clone() {
             // Probe with an empty settle. `Operation::Count` would count as a use and keep the queue from expiring.
             let probe = Operation::Settle { channel: self.context.id, messages: Vec::new(), settle: Settle::Ack };
-            if self.cluster().is_remote(group)
-                && !self.cluster().is_unreachable(group)
-                && self.execute(group, probe).await.is_err()
-                && self.deleted.contains(&group)
-            {
+            let can_probe = self.cluster().is_remote(group) && !self.cluster().is_unreachable(group);
+            let is_gone = can_probe && self.execute(group, probe).await.is_err() && self.deleted.contains(&group);
+            if is_gone {
                 groups.retain(|other| *other != group);
             }
         }
@@ -369,8 +369,8 @@ impl<P: Platform> Channel<P> {
 
     /// Takes the next request from the inbox.
     pub(super) fn next_request(&self) -> Option<(u64, Request)> {
-        let first = self.context.inbox.pop()?;
-        Some(planted!(self, first, RequestsSwapped => self.sometimes_swap_with_next(first)))
+        let (barrier, request) = self.context.inbox.pop()?;
+        Some(planted!(self, (barrier, request), RequestsSwapped => self.sometimes_swap_with_next(barrier, request)))
     }
 
     fn return_unroutable(&self, publish: &Publish, content: &Content) {

@@ -36,7 +36,10 @@ impl<P: Platform> Cluster<P> {
             spec = spec.with_quorum_defaults();
         }
         match delivery_limit.filter(|_| self.supports(level::DEFAULT_LIMIT)) {
-            Some(limit) => spec.with_default_limit(limit, self.meta().policies(), split(name)),
+            Some(limit) => {
+                let (vhost, name) = split(name);
+                spec.with_default_limit(limit, self.meta().policies(), vhost, name)
+            }
             None => spec,
         }
     }

@@ -147,7 +147,9 @@ impl<P: Platform> Cluster<P> {
     /// Waits until `budget` admits a message of `bytes`, then fetches the message from its queue or from disk.
     async fn load(self, mut queued: Queued, bytes: usize, budget: Rc<Budget>) -> Option<ChannelEvent> {
         budget.admission(bytes).await;
-        if let (ChannelEvent::Deliver { group, delivery, .. }, Some(_)) = (&mut queued.event, queued.detached_bytes) {
+        if queued.detached_bytes.is_some()
+            && let ChannelEvent::Deliver { group, delivery, .. } = &mut queued.event
+        {
             (delivery.message, delivery.paged) =
                 self.inner.queues.borrow().get(group)?.state.held_message(delivery.number)?;
         }

@@ -40,7 +40,8 @@ impl<P: Platform> Inner<P> {
     /// references the pages.
     fn page_out(&self, group: GroupId) {
         let mut queues = self.queues.borrow_mut();
-        let (Some(queue), Some(pages)) = (queues.get_mut(&group), self.pages.get()) else { return };
+        let Some(queue) = queues.get_mut(&group) else { return };
+        let Some(pages) = self.pages.get() else { return };
         let threshold = match self.resources.is_short_of_memory() {
             _ if self.platform.chance(Chaos::PagedEarly) => 0,
             true => 0,

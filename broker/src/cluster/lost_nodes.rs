@@ -56,7 +56,8 @@ impl<P: Platform> Inner<P> {
                     {},
                     OnlyConsumersLost if !queue.state.consumers().any(|key| key.channel.session == lost) => continue
                 );
-                if silent(lost.node) && queue.state.holds_for(lost) && !queue.pending.contains(is_give_up) {
+                let must_requeue = silent(lost.node) && queue.state.holds_for(lost);
+                if must_requeue && !queue.pending.contains(is_give_up) {
                     if logged.insert(lost.node) {
                         tracing::info!("{} is unreachable: requeuing the unacked messages of its clients", lost.node);
                     }
@@ -84,7 +85,7 @@ impl<P: Platform> Inner<P> {
         for lost in lost {
             let give_up = MetaOperation::GiveUp { lost };
             if !meta.pending.contains(|operation| *operation == give_up) {
-                tracing::info!("{} is silent: the queues that live there are gone", lost.node);
+                tracing::info!("{} is unreachable: its transient queues are deleted", lost.node);
                 meta.pending.push(give_up, OPERATION_BYTES);
                 self.flush();
             }

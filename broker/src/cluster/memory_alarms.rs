@@ -24,7 +24,7 @@ impl<P: Platform> Inner<P> {
         if !is_raised {
             alarms.remove(&node);
         } else if alarms.insert(node) {
-            tracing::warn!("non-durable queues fill the memory of {node}: publishers to them have to wait");
+            tracing::warn!("non-durable queues fill the memory of {node}: their publishers are blocked");
         }
     }
 }

@@ -30,11 +30,12 @@ fn name(prefix: &str, Session { node, incarnation }: Session, number: u32, separ
 fn parse(name: &str) -> Option<(Session, GroupId)> {
     let place = name.strip_prefix(GENERATED_PREFIX).or_else(|| name.strip_prefix(REPLY_TO_PREFIX))?;
     let mut numbers = place.split(['-', '.']).map(|digits| u64::from_str_radix(digits, 16));
-    let (Some(Ok(node)), Some(Ok(incarnation)), Some(Ok(number)), None) =
-        (numbers.next(), numbers.next(), numbers.next(), numbers.next())
-    else {
+    let node = numbers.next()?.ok()?;
+    let incarnation = numbers.next()?.ok()?;
+    let number = numbers.next()?.ok()?;
+    if numbers.next().is_some() {
         return None;
-    };
+    }
     let session = Session { node: NodeId(node), incarnation };
     Some((session, GroupId::transient(session, u32::try_from(number).ok()?)))
 }

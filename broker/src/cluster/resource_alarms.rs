@@ -297,7 +297,8 @@ impl<P: Platform> Cluster<P> {
             for interval in 1.. {
                 inner.platform.sleep(DISK_INTERVAL).await;
                 let low = inner.resources.disk_is_low.get();
-                if low || interval % PAGE_COMPACTION_INTERVALS == 0 || inner.platform.chance(Chaos::PagedEarly) {
+                let is_due = low || interval % PAGE_COMPACTION_INTERVALS == 0;
+                if is_due || inner.platform.chance(Chaos::PagedEarly) {
                     inner.compact_page_files().await;
                 }
             }
@@ -347,11 +348,11 @@ impl<P: Platform> Inner<P> {
         if self.resources.disk_is_low.replace(low) != low {
             match low {
                 true => tracing::warn!(
-                    "the disk has {} MB left, and needs {}: publishers have to wait",
+                    "the disk has {} MB left, and needs {} MB: publishers are blocked",
                     left >> 20,
                     disk_min.max(room.declined_bytes() + headroom) >> 20
                 ),
-                false => tracing::info!("the disk has room again"),
+                false => tracing::info!("the disk has enough free space again"),
             }
             self.applied.notify_waiters();
         }
@@ -381,8 +382,8 @@ impl<P: Platform> Inner<P> {
         let low = self.links.nodes_with_low_disks();
         if self.resources.peer_disk_is_low.replace(!low.is_empty()) == low.is_empty() {
             match low.first() {
-                Some(node) => tracing::warn!("the disk of {node} is nearly full: publishers have to wait"),
-                None => tracing::info!("the other nodes' disks have room again"),
+                Some(node) => tracing::warn!("the disk of {node} is nearly full: publishers are blocked"),
+                None => tracing::info!("the other nodes' disks have enough free space again"),
             }
             self.applied.notify_waiters();
         }

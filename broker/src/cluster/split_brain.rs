@@ -17,9 +17,10 @@ impl<P: Platform> Inner<P> {
             self.split_brain_ticks.set(ALARM_TICKS);
             if left == 0 {
                 tracing::warn!(
-                    "{node} belongs to an older cluster of the same founders, so publishers have to wait. To return \
-                     to it, consume what is here, stop the founders, empty their data folders and start them with \
-                     --rejoin. To keep this cluster instead, stop the members of the older one"
+                    "{node} belongs to an older cluster of the same founders, so publishers are blocked. To return \
+                     to the older cluster, consume the messages in this one, stop the founders, empty their data \
+                     folders and start them with --rejoin. To keep this cluster instead, stop the members of the older \
+                     one"
                 );
             }
         } else if left > 0 {

@@ -29,7 +29,8 @@ impl<P: Platform> Inner<P> {
         self.queues.borrow_mut().activate_due(now);
         for (&group, queue) in self.queues.borrow_mut().active_mut() {
             planted!(self.platform, {}, DueUnwatched if queue.state.rules().is_delay_queue() => continue);
-            if due(&queue.state) && self.leads(group) && !queue.pending.contains(|it| *it == Operation::Tick) {
+            let needs_tick = due(&queue.state) && self.leads(group);
+            if needs_tick && !queue.pending.contains(|it| *it == Operation::Tick) {
                 queue.pending.push(Operation::Tick, OPERATION_BYTES);
                 found = true;
             }

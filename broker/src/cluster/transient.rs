@@ -385,7 +385,9 @@ impl<P: Platform> Inner<P> {
             self.channels.borrow_mut().record_use(channel, group);
         }
         let submitted = self.submit_transient(group, operation);
-        if let (None, Some(channel)) = (submitted, channel) {
+        if submitted.is_none()
+            && let Some(channel) = channel
+        {
             self.channels.borrow().send(channel, ChannelEvent::QueueDeleted { group });
         }
         submitted.unwrap_or(0)

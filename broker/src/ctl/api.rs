@@ -9,7 +9,7 @@ use warren::{
     platform::real::RealAdminTransport,
 };
 
-use super::table::printable;
+use super::CtlError;
 
 pub(super) struct ApiClient<'a> {
     pub(super) transport: &'a RealAdminTransport,
@@ -17,13 +17,29 @@ pub(super) struct ApiClient<'a> {
     pub(super) timeout: Duration,
 }
 
+pub(super) struct Response {
+    pub(super) status: u16,
+    /// Null if the body is empty or is not JSON.
+    pub(super) body: Json,
+}
+
+impl Response {
+    /// Returns the error for a response whose status is not a success.
+    pub(super) fn to_error(&self) -> CtlError {
+        match self.body["reason"].as_str() {
+            Some(reason) => CtlError::Refused { reason: reason.to_owned() },
+            None => CtlError::Status(self.status),
+        }
+    }
+}
+
 impl ApiClient<'_> {
-    pub(super) async fn get(&self, path: &str) -> Result<Json, String> {
+    pub(super) async fn get(&self, path: &str) -> Result<Json, CtlError> {
         self.call("GET", path, None).await
     }
 
     /// Polls the node until it accepts clients or the timeout expires.
-    pub(super) async fn await_startup(&self) -> Result<Json, String> {
+    pub(super) async fn await_startup(&self) -> Result<Json, CtlError> {
         let deadline = self.transport.now() + self.timeout;
         loop {
             let ready = self.get("/health/ready").await;
@@ -37,13 +53,13 @@ impl ApiClient<'_> {
     /// Sends a request and returns the JSON response body, or null if the body is empty.
     ///
     /// # Errors
-    /// Returns a message if no node responds or the status is not 2xx.
-    pub(super) async fn call(&self, method: &str, path: &str, body: Option<&Json>) -> Result<Json, String> {
-        let (status, response) = self.request(method, path, body).await?;
-        match status {
-            200..300 => Ok(response),
-            404 => Err(format!("there is no '{}'", printable(&resource_name(path)))),
-            _ => Err(reason(status, &response)),
+    /// Fails if no node responds or the status is not 2xx.
+    pub(super) async fn call(&self, method: &str, path: &str, body: Option<&Json>) -> Result<Json, CtlError> {
+        let response = self.request(method, path, body).await?;
+        match response.status {
+            200..300 => Ok(response.body),
+            404 => Err(CtlError::NotFound(resource_name(path))),
+            _ => Err(response.to_error()),
         }
     }
 
@@ -51,20 +67,16 @@ impl ApiClient<'_> {
     ///
     /// # Errors
     /// Fails if no node responds.
-    pub(super) async fn request(&self, method: &str, path: &str, body: Option<&Json>) -> Result<(u16, Json), String> {
+    pub(super) async fn request(&self, method: &str, path: &str, body: Option<&Json>) -> Result<Response, CtlError> {
         let body = body.map_or_else(Vec::new, |body| body.to_string().into_bytes());
         let request = Request::Api { method: method.to_owned(), path: path.to_owned(), body };
-        match operator::send_request(self.transport, self.cluster, &request, self.timeout).await {
-            Ok(Reply::Api(status, body)) => Ok((status, serde_json::from_slice(&body).unwrap_or_default())),
-            Ok(other) => Err(format!("unexpected reply from the cluster: {other:?}")),
-            Err(error) => Err(error.to_string()),
+        match operator::send_request(self.transport, self.cluster, &request, self.timeout).await? {
+            Reply::Api(status, body) => {
+                Ok(Response { status, body: serde_json::from_slice(&body).unwrap_or_default() })
+            }
+            other => Err(CtlError::UnexpectedReply(Box::new(other))),
         }
     }
-}
-
-/// Returns the `reason` of an error response, or else its status code.
-pub(super) fn reason(status: u16, response: &Json) -> String {
-    response["reason"].as_str().map_or_else(|| format!("status {status}"), str::to_owned)
 }
 
 /// Returns the decoded name of the resource that an API path refers to.

@@ -9,12 +9,14 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value as Json, json};
 
 use super::{
+    CtlError,
     api::{ApiClient, path},
     connections,
     import::import,
     status::{members, nodes, problem_report},
     table::{ListFormat, format_list, select_columns, unknown_column_warning},
 };
+use crate::operator_files::write_text;
 
 #[derive(Subcommand)]
 pub(super) enum ApiCommand {
@@ -195,129 +197,117 @@ pub(super) enum AppliesTo {
 }
 
 impl ApiCommand {
-    /// Runs the command. Returns the text to print and whether to exit with success.
-    pub(super) async fn run(
-        self,
-        api: &ApiClient<'_>,
-        vhost: &str,
-        form: ListFormat,
-    ) -> Result<(String, bool), String> {
+    /// Runs the command. Returns the text to print.
+    pub(super) async fn run(self, api: &ApiClient<'_>, vhost: &str, form: ListFormat) -> Result<String, CtlError> {
         let list_path = |kind: &str| path(&[kind, vhost]);
         let in_vhost = |kind: &str, name: &str| path(&[kind, vhost, name]);
         let named = |kind: &str, name: &str| path(&[kind, name]);
-        let done = |_| Ok((String::new(), true));
+        let no_output = |_| String::new();
         match self {
-            Self::Status => Ok((format!("{}\n{}", problem_report(api, true).await?.0, nodes(api).await?), true)),
-            Self::Check => problem_report(api, false).await,
-            Self::Ping => api.get("/api/whoami").await.and_then(done),
-            Self::AwaitStartup => api.await_startup().await.and_then(done),
-            Self::QuorumStatus { queue } => Ok((members(&api.get(&in_vhost("queues", &queue)).await?), true)),
-            Self::CheckIfNodeIsQuorumCritical => {
-                api.get("/api/health/checks/node-is-quorum-critical").await.and_then(done)
+            Self::Status => Ok(format!("{}\n{}", problem_report(api, true).await?.text, nodes(api).await?)),
+            Self::Check => {
+                let report = problem_report(api, false).await?;
+                if report.is_healthy { Ok(report.text) } else { Err(CtlError::Unhealthy { report: report.text }) }
             }
-            Self::Rebalance { .. } => api.call("POST", "/api/rebalance/queues", None).await.and_then(done),
+            Self::Ping => api.get("/api/whoami").await.map(no_output),
+            Self::AwaitStartup => api.await_startup().await.map(no_output),
+            Self::QuorumStatus { queue } => Ok(members(&api.get(&in_vhost("queues", &queue)).await?)),
+            Self::CheckIfNodeIsQuorumCritical => {
+                api.get("/api/health/checks/node-is-quorum-critical").await.map(no_output)
+            }
+            Self::Rebalance { .. } => api.call("POST", "/api/rebalance/queues", None).await.map(no_output),
             Self::ListQueues(queues) => queues.list(api, form, &list_path("queues")).await,
-            Self::ListExchanges(columns) => columns.list((api, form), list_path("exchanges"), &["name", "type"]).await,
+            Self::ListExchanges(columns) => columns.list(api, form, list_path("exchanges"), &["name", "type"]).await,
             Self::ListBindings(columns) => {
                 let default_columns = ["source", "destination_type", "destination", "routing_key", "arguments"];
-                columns.list((api, form), list_path("bindings"), &default_columns).await
+                columns.list(api, form, list_path("bindings"), &default_columns).await
             }
             Self::ListConsumers(columns) => {
                 let default_columns =
                     ["queue.name", "channel_details.name", "consumer_tag", "ack_required", "prefetch_count"];
-                columns.list((api, form), list_path("consumers"), &default_columns).await
+                columns.list(api, form, list_path("consumers"), &default_columns).await
             }
             Self::ListConnections(columns) => {
                 columns
-                    .list((api, form), path(&["connections"]), &["name", "user", "vhost", "node", "channels", "state"])
+                    .list(api, form, path(&["connections"]), &["name", "user", "vhost", "node", "channels", "state"])
                     .await
             }
             Self::ListChannels(columns) => {
                 let default_columns = ["name", "user", "consumer_count", "messages_unacknowledged", "prefetch_count"];
-                columns.list((api, form), path(&["channels"]), &default_columns).await
+                columns.list(api, form, path(&["channels"]), &default_columns).await
             }
-            Self::ListUsers(columns) => columns.list((api, form), path(&["users"]), &["name", "tags"]).await,
+            Self::ListUsers(columns) => columns.list(api, form, path(&["users"]), &["name", "tags"]).await,
             Self::ListPermissions(columns) => {
                 let default_columns = ["user", "configure", "write", "read"];
-                columns.list((api, form), path(&["vhosts", vhost, "permissions"]), &default_columns).await
+                columns.list(api, form, path(&["vhosts", vhost, "permissions"]), &default_columns).await
             }
             Self::ListUserPermissions { user } => {
                 let rows = api.get(&path(&["users", &user, "permissions"])).await?;
                 let rows = rows.as_array().map_or(&[][..], Vec::as_slice);
-                Ok((format_list(rows, &["vhost", "configure", "write", "read"], form), true))
+                Ok(format_list(rows, &["vhost", "configure", "write", "read"], form))
             }
             Self::ListPolicies(columns) => {
                 columns
-                    .list(
-                        (api, form),
-                        list_path("policies"),
-                        &["name", "pattern", "apply-to", "definition", "priority"],
-                    )
+                    .list(api, form, list_path("policies"), &["name", "pattern", "apply-to", "definition", "priority"])
                     .await
             }
-            Self::ListVhosts(columns) => columns.list((api, form), path(&["vhosts"]), &["name", "messages"]).await,
+            Self::ListVhosts(columns) => columns.list(api, form, path(&["vhosts"]), &["name", "messages"]).await,
             Self::PurgeQueue { queue } => {
-                api.call("DELETE", &path(&["queues", vhost, &queue, "contents"]), None).await.and_then(done)
+                api.call("DELETE", &path(&["queues", vhost, &queue, "contents"]), None).await.map(no_output)
             }
             Self::DeleteQueue { queue, if_empty, if_unused } => {
                 let conditions = format!("?if-empty={if_empty}&if-unused={if_unused}");
-                api.call("DELETE", &(in_vhost("queues", &queue) + &conditions), None).await.and_then(done)
+                api.call("DELETE", &(in_vhost("queues", &queue) + &conditions), None).await.map(no_output)
             }
             Self::AddUser(login) => {
                 if api.get(&named("users", &login.user)).await.is_ok() {
-                    return Err(format!(
-                        "user '{}' already exists: use change-password to set a new password",
-                        login.user
-                    ));
+                    return Err(CtlError::UserExists(login.user));
                 }
-                let (user, password) = login.read()?;
+                let password = login.read_password()?;
                 let body = json!({"password": password, "tags": []});
-                api.call("PUT", &named("users", &user), Some(&body)).await.and_then(done)
+                api.call("PUT", &named("users", &login.user), Some(&body)).await.map(no_output)
             }
             Self::ChangePassword(login) => {
                 let known = api.get(&named("users", &login.user)).await?;
-                let (user, password) = login.read()?;
+                let password = login.read_password()?;
                 let body = json!({"password": password, "tags": known["tags"]});
-                api.call("PUT", &named("users", &user), Some(&body)).await.and_then(done)
+                api.call("PUT", &named("users", &login.user), Some(&body)).await.map(no_output)
             }
             Self::AuthenticateUser(login) => {
-                let (user, password) = login.read()?;
+                let password = login.read_password()?;
                 let body = json!({"password": password});
-                api.call("POST", &path(&["users", &user, "authenticate"]), Some(&body)).await.and_then(done)
+                api.call("POST", &path(&["users", &login.user, "authenticate"]), Some(&body)).await.map(no_output)
             }
-            Self::DeleteUser { user } => api.call("DELETE", &named("users", &user), None).await.and_then(done),
+            Self::DeleteUser { user } => api.call("DELETE", &named("users", &user), None).await.map(no_output),
             Self::SetUserTags { user, tags } => {
                 let mut known = api.get(&named("users", &user)).await?;
                 if known["password_hash"].is_null() {
-                    return Err(format!(
-                        "'{user}' is defined in a node's --users: run change-password first, then set the tags"
-                    ));
+                    return Err(CtlError::UserFromFile(user));
                 }
                 known["tags"] = tags.into();
-                api.call("PUT", &named("users", &user), Some(&known)).await.and_then(done)
+                api.call("PUT", &named("users", &user), Some(&known)).await.map(no_output)
             }
             Self::SetPermissions { user, configure, write, read } => {
                 let body = json!({"configure": configure, "write": write, "read": read});
-                api.call("PUT", &in_vhost("permissions", &user), Some(&body)).await.and_then(done)
+                api.call("PUT", &in_vhost("permissions", &user), Some(&body)).await.map(no_output)
             }
             Self::ClearPermissions { user } => {
-                api.call("DELETE", &in_vhost("permissions", &user), None).await.and_then(done)
+                api.call("DELETE", &in_vhost("permissions", &user), None).await.map(no_output)
             }
             Self::SetTopicPermissions { user, exchange, write, read } => {
                 let body = json!({"exchange": exchange, "write": write, "read": read});
-                api.call("PUT", &in_vhost("topic-permissions", &user), Some(&body)).await.and_then(done)
+                api.call("PUT", &in_vhost("topic-permissions", &user), Some(&body)).await.map(no_output)
             }
             Self::ClearTopicPermissions { user, exchange } => {
                 let parts = ["topic-permissions", vhost, &user].into_iter().chain(exchange.as_deref());
-                api.call("DELETE", &path(&parts.collect::<Vec<_>>()), None).await.and_then(done)
+                api.call("DELETE", &path(&parts.collect::<Vec<_>>()), None).await.map(no_output)
             }
             Self::ListTopicPermissions(columns) => {
                 let default_columns = ["user", "exchange", "write", "read"];
-                columns.list((api, form), path(&["vhosts", vhost, "topic-permissions"]), &default_columns).await
+                columns.list(api, form, path(&["vhosts", vhost, "topic-permissions"]), &default_columns).await
             }
             Self::SetPolicy { name, pattern, definition, priority, apply_to } => {
-                let definition: Json = serde_json::from_str(&definition)
-                    .map_err(|error| format!("the definition is not JSON: {error}"))?;
+                let definition: Json = serde_json::from_str(&definition).map_err(CtlError::PolicyNotJson)?;
                 let apply_to = match apply_to {
                     AppliesTo::Queues => "queues",
                     AppliesTo::QuorumQueues => "quorum_queues",
@@ -327,59 +317,60 @@ impl ApiCommand {
                 };
                 let body =
                     json!({"pattern": pattern, "definition": definition, "priority": priority, "apply-to": apply_to});
-                api.call("PUT", &in_vhost("policies", &name), Some(&body)).await.and_then(done)
+                api.call("PUT", &in_vhost("policies", &name), Some(&body)).await.map(no_output)
             }
-            Self::ClearPolicy { name } => api.call("DELETE", &in_vhost("policies", &name), None).await.and_then(done),
+            Self::ClearPolicy { name } => api.call("DELETE", &in_vhost("policies", &name), None).await.map(no_output),
             Self::AddVhost { name, default_queue_type } => {
                 let body = json!({"default_queue_type": default_queue_type});
-                api.call("PUT", &named("vhosts", &name), Some(&body)).await.and_then(done)
+                api.call("PUT", &named("vhosts", &name), Some(&body)).await.map(no_output)
             }
-            Self::DeleteVhost { name } => api.call("DELETE", &named("vhosts", &name), None).await.and_then(done),
+            Self::DeleteVhost { name } => api.call("DELETE", &named("vhosts", &name), None).await.map(no_output),
             Self::CloseConnection { name, reason } => {
-                connections::close(api, &name, reason.as_deref()).await.and_then(done)
+                connections::close(api, &name, reason.as_deref()).await.map(no_output)
             }
             Self::CloseAllConnections { reason } => {
                 connections::close_all(api, vhost, reason.as_deref()).await?;
-                done(Json::Null)
+                Ok(String::new())
             }
             Self::ExportDefinitions { file } => {
                 let text = format!("{:#}\n", api.get(&path(&["definitions"])).await?);
-                let Some(file) = file.filter(|file| file.as_os_str() != "-") else { return Ok((text, true)) };
-                crate::write(&file, &text)?;
-                done(Json::Null)
+                let Some(file) = file.filter(|file| file.as_os_str() != "-") else { return Ok(text) };
+                write_text(&file, &text)?;
+                Ok(String::new())
             }
             Self::ImportDefinitions { file, skip_unsupported } => {
-                import(api, &file, vhost, skip_unsupported).await.map(|()| (String::new(), true))
+                import(api, &file, vhost, skip_unsupported).await.map(|()| String::new())
             }
         }
     }
 }
 
 impl Queues {
-    async fn list(self, api: &ApiClient<'_>, format: ListFormat, list_path: &str) -> Result<(String, bool), String> {
+    async fn list(self, api: &ApiClient<'_>, format: ListFormat, list_path: &str) -> Result<String, CtlError> {
         let mut all = api.get(list_path).await?;
         let local_node = if self.local { api.get("/api/overview").await?["node"].take() } else { Json::Null };
         if let Some(queues) = all.as_array_mut() {
             queues.retain(|queue| {
                 let has_leader = queue["state"] == "running";
-                (!self.local || queue["node"] == local_node)
-                    && (!self.online || has_leader)
-                    && (!self.offline || !has_leader)
+                let is_on_wanted_node = !self.local || queue["node"] == local_node;
+                let is_in_wanted_state = if has_leader { !self.offline } else { !self.online };
+                is_on_wanted_node && is_in_wanted_state
             });
         }
         let default_columns = ["name", "messages", "consumers", "node", "state"];
-        Ok((self.columns.render(&all, format, &default_columns), true))
+        Ok(self.columns.render(&all, format, &default_columns))
     }
 }
 
 impl Columns {
     async fn list(
         self,
-        (api, format): (&ApiClient<'_>, ListFormat),
+        api: &ApiClient<'_>,
+        format: ListFormat,
         list_path: String,
         default_columns: &[&str],
-    ) -> Result<(String, bool), String> {
-        Ok((self.render(&api.get(&list_path).await?, format, default_columns), true))
+    ) -> Result<String, CtlError> {
+        Ok(self.render(&api.get(&list_path).await?, format, default_columns))
     }
 
     /// Formats the rows with the requested columns and output format.
@@ -402,17 +393,18 @@ impl Columns {
 }
 
 impl Login {
-    fn read(self) -> Result<(String, String), String> {
-        let password = match self.password {
-            Some(password) => password,
+    /// Returns the password from the command line, or else from standard input.
+    fn read_password(&self) -> Result<String, CtlError> {
+        let password = match &self.password {
+            Some(password) => password.clone(),
             None => {
                 let mut line = String::new();
                 // Read the password even if the prompt cannot be written.
                 write!(io::stderr(), "password: ").ok();
-                io::stdin().read_line(&mut line).map_err(|error| format!("cannot read the password: {error}"))?;
+                io::stdin().read_line(&mut line).map_err(CtlError::PasswordUnreadable)?;
                 line.trim_end_matches(['\r', '\n']).to_owned()
             }
         };
-        if password.is_empty() { Err("the password must not be empty".to_owned()) } else { Ok((self.user, password)) }
+        if password.is_empty() { Err(CtlError::EmptyPassword) } else { Ok(password) }
     }
 }

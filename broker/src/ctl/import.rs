@@ -5,7 +5,8 @@ use std::path::Path;
 use serde_json::{Value as Json, json};
 use warren::node::{Definitions, Inventory};
 
-use super::{api::ApiClient, table::printable};
+use super::{CtlError, api::ApiClient, table::printable};
+use crate::operator_files::{FileError, read_text};
 
 /// The size limit of a batch. A request must be small, because the node reads it before authenticating the sender.
 const BATCH_BYTES: usize = 32 << 10;
@@ -22,30 +23,28 @@ pub(super) async fn import(
     file: &Path,
     vhost: &str,
     skip_unsupported: bool,
-) -> Result<(), String> {
-    let in_file = |error: String| format!("{}: {error}", file.display());
-    let text = crate::read_text("definitions", file)?;
-    let mut definitions = Definitions::read_supported(text.as_bytes(), vhost).map_err(in_file)?;
+) -> Result<(), CtlError> {
+    let in_file = |error| FileError::Definitions { file: file.to_owned(), error };
+    let text = read_text("definitions", file)?;
+    let mut definitions = Definitions::parse_supported(text.as_bytes(), vhost).map_err(in_file)?;
     match inventory(api).await {
         Ok(inventory) => definitions.resolve(&inventory),
         // The problems of the file itself can be listed without a cluster.
         Err(error) if !skip_unsupported && !definitions.skipped().is_empty() => eprintln!("warren: {error}"),
-        Err(error) => return Err(format!("nothing was imported: {error}")),
+        Err(error) => return Err(CtlError::ImportNotStarted(Box::new(error))),
     }
     if !skip_unsupported {
-        definitions.require_all().map_err(in_file)?;
+        definitions.check_none_skipped().map_err(in_file)?;
     }
     definitions.skipped().iter().for_each(|line| eprintln!("warren: skipped {line}"));
     definitions.warnings().iter().for_each(|line| eprintln!("warren: {line}"));
     let path = format!("/api/definitions?skip-unsupported={skip_unsupported}");
     let pieces = batches(definitions.entries());
     for (sent, batch) in pieces.iter().enumerate() {
-        let response = api.call("POST", &path, Some(batch)).await.map_err(|why| {
-            format!(
-                "the import is incomplete: part {} of {} failed. Importing again is safe.\n{why}",
-                sent + 1,
-                pieces.len()
-            )
+        let response = api.call("POST", &path, Some(batch)).await.map_err(|cause| CtlError::ImportIncomplete {
+            part: sent + 1,
+            parts: pieces.len(),
+            cause: Box::new(cause),
         })?;
         // Only the node knows which entries an older member would misunderstand.
         for line in response["skipped"].as_array().into_iter().flatten().filter_map(Json::as_str) {
@@ -55,7 +54,7 @@ pub(super) async fn import(
     Ok(())
 }
 
-async fn inventory(api: &ApiClient<'_>) -> Result<Inventory, String> {
+async fn inventory(api: &ApiClient<'_>) -> Result<Inventory, CtlError> {
     // An empty import makes the node catch up with the cluster.
     api.call("POST", "/api/definitions", Some(&json!({}))).await?;
     let mut export = api.get("/api/definitions").await?;
@@ -73,8 +72,9 @@ fn batches<'a>(entries: impl Iterator<Item = (&'static str, &'a Json)>) -> Vec<J
     for (list, entry) in entries {
         let length = entry.to_string().len();
         let items_max = if list == "users" { BATCH_USERS } else { BATCH_ITEMS };
+        let has_room = |items: &[&Json]| items.len() < items_max && bytes + length <= BATCH_BYTES;
         match batches.last_mut() {
-            Some((last, items)) if *last == list && items.len() < items_max && bytes + length <= BATCH_BYTES => {
+            Some((last, items)) if *last == list && has_room(items) => {
                 items.push(entry);
                 bytes += length;
             }
@@ -98,7 +98,7 @@ mod tests {
         let bindings: Vec<Json> = (0..2_000).map(binding).collect();
         let file =
             json!({"bindings": bindings, "queues": [{"name": "q"}], "metadata": {"default_queue_type": "quorum"}});
-        let definitions = Definitions::read_supported(file.to_string().as_bytes(), "shop").expect("a JSON object");
+        let definitions = Definitions::parse_supported(file.to_string().as_bytes(), "shop").expect("a JSON object");
         let pieces = batches(definitions.entries());
         assert_eq!(pieces[0], json!({"vhosts": [{"name": "shop", "default_queue_type": "quorum"}]}));
         assert_eq!(

@@ -3,6 +3,7 @@
 mod api;
 mod commands;
 mod connections;
+mod error;
 mod import;
 mod queues;
 mod status;
@@ -11,7 +12,6 @@ mod table;
 use std::{
     io::{IsTerminal, Write, stdout},
     path::PathBuf,
-    process::ExitCode,
     time::Duration,
 };
 
@@ -25,12 +25,13 @@ use warren::{
     routing::{ROOT, full_name, split},
 };
 
+pub(crate) use self::error::CtlError;
 use self::{
     api::ApiClient,
     commands::ApiCommand,
     table::{ListFormat, aligned, printable},
 };
-use crate::{duration, node_id};
+use crate::option_values::{duration, node_id};
 
 const CTL_EXAMPLES: &str = "\
   warren ctl status
@@ -147,17 +148,11 @@ enum CtlVerb {
     },
 }
 
-pub(crate) fn run(ctl: Ctl) -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return fail(&format!("cannot start: {error}")),
-    };
+pub(crate) fn run(ctl: Ctl) -> Result<(), CtlError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(CtlError::Runtime)?;
     let mut transport = RealAdminTransport::new();
     if let Some(file) = &ctl.secret {
-        transport = match Secret::read(file) {
-            Ok(secret) => transport.with_secret(secret),
-            Err(error) => return fail(&error.to_string()),
-        };
+        transport = transport.with_secret(Secret::read(file)?);
     }
     let of_vhost = |queue: &str| full_name(&ctl.vhost, queue);
     let request = match ctl.verb {
@@ -167,14 +162,8 @@ pub(crate) fn run(ctl: Ctl) -> ExitCode {
                 (true, false) => ListFormat::Aligned,
                 (_, silent) => ListFormat::Tabs { headers: !silent },
             };
-            return match runtime.block_on(command.run(&api, &ctl.vhost, form)) {
-                Ok((text, succeeded)) => {
-                    // Ignore write errors, such as a pipe closed by `head`.
-                    stdout().write_all(text.as_bytes()).ok();
-                    if succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-                }
-                Err(refusal) => fail(&refusal),
-            };
+            print_result(&runtime.block_on(command.run(&api, &ctl.vhost, form))?);
+            return Ok(());
         }
         CtlVerb::Drain { node } => Request::Drain { node, drained: true },
         CtlVerb::Revive { node } => Request::Drain { node, drained: false },
@@ -182,27 +171,18 @@ pub(crate) fn run(ctl: Ctl) -> ExitCode {
         CtlVerb::TransferLeader { queue, to } => Request::TransferLeader { queue: of_vhost(&queue), to },
         CtlVerb::GrowQueue { queue: Some(queue), node, .. } => Request::GrowQueue { queue: of_vhost(&queue), node },
         CtlVerb::GrowQueue { queue: None, node, .. } => {
-            return match runtime.block_on(queues::grow_all(&transport, &ctl.cluster, ctl.within, node)) {
-                Ok(grown) => {
-                    println!("{grown}");
-                    ExitCode::SUCCESS
-                }
-                Err(refusal) => fail(&refusal),
-            };
+            println!("{}", runtime.block_on(queues::grow_all(&transport, &ctl.cluster, ctl.within, node))?);
+            return Ok(());
         }
         CtlVerb::ShrinkQueue { queue, node } => Request::ShrinkQueue { queue: of_vhost(&queue), node },
         CtlVerb::AddMember { node, address } => Request::AddMember { node, address },
-        CtlVerb::RemoveMember { node, forgotten } => match node.or(forgotten) {
-            Some(node) => Request::RemoveMember { node },
-            None => return fail("no node given: use --node NODE"),
-        },
-    };
-    match runtime.block_on(operator::send_request(&transport, &ctl.cluster, &request, ctl.within)) {
-        Ok(Reply::Members(groups)) => {
-            print!("{}", members(&groups));
-            ExitCode::SUCCESS
+        CtlVerb::RemoveMember { node, forgotten } => {
+            Request::RemoveMember { node: node.or(forgotten).ok_or(CtlError::NoNode)? }
         }
-        Ok(Reply::Done(change)) => {
+    };
+    match runtime.block_on(operator::send_request(&transport, &ctl.cluster, &request, ctl.within))? {
+        Reply::Members(groups) => print!("{}", members(&groups)),
+        Reply::Done(change) => {
             println!("{change}");
             if let Change::Drained { node, drained: true } = change {
                 let sole_voter_queues = queues::with_sole_voter(&transport, &ctl.cluster, ctl.within, node);
@@ -210,16 +190,15 @@ pub(crate) fn run(ctl: Ctl) -> ExitCode {
                     println!("warning: {queue} has no other voter and stops if {node} does: run warren ctl grow-queue");
                 });
             }
-            ExitCode::SUCCESS
         }
-        Ok(other) => fail(&format!("unexpected reply from the cluster: {other:?}")),
-        Err(error) => fail(&error.to_string()),
+        other => return Err(CtlError::UnexpectedReply(Box::new(other))),
     }
+    Ok(())
 }
 
-fn fail(message: &str) -> ExitCode {
-    eprintln!("warren: {message}");
-    ExitCode::FAILURE
+/// Writes `text` to standard output. Ignores write errors, such as a pipe closed by `head`.
+pub(crate) fn print_result(text: &str) {
+    stdout().write_all(text.as_bytes()).ok();
 }
 
 /// Formats a queue's name, adding its virtual host unless that is "/".

@@ -7,7 +7,7 @@ use warren::{
     platform::{NodeId, real::RealAdminTransport},
 };
 
-use super::queue_name;
+use super::{CtlError, queue_name};
 
 /// Promotes `node` to a voter in every queue. Returns a message with the number of changed queues.
 ///
@@ -18,12 +18,12 @@ pub(super) async fn grow_all(
     cluster: &[String],
     timeout: Duration,
     node: NodeId,
-) -> Result<String, String> {
+) -> Result<String, CtlError> {
     let mut grown = 0;
     for group in groups(transport, cluster, timeout).await? {
         let Some(queue) = group.queue.filter(|_| !group.members.voters.contains(&node)) else { continue };
         let request = Request::GrowQueue { queue, node };
-        operator::send_request(transport, cluster, &request, timeout).await.map_err(|error| error.to_string())?;
+        operator::send_request(transport, cluster, &request, timeout).await?;
         grown += 1;
     }
     Ok(format!("{node} votes in {grown} more queue{}", if grown == 1 { "" } else { "s" }))
@@ -45,10 +45,9 @@ async fn groups(
     transport: &RealAdminTransport,
     cluster: &[String],
     timeout: Duration,
-) -> Result<Vec<GroupMembers>, String> {
-    match operator::send_request(transport, cluster, &Request::Members, timeout).await {
-        Ok(Reply::Members(groups)) => Ok(groups),
-        Ok(other) => Err(format!("unexpected reply from the cluster: {other:?}")),
-        Err(error) => Err(error.to_string()),
+) -> Result<Vec<GroupMembers>, CtlError> {
+    match operator::send_request(transport, cluster, &Request::Members, timeout).await? {
+        Reply::Members(groups) => Ok(groups),
+        other => Err(CtlError::UnexpectedReply(Box::new(other))),
     }
 }

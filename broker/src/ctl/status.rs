@@ -6,7 +6,8 @@ use serde_json::{Value as Json, json};
 use warren::operator::OperatorTransport;
 
 use super::{
-    api::{ApiClient, reason},
+    CtlError,
+    api::{ApiClient, Response},
     table::{printable, table},
 };
 
@@ -15,9 +16,13 @@ use super::{
 const SAMPLES: usize = 3;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Returns a report of the cluster's problems, and whether the cluster is healthy. `notes` also includes informational
-/// findings.
-pub(super) async fn problem_report(api: &ApiClient<'_>, notes: bool) -> Result<(String, bool), String> {
+pub(super) struct ProblemReport {
+    pub(super) text: String,
+    pub(super) is_healthy: bool,
+}
+
+/// Returns a report of the cluster's problems. With `notes`, it also includes informational findings.
+pub(super) async fn problem_report(api: &ApiClient<'_>, notes: bool) -> Result<ProblemReport, CtlError> {
     let mut overview = api.get("/api/overview").await?;
     for _ in 1..SAMPLES {
         if !overview["attention"].as_array().into_iter().flatten().any(|it| it["severity"] == "bad") {
@@ -44,16 +49,16 @@ pub(super) async fn problem_report(api: &ApiClient<'_>, notes: bool) -> Result<(
     if text.is_empty() {
         text.push_str("nothing needs you\n");
     }
-    Ok((text, is_healthy))
+    Ok(ProblemReport { text, is_healthy })
 }
 
 /// Runs the commit health check on every node, and returns the problems found.
 async fn commit_problems(api: &ApiClient<'_>) -> Vec<Json> {
     let why = match api.request("GET", "/api/health/checks/commits", None).await {
         // An older node does not have this check.
-        Ok((200 | 404, _)) => return Vec::new(),
-        Ok((_, ref response)) if let Some(problems) = response["problems"].as_array() => return problems.clone(),
-        Ok((status, response)) => reason(status, &response),
+        Ok(Response { status: 200 | 404, .. }) => return Vec::new(),
+        Ok(ref response) if let Some(problems) = response.body["problems"].as_array() => return problems.clone(),
+        Ok(response) => response.to_error(),
         Err(error) => error,
     };
     vec![
@@ -68,7 +73,7 @@ fn describe(problem: &Json) -> String {
     format!("{}{queues}\n  {}\n", field("text"), field("remedy"))
 }
 
-pub(super) async fn nodes(api: &ApiClient<'_>) -> Result<String, String> {
+pub(super) async fn nodes(api: &ApiClient<'_>) -> Result<String, CtlError> {
     let nodes = api.get("/api/nodes").await?;
     let row = |node: &Json| {
         let state = match (node["running"] == true, node["being_drained"] == true) {

@@ -52,7 +52,11 @@ impl Reservation {
             return Err(ApiResponse::too_large(&text));
         }
         let more = Arc::clone(&self.budget.free).try_acquire_many_owned(bytes as u32);
-        self.held.merge(more.map_err(|_| ApiResponse::unavailable("other HTTP requests use the memory: try again"))?);
+        self.held.merge(
+            more.map_err(|_| {
+                ApiResponse::unavailable("other HTTP requests are using the available memory: try again")
+            })?,
+        );
         Ok(())
     }
 

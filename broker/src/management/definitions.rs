@@ -24,7 +24,7 @@ use self::{
     entry::{Entry, List, Parser},
     references::Object,
 };
-use crate::routing::ROOT;
+use crate::{routing::ROOT, text::NotText};
 
 /// Fields of an export of one virtual host that describe that host. They may be JSON arrays.
 const VHOST_FIELDS: [&str; 4] = ["metadata", "default_queue_type", "limits", "tags"];
@@ -43,6 +43,24 @@ pub struct Definitions {
     has_users: bool,
 }
 
+/// The reason why a definitions file is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum DefinitionsError {
+    #[error("{0}; {help}", help = .0.help(None))]
+    NotText(NotText),
+    #[error("the file is not JSON: {0}")]
+    NotJson(serde_json::Error),
+    #[error("the definitions must be a JSON object")]
+    NotAnObject,
+    /// Has one line for each unsupported or invalid entry.
+    #[error(
+        "nothing was imported, because of these entries:\n  {lines}\nCorrect them, or import the rest with \
+         --skip-unsupported (over HTTP: ?skip-unsupported=true)",
+        lines = .0.join("\n  ")
+    )]
+    SkippedEntries(Vec<String>),
+}
+
 /// Which virtual host the entries of a file belong to.
 #[derive(Clone, Copy)]
 enum Scope<'a> {
@@ -58,9 +76,10 @@ impl Definitions {
     ///
     /// # Errors
     /// Fails if the file is not a JSON object, or with a list of all unsupported and invalid entries.
-    pub fn read(text: &[u8]) -> Result<Self, String> {
-        let definitions = Self::read_supported(text, ROOT)?;
-        definitions.require_all()?;
+    #[doc(hidden)]
+    pub fn parse(text: &[u8]) -> Result<Self, DefinitionsError> {
+        let definitions = Self::parse_supported(text, ROOT)?;
+        definitions.check_none_skipped()?;
         Ok(Self { skip_unsupported: false, ..definitions })
     }
 
@@ -68,14 +87,15 @@ impl Definitions {
     /// host belong to `default_vhost`.
     ///
     /// # Errors
-    /// If the file is not a JSON object.
-    pub fn read_supported(text: &[u8], default_vhost: &str) -> Result<Self, String> {
-        Self::parse(text, Scope::Cluster { default_vhost })
+    /// Fails if the file is not a JSON object.
+    #[doc(hidden)]
+    pub fn parse_supported(text: &[u8], default_vhost: &str) -> Result<Self, DefinitionsError> {
+        Self::parse_in(text, Scope::Cluster { default_vhost })
     }
 
     /// Reads the supported entries of a file into one virtual host, whichever host they name.
-    pub(super) fn read_into(text: &[u8], vhost: &str) -> Result<Self, String> {
-        Self::parse(text, Scope::Vhost(vhost))
+    pub(super) fn parse_into(text: &[u8], vhost: &str) -> Result<Self, DefinitionsError> {
+        Self::parse_in(text, Scope::Vhost(vhost))
     }
 
     /// Whether the file defines users.
@@ -91,16 +111,10 @@ impl Definitions {
     /// Checks that no entry was skipped.
     ///
     /// # Errors
-    /// Returns a message that lists all skipped entries.
-    pub fn require_all(&self) -> Result<(), String> {
-        if self.skipped.is_empty() {
-            return Ok(());
-        }
-        Err(format!(
-            "nothing was imported, because of these entries:\n  {}\nCorrect them, or import the rest with \
-             --skip-unsupported (over HTTP: ?skip-unsupported=true)",
-            self.skipped.join("\n  ")
-        ))
+    /// Fails with a list of all skipped entries.
+    #[doc(hidden)]
+    pub fn check_none_skipped(&self) -> Result<(), DefinitionsError> {
+        if self.skipped.is_empty() { Ok(()) } else { Err(DefinitionsError::SkippedEntries(self.skipped.clone())) }
     }
 
     /// The entries to import, each with the name of its list. Each one is valid without the rest of the file, and
@@ -114,10 +128,10 @@ impl Definitions {
         self.entries.iter().filter(|entry| entry.list == List::Users).filter_map(|entry| entry.json["name"].as_str())
     }
 
-    fn parse(text: &[u8], scope: Scope<'_>) -> Result<Self, String> {
-        let text = crate::text::decode(text.to_vec()).map_err(|error| format!("{error}; {}", error.help(None)))?;
-        let json = serde_json::from_str(&text).map_err(|error| format!("the file is not JSON: {error}"))?;
-        let Json::Object(mut file) = json else { return Err("the definitions must be a JSON object".to_owned()) };
+    fn parse_in(text: &[u8], scope: Scope<'_>) -> Result<Self, DefinitionsError> {
+        let text = crate::text::decode(text.to_vec()).map_err(DefinitionsError::NotText)?;
+        let json = serde_json::from_str(&text).map_err(DefinitionsError::NotJson)?;
+        let Json::Object(mut file) = json else { return Err(DefinitionsError::NotAnObject) };
         let mut parser = Parser::new(scope);
         let own_vhost = take_vhost_fields(&mut file, scope);
         let has_users = file.get("users").and_then(Json::as_array).is_some_and(|users| !users.is_empty());

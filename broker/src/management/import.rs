@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{
-    Definitions, Management,
+    Definitions, DefinitionsError, Management,
     changes::no_content,
     definitions::{ApplyError, apply},
     request::ApiRequest,
@@ -16,10 +16,11 @@ impl<P: Platform> Management<P> {
     pub(super) async fn import(&self, request: &ApiRequest, vhost: Option<&str>) -> Result<ApiResponse, ApiResponse> {
         let body = if request.body().is_empty() { b"{}" } else { request.body() };
         let definitions = match vhost {
-            Some(vhost) => Definitions::read_into(body, vhost),
-            None => Definitions::read_supported(body, ROOT),
+            Some(vhost) => Definitions::parse_into(body, vhost),
+            None => Definitions::parse_supported(body, ROOT),
         };
-        let mut definitions = definitions.map_err(ApiResponse::bad_request)?;
+        let refuse = |error: DefinitionsError| ApiResponse::bad_request(error.to_string());
+        let mut definitions = definitions.map_err(refuse)?;
         // `apply` has a timeout for each batch, so only these preparation steps need a timeout here.
         let prepared = async {
             self.cluster.catch_up().await;
@@ -28,7 +29,7 @@ impl<P: Platform> Management<P> {
             }
             definitions.resolve_on(&self.server);
             if !request.flag("skip-unsupported") {
-                definitions.require_all().map_err(ApiResponse::bad_request)?;
+                definitions.check_none_skipped().map_err(refuse)?;
             }
             for user in definitions.user_names() {
                 self.preserve_permissions(user).await?;

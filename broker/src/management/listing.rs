@@ -3,9 +3,10 @@
 use std::{cmp::Ordering, collections::BTreeMap};
 
 use serde_json::{Map, Value as Json, json};
+use warren_types::internal::compile_pattern;
 
 use super::response::ApiResponse;
-use crate::routing::{MatchBudget, compile_pattern, is_found};
+use crate::routing::{MatchBudget, is_found};
 
 const PAGE_SIZE: usize = 100;
 const PAGE_SIZE_MAX: usize = 500;

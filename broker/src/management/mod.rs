@@ -42,7 +42,7 @@ use hyper::{Request, StatusCode, body::Incoming, server::conn::http1, service::s
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub use self::definitions::{Definitions, Inventory};
+pub use self::definitions::{Definitions, DefinitionsError, Inventory};
 use self::{
     budget::Budget, definitions::ImportStatus, objects::encode_segment, rates::Rates, request::ApiRequest,
     response::ApiResponse,
@@ -127,7 +127,7 @@ impl<P: Platform> Management<P> {
                         }));
                     }
                     None => tracing::warn!(
-                        "{peer}: HTTP client turned away: the limit of {} connections is reached",
+                        "{peer}: refused an HTTP client: the limit of {} connections is reached",
                         self.connection_slots.max
                     ),
                 },
@@ -233,7 +233,8 @@ impl<P: Platform> Management<P> {
             ["api", rest @ ..] => {
                 let done = self.api(api_request, rest).await;
                 let changes = api_request.method != hyper::Method::GET && api_request.method != hyper::Method::HEAD;
-                if done.is_ok() && changes && !matches!(rest, [.., "get" | "publish"]) {
+                let is_audited = changes && !matches!(rest, [.., "get" | "publish"]);
+                if done.is_ok() && is_audited {
                     let path: Vec<String> = rest.iter().map(|part| encode_segment(part)).collect();
                     tracing::info!(
                         "'{}' by HTTP: {} {}",

@@ -1,11 +1,12 @@
 //! The health checks that RabbitMQ 4 added for load balancers and the Kubernetes operator.
 
 use serde_json::{Value as Json, json};
+use warren_types::internal::compile_pattern;
 
 use super::{Management, health::failed, principal::Principal, response::ApiResponse};
 use crate::{
     platform::Platform,
-    routing::{MatchBudget, Named, compile_pattern, full_name, is_found},
+    routing::{MatchBudget, Named, full_name, is_found},
 };
 
 impl<P: Platform> Management<P> {

@@ -144,7 +144,7 @@ async fn read_body(mut body: Incoming, memory: &mut Reservation) -> Result<Bytes
     let mut cost = JsonCost::default();
     let mut length = 0;
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| ApiResponse::bad_request("the body is cut short"))?;
+        let frame = frame.map_err(|_| ApiResponse::bad_request("the body is incomplete"))?;
         let Some(chunk) = frame.data_ref() else { continue };
         length += chunk.len();
         if length > BODY_MAX {

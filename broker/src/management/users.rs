@@ -164,8 +164,8 @@ impl<P: Platform> Management<P> {
                 return Ok(no_content());
             }
             return Err(ApiResponse::bad_request(format!(
-                "'{user}' comes from the nodes' settings, and may do everything: give it a password here first (PUT \
-                 /api/users/{user}), then permissions"
+                "'{user}' is defined in the nodes' settings, which give it all permissions: first set its password \
+                 with PUT /api/users/{user}, then set the permissions"
             )));
         }
         let key = (user.to_owned(), vhost.to_owned());
@@ -249,7 +249,7 @@ pub(super) fn user(body: &Json) -> Result<UserDefinition, ApiResponse> {
         return Ok(UserDefinition::Plaintext { password: password.to_owned(), tags });
     }
     let hash = body["password_hash"].as_str();
-    let hash = hash.ok_or_else(|| ApiResponse::bad_request("password is missing, and so is password_hash"))?;
+    let hash = hash.ok_or_else(|| ApiResponse::bad_request("either password or password_hash is required"))?;
     let password = BASE64_STANDARD.decode(hash).map_err(|_| ApiResponse::bad_request("password_hash is not base64"))?;
     let hashing = match body["hashing_algorithm"].as_str() {
         None => Hashing::default(),
@@ -283,7 +283,7 @@ pub(super) fn topic_permission(body: &Json) -> Result<TopicPermission, ApiRespon
 /// 400 if the field is missing or is not a valid regular expression.
 fn pattern(body: &Json, name: &str) -> Result<String, ApiResponse> {
     let text = body[name].as_str().ok_or_else(|| ApiResponse::bad_request(format!("{name} is missing")))?;
-    match crate::routing::compile_pattern(text) {
+    match warren_types::internal::compile_pattern(text) {
         Ok(_) => Ok(text.to_owned()),
         Err(error) => Err(ApiResponse::bad_request(format!("{name} is not a valid regular expression: {error}"))),
     }

@@ -55,7 +55,9 @@ fn from_amqp(value: &AMQPValue) -> Json {
 
 /// Merges the fields of `more` into `object`, overwriting fields with the same name.
 pub(super) fn merge(mut object: Json, more: &Json) -> Json {
-    if let (Some(fields), Some(more)) = (object.as_object_mut(), more.as_object()) {
+    if let Some(fields) = object.as_object_mut()
+        && let Some(more) = more.as_object()
+    {
         fields.extend(more.clone());
     }
     object

@@ -209,7 +209,8 @@ impl<P: Platform> AdminServer<P> {
             return Reply::Later(format!("{} is about to open {name}", self.node_id(), name = describe_queue(queue)));
         };
         let demoted = matches!(change, MemberChange::Learner(node) if node == self.node_id());
-        if demoted && before.leader == Some(self.node_id()) && before.members.voters.len() > 1 {
+        let can_hand_over = before.leader == Some(self.node_id()) && before.members.voters.len() > 1;
+        if demoted && can_hand_over {
             return self.hand_over(group, queue, &before).await;
         }
         if let Err(refusal) = self.driver.change_members(group, change).await {

@@ -196,7 +196,8 @@ impl PageBuilder {
             Some(at) => at.checked_sub(base.expires_at).and_then(short).map(|after| after + 1),
         };
         let number = number.0.checked_sub(base.number).and_then(short);
-        let (Some(number), Some(expires)) = (number, expires) else { return false };
+        let Some(number) = number else { return false };
+        let Some(expires) = expires else { return false };
         if base.priority != priority || self.contents.len() >= bytes_max {
             return false;
         }

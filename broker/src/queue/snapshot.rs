@@ -253,7 +253,8 @@ impl<M> Saved<M> {
         let mut holds: BTreeMap<ConsumerKey, u32> = BTreeMap::new();
         let mut seen = BTreeSet::new();
         let mut check = |number: MessageNumber| {
-            if number.0 == 0 || number.0 > self.number_last || !seen.insert(number) {
+            let was_issued = (1..=self.number_last).contains(&number.0);
+            if !was_issued || !seen.insert(number) {
                 return Err(RestoreError::Inconsistent(format!("message {} has no place or two", number.0)));
             }
             Ok(())

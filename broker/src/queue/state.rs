@@ -517,7 +517,8 @@ impl QueueState {
         // Unacked messages make the queue non-empty, because they may be in flight and are requeued if they do not
         // arrive. Transient queues ignore them, as RabbitMQ does. Pending dead letters also count.
         let held = if self.rules.transient { 0 } else { planted!(self.bug, self.unacked_count(), HeldSeemsEmpty => 0) };
-        if if_empty && (self.ready_count() + held > 0 || self.has_dead_letters()) {
+        let has_messages = self.ready_count() + held > 0 || self.has_dead_letters();
+        if if_empty && has_messages {
             return Outcome::NotEmpty;
         }
         self.ended = true;

@@ -58,6 +58,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
 
     fn apply_entries(&mut self, id: GroupId, entries: &[Entry]) -> Result<(), DriverError> {
         let Some(last) = entries.last() else { return Ok(()) };
+        assert!(self.groups.contains_key(&id), "only an open group applies entries");
         #[cfg(feature = "planted-bugs")]
         let leads = self.groups.get(&id).is_some_and(Group::leads);
         for entry in entries {

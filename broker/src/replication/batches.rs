@@ -30,6 +30,10 @@ impl Batch {
     pub(super) fn of(record: Record) -> Self {
         Self { records: vec![record], ..Self::default() }
     }
+
+    fn needs_write(&self) -> bool {
+        !self.records.is_empty() || self.reclaims_space
+    }
 }
 
 pub(super) struct InFlight {
@@ -69,26 +73,32 @@ impl<P: Platform, H: Host> Driver<P, H> {
             self.count_log_bytes(id);
         }
         self.write_pages();
-        if self.in_flight.is_empty() && (!self.next_batch.records.is_empty() || self.next_batch.reclaims_space) {
-            self.add_metadata_commit();
-            let Batch { records, recorded_founders, ended_probations, waiting, reclaims_space: _ } =
-                std::mem::take(&mut self.next_batch);
-            let bytes: usize = records.iter().map(Record::bytes).sum();
-            let limit = self.config.stall_limit + large_messages::extra_write_time(bytes);
-            let since = self.platform.now();
-            let bytes = bytes as u64;
-            self.in_flight.push_back(InFlight {
-                since,
-                bytes,
-                limit,
-                stalled: false,
-                recorded_founders,
-                ended_probations,
-                waiting,
-            });
-            self.batches.send(records).map_err(|_| DriverError::Abandoned)?;
+        if self.in_flight.is_empty() && self.next_batch.needs_write() {
+            self.write_next_batch()?;
         }
         Ok(())
+    }
+
+    /// Passes the collected records to the task that owns the log.
+    fn write_next_batch(&mut self) -> Result<(), DriverError> {
+        assert!(self.in_flight.is_empty(), "one batch is written at a time");
+        self.add_metadata_commit();
+        let Batch { records, recorded_founders, ended_probations, waiting, reclaims_space: _ } =
+            std::mem::take(&mut self.next_batch);
+        let bytes: usize = records.iter().map(Record::bytes).sum();
+        let limit = self.config.stall_limit + large_messages::extra_write_time(bytes);
+        let since = self.platform.now();
+        let bytes = bytes as u64;
+        self.in_flight.push_back(InFlight {
+            since,
+            bytes,
+            limit,
+            stalled: false,
+            recorded_founders,
+            ended_probations,
+            waiting,
+        });
+        self.batches.send(records).map_err(|_| DriverError::Abandoned)
     }
 
     /// Adds the metadata's commit index to the batch, so that no queue has a log before its declaration is recorded as

@@ -25,10 +25,10 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn admit_entries(&self, id: GroupId, message: &mut WireMessage) {
         let space = self.pages.free_space();
         let log = &self.groups[&id].node.raft.raft_log;
-        if message.kind != MessageKind::Append
-            || !space.is_limited()
-            || !log.match_term(message.index, message.log_term)
-        {
+        let needs_reservation = message.kind == MessageKind::Append
+            && space.is_limited()
+            && log.match_term(message.index, message.log_term);
+        if !needs_reservation {
             return;
         }
         // Metadata entries are always accepted, because deleting a queue frees space.

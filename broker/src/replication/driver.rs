@@ -44,6 +44,13 @@ use crate::{
 /// Inputs taken in one round: enough to batch well, few enough that ticks are not starved.
 const INPUTS_PER_ROUND_MAX: usize = 512;
 
+/// A node's data folder after recovery.
+pub(crate) struct Storage<P: Platform> {
+    pub(crate) wal: Wal<P::Disk>,
+    pub(crate) recovered: Recovered,
+    pub(crate) pages: Pages<P::Disk>,
+}
+
 /// All Raft groups of a node.
 pub struct Driver<P: Platform, H: Host> {
     pub(super) platform: P,
@@ -90,14 +97,16 @@ pub struct Driver<P: Platform, H: Host> {
 
 impl<P: Platform, H: Host> Driver<P, H> {
     /// A driver over the recovered groups, none of them open yet. Spawns the task that owns the log.
-    pub fn new(
+    pub(crate) fn start(
         platform: P,
         config: ReplicationConfig,
         host: Rc<H>,
         links: Links,
-        (handle, inputs): (&DriverHandle, DriverInputs),
-        (mut wal, mut recovered, pages): (Wal<P::Disk>, Recovered, Pages<P::Disk>),
+        handle: &DriverHandle,
+        inputs: DriverInputs,
+        storage: Storage<P>,
     ) -> Self {
+        let Storage { mut wal, mut recovered, pages } = storage;
         for (&group, recovered) in &mut recovered {
             group::recover(&platform, group, recovered);
         }
@@ -113,10 +122,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let bootstrap = links.bootstrap();
         bootstrap.replace(known);
         let (batches, log) = mpsc::unbounded_channel();
-        platform.spawn(
-            "log",
-            writer::run(platform.clone(), (wal, pages.clone()), log, handle.inputs.clone(), links.clone()),
-        );
+        platform
+            .spawn("log", writer::run(platform.clone(), wal, pages.clone(), log, handle.inputs.clone(), links.clone()));
         let contacts = Contacts::new(config.node, platform.random(), config.election_ticks);
         Self {
             platform,
@@ -240,7 +247,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 
     pub(super) fn receive(&mut self, from: NodeId, id: GroupId, message: WireMessage) {
-        if message.from != from || message.to != self.config.node || !message.is_consistent() {
+        let is_misaddressed = message.from != from || message.to != self.config.node;
+        if is_misaddressed || !message.is_consistent() {
             tracing::warn!(%from, group = %id, "dropped an inconsistent Raft message");
             return;
         }
@@ -260,6 +268,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
 
     /// Passes a message to Raft. The caller has already reserved disk space and fetched any snapshot pages.
     pub(super) fn step(&mut self, from: NodeId, id: GroupId, mut message: WireMessage) {
+        // `receive` has dropped the messages that fail these checks.
+        assert_eq!(message.from, from, "a message is attributed to the peer that sent it");
+        assert_eq!(message.to, self.config.node, "a message is addressed to this node");
         let Some(group) = self.groups.get_mut(&id) else { return };
         planted!(
             self.platform,
@@ -336,7 +347,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         // is harmless here, because a replica on probation does not vote.
         let on_probation = self.begins_on_probation(open.group, None);
         let is_known = open.group == GroupId::META || self.unopened.contains_key(&open.group);
-        if self.caught_up || on_probation || is_known {
+        let may_open_now = self.caught_up || on_probation || is_known;
+        if may_open_now {
             return self.open(open);
         }
         self.deferred_opens.push(open);
@@ -349,6 +361,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if self.groups.contains_key(&id) {
             return Ok(());
         }
+        assert!(!self.touched.contains(&id), "a group that is not open has no output");
         self.platform.observe(Observation::GroupOpened { group: id, queue: open.name.clone() });
         let recovered = self.unopened.remove(&id);
         if let Some(snapshot) = recovered.as_ref().and_then(|group| group.snapshot.as_ref()) {
@@ -385,7 +398,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.touched.remove(&id);
         self.hibernation.forget(id);
         let closed = self.groups.remove(&id);
-        self.log_bytes -= closed.as_ref().map_or(0, |group| group.log_bytes_counted);
+        let freed = closed.as_ref().map_or(0, |group| group.log_bytes_counted);
+        assert!(freed <= self.log_bytes, "the total size of the logs includes each open group");
+        self.log_bytes -= freed;
         if closed.is_some() || was_unopened {
             self.next_batch.records.push(Record::Forget(id));
             self.platform.observe(Observation::GroupClosed { group: id });
@@ -419,10 +434,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 self.touched.insert(id);
             }
             // Do not tick between a snapshot's arrival and its fsync: an election would read a gap in Raft's log.
-            if group.installing == 0
-                && group.probation.is_none()
-                && planted!(self.platform, group.node.tick(), HandOverSticks => group.tick_keeping_transfer())
-            {
+            let may_tick = group.installing == 0 && group.probation.is_none();
+            if may_tick && planted!(self.platform, group.node.tick(), HandOverSticks => group.tick_keeping_transfer()) {
                 self.after_step(id);
             }
             self.watch_idleness(id);
@@ -445,7 +458,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Steps down as leader of the given groups. The term and vote are unchanged, as when a quorum check fails.
     pub(super) fn step_down(&mut self, led: Vec<GroupId>) {
         for id in led {
-            let raft = &mut self.groups.get_mut(&id).expect("listed a moment ago").node.raft;
+            let group = self.groups.get_mut(&id).expect("listed a moment ago");
+            assert!(group.leads(), "only a leader steps down");
+            let raft = &mut group.node.raft;
             let term = raft.term;
             raft.become_follower(term, raft::INVALID_ID);
             self.after_step(id);

@@ -46,7 +46,8 @@ impl Election {
         let role = raft.state;
         let term = raft.term;
         let leader = raft.leader_id;
-        if (role, term) != (self.role, self.term) {
+        let role_or_term_changed = role != self.role || term != self.term;
+        if role_or_term_changed {
             self.timeout = random_timeout(platform, raft.election_timeout());
         }
         // Overwrite the timeout that `raft` drew from system entropy.
@@ -54,11 +55,11 @@ impl Election {
         if term != self.term {
             platform.observe(Observation::EnteredTerm { group, term: Term(term) });
         }
-        if self.role == StateRole::Leader && (role != StateRole::Leader || term != self.term) {
+        if self.role == StateRole::Leader && role_or_term_changed {
             tracing::info!(%group, term = self.term, "stepped down as leader of {group}");
             platform.observe(Observation::SteppedDown { group, term: Term(self.term) });
         }
-        if role == StateRole::Leader && (self.role != StateRole::Leader || term != self.term) {
+        if role == StateRole::Leader && role_or_term_changed {
             tracing::info!(%group, term, "became leader of {group}");
             platform.observe(Observation::BecameLeader { group, term: Term(term) });
         }

@@ -13,7 +13,7 @@ use crate::{
         election::Election,
         hibernation::Activity,
         host::{Compaction, OpenGroup, ReplicationConfig},
-        log::GroupLog,
+        log::{EntryId, GroupLog},
         wire::{MessageKind, WireMessage, entry_from_raft},
     },
     storage::{DiskId, EntryKind, HardState, LogEntry, RecoveredGroup, Snapshot, count_pages},
@@ -127,7 +127,7 @@ impl Group {
         };
         let log = GroupLog::new(open.members, recovered);
         #[cfg(feature = "planted-bugs")]
-        let recovered_last = log.last().0;
+        let recovered_last = log.last().index;
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let mut node = RawNode::new(&raft_config, log, &logger)?;
         Ok(Self {
@@ -319,9 +319,8 @@ pub(crate) fn report_appended<P: Platform>(platform: &P, group: GroupId, entries
 /// The state of a replica on a new disk, until it is safe for it to participate fully.
 #[derive(Default)]
 pub(crate) struct Probation {
-    /// The term and index of the fence: a committed entry that supersedes all votes and acknowledgements of the old
-    /// disk.
-    pub(super) fence: Option<(u64, u64)>,
+    /// A committed entry that supersedes all votes and acknowledgements of the old disk.
+    pub(super) fence: Option<EntryId>,
     /// Metadata group only: the newest group that existed at the fence. The old disk cannot have stored a later group.
     pub(super) last_group_at_fence: Option<GroupId>,
     /// Voters that have reported an empty log for the group, with their terms.
@@ -341,7 +340,8 @@ impl Probation {
     pub(crate) fn allows(&self, message: &WireMessage) -> bool {
         match message.kind {
             MessageKind::RequestVote | MessageKind::RequestPreVote => {
-                self.fence.is_some_and(|fence| (message.log_term, message.index) >= fence)
+                let candidate_last = EntryId { term: message.log_term, index: message.index };
+                self.fence.is_some_and(|fence| candidate_last >= fence)
             }
             MessageKind::Append | MessageKind::Snapshot => self.fence.is_some(),
             MessageKind::TimeoutNow => false,

@@ -129,10 +129,12 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Starts ticking a newly opened group. If many groups are awake and `can_wait` is set, schedules a later wake-up
     /// instead.
     pub(super) fn start_ticking(&mut self, id: GroupId, can_wait: bool) {
+        assert!(!self.hibernation.awake.contains(&id), "a group stops ticking when it is closed");
         let group = self.groups.get_mut(&id).expect("the group was just opened");
         group.position_changed();
         let late = || self.hibernation.awake.len() >= WAKES_PER_TICK || self.platform.chance(Chaos::OpenedHibernating);
-        if can_wait && id != GroupId::META && late() {
+        let may_hibernate = can_wait && id != GroupId::META;
+        if may_hibernate && late() {
             group.activity.hibernating = true;
             self.hibernation.scheduled.insert(id);
         } else {
@@ -248,7 +250,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
             }
         } else if let Some(leader) = group.election.leader() {
             let waited = group.node.raft.election_elapsed;
-            if waited > 0 && waited.is_multiple_of(timeout.div_ceil(2)) && self.contacts.reaches(leader) {
+            let is_heartbeat_overdue = waited > 0 && waited.is_multiple_of(timeout.div_ceil(2));
+            if is_heartbeat_overdue && self.contacts.reaches(leader) {
                 self.send_hibernation(leader, id, HibernationMessage::Wake);
             }
         }
@@ -264,7 +267,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
             let is_older = self.links.level(member).is_some_and(|level| level < level::HIBERNATION);
             // The group is woken when an unreachable member returns.
             let is_served = !self.contacts.reaches(member) || group.is_current(member);
-            member == self.config.node || !is_older && is_served
+            let can_follow = !is_older && is_served;
+            member == self.config.node || can_follow
         };
         group.is_fully_applied()
             && self.reaches_majority(group)
@@ -274,6 +278,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
 
     fn hibernate_as_leader(&mut self, id: GroupId) {
         let group = self.groups.get_mut(&id).expect("only an open group is ticked");
+        assert!(group.leads(), "only a leader starts hibernation");
+        assert!(group.is_fully_applied(), "a group hibernates only after it has applied its whole log");
+        assert_ne!(id, GroupId::META, "the metadata never starts hibernation");
         // A heartbeat of this tick would follow the announcement and wake the followers again.
         if group.node.has_ready() {
             return;
@@ -293,7 +300,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let HibernationMessage::Hibernate { term, index } = message else { return self.wake(id) };
         let raft = &group.node.raft;
         let is_current = raft.raft_log.last_index() == index && group.is_fully_applied();
-        if (raft.term, raft.leader_id) == (term, from.0) && is_current && self.contacts.reaches(from) {
+        let is_from_current_leader = raft.term == term && raft.leader_id == from.0;
+        let may_hibernate = is_from_current_leader && is_current && self.contacts.reaches(from);
+        if may_hibernate {
             group.activity.hibernating = true;
             group.activity.leader_process = self.contacts.process(from);
             self.hibernation.awake.remove(&id);

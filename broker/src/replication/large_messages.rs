@@ -37,7 +37,8 @@ impl Group {
     /// queued behind that frame.
     pub(super) fn on_large_frame_progress(&mut self, own: NodeId, senders: &BTreeSet<NodeId>) {
         let raft = &mut self.node.raft;
-        if raft.state == StateRole::Leader || !senders.contains(&NodeId(raft.leader_id)) || self.probation.is_some() {
+        let is_receiving_from_leader = raft.state != StateRole::Leader && senders.contains(&NodeId(raft.leader_id));
+        if !is_receiving_from_leader || self.probation.is_some() {
             return;
         }
         raft.election_elapsed = 0;

@@ -246,7 +246,7 @@ impl Links {
                     let driver = driver.clone();
                     let on_admin = on_admin.clone();
                     platform.spawn("link-in", async move {
-                        match links.handle_incoming(&platform_, (stream, permit), &driver, on_admin).await {
+                        match links.handle_incoming(&platform_, stream, permit, &driver, on_admin).await {
                             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                                 // Omit the port, which changes on every attempt and would defeat deduplication.
                                 let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
@@ -304,7 +304,7 @@ impl Links {
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                    self.warn_once(format!("cannot talk to {to} at {address}: {error}"));
+                    self.warn_once(format!("cannot communicate with {to} at {address}: {error}"));
                 }
                 Err(error) => {
                     tracing::debug!(peer = %to, %error, "cannot connect");
@@ -399,7 +399,7 @@ impl Links {
         let refusal = if hello.version != WIRE_VERSION {
             format!("{} speaks version {} of the protocol between nodes, not {WIRE_VERSION}", hello.node, hello.version)
         } else if hello.level < self.level.get() {
-            format!("{} is an older Warren than its cluster needs: upgrade it", hello.node)
+            format!("{} runs a version of Warren that is too old for this cluster: upgrade it", hello.node)
         } else if hello.cluster != self.cluster {
             format!("{} belongs to a cluster with different founders", hello.node)
         } else if !self.peers.borrow().contains_key(&hello.node) || expected.is_some_and(|node| node != hello.node) {
@@ -413,7 +413,7 @@ impl Links {
                 hello.node, self.node
             )
         } else if let Some(node) = self.find_rollback(hello.node, &hello.starts) {
-            format!("{node} has lost data that it had synced, perhaps by a restore: its own log names the remedy")
+            format!("{node} has lost fsynced data, perhaps because a backup was restored: see the log of {node}")
         } else {
             if cluster_match == ClusterMatch::Discovered {
                 let name = if let ClusterAffiliation::To(name) = hello.belongs { Some(name) } else { None };

@@ -21,13 +21,31 @@ const ENTRY_OVERHEAD_BYTES: u64 = 24;
 /// The maximum bytes of entries kept in memory although a snapshot covers them.
 const TAIL_BYTES_MAX: u64 = 8 << 20;
 
+/// Identifies a log entry. The order is Raft's "more up to date": first by term, then by index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct EntryId {
+    pub(crate) term: u64,
+    pub(crate) index: u64,
+}
+
+impl EntryId {
+    fn of(entry: &Entry) -> Self {
+        Self { term: entry.term, index: entry.index }
+    }
+
+    /// The last entry that the snapshot covers.
+    fn last_of(snapshot: &Snapshot) -> Self {
+        Self { term: snapshot.term.0, index: snapshot.index.0 }
+    }
+}
+
 pub(crate) struct GroupLog {
     hard_state: HardState,
     members: Members,
     /// The latest snapshot, for followers that need entries older than `entries`.
     snapshot: Option<Snapshot>,
-    /// The index and term of the entry just before `entries`. The index is at most that of the snapshot.
-    before: (u64, u64),
+    /// The entry just before `entries`. Its index is at most that of the snapshot.
+    before: EntryId,
     entries: VecDeque<Entry>,
     /// The total data size of `entries`.
     bytes: u64,
@@ -43,7 +61,7 @@ impl GroupLog {
         let Some(recovered) = recovered else {
             let hard_state = HardState::default();
             let entries = VecDeque::new();
-            return Self { hard_state, members, snapshot: None, before: (0, 0), entries, bytes: 0 };
+            return Self { hard_state, members, snapshot: None, before: EntryId::default(), entries, bytes: 0 };
         };
         let hard_state = HardState {
             term: recovered.hard_state.term.0,
@@ -51,7 +69,7 @@ impl GroupLog {
             commit: recovered.hard_state.commit.0,
             ..Default::default()
         };
-        let before = recovered.snapshot.as_ref().map_or((0, 0), |snapshot| (snapshot.index.0, snapshot.term.0));
+        let before = recovered.snapshot.as_ref().map(EntryId::last_of).unwrap_or_default();
         let members = recovered.snapshot.as_ref().map_or(members, |snapshot| snapshot.members.clone());
         let entries: VecDeque<Entry> = recovered.entries.iter().map(entry_to_raft).collect();
         Self { hard_state, members, snapshot: recovered.snapshot, before, bytes: bytes_of(&entries), entries }
@@ -74,8 +92,8 @@ impl GroupLog {
     /// Appends `entries`, replacing any existing entries from their first index on.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
-        assert!(first.index > self.before.0, "an entry at {} would replace compacted ones", first.index);
-        let keep = (first.index - self.before.0 - 1) as usize;
+        assert!(first.index > self.before.index, "an entry at {} would replace compacted ones", first.index);
+        let keep = (first.index - self.before.index - 1) as usize;
         assert!(keep <= self.entries.len(), "an entry at {} would leave a gap in the log", first.index);
         self.bytes = self.bytes - bytes_of(self.entries.range(keep..)) + bytes_of(entries);
         self.entries.truncate(keep);
@@ -84,7 +102,7 @@ impl GroupLog {
 
     /// Replaces the whole log by `snapshot`, which came from the leader.
     pub(crate) fn install(&mut self, snapshot: Snapshot) {
-        self.before = (snapshot.index.0, snapshot.term.0);
+        self.before = EntryId::last_of(&snapshot);
         self.entries.clear();
         self.bytes = 0;
         self.members = snapshot.members.clone();
@@ -115,7 +133,7 @@ impl GroupLog {
             })
             .count();
         for entry in self.entries.drain(..covered - kept) {
-            self.before = (entry.index, entry.term);
+            self.before = EntryId::of(&entry);
             self.bytes -= entry.data.len() as u64;
         }
         assert!(!self.entries.is_empty() || self.bytes == 0, "an empty log counts {} bytes", self.bytes);
@@ -141,18 +159,18 @@ impl GroupLog {
     }
 
     /// Index and term of the last entry.
-    pub(crate) fn last(&self) -> (u64, u64) {
-        self.entries.back().map_or(self.before, |entry| (entry.index, entry.term))
+    pub(crate) fn last(&self) -> EntryId {
+        self.entries.back().map_or(self.before, EntryId::of)
     }
 
     fn term_at(&self, index: u64) -> Result<u64, StorageError> {
-        if index < self.before.0 {
+        if index < self.before.index {
             return Err(StorageError::Compacted);
         }
-        if index == self.before.0 {
-            return Ok(self.before.1);
+        if index == self.before.index {
+            return Ok(self.before.term);
         }
-        let position = (index - self.before.0 - 1) as usize;
+        let position = (index - self.before.index - 1) as usize;
         self.entries.get(position).map(|entry| entry.term).ok_or(StorageError::Unavailable)
     }
 }
@@ -169,13 +187,13 @@ impl Storage for GroupLog {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        if low <= self.before.0 {
+        if low <= self.before.index {
             return Err(StorageError::Compacted.into());
         }
-        if high > self.last().0 + 1 {
+        if high > self.last().index + 1 {
             return Err(StorageError::Unavailable.into());
         }
-        let range = (low - self.before.0 - 1) as usize..(high - self.before.0 - 1) as usize;
+        let range = (low - self.before.index - 1) as usize..(high - self.before.index - 1) as usize;
         let max_size = max_size.into().unwrap_or(u64::MAX);
         let mut size = 0;
         let mut entries = Vec::new();
@@ -194,11 +212,11 @@ impl Storage for GroupLog {
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.before.0 + 1)
+        Ok(self.before.index + 1)
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.last().0)
+        Ok(self.last().index)
     }
 
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<RaftSnapshot> {
@@ -235,7 +253,7 @@ mod tests {
     fn a_conflicting_entry_replaces_the_tail() {
         let mut log = log(9);
         log.append(&[entry(5, 2)]);
-        assert_eq!(log.last(), (5, 2));
+        assert_eq!(log.last(), EntryId { term: 2, index: 5 });
         assert_eq!(log.term(4), Ok(1));
     }
 
@@ -272,6 +290,6 @@ mod tests {
         log.install(snapshot(20));
         assert_eq!((log.first_index(), log.last_index(), log.term(20)), (Ok(21), Ok(20), Ok(1)));
         log.append(&[entry(21, 1)]);
-        assert_eq!(log.last(), (21, 1));
+        assert_eq!(log.last(), EntryId { term: 1, index: 21 });
     }
 }

@@ -58,6 +58,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Updates the total size of the logs after the log of one group has changed.
     pub(super) fn count_log_bytes(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id) else { return };
+        assert!(group.log_bytes_counted <= self.log_bytes, "the total size of the logs includes each open group");
         let bytes = group.node.store().bytes();
         self.log_bytes = self.log_bytes + bytes - std::mem::replace(&mut group.log_bytes_counted, bytes);
     }

@@ -41,6 +41,7 @@ mod writer;
 
 pub(crate) use admin::is_responsive;
 pub use driver::Driver;
+pub(crate) use driver::Storage;
 pub use error::DriverError;
 pub use host::{Compaction, Host, OpenGroup, Recovered, ReplicationConfig};
 pub use inputs::{DriverHandle, DriverInputs, GroupStatus, LogError};

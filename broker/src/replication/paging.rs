@@ -214,8 +214,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
             } else {
                 tracing::warn!(
                     group = %id,
-                    "the disk has no room for the {} MB with which {id} would catch up: publishers wait until the \
-                     queue is shorter, or this node has more room, or is stopped",
+                    "the disk has no room for the snapshot of {id} ({} MB), which this node needs to catch up: \
+                     publishers are blocked until you shorten the queue, free disk space or stop this node",
                     bytes.div_ceil(1 << 20)
                 );
             }
@@ -248,7 +248,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
         // Raft writes an accepted snapshot straight to the log, so its pages must be durable first.
         let local: Vec<PagePlace> = incoming.local.values().map(Page::place).collect();
-        if incoming.missing.is_empty() && !incoming.complete && self.pages.have_written(&local) {
+        let has_all_pages_on_disk = || incoming.missing.is_empty() && self.pages.have_written(&local);
+        if !incoming.complete && has_all_pages_on_disk() {
             incoming.complete = true;
             let from = incoming.from;
             let mut message = incoming.message.clone();

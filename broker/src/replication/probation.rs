@@ -47,6 +47,7 @@ use crate::{
         driver::Driver,
         group::{Group, IssuedFence, Probation},
         host::Host,
+        log::EntryId,
         wire::{Frame, MessageKind, ProbationMessage, WireMessage},
     },
     storage::{DiskId, Record},
@@ -127,10 +128,11 @@ impl Group {
     }
 
     /// Accepts a fence from the current leader.
-    fn accept_fence(&mut self, leader: NodeId, fence: (u64, u64)) {
+    fn accept_fence(&mut self, leader: NodeId, fence: EntryId) {
         let raft = &mut self.node.raft;
         let Some(probation) = &mut self.probation else { return };
-        if probation.fence.is_some() || raft.term != fence.0 || raft.leader_id != leader.0 {
+        let is_from_current_leader = raft.term == fence.term && raft.leader_id == leader.0;
+        if probation.fence.is_some() || !is_from_current_leader {
             return;
         }
         probation.fence = Some(fence);
@@ -158,7 +160,7 @@ impl Group {
     fn has_reached_fence(&self) -> bool {
         let log = &self.node.raft.raft_log;
         let fence = self.probation.as_ref().and_then(|probation| probation.fence);
-        fence.is_some_and(|(_, index)| {
+        fence.is_some_and(|EntryId { index, .. }| {
             self.installing == 0 && log.persisted >= index && log.committed >= index && log.applied >= index
         })
     }
@@ -175,10 +177,11 @@ impl Group {
         if probation.ticks.is_multiple_of(WARN_INTERVAL_TICKS) && probation.fence.is_none() {
             tracing::warn!(
                 %group,
-                "this node's disk is new to {group} and may lack what the node once acknowledged, so it does not \
-                 vote. Its leader needs a majority without this node to end this probation. A new cluster starts \
-                 once its founders have all connected. To join an existing cluster, run: warren ctl add-member. If \
-                 most voters lost their disks, their data may be lost and the group stays unavailable"
+                "this node's disk is new to {group} and may lack entries that the node acknowledged earlier, so the \
+                 node is on probation and does not vote. To end the probation, the leader needs a majority without \
+                 this node. A new cluster starts once its founders have all connected. To join an existing cluster, \
+                 run: warren ctl add-member. If most voters lost their disks, their data may be lost and the group \
+                 stays unavailable"
             );
         }
         let due = probation.fence.is_none() && probation.ticks.is_multiple_of(REQUEST_INTERVAL_TICKS);
@@ -204,7 +207,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let meta = self.groups.get_mut(&GroupId::META).and_then(|meta| meta.probation.as_mut());
         if let Some(probation) = meta
             && probation.last_group_at_fence.is_none()
-            && probation.fence.is_some_and(|(_, fence)| fence <= index)
+            && probation.fence.is_some_and(|fence| fence.index <= index)
         {
             probation.last_group_at_fence = self.host.groups().last().copied();
         }
@@ -229,7 +232,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 self.try_complete_bootstrap();
             }
             ProbationMessage::Fence { disk, term, index } if disk == self.config.disk => {
-                group.accept_fence(from, (term.0, index.0))
+                group.accept_fence(from, EntryId { term: term.0, index: index.0 })
             }
             ProbationMessage::Untouched { disk, term } if disk == self.config.disk => {
                 if group.record_empty_voter(&self.platform, self.config.node, from, term.0) {

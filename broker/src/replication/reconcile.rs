@@ -145,9 +145,11 @@ impl<P: Platform, H: Host> Driver<P, H> {
             // open.
             let has = |(id, group): (&GroupId, &Group)| {
                 let Members { voters, learners } = group.members();
-                voters.contains(&node) || *id != GroupId::META && learners.contains(&node)
+                let is_queue_learner = *id != GroupId::META && learners.contains(&node);
+                voters.contains(&node) || is_queue_learner
             };
-            if node != self.config.node && self.unopened.is_empty() && !self.groups.iter().any(has) {
+            let is_in_no_group = || self.unopened.is_empty() && !self.groups.iter().any(has);
+            if node != self.config.node && is_in_no_group() {
                 self.links.dismiss(&self.platform, node);
             }
         }

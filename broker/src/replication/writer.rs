@@ -24,7 +24,8 @@ const BYTES_PER_SCANNED_GROUP: usize = 256;
 /// Writes the batches that arrive on `batches`, and reports each one's sync, until the first error.
 pub(crate) async fn run<P: Platform>(
     platform: P,
-    (mut wal, pages): (Wal<P::Disk>, Pages<P::Disk>),
+    mut wal: Wal<P::Disk>,
+    pages: Pages<P::Disk>,
     mut batches: mpsc::UnboundedReceiver<Vec<Record>>,
     inputs: mpsc::UnboundedSender<Input>,
     links: Links,

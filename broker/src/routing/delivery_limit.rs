@@ -15,7 +15,7 @@ pub(super) const DEFAULT: &str = "x-warren-default-delivery-limit";
 
 impl QueueSpec {
     /// Returns the spec to store for a new queue. A quorum queue that declares no delivery limit gets `default`.
-    pub(crate) fn with_default_limit(&self, default: u32, policies: &Policies, (vhost, name): (&str, &str)) -> Self {
+    pub(crate) fn with_default_limit(&self, default: u32, policies: &Policies, vhost: &str, name: &str) -> Self {
         let mut spec = self.clone();
         if is_quorum(&self.arguments) && !self.arguments.contains_key(DELIVERY_LIMIT) {
             spec.arguments.insert(DEFAULT.to_owned(), Value::Integer(default.into()));
@@ -100,7 +100,7 @@ mod tests {
             // The result must not depend on the policy that existed when the queue was declared.
             for initial_policy in [None, Some(7)] {
                 let spec = spec(kind, declared);
-                let stored = spec.with_default_limit(20, &policies(initial_policy), ("/", "q"));
+                let stored = spec.with_default_limit(20, &policies(initial_policy), "/", "q");
                 let limit = policies(from_policy).delivery_limit("/", "q", &stored.arguments);
                 assert_eq!(limit, expected, "{kind}, declared {declared:?}, by policy {from_policy:?}");
                 let by_default = policies(from_policy).uses_default_limit("/", "q", &stored.arguments);
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn a_queue_begins_with_a_policys_higher_limit_and_an_older_queue_has_no_default() {
         let higher = policies(Some(50));
-        let stored = spec("quorum", None).with_default_limit(20, &higher, ("/", "q"));
+        let stored = spec("quorum", None).with_default_limit(20, &higher, "/", "q");
         assert_eq!(higher.applied("/", "q", &stored.arguments)[DELIVERY_LIMIT], Value::Integer(50));
         assert!(stored.check("q").is_err(), "a client cannot name the default");
         assert_eq!(policies(None).delivery_limit("/", "q", &spec("quorum", None).arguments), None);

@@ -29,7 +29,6 @@ pub use command::{MetaCommand, MetaEffect, MetaOperation, MetaOutcome};
 pub(crate) use delay::{DELAY, delay_queue, pending_delay};
 pub use exchange::{ALTERNATE_EXCHANGE, Binding, Destination, Exchange, ExchangeKind, ExchangeSpec};
 pub(crate) use headers::check as check_binding_arguments;
-pub use pattern::compile_pattern;
 pub(crate) use pattern::{MatchBudget, is_found};
 pub(crate) use placement::place_avoiding;
 pub use placement::{DEFAULT_GROUP_SIZE, Placement, place};
@@ -42,4 +41,6 @@ pub use queue_type::QueueType;
 pub use snapshot::RestoreError;
 pub use state::MetaState;
 use warren_types::vhost;
-pub use warren_types::{Arguments, FullName, Named, ROOT, Refusal, RefusalCode, Value, full_name, split};
+pub use warren_types::{
+    Arguments, FullName, Named, ROOT, Refusal, RefusalCode, Value, compile_pattern, full_name, split,
+};

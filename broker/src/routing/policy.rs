@@ -117,11 +117,10 @@ impl Policy {
             return Err(Refusal::precondition_failed("definition is empty"));
         }
         for (key, value) in &self.definition {
+            let is_operator_key = |key: &str| key == OVERFLOW || LIMITS.contains(&key) || TUNING.contains(&key);
             let wrong = match key.as_str() {
                 TARGET_GROUP_SIZE => value.as_integer().is_none().then(|| format!("'{value}' is not a whole number")),
-                key if operator && key != OVERFLOW && !LIMITS.contains(&key) && !TUNING.contains(&key) => {
-                    Some("not allowed in operator policies".to_owned())
-                }
+                key if operator && !is_operator_key(key) => Some("not allowed in operator policies".to_owned()),
                 ALTERNATE_EXCHANGE => value.as_text().is_none().then(|| format!("'{value}' is not a text")),
                 key if DECLARED_ONLY.contains(&key) => Some("can be set only when the queue is declared".to_owned()),
                 key if key.starts_with(MIRRORING) => None,
@@ -305,7 +304,8 @@ impl Policies {
                 }
                 let current = arguments.entry(format!("x-{key}")).or_insert_with(|| value.clone());
                 let is_lower = LIMITS.contains(&key.as_str()) && value.as_integer() < current.as_integer();
-                if is_lower || operator && key == OVERFLOW && !keeps_overflow {
+                let overrides_overflow = operator && key == OVERFLOW && !keeps_overflow;
+                if is_lower || overrides_overflow {
                     *current = value.clone();
                 }
             }

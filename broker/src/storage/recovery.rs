@@ -64,7 +64,9 @@ pub(super) async fn recover<D: Disk>(disk: &D, bug: EnabledBug) -> Result<Recove
         let lost = scanned.end == 0 && (!last || listed.is_some_and(|manifest| number <= manifest.last));
         let empty = lost.then_some("the file is empty");
         if let Some(detail) = scanned.damage.or(empty) {
-            if !last || lost || planted!(bug, was_synced(&bytes, scanned.end, number), DamageCut => false) {
+            let is_synced_data =
+                !last || lost || planted!(bug, was_synced(&bytes, scanned.end, number), DamageCut => false);
+            if is_synced_data {
                 let file = segment::name(number);
                 let offset = scanned.end as u64;
                 return Err(StorageError::Corrupt { file, offset, detail: detail.to_owned() });

@@ -2,6 +2,7 @@
 //!
 //! They are apart from the broker so that a scenario can be parsed without compiling it.
 
+mod compat;
 mod exchange_kind;
 mod pattern;
 pub mod quantity;
@@ -11,8 +12,15 @@ pub mod text;
 mod value;
 pub mod vhost;
 
+pub use compat::compile_pattern;
 pub use exchange_kind::ExchangeKind;
-pub use pattern::{compile_pattern, needs_rewriting};
+pub use pattern::needs_rewriting;
 pub use refusal::{Refusal, RefusalCode};
 pub use value::{Arguments, Value};
 pub use vhost::{FullName, Named, ROOT, full_name, split};
+
+/// Items that only Warren and Ferret use. This module is not a stable interface.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::pattern::compile_pattern;
+}

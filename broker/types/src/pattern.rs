@@ -7,8 +7,8 @@ use fancy_regex::Regex;
 ///
 /// # Errors
 /// Fails if `pattern` is not a valid regular expression.
-pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
-    Regex::new(pattern).or_else(|_| Regex::new(&rewritten(pattern))).map_err(|error| error.to_string())
+pub fn compile_pattern(pattern: &str) -> Result<Regex, fancy_regex::Error> {
+    Regex::new(pattern).or_else(|_| Regex::new(&rewritten(pattern)))
 }
 
 /// Whether the pattern uses syntax that only PCRE has. Older nodes cannot compile such a pattern.

@@ -71,7 +71,8 @@ fn quantity(
         return Ok(number * *factor as f64);
     }
     let spelled = unit.trim().to_lowercase();
-    if spelled.is_empty() && what == "size" && number == 0.0 {
+    let is_zero_size = what == "size" && number == 0.0;
+    if spelled.is_empty() && is_zero_size {
         return Err(ValueError::new(
             "a size must be above 0 and have a unit",
             format!("write it like `\"{example}\"`"),

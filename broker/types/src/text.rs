@@ -114,9 +114,10 @@ fn utf8(bytes: Vec<u8>) -> Result<String, NotText> {
         strays += usize::from(!chunk.invalid().is_empty());
         letters += chunk.valid().chars().filter(|character| !character.is_ascii()).count();
     }
+    let is_cut_off = error.error_len().is_none() && (letters > 0 || bytes.len() - error.valid_up_to() > 1);
     Err(if bytes.contains(&0) {
         NotText::Binary { line, byte }
-    } else if error.error_len().is_none() && (letters > 0 || bytes.len() - error.valid_up_to() > 1) {
+    } else if is_cut_off {
         NotText::CutOff { line }
     } else if letters > strays {
         NotText::StrayByte { line, byte }

@@ -87,7 +87,8 @@ fn simulated_code_does_not_use_tokio_randomness() {
     assert!(
         uses_tokio_randomness("select! {\n a = b => c }") && !uses_tokio_randomness("select! {\n biased; a = b => c }")
     );
-    let not_simulated = ["broker/src/process.rs", "harness/live", "harness/src/cli", "harness/tests/it/style.rs"];
+    let not_simulated =
+        ["broker/src/process.rs", "broker/src/process", "harness/live", "harness/src/cli", "harness/tests/it/style.rs"];
     for (file, text) in files("rs") {
         let is_exempt = not_simulated.iter().any(|path| file.starts_with(path));
         assert!(

@@ -22,8 +22,8 @@ impl Authenticator for GuestOnly {
         name == "guest"
     }
 
-    async fn check_vhost_access(&self, _: &str, vhost: &str) -> Result<(), String> {
-        if ["/", "shop"].contains(&vhost) { Ok(()) } else { Err(format!("vhost {vhost} not found")) }
+    async fn check_vhost_access(&self, _: &str, vhost: &str) -> Result<(), VhostRefusal> {
+        if ["/", "shop"].contains(&vhost) { Ok(()) } else { Err(VhostRefusal::NotFound { vhost: vhost.to_owned() }) }
     }
 }
 

@@ -365,11 +365,12 @@ fn label(list: List, json: &Json) -> Option<String> {
 }
 
 fn arguments(json: &Json) -> Result<Arguments, ApiResponse> {
-    match &json["arguments"] {
-        arguments if arguments.is_object() || arguments.is_null() || is_empty(arguments) => {
-            values::to_arguments(arguments)
-        }
-        _ => Err(ApiResponse::bad_request("arguments must be a JSON object")),
+    let arguments = &json["arguments"];
+    let is_absent = arguments.is_null() || is_empty(arguments);
+    if arguments.is_object() || is_absent {
+        values::to_arguments(arguments)
+    } else {
+        Err(ApiResponse::bad_request("arguments must be a JSON object"))
     }
 }
 

@@ -40,7 +40,7 @@ impl ObservationLogger {
                 self.with_group(*group, |known| tracing::info!(term = term.0, "leads {}", known.name));
             }
             Observation::SteppedDown { group, term } => {
-                self.with_group(*group, |known| tracing::info!(term = term.0, "leads {} no longer", known.name));
+                self.with_group(*group, |known| tracing::info!(term = term.0, "no longer leads {}", known.name));
             }
             Observation::Members { group, voters, .. } => self.with_group(*group, |known| {
                 if !known.voters.is_empty() && known.voters != **voters {
@@ -53,7 +53,10 @@ impl ObservationLogger {
                 if known.over_limit.is_power_of_two() {
                     let name = &known.name;
                     let so_far = known.over_limit;
-                    tracing::warn!(so_far, "{name} gave up a message that exceeded its delivery limit");
+                    tracing::warn!(
+                        so_far,
+                        "{name} dropped or dead-lettered a message that exceeded its delivery limit"
+                    );
                 }
             }),
             Observation::Started { .. }

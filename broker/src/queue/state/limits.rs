@@ -40,10 +40,14 @@ impl QueueState {
             || self.rules.bytes_max.is_some_and(|max| self.messages.ready_bytes() + needed > max)
     }
 
+    fn exceeds_length_limit(&self) -> bool {
+        self.rules.length_max.is_some_and(|max| self.ready_count() > max)
+            || self.rules.bytes_max.is_some_and(|max| self.messages.ready_bytes() > max)
+    }
+
     /// With `drop-head` overflow, discards messages from the head until the queue is within its length limits.
     pub(super) fn enforce_length_limit(&mut self, effects: &mut Vec<Effect>) {
-        while (self.rules.length_max.is_some_and(|max| self.ready_count() > max)
-            || self.rules.bytes_max.is_some_and(|max| self.messages.ready_bytes() > max))
+        while self.exceeds_length_limit()
             && self.rules.overflow == Overflow::DropHead
             && let Some((number, item)) = self.messages.take_ready(self.turn())
         {

@@ -23,7 +23,8 @@ impl Links {
     pub(super) async fn handle_incoming<P: Platform>(
         &self,
         platform: &P,
-        (mut stream, permit): (P::Stream, ConnectionPermit),
+        mut stream: P::Stream,
+        permit: ConnectionPermit,
         driver: &DriverHandle,
         on_admin: impl Fn(P::Stream, Bytes),
     ) -> io::Result<()> {

@@ -95,7 +95,8 @@ impl Links {
         &self,
         platform: &P,
         disk: DiskId,
-        (recovered, synced): (LogPosition, LogPosition),
+        recovered: LogPosition,
+        synced: LogPosition,
     ) {
         let (peers, mut own) = load(platform.disk()).await.unwrap_or_default();
         own.push(Run { disk: disk.0, process: platform.random(), recovered, synced });

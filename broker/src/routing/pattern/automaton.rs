@@ -172,7 +172,7 @@ impl Compiler {
                     Some(self.add(State::Split(start, branch)))
                 })
             }
-            Expr::Repeat { child, lo, hi, .. } if lo <= hi => self.repeat(child, (*lo, *hi), direction, next),
+            Expr::Repeat { child, lo, hi, .. } if lo <= hi => self.repeat(child, *lo, *hi, direction, next),
             Expr::LookAround(child, kind) => self.look_around(child, *kind, next),
             Expr::AtomicGroup(child) => {
                 self.automaton.approximations += 1;
@@ -186,13 +186,7 @@ impl Compiler {
         }
     }
 
-    fn repeat(
-        &mut self,
-        child: &Expr,
-        (lo, hi): (usize, usize),
-        direction: Direction,
-        next: StateId,
-    ) -> Option<StateId> {
+    fn repeat(&mut self, child: &Expr, lo: usize, hi: usize, direction: Direction, next: StateId) -> Option<StateId> {
         let optional = if hi == usize::MAX {
             self.star(next, |compiler, again| compiler.compile(child, direction, again))?
         } else {
