@@ -41,6 +41,18 @@ pub use tenants::check_tenants;
 #[doc(hidden)]
 pub use crate::compat::root::*;
 
+/// Items that only Ferret's own crates use. This module is not a stable interface.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        applicable_invariants, check,
+        evidence::{ledger, pairing, participants, queue_rules, verdict},
+        incremental::{IncrementalChecker, pruned_history},
+        lock_overlaps,
+        queues::{graceful_drain::check_drains, linearizability::unobserved_removals_from, loss::absence_is_explained},
+    };
+}
+
 /// Returns how often a client acquired a lock while another client still believed that it held the lock.
 pub fn lock_overlaps(history: &History) -> u64 {
     queues::lock::overlap(history).times
@@ -109,10 +121,9 @@ pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Ve
             );
             judgement = judgement.downgrade_to_undecided(reason);
         }
+        let stays_undecided = was_undecided && judgement.is_undecided();
         let judgement = match &data_loss {
-            Some(data_loss) if excused && !(was_undecided && judgement.is_undecided()) => {
-                judgement.into_not_recoverable(&data_loss.reason)
-            }
+            Some(data_loss) if excused && !stays_undecided => judgement.into_not_recoverable(&data_loss.reason),
             _ => judgement,
         };
         judgement.into_result(name, &ledger)

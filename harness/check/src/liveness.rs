@@ -34,7 +34,7 @@ use crate::{
     CheckConfig, LivenessCheck,
     evidence::{
         ledger::{Ledger, Position},
-        verdict::{Judgement, Witness, seconds},
+        verdict::{Judgement, Tally, Witness, seconds},
     },
     liveness::{
         blocked::find_blocked_while_empty,
@@ -98,11 +98,13 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
         .or_else(|| LivenessCheck::BlockedPublisher.found(checker.check_blocked()))
         .or_else(|| LivenessCheck::BlockedWhileEmpty.found(find_blocked_while_empty(ledger, start)))
         .or_else(|| checker.check_clients(bound));
-    let (disks, overfull) = check_disk_usage(ledger, bound);
-    checker.checked += disks;
+    let disk_usage = check_disk_usage(ledger, bound);
+    checker.checked += disk_usage.checked;
     let since_heal = seconds(end.saturating_sub(ledger.time(healed).0));
     // Disk space is reclaimed continuously, so excess usage is a violation even if the run ends before the bound.
-    if let (None, Some(witness)) = (&violation, LivenessCheck::UnreclaimedSpace.found(overfull)) {
+    if violation.is_none()
+        && let Some(witness) = LivenessCheck::UnreclaimedSpace.found(disk_usage.violation)
+    {
         return Judgement::violated(checker.checked, witness);
     }
     match (violation, drain_proof(ledger)) {
@@ -115,7 +117,7 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
             Judgement::undecided(checker.checked, reason)
         }
         (Some(witness), _) => Judgement::violated(checker.checked, witness),
-        (None, Err(reason)) => Judgement::undecided(checker.checked, reason),
+        (None, Err(reason)) => Judgement::undecided(checker.checked, reason.to_string()),
         (None, Ok(DrainProof { skipped_nodes: without, .. })) => Judgement::holds_with(checker.checked, without),
     }
 }
@@ -131,24 +133,24 @@ pub(crate) fn check_during_faults(ledger: &Ledger<'_>, config: &CheckConfig) -> 
 pub(crate) fn check_in_progress(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let bound = nanos(config.liveness_bound);
     let DuringFaults { checked, violation, .. } = DuringFaults::check(ledger, bound);
-    let (served, client_violation) = check_client_progress(ledger, bound);
-    Judgement::from_witness(checked + served, violation.or(client_violation))
+    let clients = check_client_progress(ledger, bound);
+    Judgement::from_witness(checked + clients.checked, violation.or(clients.violation))
 }
 
 /// Checks deliveries, settles, disconnects and the consumer timeout. Returns the number of cases checked and the first
 /// violation.
-fn check_client_progress(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
-    let (assignment, stuck) = check_assignments_sent(ledger, bound / ATTACH_BOUND_DIVISOR);
+fn check_client_progress(ledger: &Ledger<'_>, bound: u64) -> Tally {
+    let deliveries = check_assignments_sent(ledger, bound / ATTACH_BOUND_DIVISOR);
     // Allow the full bound, because a lost command is resent only after a delay and may be lost again.
-    let (settled, lost) = check_settle_deadlines(ledger, bound);
-    let (channels, disconnect) = check_disconnects(ledger);
-    let (taken, kept) = check_consumer_timeout(ledger);
+    let settles = check_settle_deadlines(ledger, bound);
+    let disconnects = check_disconnects(ledger);
+    let timeouts = check_consumer_timeout(ledger);
     let violation = LivenessCheck::UnsentDelivery
-        .found(stuck)
-        .or(LivenessCheck::IgnoredSettle.found(lost))
-        .or(LivenessCheck::UnexplainedDisconnect.found(disconnect))
-        .or(LivenessCheck::ConsumerTimeout.found(kept));
-    (assignment + settled + channels + taken, violation)
+        .found(deliveries.violation)
+        .or(LivenessCheck::IgnoredSettle.found(settles.violation))
+        .or(LivenessCheck::UnexplainedDisconnect.found(disconnects.violation))
+        .or(LivenessCheck::ConsumerTimeout.found(timeouts.violation));
+    Tally { checked: deliveries.checked + settles.checked + disconnects.checked + timeouts.checked, violation }
 }
 
 /// The results of the liveness checks that also apply during faults, regardless of how the run ends.
@@ -162,18 +164,20 @@ struct DuringFaults {
 impl DuringFaults {
     fn check(ledger: &Ledger<'_>, bound: u64) -> Self {
         let ReplayResult { checked, starved, held, attached } = replay_queues(ledger);
-        let (synced, stalled) = check_stalled_leader(ledger, bound);
-        let (gone, kept) = check_orphaned_messages(ledger, bound);
-        let (moved, stalled_queue) = check_stalled_queue(ledger, bound);
-        let (led, no_leader) = check_leaderless(ledger, bound);
-        let (stopped, slow_shutdown) = check_shutdown_time(ledger);
+        let leaders = check_stalled_leader(ledger, bound);
+        let orphans = check_orphaned_messages(ledger, bound);
+        let commits = check_stalled_queue(ledger, bound);
+        let elections = check_leaderless(ledger, bound);
+        let shutdowns = check_shutdown_time(ledger);
+        let checked =
+            checked + leaders.checked + orphans.checked + commits.checked + elections.checked + shutdowns.checked;
         let violation = starved
-            .or(LivenessCheck::StalledLeader.found(stalled))
-            .or(LivenessCheck::OrphanedMessage.found(kept))
-            .or(LivenessCheck::StalledQueue.found(stalled_queue))
-            .or(LivenessCheck::Leaderless.found(no_leader))
-            .or(LivenessCheck::SlowShutdown.found(slow_shutdown));
-        Self { checked: checked + synced + gone + moved + led + stopped, held, attached, violation }
+            .or(LivenessCheck::StalledLeader.found(leaders.violation))
+            .or(LivenessCheck::OrphanedMessage.found(orphans.violation))
+            .or(LivenessCheck::StalledQueue.found(commits.violation))
+            .or(LivenessCheck::Leaderless.found(elections.violation))
+            .or(LivenessCheck::SlowShutdown.found(shutdowns.violation));
+        Self { checked, held, attached, violation }
     }
 }
 

@@ -44,7 +44,8 @@ fn detect_json(text: &str) -> Format {
         Some(Ok(object)) => object.contains_key(name),
         _ => text.lines().next().is_some_and(|line| line.contains(&format!("\"{name}\""))),
     };
-    if !has("operation") && (has("f") || has("type")) { Format::JepsenJson } else { Format::Jsonl }
+    let has_jepsen_field = has("f") || has("type");
+    if has_jepsen_field && !has("operation") { Format::JepsenJson } else { Format::Jsonl }
 }
 
 #[cfg(test)]

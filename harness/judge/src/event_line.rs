@@ -29,7 +29,7 @@ pub(super) struct EventFields {
 pub(super) fn looks_like_event(line: &str) -> bool {
     let words: Vec<&str> = line.split_whitespace().take(WORDS_MAX).collect();
     words.iter().enumerate().any(|(at, word)| {
-        let is_kind = word.strip_prefix(':').is_some_and(|name| Kind::from_name(name).is_ok());
+        let is_kind = word.strip_prefix(':').is_some_and(|name| Kind::from_name(name).is_some());
         let keyword_before = at > 0 && words[at - 1].starts_with([':', '{']);
         is_kind && !keyword_before && words.get(at + 1).is_none_or(|next| next.starts_with(':'))
     })
@@ -42,7 +42,7 @@ const WORDS_MAX: usize = 40;
 pub(super) fn is_event(line: &str) -> bool {
     let mut words = line.split_whitespace();
     let process = words.next().is_some_and(|word| word.starts_with(':') || word.parse::<u64>().is_ok());
-    let kind = words.next().and_then(|word| word.strip_prefix(':')).is_some_and(|name| Kind::from_name(name).is_ok());
+    let kind = words.next().and_then(|word| word.strip_prefix(':')).is_some_and(|name| Kind::from_name(name).is_some());
     process && kind && words.next().is_some_and(|word| word.starts_with(':'))
 }
 
@@ -104,8 +104,10 @@ pub(super) fn parse(text: &str) -> Result<Option<EventFields>, (SyntaxError, Str
     // Each test client chooses its error format, which is not always valid EDN.
     let error = next("error").ok().map(|(error, _)| error);
     let name = kind.as_str().unwrap_or_default();
-    let kind = Kind::from_name(name)
-        .map_err(|help| (SyntaxError { span: kind_at, message: format!("`{name}` is not an event type") }, help))?;
+    let kind = Kind::from_name(name).ok_or_else(|| {
+        let message = format!("`{name}` is not an event type");
+        (SyntaxError { span: kind_at, message }, suggestion(name, &Kind::NAMES))
+    })?;
     let name = verb.as_str().unwrap_or_default();
     let verb = Verb::from_name(name).or(is_transaction(&value).then_some(Verb::Txn)).ok_or_else(|| {
         let message = format!("`{name}` is not a known operation");

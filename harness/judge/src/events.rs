@@ -6,7 +6,6 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use ferret_text::problem::suggestion;
 use serde_json::Value;
 
 use super::{
@@ -39,15 +38,15 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    const NAMES: [&'static str; 4] = ["invoke", "ok", "fail", "info"];
+    pub const NAMES: [&'static str; 4] = ["invoke", "ok", "fail", "info"];
 
-    pub fn from_name(name: &str) -> Result<Self, String> {
+    pub fn from_name(name: &str) -> Option<Self> {
         match name {
-            "invoke" => Ok(Self::Invoke),
-            "ok" => Ok(Self::Ok),
-            "fail" => Ok(Self::Fail),
-            "info" => Ok(Self::Info),
-            _ => Err(suggestion(name, &Self::NAMES)),
+            "invoke" => Some(Self::Invoke),
+            "ok" => Some(Self::Ok),
+            "fail" => Some(Self::Fail),
+            "info" => Some(Self::Info),
+            _ => None,
         }
     }
 }

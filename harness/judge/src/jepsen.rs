@@ -167,11 +167,11 @@ pub(super) fn event(
     let (kind, kind_at) = kind.ok_or_else(|| missing("type", ":invoke"))?;
     let (verb, verb_at) = verb.ok_or_else(|| missing("f", ":read"))?;
     let word = |value: &Value| value.as_str().unwrap_or_default().trim_start_matches(':').to_owned();
-    let kind = Kind::from_name(&word(&kind)).map_err(|help| EventError {
+    let kind = Kind::from_name(&word(&kind)).ok_or_else(|| EventError {
         at: Some(kind_at),
         message: format!("an event has an unknown {}", syntax.field("type", "").trim_end_matches([':', ' '])),
         label: "unknown type",
-        help,
+        help: suggestion(&word(&kind), &Kind::NAMES),
     })?;
     let is_transaction = value.as_ref().is_some_and(is_transaction);
     let verb = Verb::from_name(&word(&verb)).or(is_transaction.then_some(Verb::Txn)).ok_or_else(|| EventError {
@@ -181,11 +181,13 @@ pub(super) fn event(
         help: suggestion(&word(&verb), &Verb::ALL.map(Verb::name)),
     })?;
     // A completed read must have a value, with nil for an empty result. The invocation of a read needs no value.
-    if kind == Kind::Ok && verb.has_result() && value.is_none() {
+    let needs_result = kind == Kind::Ok && verb.has_result();
+    if needs_result && value.is_none() {
         let nothing = if syntax == Syntax::Edn { "nil, for an empty result" } else { "null, for an empty result" };
         return Err(missing("value", nothing));
     }
-    if kind == Kind::Invoke && verb.has_argument() && value.is_none() {
+    let needs_argument = kind == Kind::Invoke && verb.has_argument();
+    if needs_argument && value.is_none() {
         return Err(missing("value", "1"));
     }
     let value = value.unwrap_or(Value::Null);

@@ -287,7 +287,8 @@ pub(super) fn field(object: &str, name: &str) -> Option<(Range<usize>, Range<usi
             b'{' | b'[' => depth += 1,
             end @ (b',' | b'}' | b']') => {
                 if depth == 1
-                    && let (Some(key), Some(begin)) = (key.clone(), begin.take())
+                    && let Some(begin) = begin.take()
+                    && let Some(key) = key.clone()
                 {
                     let value = object.get(begin..at)?;
                     let lead = value.len() - value.trim_start().len();

@@ -88,7 +88,8 @@ pub(super) fn mark_transactions(operations: &mut [Operation]) {
     }
     for operation in operations {
         let is_nothing = operation.value.is_null() || operation.value.as_array().is_some_and(Vec::is_empty);
-        if is_txn(operation) || (reads_or_writes(operation) && is_nothing) {
+        let is_empty_transaction = reads_or_writes(operation) && is_nothing;
+        if is_txn(operation) || is_empty_transaction {
             operation.verb = Verb::Txn;
         }
     }

@@ -111,8 +111,9 @@ pub(super) fn accesses(
     let mut action = Action::new();
     for MicroOperation { kind, key, value, knossos_style } in micro_operations::parse(value).ok_or(SYNTAX_HELP)? {
         let key = keys.intern(&value_to_name(key));
+        let is_unknown_nil = nil_is_unknown && knossos_style && value.is_null();
         match kind {
-            Kind::Read if !known || (nil_is_unknown && knossos_style && value.is_null()) => {}
+            Kind::Read if !known || is_unknown_nil => {}
             Kind::Read => action.push(Access::Read { key, value: values.intern(value) }),
             Kind::Write => action.push(Access::Write { key, value: values.intern(value) }),
             Kind::Append => return Err("registers do not support append: use --model list-append"),

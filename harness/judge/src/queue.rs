@@ -185,7 +185,7 @@ pub(super) fn sweep(operations: &[TimedAction<Action>]) -> SweepResult {
     };
     unknown_starts.sort_unstable();
     remaining.sort_unstable();
-    let (Some(&earliest), false) = (unknown_starts.first(), remaining.is_empty()) else {
+    let Some(&earliest) = unknown_starts.first().filter(|_| !remaining.is_empty()) else {
         return pattern.map_or(SweepResult::Undecided, |pattern| SweepResult::Violated { pattern, sources });
     };
     let certain = intervals.len();

@@ -318,7 +318,8 @@ impl<'a, O: Object> Search<'a, O> {
         let Some(undo) = self.object.apply(action) else { return false };
         let state = self.object.fingerprint();
         let set = self.fingerprint ^ mix(u64::from(operation), OPERATION_SALT);
-        if before == Some(state) || self.has_earlier_equivalent(operation) || !self.visited.insert(set ^ state) {
+        let is_redundant = before == Some(state) || self.has_earlier_equivalent(operation);
+        if is_redundant || !self.visited.insert(set ^ state) {
             self.object.undo(action, undo);
             return false;
         }

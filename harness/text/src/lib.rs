@@ -4,3 +4,9 @@ pub mod problem;
 pub mod visible;
 #[doc(hidden)]
 pub mod workflow;
+
+/// Items that only Ferret's own crates use. This module is not a stable interface.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::workflow::{CommandFilter, WithoutCommands, write_own_commands};
+}

@@ -77,7 +77,7 @@ fn figure(operations: &[HistoryOperation]) -> Markup {
                 ends.len() - 1
             });
             ends[lane] = right;
-            shapes.push(bar(operation, (left, right), (row + lane) * ROW));
+            shapes.push(bar(operation, left, right, (row + lane) * ROW));
         }
         row += ends.len();
         let y = row * ROW + 3;
@@ -86,7 +86,7 @@ fn figure(operations: &[HistoryOperation]) -> Markup {
     svg_figure(WIDTH, row * ROW + 6, "Operations per process", html! { @for shape in shapes { (shape) } })
 }
 
-fn bar(operation: &HistoryOperation, (left, right): (f64, f64), top: usize) -> Markup {
+fn bar(operation: &HistoryOperation, left: f64, right: f64, top: usize) -> Markup {
     let fill = match operation {
         HistoryOperation { offending: true, .. } => "var(--bad)",
         HistoryOperation { witness: true, .. } => "var(--n0)",

@@ -162,7 +162,8 @@ fn row(
             td.r { (instant(event.at_ns)) }
             td.r.faint.after { @if let Some(before) = before { "+" (duration(event.at_ns.saturating_sub(before))) } }
             @for line in lines {
-                @let (down, affected) = (state.down.contains(line.who), state.affects(run, line.who));
+                @let down = state.down.contains(line.who);
+                @let affected = state.affects(run, line.who);
                 td.line.(node_class(run, line.who)).dead[down].struck[affected] aria-hidden="true" {
                     (mark(run, line, event))
                 }

@@ -96,7 +96,8 @@ impl<'h> QueueLog<'h> {
         }
         self.from_start |= self.entries.is_empty() && index == 1;
         let next = self.entries.last().map_or(index, |(last, _)| last + 1);
-        if index == next || index > next && allow_gap {
+        let is_allowed_gap = allow_gap && index > next;
+        if index == next || is_allowed_gap {
             self.entries.push((index, entry));
             self.effects.extend(effects);
         } else if index > next {

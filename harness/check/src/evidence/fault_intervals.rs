@@ -37,14 +37,14 @@ impl FaultIntervals {
                 }
                 EventKind::FaultEnded { fault } => {
                     if let Some((began, victims)) = faults.remove(&fault) {
-                        intervals.add_interval(victims, (began, now));
+                        intervals.add_interval(victims, began, now);
                         all.push((began, now));
                     }
                 }
                 EventKind::NodeDown { node, .. } => drop(down.entry(node).or_insert(now)),
                 EventKind::NodeUp { node } => {
                     if let Some(since) = down.remove(&node) {
-                        intervals.add_interval([Victim::Node(node)], (since, now));
+                        intervals.add_interval([Victim::Node(node)], since, now);
                         all.push((since, now));
                     }
                 }
@@ -52,14 +52,14 @@ impl FaultIntervals {
             }
         }
         for (began, victims) in faults.into_values() {
-            intervals.add_interval(victims, (began, u64::MAX));
+            intervals.add_interval(victims, began, u64::MAX);
             all.push((began, u64::MAX));
         }
         // The cluster must tolerate the permanent loss of a node. The outage counts as an ongoing fault only if no
         // majority is left or the run is still in progress.
         let is_ongoing = is_partial || down.len() * 2 >= history.nodes.len();
         for (node, since) in down {
-            intervals.add_interval([Victim::Node(node)], (since, u64::MAX));
+            intervals.add_interval([Victim::Node(node)], since, u64::MAX);
             all.push((since, if is_ongoing { u64::MAX } else { since }));
         }
         all.sort_unstable();
@@ -73,9 +73,9 @@ impl FaultIntervals {
         intervals
     }
 
-    fn add_interval(&mut self, victims: impl IntoIterator<Item = Victim>, interval: (u64, u64)) {
+    fn add_interval(&mut self, victims: impl IntoIterator<Item = Victim>, from_ns: u64, to_ns: u64) {
         for victim in victims {
-            self.by_victim.entry(victim).or_default().push(interval);
+            self.by_victim.entry(victim).or_default().push((from_ns, to_ns));
         }
     }
 

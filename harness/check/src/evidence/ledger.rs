@@ -462,7 +462,8 @@ impl<'h> Ledger<'h> {
                 let closed = self.closed.entry(*group).or_default();
                 closed.insert(*node);
                 let alone = self.members.get(group).is_some_and(|(_, members)| members.iter().flatten().count() < 2);
-                if alone || closed.len() > 1 || self.ended.contains(group) {
+                let is_deleted = alone || closed.len() > 1 || self.ended.contains(group);
+                if is_deleted {
                     self.deleted.insert(*group);
                     self.members.remove(group);
                 }

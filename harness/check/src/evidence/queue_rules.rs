@@ -94,7 +94,11 @@ impl Ledger<'_> {
         };
         let mut seen = vec![queue];
         let mut last = queue;
-        while self.rules(last).drop_unseen() || forwards(last) || expires && last == queue && seen.len() == 1 {
+        let may_drop = |at: QueueId, visited: usize| {
+            let expires_in_source = expires && at == queue && visited == 1;
+            self.rules(at).drop_unseen() || forwards(at) || expires_in_source
+        };
+        while may_drop(last, seen.len()) {
             match self.rules(last).dead_letters {
                 None if !self.rules(last).letters_also.is_empty() => return DropSite::Downstream,
                 None if last == queue => return DropSite::SourceQueue,

@@ -220,9 +220,11 @@ impl Topology {
     /// Returns whether a binding that matches the messages of `publisher` definitely existed from `from` to `to`.
     fn is_bound(
         &self,
-        (exchange, queue): (ExchangeId, QueueId),
+        exchange: ExchangeId,
+        queue: QueueId,
         publisher: ClientId,
-        (from, to): (Position, Position),
+        from: Position,
+        to: Position,
     ) -> bool {
         let lasts = |number: u16| {
             let windows = self.bindings.get(&(exchange, queue, number));
@@ -241,7 +243,7 @@ impl Topology {
         let windows = match attempt.exchange {
             None if self.changes.is_empty() => return true,
             None => self.queues.get(&attempt.queue),
-            Some(exchange) => return self.is_bound((exchange, attempt.queue), attempt.id.publisher, (from, to)),
+            Some(exchange) => return self.is_bound(exchange, attempt.queue, attempt.id.publisher, from, to),
         };
         windows.is_some_and(|windows| is_within(windows, from, to))
     }
@@ -274,7 +276,7 @@ impl Topology {
         let Some(exchange) = attempt.exchange else { return true };
         let publisher = attempt.id.publisher;
         let mut queues = self.reachable_queues(exchange, attempt.queue, publisher).into_iter();
-        queues.all(|queue| self.is_bound((exchange, queue), publisher, (attempt.published, later)))
+        queues.all(|queue| self.is_bound(exchange, queue, publisher, attempt.published, later))
     }
 
     /// Returns the position at which the first purge or delete of the queue was sent.
@@ -315,7 +317,8 @@ pub(crate) fn missing_cause(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: P
 
 /// Returns whether the message, confirmed at `confirmed`, was definitely enqueued.
 pub(crate) fn definitely_enqueued(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: Position) -> bool {
-    if attempt.mandatory && attempt.single_target && attempt.delay.is_none() {
+    let would_be_returned = attempt.mandatory && attempt.single_target && attempt.delay.is_none();
+    if would_be_returned {
         return true;
     }
     ledger.topology.has_route(attempt, attempt.published, confirmed)

@@ -18,7 +18,8 @@ impl Unreceived {
     pub(crate) fn of(ledger: &Ledger<'_>, received: &BTreeMap<(GroupId, u64), MessageId>) -> Option<Self> {
         let mut messages = BTreeSet::new();
         for (group, log) in &ledger.applied_log().queues {
-            if !log.from_start || log.incomplete.is_some() || ledger.history.forgotten.events > 0 {
+            let is_complete = log.from_start && log.incomplete.is_none() && ledger.history.forgotten.events == 0;
+            if !is_complete {
                 return None;
             }
             let Some(queue) = ledger.queue_of_group(*group) else { continue };

@@ -43,6 +43,26 @@ pub(crate) struct Witness {
     pub(crate) events: Vec<Position>,
 }
 
+/// The result of one part of a checker.
+pub(crate) struct Tally {
+    /// The number of cases checked.
+    pub(crate) checked: u64,
+    /// The first violation.
+    pub(crate) violation: Option<Witness>,
+}
+
+impl Tally {
+    pub(crate) const NOTHING_CHECKED: Self = Self::holds(0);
+
+    pub(crate) const fn holds(checked: u64) -> Self {
+        Self { checked, violation: None }
+    }
+
+    pub(crate) fn violated(checked: u64, witness: Witness) -> Self {
+        Self { checked, violation: Some(witness) }
+    }
+}
+
 impl Judgement {
     /// Creates a passing result. It is reported as vacuous if no cases were checked.
     pub(crate) fn holds(checked: u64) -> Self {
@@ -150,7 +170,9 @@ impl Ledger<'_> {
     fn format_witness(&self, witness: &Witness) -> Vec<WitnessEvent> {
         let positions = &witness.events;
         let mut shown = positions.clone();
-        if let (Some(&first), Some(&last)) = (positions.iter().min(), positions.iter().max()) {
+        if let Some(&first) = positions.iter().min()
+            && let Some(&last) = positions.iter().max()
+        {
             let participants = self.participants(&witness.explanation, positions);
             for fault in self.faults.iter().filter(|fault| affects_any(&fault.victims, &participants)) {
                 let overlaps = fault.began <= last && fault.ended.is_none_or(|ended| ended >= first);

@@ -59,13 +59,10 @@ pub(super) fn prune(
         let is_done = |seen: &Receipt| {
             seen.is_direct() && window.covers(seen.received) && number_of(seen).is_some_and(|it| done.contains(&it))
         };
-        if window.covers(published)
-            && outcome.is_some_and(|(_, at)| window.covers(at))
-            && delay.is_none()
-            && !examples.contains(&id)
-            && copies.iter().all(arrived)
-            && receipts().all(is_done)
-        {
+        let is_old = window.covers(published) && outcome.is_some_and(|(_, at)| window.covers(at));
+        let must_be_kept = delay.is_some() || examples.contains(&id);
+        let is_settled = || copies.iter().all(arrived) && receipts().all(is_done);
+        if is_old && !must_be_kept && is_settled() {
             forgotten.copies += copies.len() as u64;
             forgotten.sequences.entry((id.publisher, id.attempt)).or_default().insert(id.sequence..id.sequence + 1);
             for (group, number) in receipts().filter_map(number_of) {
@@ -99,6 +96,14 @@ pub(crate) fn pruned_message_reappeared_at(ledger: &Ledger<'_>) -> Option<Nanos>
     inside.map(|effect| effect.at).chain(outside.map(|seen| seen.received)).min().map(|at| ledger.time(at))
 }
 
+/// The broker channel to which a message was assigned.
+#[derive(Clone, Copy)]
+struct Holder {
+    node: NodeId,
+    channel_number: u64,
+    assigned: Position,
+}
+
 /// Returns the messages that their queues have settled and for which no further node or client event is expected.
 fn settled(
     ledger: &Ledger<'_>,
@@ -111,13 +116,16 @@ fn settled(
     let holders = AssignmentOutcomes::new(ledger, window, pairs);
     for (&group, log) in &ledger.applied_log().queues {
         let has_dead_letter_target = ledger.rules_of(group).letter_queues().next().is_some();
-        let mut assignment: BTreeMap<AssignmentId, (NodeId, u64, Position)> = BTreeMap::new();
+        let mut assignment: BTreeMap<AssignmentId, Holder> = BTreeMap::new();
         for effect in &log.effects {
             match *effect.observation {
                 Observation::Settled { message, .. } => drop(settled.insert((group, message))),
                 Observation::GivenUp { message, .. } if has_dead_letter_target => drop(open.insert((group, message))),
                 Observation::Assigned { message, owner, channel, count, .. } => {
-                    assignment.insert(AssignmentId { group, message, count }, (owner, channel, effect.at));
+                    assignment.insert(
+                        AssignmentId { group, message, count },
+                        Holder { node: owner, channel_number: channel, assigned: effect.at },
+                    );
                 }
                 _ => {}
             }
@@ -190,7 +198,8 @@ impl AssignmentOutcomes {
 
     /// Returns whether an assignment is finished: it has ended, and either the channel is closed or the queue has
     /// applied the client's settle.
-    fn is_finished(&self, assignment: AssignmentId, (node, number, at): (NodeId, u64, Position)) -> bool {
+    fn is_finished(&self, assignment: AssignmentId, holder: Holder) -> bool {
+        let Holder { node, channel_number: number, assigned: at } = holder;
         let end = match self.ends.get(&assignment) {
             Some(Some(end)) => end,
             Some(None) => return false,

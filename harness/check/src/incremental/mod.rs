@@ -122,16 +122,16 @@ impl IncrementalChecker {
                 self.history.forgotten.violated.extend(violated);
                 self.check_and_prune();
             }
-            Err(objection) => self.history.forgotten.objection = Some(objection),
+            Err(objection) => self.history.forgotten.objection = Some(objection.to_string()),
         }
     }
 
     /// Checks the retained events and returns the next step, or the reason why nothing can be pruned now.
-    fn next_step(&self) -> Result<Step, String> {
+    fn next_step(&self) -> Result<Step, CannotPrune> {
         let ledger = Ledger::new_partial(&self.history);
         // After an unrecoverable loss, the whole earlier history is needed to decide which violations are excused.
         if let Some(loss) = ledger.unrecoverable_loss() {
-            return Err(loss.reason);
+            return Err(CannotPrune::DataLoss { reason: loss.reason });
         }
         let young = PRUNE_AGE_MIN_NS.max(nanos(self.config.liveness_bound));
         let (before, violated) = Counters::collect(&ledger, &self.config);
@@ -140,7 +140,7 @@ impl IncrementalChecker {
             last.saturating_add(young.saturating_mul(VIOLATION_AGE_FACTOR)) > ledger.end().0
         };
         if let Some(young) = violated.iter().find(is_young) {
-            return Err(young.reason());
+            return Err(CannotPrune::RecentViolation { reason: young.reason() });
         }
         if !violated.is_empty() {
             return Ok(Step::RecordViolations(violated));
@@ -154,7 +154,7 @@ impl IncrementalChecker {
         drop(ledger);
         let (after, violated) = Counters::collect(&Ledger::new_partial(&rest), &self.config);
         if let Some(result) = violated.first() {
-            return Err(format!("after pruning settled messages, {}", result.reason()));
+            return Err(CannotPrune::FalseViolation { reason: result.reason() });
         }
         before.carry_over(&after, &mut rest.forgotten);
         Ok(Step::Prune(Box::new(rest)))
@@ -165,6 +165,19 @@ enum Step {
     Wait,
     RecordViolations(Vec<InvariantResult>),
     Prune(Box<History>),
+}
+
+/// The reason why no events are pruned in this round.
+#[derive(Debug, thiserror::Error)]
+enum CannotPrune {
+    #[error("{reason}")]
+    DataLoss { reason: String },
+    /// A later event may still explain the violation.
+    #[error("{reason}")]
+    RecentViolation { reason: String },
+    /// The pruned history has a violation that the full history does not have.
+    #[error("after pruning settled messages, {reason}")]
+    FalseViolation { reason: String },
 }
 
 /// The checkers' counts of checked cases and of allowed anomalies.

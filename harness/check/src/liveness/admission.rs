@@ -10,7 +10,7 @@ use warren_platform::NodeId;
 
 use crate::evidence::{
     ledger::{Drain, Ledger, Position},
-    verdict::{Witness, seconds},
+    verdict::{Tally, Witness, seconds},
 };
 
 /// Returns the number of nodes checked, and a witness for the first node that refused or did not answer the final
@@ -21,11 +21,13 @@ pub(crate) fn check_admission(
     ledger: &Ledger<'_>,
     running: &BTreeMap<NodeId, Option<Position>>,
     deadline: u64,
-) -> (u64, Option<Witness>) {
+) -> Tally {
     let events = &ledger.history.events;
     let began = events.iter().position(|event| matches!(event.kind, EventKind::DrainBegan) && event.at.0 >= deadline);
     let ended = events.iter().rposition(|event| matches!(event.kind, EventKind::DrainEnded { .. }));
-    let (Some(began), Some(ended), Drain::Failed(_)) = (began, ended, &ledger.drain) else { return (0, None) };
+    let Drain::Failed(_) = ledger.drain else { return Tally::NOTHING_CHECKED };
+    let Some(began) = began else { return Tally::NOTHING_CHECKED };
+    let Some(ended) = ended else { return Tally::NOTHING_CHECKED };
     let mut checked = 0;
     for (&node, _) in running.iter().filter(|(_, since)| since.is_some_and(|since| ledger.time(since).0 <= deadline)) {
         checked += 1;
@@ -36,7 +38,7 @@ pub(crate) fn check_admission(
                 ledger.clock(began),
                 ledger.clock(ended)
             );
-            return (checked, Some(Witness { explanation, events: vec![began, ended] }));
+            return Tally::violated(checked, Witness { explanation, events: vec![began, ended] });
         }
         let unanswered = ledger.gets.iter().find_map(|get| {
             let channel = ledger.channels.get(&get.channel).filter(|channel| channel.node == node)?;
@@ -52,8 +54,8 @@ pub(crate) fn check_admission(
                 ledger.clock(get.sent),
                 seconds(ledger.time(gave_up).0 - ledger.time(get.sent).0)
             );
-            return (checked, Some(Witness { explanation, events: vec![get.sent, gave_up] }));
+            return Tally::violated(checked, Witness { explanation, events: vec![get.sent, gave_up] });
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }

@@ -11,7 +11,7 @@ use warren_platform::Observation;
 
 use crate::evidence::{
     ledger::{Ledger, Position},
-    verdict::{Witness, seconds},
+    verdict::{Tally, Witness, seconds},
 };
 
 /// Maximum time that a publisher may stay blocked while all queues are empty, in virtual nanoseconds.
@@ -19,7 +19,7 @@ const BLOCKED_WHILE_EMPTY_MAX_NS: u64 = 5_000_000_000;
 
 /// Returns the number of times a connection was blocked, and a witness for the first that stayed blocked both past
 /// `deadline` and for longer than `timeout`. Both are in virtual nanoseconds.
-pub(crate) fn check_unblocked(ledger: &Ledger<'_>, deadline: u64, timeout: u64) -> (u64, Option<Witness>) {
+pub(crate) fn check_unblocked(ledger: &Ledger<'_>, deadline: u64, timeout: u64) -> Tally {
     let intervals = blocked_intervals(ledger);
     let checked = intervals.len() as u64;
     let is_overdue = |&&(_, since, until): &&BlockedInterval| {
@@ -40,7 +40,7 @@ pub(crate) fn check_unblocked(ledger: &Ledger<'_>, deadline: u64, timeout: u64) 
             events: ledger.healed.into_iter().chain([since]).collect(),
         }
     });
-    (checked, witness)
+    Tally { checked, violation: witness }
 }
 
 /// A channel, the position at which it was blocked, and the position at which it was unblocked or closed (`None` if

@@ -12,7 +12,7 @@ use crate::{
     evidence::{
         ledger::{Ledger, Position},
         pairing,
-        verdict::{Witness, seconds},
+        verdict::{Tally, Witness, seconds},
     },
     queues::settles::{assignment_ends, client_settles},
 };
@@ -72,9 +72,9 @@ pub(crate) fn consumer_timeout_possible(ledger: &Ledger<'_>) -> bool {
 
 /// Returns the number of deliveries that required an ack, and a witness for the first that stayed unsettled past the
 /// consumer timeout on an open channel.
-pub(crate) fn check_consumer_timeout(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+pub(crate) fn check_consumer_timeout(ledger: &Ledger<'_>) -> Tally {
     if !consumer_timeout_possible(ledger) || ledger.applied_log().queues.is_empty() {
-        return (0, None);
+        return Tally::NOTHING_CHECKED;
     }
     let timeout = consumer_timeout_ns(ledger);
     let allowed = timeout + (timeout / 10).min(CHECK_INTERVAL_MAX_NS) + CLOSE_LATENCY_MAX_NS;
@@ -105,11 +105,11 @@ pub(crate) fn check_consumer_timeout(ledger: &Ledger<'_>) -> (u64, Option<Witnes
                     channel.0,
                     seconds(timeout)
                 );
-                return (checked, Some(Witness { explanation, events: vec![at] }));
+                return Tally::violated(checked, Witness { explanation, events: vec![at] });
             }
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 /// Returns the time, in nanoseconds, at which each delivery was revoked because its node was declared lost. The key is

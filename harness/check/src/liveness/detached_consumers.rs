@@ -13,7 +13,7 @@ use crate::{
     evidence::{
         ledger::{Ledger, Position},
         pairing::{self, BrokerChannel},
-        verdict::Witness,
+        verdict::{Tally, Witness},
     },
     queues::prefetch::take_settled,
 };
@@ -29,7 +29,7 @@ struct Subscriber {
 
 /// Checks that each consumer that has had credit for `timeout` is attached to its queue at `deadline` (both in virtual
 /// nanoseconds). Returns the number checked and the first violation.
-pub(crate) fn check_consumers_attached(ledger: &Ledger<'_>, deadline: u64, timeout: u64) -> (u64, Option<Witness>) {
+pub(crate) fn check_consumers_attached(ledger: &Ledger<'_>, deadline: u64, timeout: u64) -> Tally {
     let until = ledger.history.events.partition_point(|event| event.at.0 <= deadline);
     let pairs = pairing::broker_channels(ledger);
     let mut checked = 0;
@@ -64,10 +64,10 @@ pub(crate) fn check_consumers_attached(ledger: &Ledger<'_>, deadline: u64, timeo
             let effects = ledger.applied_log().queues[&group].effects.iter().map(|effect| effect.at);
             let latest = effects.take_while(|at| *at < until).last();
             let events = [subscriber.since].into_iter().chain(latest).chain(dropped).collect();
-            return (checked, Some(Witness { explanation, events }));
+            return Tally::violated(checked, Witness { explanation, events });
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 fn subscribers(ledger: &Ledger<'_>, until: Position) -> BTreeMap<(ChannelId, QueueId), Subscriber> {

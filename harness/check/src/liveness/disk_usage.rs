@@ -12,7 +12,7 @@ use warren_platform::{GroupId, NodeId, Observation, defaults::PAGE_FILE_BYTES};
 
 use crate::evidence::{
     ledger::{Drain, Ledger},
-    verdict::Witness,
+    verdict::{Tally, Witness},
 };
 
 /// Maximum size of a simulated node's empty log, in bytes: the minimum number of segments plus the spare segments, with
@@ -39,9 +39,10 @@ const SPACE_AMPLIFICATION: u64 = 3;
 
 /// Returns the number of nodes checked, and a witness for the first that uses too much disk space at the end. Messages
 /// settled in the last `bound` virtual nanoseconds may still use space.
-pub(crate) fn check_disk_usage(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
+pub(crate) fn check_disk_usage(ledger: &Ledger<'_>, bound: u64) -> Tally {
     let history = ledger.history;
-    let (Some(body_max), Drain::Complete(drained)) = (history.body_max, &ledger.drain) else { return (0, None) };
+    let Some(body_max) = history.body_max else { return Tally::NOTHING_CHECKED };
+    let Drain::Complete(drained) = &ledger.drain else { return Tally::NOTHING_CHECKED };
     let recent_since = ledger.end().0.saturating_sub(bound);
     let mut numbered: BTreeMap<GroupId, u64> = BTreeMap::new();
     let mut settled_lately: BTreeMap<NodeId, u64> = BTreeMap::new();
@@ -80,8 +81,8 @@ pub(crate) fn check_disk_usage(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<
                 size(bytes),
                 size(limit)
             );
-            return (checked, Some(Witness { explanation, events: vec![*drained] }));
+            return Tally::violated(checked, Witness { explanation, events: vec![*drained] });
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }

@@ -12,7 +12,7 @@ use warren_platform::{GroupId, NodeId, Observation, Term};
 use super::stalled_queue::{FAILURE_DETECTION_NS, Health};
 use crate::evidence::{
     ledger::{Ledger, Position},
-    verdict::{Witness, nodes, seconds},
+    verdict::{Tally, Witness, nodes, seconds},
 };
 
 struct Group {
@@ -39,7 +39,7 @@ struct ElectionChecker<'a, 'h> {
 
 /// Returns the number of elections that were needed, and a witness for the first group that had no leader for longer
 /// than `bound` (virtual nanoseconds).
-pub(super) fn check_leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
+pub(super) fn check_leaderless(ledger: &Ledger<'_>, bound: u64) -> Tally {
     let mut checker = ElectionChecker { ledger, bound, up: BTreeSet::new(), health: Health::default(), changed: 0 };
     let mut groups: BTreeMap<GroupId, Group> = BTreeMap::new();
     let mut checked = 0;
@@ -55,7 +55,7 @@ pub(super) fn check_leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<
         if changes
             && let Some(witness) = groups.iter().find_map(|(id, group)| checker.find_overdue_election(*id, group, at))
         {
-            return (checked, Some(witness));
+            return Tally::violated(checked, witness);
         }
         if checker.health.apply(&event.kind) {
             checker.changed = at;
@@ -96,7 +96,7 @@ pub(super) fn check_leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<
                         continue;
                     }
                     if let Some(witness) = checker.find_overdue_election(*id, group, at) {
-                        return (checked, Some(witness));
+                        return Tally::violated(checked, witness);
                     }
                     checked += u64::from(group.leader.is_none());
                     group.leader = Some((*node, *term));
@@ -108,7 +108,7 @@ pub(super) fn check_leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<
             _ => {}
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 impl ElectionChecker<'_, '_> {
@@ -116,7 +116,8 @@ impl ElectionChecker<'_, '_> {
     fn find_overdue_election(&self, id: GroupId, group: &Group, at: Position) -> Option<Witness> {
         let since = group.since.max(self.changed);
         let late = self.ledger.time(at).0 > self.ledger.time(since).0.saturating_add(self.bound);
-        if !late || group.voters_uncertain || group.leader.is_some() {
+        let must_have_elected = late && !group.voters_uncertain;
+        if !must_have_elected || group.leader.is_some() {
             return None;
         }
         let voters = &group.voters.1;

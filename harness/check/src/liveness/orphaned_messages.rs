@@ -14,7 +14,7 @@ use warren_platform::{GroupId, NodeId, Observation, Term};
 use crate::evidence::{
     applied_log::QueueLog,
     ledger::{Ledger, Position},
-    verdict::{Witness, seconds},
+    verdict::{Tally, Witness, seconds},
 };
 
 /// Twice the timeout after which Warren declares a silent node lost, in nanoseconds.
@@ -32,7 +32,7 @@ struct ReleaseDeadline {
 
 /// Checks that queues release the messages and consumers of nodes that are down. Returns the number of cases checked
 /// and the first violation.
-pub(crate) fn check_orphaned_messages(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
+pub(crate) fn check_orphaned_messages(ledger: &Ledger<'_>, bound: u64) -> Tally {
     let deadlines = release_deadlines(ledger, bound.max(NODE_LOST_BOUND_MIN_NS));
     let witness = deadlines.iter().filter(|deadline| !ledger.in_pruned_prefix(deadline.at)).find_map(|deadline| {
         let log = ledger
@@ -51,7 +51,7 @@ pub(crate) fn check_orphaned_messages(ledger: &Ledger<'_>, bound: u64) -> (u64, 
         );
         Some(Witness { explanation, events: vec![assigned, deadline.since, deadline.at] })
     });
-    (deadlines.len() as u64, witness)
+    Tally { checked: deadlines.len() as u64, violation: witness }
 }
 
 fn release_deadlines(ledger: &Ledger<'_>, bound: u64) -> Vec<ReleaseDeadline> {

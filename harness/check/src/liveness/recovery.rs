@@ -20,7 +20,7 @@ use crate::{
     evidence::{
         ledger::{Ledger, Position},
         pairing,
-        verdict::{Witness, seconds},
+        verdict::{Tally, Witness, seconds},
     },
 };
 
@@ -55,7 +55,7 @@ impl RecoveryChecker<'_, '_> {
 
     /// Checks that every blocked publisher was unblocked in time.
     pub(super) fn check_blocked(&mut self) -> Option<Witness> {
-        let (checked, violation) = check_unblocked(self.ledger, self.deadline, self.timeout);
+        let Tally { checked, violation } = check_unblocked(self.ledger, self.deadline, self.timeout);
         self.checked += checked;
         violation
     }
@@ -63,11 +63,14 @@ impl RecoveryChecker<'_, '_> {
     /// Runs the client-facing checks that apply whenever no fault is active. `bound` is in virtual nanoseconds.
     pub(super) fn check_clients(&mut self, bound: u64) -> Option<Witness> {
         let ledger = self.ledger;
-        let (probed, refused) = check_admission(ledger, &self.running, self.deadline);
-        let (served, client_violation) = check_client_progress(ledger, bound);
-        let (dead_letters, stuck) = check_dead_letters_forwarded(ledger, bound);
-        self.checked += probed + served + dead_letters;
-        client_violation.or(LivenessCheck::RefusedClient.found(refused)).or(LivenessCheck::StuckDeadLetter.found(stuck))
+        let admission = check_admission(ledger, &self.running, self.deadline);
+        let clients = check_client_progress(ledger, bound);
+        let dead_letters = check_dead_letters_forwarded(ledger, bound);
+        self.checked += admission.checked + clients.checked + dead_letters.checked;
+        clients
+            .violation
+            .or(LivenessCheck::RefusedClient.found(admission.violation))
+            .or(LivenessCheck::StuckDeadLetter.found(dead_letters.violation))
     }
 
     pub(super) fn check_publish_outcomes(&mut self) -> Option<Witness> {
@@ -253,10 +256,10 @@ impl RecoveryChecker<'_, '_> {
 
     /// Checks that queues serve every consumer that has had enough time to be attached.
     pub(super) fn check_consumers(&mut self) -> Option<Witness> {
-        let (checked, witness) =
+        let Tally { checked, violation } =
             check_consumers_attached(self.ledger, self.deadline, self.timeout / ATTACH_BOUND_DIVISOR);
         self.checked += checked;
-        witness
+        violation
     }
 
     /// Checks that a node whose clients have all disconnected has no assigned messages and no consumers.

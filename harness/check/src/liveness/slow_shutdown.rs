@@ -12,7 +12,7 @@ use warren_platform::NodeId;
 
 use crate::evidence::{
     ledger::{Ledger, Position},
-    verdict::{Witness, seconds},
+    verdict::{Tally, Witness, seconds},
 };
 
 /// Maximum duration of a graceful shutdown, in virtual nanoseconds.
@@ -26,7 +26,7 @@ struct Stopping {
 }
 
 /// Returns the number of stop requests, and a witness for the first node that did not exit in time.
-pub(crate) fn check_shutdown_time(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+pub(crate) fn check_shutdown_time(ledger: &Ledger<'_>) -> Tally {
     let mut stopping: BTreeMap<NodeId, Stopping> = BTreeMap::new();
     let mut faults: BTreeSet<u32> = BTreeSet::new();
     let (mut down, mut slow): (BTreeSet<NodeId>, BTreeSet<NodeId>) = Default::default();
@@ -36,7 +36,9 @@ pub(crate) fn check_shutdown_time(ledger: &Ledger<'_>) -> (u64, Option<Witness>)
         let passed = event.at.0.saturating_sub(before);
         before = event.at.0;
         for (node, stopping) in &mut stopping {
-            if down.is_empty() && slow.is_empty() && faults.iter().all(|fault| *fault == stopping.fault) {
+            let is_only_fault =
+                down.is_empty() && slow.is_empty() && faults.iter().all(|fault| *fault == stopping.fault);
+            if is_only_fault {
                 stopping.fault_free_ns += passed;
             }
             if stopping.fault_free_ns > SHUTDOWN_MAX_NS {
@@ -45,7 +47,7 @@ pub(crate) fn check_shutdown_time(ledger: &Ledger<'_>) -> (u64, Option<Witness>)
                     ledger.clock(stopping.requested_at),
                     seconds(event.at.0.saturating_sub(ledger.time(stopping.requested_at).0))
                 );
-                return (checked, Some(Witness { explanation, events: vec![stopping.requested_at, at] }));
+                return Tally::violated(checked, Witness { explanation, events: vec![stopping.requested_at, at] });
             }
         }
         match event.kind {
@@ -68,5 +70,5 @@ pub(crate) fn check_shutdown_time(ledger: &Ledger<'_>) -> (u64, Option<Witness>)
             _ => {}
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }

@@ -11,7 +11,7 @@ use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::evidence::{
     ledger::{Ledger, Position},
-    verdict::{Witness, seconds},
+    verdict::{Tally, Witness, seconds},
 };
 
 /// A node that reports no event for the liveness bound divided by this value is assumed to be paused.
@@ -28,7 +28,7 @@ struct LeaderState {
 
 /// Returns the number of fsyncs checked, and a witness for the first node that stayed leader while its disk was stalled
 /// for `bound` nanoseconds.
-pub(crate) fn check_stalled_leader(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
+pub(crate) fn check_stalled_leader(ledger: &Ledger<'_>, bound: u64) -> Tally {
     let mut led: BTreeMap<(NodeId, GroupId), LeaderState> = BTreeMap::new();
     let mut voters: BTreeMap<(NodeId, GroupId), usize> = BTreeMap::new();
     let mut last_event_at: BTreeMap<NodeId, u64> = BTreeMap::new();
@@ -104,13 +104,13 @@ pub(crate) fn check_stalled_leader(ledger: &Ledger<'_>, bound: u64) -> (u64, Opt
                     ledger.clock(appended),
                     seconds(waited)
                 );
-                return (checked, Some(Witness { explanation, events: vec![leading.since, appended, at] }));
+                return Tally::violated(checked, Witness { explanation, events: vec![leading.since, appended, at] });
             }
         }
         let waiting = led.values().filter_map(|leading| leading.oldest_unsynced);
         oldest = waiting.map(|(_, appended)| ledger.time(appended).0).min().unwrap_or(now);
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 /// Restarts the fsync timers of all groups that `node` leads.

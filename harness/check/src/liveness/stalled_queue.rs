@@ -14,7 +14,7 @@ use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::evidence::{
     ledger::{Attempt, Ledger, Position},
-    verdict::{Witness, nodes, seconds},
+    verdict::{Tally, Witness, nodes, seconds},
 };
 
 /// How long a leader may take to detect that a node has failed, in nanoseconds.
@@ -76,7 +76,7 @@ struct Queue {
 
 /// Returns the number of expected commits, and a witness for the first queue that stalled for longer than `bound`
 /// (virtual nanoseconds).
-pub(crate) fn check_stalled_queue(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
+pub(crate) fn check_stalled_queue(ledger: &Ledger<'_>, bound: u64) -> Tally {
     let answered = answered_by_exchanges(ledger, bound);
     let mut health = Health::default();
     let mut queues: BTreeMap<GroupId, Queue> = BTreeMap::new();
@@ -95,7 +95,7 @@ pub(crate) fn check_stalled_queue(ledger: &Ledger<'_>, bound: u64) -> (u64, Opti
             let find_stall =
                 |(group, queue): (&GroupId, &Queue)| queue.find_stall(ledger, *group, event.at.0, bound, changed);
             if let Some((since, explanation)) = queues.iter().find_map(find_stall) {
-                return (checked, Some(Witness { explanation, events: vec![changed, since, at] }));
+                return Tally::violated(checked, Witness { explanation, events: vec![changed, since, at] });
             }
         }
         if health.apply(&event.kind) {
@@ -137,7 +137,7 @@ pub(crate) fn check_stalled_queue(ledger: &Ledger<'_>, bound: u64) -> (u64, Opti
             _ => {}
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 /// Returns the publishes to an exchange that were confirmed or returned within `bound`. They need no commit, because

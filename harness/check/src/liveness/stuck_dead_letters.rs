@@ -13,12 +13,12 @@ use warren_platform::{GroupId, Observation};
 use crate::evidence::{
     applied_log::QueueLog,
     ledger::{Ledger, Position},
-    verdict::{Witness, seconds},
+    verdict::{Tally, Witness, seconds},
 };
 
 /// Returns the number of dead letters, and a witness for the first that was not forwarded within `timeout` (virtual
 /// nanoseconds).
-pub(crate) fn check_dead_letters_forwarded(ledger: &Ledger<'_>, timeout: u64) -> (u64, Option<Witness>) {
+pub(crate) fn check_dead_letters_forwarded(ledger: &Ledger<'_>, timeout: u64) -> Tally {
     let mut checked = 0;
     let judged =
         ledger.applied_log().queues.iter().filter(|(group, log)| {
@@ -26,7 +26,7 @@ pub(crate) fn check_dead_letters_forwarded(ledger: &Ledger<'_>, timeout: u64) ->
         });
     let witness = judged.filter_map(|(group, log)| find_stuck(ledger, *group, log, timeout, &mut checked)).next();
     let was_blocked = || ledger.history.events.iter().any(|event| matches!(event.kind, EventKind::Blocked { .. }));
-    (checked, witness.filter(|_| !was_blocked()))
+    Tally { checked, violation: witness.filter(|_| !was_blocked()) }
 }
 
 fn target_always_accepts(ledger: &Ledger<'_>, group: GroupId) -> bool {

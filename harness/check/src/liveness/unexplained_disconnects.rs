@@ -16,7 +16,7 @@ use warren_platform::{NodeId, Observation, reply::ReplyCause};
 use crate::{
     evidence::{
         ledger::Ledger,
-        verdict::{Witness, seconds},
+        verdict::{Tally, Witness, seconds},
     },
     liveness::consumer_timeout::{UnackedIntervals, consumer_timeout_possible},
 };
@@ -30,7 +30,7 @@ const FAULT_DELAY_MAX_NS: u64 = 15_000_000_000;
 const CLIENT_TIMEOUT_MIN_NS: u64 = 5_000_000_000;
 
 /// Returns the number of closed or lost channels, and a witness for the first that has no valid cause.
-pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> Tally {
     let waiting = oldest_unanswered_publishes(ledger);
     let mut checked = 0;
     let unacked = OnceCell::new();
@@ -100,7 +100,7 @@ pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                 "{client} lost channel {} to {} at {when} ({reason}), although it had settled only valid delivery tags",
                 id.0, channel.node
             );
-            return (checked, Some(Witness { explanation, events: vec![at] }));
+            return Tally::violated(checked, Witness { explanation, events: vec![at] });
         }
         let explained = match any_fault_counts {
             true => ledger.fault_intervals().any_fault(from, now),
@@ -116,10 +116,10 @@ pub(crate) fn check_disconnects(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                 if any_fault_counts { "any node or client" } else { "either" },
                 seconds(now - from)
             );
-            return (checked, Some(Witness { explanation, events: vec![at] }));
+            return Tally::violated(checked, Witness { explanation, events: vec![at] });
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 /// Returns whether the node installs a snapshot in `events`, which shows that it was lagging.

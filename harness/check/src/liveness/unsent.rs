@@ -12,7 +12,10 @@
 //!   channel declined a message;
 //! - assignments to a lagging node from a queue that is deleted before the bound.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
 use ferret_events::{ChannelId, EventKind};
 use warren_platform::{GroupId, NodeId, Observation};
@@ -22,7 +25,7 @@ use crate::{
         applied_log::LogEffect,
         ledger::{Ledger, Position},
         pairing::{self, AssignmentId, BrokerChannel},
-        verdict::{Witness, seconds},
+        verdict::{Tally, Witness, seconds},
     },
     queues::settles::{AssignmentEnd, assignment_ends},
 };
@@ -39,12 +42,19 @@ struct Assignment {
     id: AssignmentId,
 }
 
+/// The facts that can explain why an assignment was not sent.
+struct Excuses {
+    ends: Rc<BTreeMap<AssignmentId, Option<AssignmentEnd>>>,
+    restarts: RestartTimes,
+    /// How long a node may take to send a message, in virtual nanoseconds.
+    timeout: u64,
+}
+
 /// Returns the number of assignments to consumers on known channels, and a witness for the first that did not reach its
 /// client. `timeout` is in virtual nanoseconds.
-pub(crate) fn check_assignments_sent(ledger: &Ledger<'_>, timeout: u64) -> (u64, Option<Witness>) {
+pub(crate) fn check_assignments_sent(ledger: &Ledger<'_>, timeout: u64) -> Tally {
     let assignments = assignments_by_channel(ledger);
-    let ends = assignment_ends(ledger);
-    let restarts = restart_times(ledger);
+    let excuses = Excuses { ends: assignment_ends(ledger), restarts: restart_times(ledger), timeout };
     let snapshots: BTreeMap<(NodeId, GroupId), Position> = ledger
         .observations()
         .filter_map(|(at, node, observation)| match *observation {
@@ -74,14 +84,13 @@ pub(crate) fn check_assignments_sent(ledger: &Ledger<'_>, timeout: u64) -> (u64,
             snapshots.get(&(broker_channel.node, assignment.id.group)).is_none_or(|at| *at < broker_channel.opened)
                 && !(sharing.contains(&channel) && later.id.message < assignment.id.message)
         };
-        let witness =
-            find_unsent(ledger, channel, broker_channel, on_channel, (&ends, &restarts), (until, timeout), ordered)
-                .or_else(|| find_unreceived(ledger, channel, broker_channel, received.get(&channel)?));
+        let witness = find_unsent(ledger, channel, broker_channel, on_channel, &excuses, until, ordered)
+            .or_else(|| find_unreceived(ledger, channel, broker_channel, received.get(&channel)?));
         if witness.is_some() {
-            return (checked, witness);
+            return Tally { checked, violation: witness };
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 /// Returns the assignments for each node and channel number, in time order.
@@ -136,10 +145,11 @@ fn find_unsent(
     channel: ChannelId,
     broker_channel: &BrokerChannel,
     assignments: &[Assignment],
-    (ends, restarts): (&BTreeMap<AssignmentId, Option<AssignmentEnd>>, &RestartTimes),
-    (until, timeout): (Position, u64),
+    excuses: &Excuses,
+    until: Position,
     ordered: impl Fn(&Assignment, &Assignment) -> bool,
 ) -> Option<Witness> {
+    let &Excuses { ref ends, ref restarts, timeout } = excuses;
     let sent: BTreeSet<AssignmentId> = broker_channel.sent.values().copied().collect();
     // For each consumer, the next later assignment that was sent.
     let mut served: BTreeMap<(GroupId, u64), &Assignment> = BTreeMap::new();
@@ -179,7 +189,8 @@ fn find_unsent(
             let ended = ledger.applied_log().queues[&id.group].effects.iter().rfind(ended);
             ended.is_some_and(|effect| ledger.time(effect.at).0 <= due)
         };
-        if until.0 > due && held && !deleted() {
+        let is_overdue = until.0 > due && held;
+        if is_overdue && !deleted() {
             let explanation = format!("{}, and the channel stayed open for more than {}", name(), seconds(timeout));
             return Some(Witness { explanation, events: vec![assignment.at] });
         }

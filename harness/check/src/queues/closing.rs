@@ -17,7 +17,7 @@ use crate::{
     evidence::{
         ledger::{Ledger, Position},
         pairing::{self, AssignmentId},
-        verdict::Witness,
+        verdict::{Tally, Witness},
     },
     queues::settles::{AssignmentEnd, ClientSettle},
 };
@@ -31,7 +31,7 @@ pub(crate) fn check_acks_before_close(
     ledger: &Ledger<'_>,
     settles: &BTreeMap<ChannelId, Vec<ClientSettle>>,
     ends: &BTreeMap<AssignmentId, Option<AssignmentEnd>>,
-) -> (u64, Option<Witness>) {
+) -> Tally {
     let closed: BTreeMap<ChannelId, Position> = ledger
         .history
         .events
@@ -43,12 +43,13 @@ pub(crate) fn check_acks_before_close(
         })
         .collect();
     if closed.is_empty() {
-        return (0, None);
+        return Tally::NOTHING_CHECKED;
     }
     let close_entries = channel_close_entries(ledger);
     let mut checked = 0;
     for (&channel, broker_channel) in pairing::broker_channels(ledger).iter() {
-        let (Some(closed), Some(settles)) = (closed.get(&channel), settles.get(&channel)) else { continue };
+        let Some(closed) = closed.get(&channel) else { continue };
+        let Some(settles) = settles.get(&channel) else { continue };
         let mut applied_at_close: BTreeMap<GroupId, LogIndex> = BTreeMap::new();
         for settle in settles.iter().filter(|settle| settle.is_final && settle.at < *closed) {
             let Some(assignment) = broker_channel.sent.get(&settle.tag) else { continue };
@@ -67,7 +68,8 @@ pub(crate) fn check_acks_before_close(
                     && !ledger.in_pruned_prefix(*closed)
                     && entry_of(ledger, assignment.group, end).is_some_and(|index| applied < index)
             };
-            if end.at > *closed || by_channel_close || not_yet_applied() {
+            let was_ack_ignored = end.at > *closed || by_channel_close || not_yet_applied();
+            if was_ack_ignored {
                 let explanation = format!(
                     "{} acked message {} of {} on channel {} at {} and then closed its connection cleanly at {}; but \
                      the message was requeued at {}",
@@ -79,11 +81,11 @@ pub(crate) fn check_acks_before_close(
                     ledger.clock(*closed),
                     ledger.clock(end.at)
                 );
-                return (checked, Some(Witness { explanation, events: vec![settle.at, *closed, end.at] }));
+                return Tally::violated(checked, Witness { explanation, events: vec![settle.at, *closed, end.at] });
             }
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 /// Returns the index of the log entry that ended an assignment.

@@ -8,24 +8,21 @@ use crate::{
     evidence::{
         ledger::Ledger,
         pairing::{self, AssignmentId},
-        verdict::Witness,
+        verdict::{Tally, Witness},
     },
     queues::settles::AssignmentEnd,
 };
 
 /// Returns the number of transactional settles checked, and a witness for the first whose `tx.commit` was answered
 /// before the queue applied it.
-pub(crate) fn check_tx_commits(
-    ledger: &Ledger<'_>,
-    ends: &BTreeMap<AssignmentId, Option<AssignmentEnd>>,
-) -> (u64, Option<Witness>) {
+pub(crate) fn check_tx_commits(ledger: &Ledger<'_>, ends: &BTreeMap<AssignmentId, Option<AssignmentEnd>>) -> Tally {
     let commits = ledger.external_events().filter_map(|(at, event)| match event.kind {
         EventKind::SettleCommitted { channel, tag } => Some((at, channel, tag)),
         _ => None,
     });
     let mut commits = commits.peekable();
     if commits.peek().is_none() || ledger.applied_log().incomplete(ledger).is_some() {
-        return (0, None);
+        return Tally::NOTHING_CHECKED;
     }
     let pairs = pairing::broker_channels(ledger);
     let mut checked = 0;
@@ -46,5 +43,5 @@ pub(crate) fn check_tx_commits(
             events: [at].into_iter().chain(end.map(|end| end.at)).collect(),
         })
     });
-    (checked, witness)
+    Tally { checked, violation: witness }
 }

@@ -21,7 +21,7 @@ use crate::{
         ledger::{Ledger, Position, Receipt},
         queue_rules::{DropSite, dead_letter_targets, describe_drop_reason},
         unreceived::Unreceived,
-        verdict::{Judgement, Witness},
+        verdict::{Judgement, Tally, Witness},
     },
     queues::loss::conclusive_drain,
 };
@@ -43,12 +43,12 @@ struct DeadLetter {
 
 pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
     let letters = collect_dead_letters(ledger);
-    let (headers, wrong_header) = check_death_headers(ledger, &letters);
-    let (refused, lost) = check_reject_publish_dlx(ledger);
-    let mut checked = headers + refused;
+    let headers = check_death_headers(ledger, &letters);
+    let refused = check_reject_publish_dlx(ledger);
+    let mut checked = headers.checked + refused.checked;
     let numbered = ledger.message_ids_by_number();
-    let (forwards, unforwarded) = check_forwards(ledger, &letters, &numbered);
-    if let Some(witness) = wrong_header.or(lost).or(unforwarded) {
+    let Tally { checked: forwards, violation: unforwarded } = check_forwards(ledger, &letters, &numbered);
+    if let Some(witness) = headers.violation.or(refused.violation).or(unforwarded) {
         return Judgement::violated(checked, witness);
     }
     let mut last_seen: BTreeMap<(MessageId, QueueId), Position> = BTreeMap::new();
@@ -146,7 +146,7 @@ fn excuse_removed(
     missing.retain(|&(letter, _, to)| match (letter.forwarded, &mut unreceived) {
         _ if !removing.contains(&to) => true,
         (Some(forwarded), Some(unreceived)) => {
-            must_enqueue(ledger, letter, (to, forwarded)) && !unreceived.take(to, letter.at, forwarded)
+            must_enqueue(ledger, letter, to, forwarded) && !unreceived.take(to, letter.at, forwarded)
         }
         _ => false,
     });
@@ -156,17 +156,19 @@ fn excuse_removed(
 
 /// Returns whether the route to the target `to` existed until the dead letter was `forwarded`, and the target accepts
 /// every message.
-fn must_enqueue(ledger: &Ledger<'_>, letter: &DeadLetter, (to, forwarded): (QueueId, Position)) -> bool {
+fn must_enqueue(ledger: &Ledger<'_>, letter: &DeadLetter, to: QueueId, forwarded: Position) -> bool {
     // A deleted queue loses its bindings, and the history does not show when those of dead letters are back.
-    let has_route = ledger.topology.first_removal(to).is_none_or(|removal| removal > forwarded)
-        || ledger.rules_of(letter.group).letter_exchange.is_none()
-            && ledger.topology.has_queue(to, letter.at, forwarded);
+    let was_never_removed = ledger.topology.first_removal(to).is_none_or(|removal| removal > forwarded);
+    let is_routed_by_name = || {
+        ledger.rules_of(letter.group).letter_exchange.is_none() && ledger.topology.has_queue(to, letter.at, forwarded)
+    };
+    let has_route = was_never_removed || is_routed_by_name();
     has_route && !ledger.rules(to).forwards_refused && !ledger.is_deleted(letter.group)
 }
 
 /// Checks that a message nacked by a `reject-publish-dlx` queue is still delivered: as a dead letter, or from the queue
 /// itself if the nack had another cause.
-fn check_reject_publish_dlx(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+fn check_reject_publish_dlx(ledger: &Ledger<'_>) -> Tally {
     let forwards = |queue: &QueueId| {
         let rules = ledger.rules(*queue);
         rules.forwards_refused
@@ -174,14 +176,17 @@ fn check_reject_publish_dlx(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
             && !may_be_emptied(ledger, *queue)
     };
     let queues: BTreeSet<QueueId> = (0..).map(QueueId).take(ledger.history.rules.len()).filter(forwards).collect();
-    let Some(last_round) = ledger.drain_round.filter(|_| conclusive_drain(ledger).is_ok()) else { return (0, None) };
+    let Some(last_round) = ledger.drain_round.filter(|_| conclusive_drain(ledger).is_ok()) else {
+        return Tally::NOTHING_CHECKED;
+    };
     let mut checked = 0;
     for attempt in
         ledger.attempts.iter().filter(|it| queues.contains(&it.queue) && it.single_target && !it.via_dead_letter)
     {
         let Some((PublishOutcome::Nacked, nacked)) = attempt.outcome else { continue };
         checked += 1;
-        if attempt.receipts.is_empty() && !ledger.received_as_dead_letter(attempt) && nacked < last_round {
+        let was_never_received = attempt.receipts.is_empty() && !ledger.received_as_dead_letter(attempt);
+        if was_never_received && nacked < last_round {
             let explanation = format!(
                 "{} refused {} at {}; it never reached the dead-letter queue, although the queue has \
                  reject-publish-dlx",
@@ -189,10 +194,13 @@ fn check_reject_publish_dlx(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                 ledger.message(attempt.id),
                 ledger.clock(nacked)
             );
-            return (checked, Some(Witness { explanation, events: vec![attempt.published, nacked, last_round] }));
+            return Tally::violated(
+                checked,
+                Witness { explanation, events: vec![attempt.published, nacked, last_round] },
+            );
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 /// Checks that the target queue enqueued something before the source queue settled a dead letter. This uses the logs,
@@ -201,10 +209,10 @@ fn check_forwards(
     ledger: &Ledger<'_>,
     letters: &[DeadLetter],
     numbered: &BTreeMap<(GroupId, u64), MessageId>,
-) -> (u64, Option<Witness>) {
+) -> Tally {
     let logs = &ledger.applied_log().queues;
     if letters.is_empty() || logs.values().any(|log| !log.from_start || log.incomplete.is_some()) {
-        return (0, None);
+        return Tally::NOTHING_CHECKED;
     }
     let mut arrivals: BTreeMap<String, BTreeSet<Position>> = BTreeMap::new();
     for (group, log) in logs {
@@ -237,10 +245,10 @@ fn check_forwards(
                 ledger.clock(forwarded),
                 ledger.queue(to)
             );
-            return (checked, Some(Witness { explanation, events: vec![letter.at, forwarded] }));
+            return Tally::violated(checked, Witness { explanation, events: vec![letter.at, forwarded] });
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 /// Returns every drop or dead-lettering in the queue logs once, in time order.
@@ -285,11 +293,9 @@ fn find_cycle(ledger: &Ledger<'_>, group: GroupId) -> Option<Cycle> {
     loop {
         let rules = ledger.rules(last);
         let drops = rules.length_max.is_some() || rules.bytes_max.is_some();
-        if drops
-            || !rules.letters_also.is_empty()
-            || queues.iter().rev().skip(1).any(|queue| *queue == last)
-            || may_be_emptied(ledger, last)
-        {
+        let is_cycle = queues.iter().rev().skip(1).any(|queue| *queue == last);
+        let is_unpredictable = drops || !rules.letters_also.is_empty() || is_cycle || may_be_emptied(ledger, last);
+        if is_unpredictable {
             return None;
         }
         if last != from {
@@ -324,7 +330,7 @@ fn may_be_emptied(ledger: &Ledger<'_>, queue: QueueId) -> bool {
 
 /// Checks the origin that each received dead letter claims. The source queue must route dead letters to this queue, and
 /// must have dead-lettered a message for that reason earlier.
-fn check_death_headers(ledger: &Ledger<'_>, letters: &[DeadLetter]) -> (u64, Option<Witness>) {
+fn check_death_headers(ledger: &Ledger<'_>, letters: &[DeadLetter]) -> Tally {
     let mut first: BTreeMap<(String, Reason), Position> = BTreeMap::new();
     for letter in letters.iter().rev() {
         first.insert((ledger.group(letter.group), letter.reason), letter.at);
@@ -359,7 +365,7 @@ fn check_death_headers(ledger: &Ledger<'_>, letters: &[DeadLetter]) -> (u64, Opt
             ledger.clock(at),
             describe_drop_reason(reason)
         );
-        return (checked, Some(Witness { explanation, events: vec![receipt.received, at] }));
+        return Tally::violated(checked, Witness { explanation, events: vec![receipt.received, at] });
     }
-    (checked, None)
+    Tally::holds(checked)
 }

@@ -15,21 +15,21 @@ use warren_platform::{Observation, Reason};
 use crate::{
     evidence::{
         ledger::{Ledger, Position, Receipt},
-        verdict::{Judgement, Witness},
+        verdict::{Judgement, Tally, Witness},
     },
     queues::ownership,
 };
 
 pub(crate) fn delivery_count(ledger: &Ledger<'_>) -> Judgement {
-    let (inside, witness, broken) = ownership::check_counts(ledger);
+    let Tally { checked: inside, violation: witness } = ownership::check_counts(ledger);
     if let Some(witness) = witness {
         return Judgement::violated(inside, witness);
     }
     if let Some(witness) = find_limit_violation(ledger) {
         return Judgement::violated(inside, witness);
     }
-    let (outside, witness) = check_received_counts(ledger);
-    match (witness, broken) {
+    let Tally { checked: outside, violation: witness } = check_received_counts(ledger);
+    match (witness, ledger.applied_log().incomplete(ledger)) {
         (Some(witness), _) => Judgement::violated(inside + outside, witness),
         (None, Some(reason)) => Judgement::undecided(inside + outside, reason),
         (None, None) => Judgement::holds(inside + outside),
@@ -80,7 +80,7 @@ fn count_of(receipt: &Receipt) -> Option<u32> {
     receipt.delivery.delivery_count.or_else(|| receipt.is_fresh().then_some(0))
 }
 
-fn check_received_counts(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+fn check_received_counts(ledger: &Ledger<'_>) -> Tally {
     let mut checked = 0;
     for attempt in ledger.attempts.iter().filter(|attempt| attempt.receipts.len() > 1) {
         // Skip dead letters, because the count restarts in the target queue.
@@ -110,7 +110,7 @@ fn check_received_counts(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                     ledger.clock(receipt.received)
                 );
                 let events = vec![attempt.published, earlier.received, receipt.received];
-                return (checked, Some(Witness { explanation, events }));
+                return Tally::violated(checked, Witness { explanation, events });
             }
             by_count.insert(count, receipt);
             by_channel.insert(receipt.channel, (receipt, count));
@@ -118,7 +118,7 @@ fn check_received_counts(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
             highest.push((receipt, top.max(count)));
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 /// Returns the first receipt that reached the highest delivery count in `highest[..=last]`.

@@ -24,17 +24,29 @@ pub(crate) struct DrainProof {
     pub(crate) skipped_nodes: Option<String>,
 }
 
+/// The reason why the final drain does not prove that every queue is empty.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InconclusiveDrain {
+    #[error("the final drain failed: {reason}")]
+    Failed { reason: String },
+    /// `nodes` explains why each of the nodes is down.
+    #[error("the final drain failed: {reason}; {nodes}")]
+    FailedWithNodesDown { reason: String, nodes: String },
+    #[error("only {running} of {all} nodes run at the end: the messages may be on the others")]
+    NoMajority { running: usize, all: usize },
+}
+
 /// Returns the point at which the drain had found every queue empty through every node that can run, or the reason why
 /// it did not.
-pub(crate) fn drain_proof(ledger: &Ledger<'_>) -> Result<DrainProof, String> {
+pub(crate) fn drain_proof(ledger: &Ledger<'_>) -> Result<DrainProof, InconclusiveDrain> {
     let reason = match &ledger.drain {
         Drain::Complete(at) => return Ok(DrainProof { at: *at, skipped_nodes: None }),
-        Drain::Failed(reason) => format!("the final drain failed: {reason}"),
+        Drain::Failed(reason) => reason.to_string(),
     };
     let running = ledger.running();
     let (up, down): (BTreeMap<_, _>, BTreeMap<_, _>) = running.into_iter().partition(|(_, since)| since.is_some());
     if down.is_empty() {
-        return Err(reason);
+        return Err(InconclusiveDrain::Failed { reason });
     }
     let up: BTreeSet<NodeId> = up.into_keys().collect();
     let down: BTreeSet<NodeId> = down.into_keys().collect();
@@ -44,7 +56,7 @@ pub(crate) fn drain_proof(ledger: &Ledger<'_>) -> Result<DrainProof, String> {
     let majority = up.len() > down.len() && without_quorum.is_none();
     match found_empty(ledger, &up).filter(|_| majority) {
         Some(at) => Ok(DrainProof { at, skipped_nodes: Some(description) }),
-        None => Err(format!("{reason}; {description}")),
+        None => Err(InconclusiveDrain::FailedWithNodesDown { reason, nodes: description }),
     }
 }
 

@@ -19,7 +19,7 @@ use crate::{
     evidence::{
         ledger::{Ledger, Position},
         pairing::{self, AssignmentId, BrokerChannel},
-        verdict::{Witness, seconds},
+        verdict::{Tally, Witness, seconds},
     },
     queues::settles::{AssignmentEnd, ClientSettle, assignment_ends, client_settles},
 };
@@ -116,7 +116,7 @@ fn clean_close(ledger: &Ledger<'_>, channel: ChannelId) -> Option<(ClientId, Pos
 
 /// Returns the number of settles that had to take effect within `timeout` (virtual nanoseconds), and a witness for the
 /// first that did not.
-pub(crate) fn check_settle_deadlines(ledger: &Ledger<'_>, timeout: u64) -> (u64, Option<Witness>) {
+pub(crate) fn check_settle_deadlines(ledger: &Ledger<'_>, timeout: u64) -> Tally {
     let ends = assignment_ends(ledger);
     let (all, _) = client_settles(ledger);
     let deleted_at = LazyCell::new(|| deletion_times(ledger));
@@ -151,11 +151,11 @@ pub(crate) fn check_settle_deadlines(ledger: &Ledger<'_>, timeout: u64) -> (u64,
                     seconds(due - ledger.time(settle.at).0)
                 );
                 let events = [settle.at].into_iter().chain(end.map(|end| end.at)).collect();
-                return (checked, Some(Witness { explanation, events }));
+                return Tally::violated(checked, Witness { explanation, events });
             }
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 /// Each client's publishes in order, as (position of the publish, latest outcome position of this and all earlier

@@ -102,7 +102,8 @@ impl Partition<'_> {
         }
         // Skip an undelivered message with a TTL. It may have expired immediately, or may still be waiting behind other
         // messages.
-        if first.is_none() && attempt.ttl.is_some() && self.unobserved_removals_from.is_none() {
+        let may_have_expired = first.is_none() && attempt.ttl.is_some();
+        if may_have_expired && self.unobserved_removals_from.is_none() {
             return;
         }
         let published = attempt.published;

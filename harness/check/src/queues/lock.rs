@@ -17,7 +17,7 @@ use crate::{
     evidence::{
         applied_log::QueueLog,
         ledger::{Ledger, Position},
-        verdict::{Judgement, Witness, seconds},
+        verdict::{Judgement, Tally, Witness, seconds},
     },
     queues::prefetch::take_settled,
     raft::logs::Entry,
@@ -27,9 +27,9 @@ pub(crate) fn lock(ledger: &Ledger<'_>) -> Judgement {
     let mut taken = 0;
     let mut broken = None;
     for (&group, log) in ledger.applied_log().queues.iter().filter(|(group, _)| is_lock(ledger, **group)) {
-        let (here, shared) = replay(ledger, group, log);
-        taken += here;
-        let witness = shared.or_else(|| log.incomplete.is_some().then(|| find_split_brain(ledger, group)).flatten());
+        let Tally { checked, violation } = replay(ledger, group, log);
+        taken += checked;
+        let witness = violation.or_else(|| log.incomplete.is_some().then(|| find_split_brain(ledger, group)).flatten());
         if let Some(witness) = witness {
             return Judgement::violated(taken, witness);
         }
@@ -100,7 +100,7 @@ impl LockState {
 
 /// Replays the queue's log. Returns the number of lock acquisitions, and a witness for the first that happened while
 /// another channel held the lock.
-fn replay(ledger: &Ledger<'_>, group: GroupId, log: &QueueLog<'_>) -> (u64, Option<Witness>) {
+fn replay(ledger: &Ledger<'_>, group: GroupId, log: &QueueLog<'_>) -> Tally {
     let mut starts_by_node: BTreeMap<NodeId, Vec<Position>> = BTreeMap::new();
     for (at, node, observation) in ledger.observations() {
         if let Observation::Started { .. } = observation {
@@ -114,7 +114,9 @@ fn replay(ledger: &Ledger<'_>, group: GroupId, log: &QueueLog<'_>) -> (u64, Opti
         let incarnation =
             |node| starts_by_node.get(&node).map_or(0, |starts| starts.partition_point(|start| *start < effect.at));
         let before = state.apply(effect.at, effect.observation, incarnation);
-        if let (Some(before), &Observation::Assigned { owner, channel, .. }) = (before, effect.observation) {
+        if let Some(before) = before
+            && let Observation::Assigned { owner, channel, .. } = *effect.observation
+        {
             let same = (before.node, before.channel) == (owner, channel);
             let restarted = if same { ", which had restarted," } else { "" };
             let explanation = format!(
@@ -126,10 +128,10 @@ fn replay(ledger: &Ledger<'_>, group: GroupId, log: &QueueLog<'_>) -> (u64, Opti
                 ledger.clock(before.since),
                 ledger.clock(effect.at)
             );
-            return (taken, Some(Witness { explanation, events: vec![before.since, effect.at] }));
+            return Tally::violated(taken, Witness { explanation, events: vec![before.since, effect.at] });
         }
     }
-    (taken, None)
+    Tally::holds(taken)
 }
 
 /// One replica's view of the lock, built from its events since its last restart or snapshot.
@@ -180,7 +182,8 @@ fn find_split_brain(ledger: &Ledger<'_>, group: GroupId) -> Option<Witness> {
                 let here = replica.state.holder();
                 for other in differs {
                     let there = replicas[&other].state.holder();
-                    if let (Some(here), Some(there)) = (here, there)
+                    if let Some(here) = here
+                        && let Some(there) = there
                         && here.differs_from(there)
                     {
                         let ((first, one), (second, two)) = if here.since < there.since {

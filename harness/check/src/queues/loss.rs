@@ -22,7 +22,7 @@ use crate::{
     },
     queues::{
         delayed::pending_delayed_count,
-        drained::{DrainProof, drain_proof},
+        drained::{DrainProof, InconclusiveDrain, drain_proof},
     },
 };
 
@@ -62,8 +62,8 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
         !waiting.contains(&attempt.id)
     });
     if missing.is_empty() {
-        if ledger.unrecoverable_loss().is_none()
-            && conclusive_drain(ledger).is_ok()
+        let can_prove_loss = ledger.unrecoverable_loss().is_none() && conclusive_drain(ledger).is_ok();
+        if can_prove_loss
             && let Some(witness) = find_excess_missing(ledger, &taken)
             && !taken.iter().any(|attempt| may_be_settled_unseen(ledger, attempt))
         {
@@ -143,11 +143,11 @@ fn find_unexplained_by_gets<'l>(ledger: &'l Ledger<'_>, missing: &[&'l Attempt])
 
 /// Returns proof that the final drain received all remaining messages, or the reason why it may not have. Even a
 /// completed drain is insufficient unless a majority of the nodes is running.
-pub(crate) fn conclusive_drain(ledger: &Ledger<'_>) -> Result<DrainProof, String> {
+pub(crate) fn conclusive_drain(ledger: &Ledger<'_>) -> Result<DrainProof, InconclusiveDrain> {
     let running = ledger.running();
     let up = running.values().filter(|since| since.is_some()).count();
     if !running.is_empty() && up * 2 <= running.len() {
-        return Err(format!("only {up} of {} nodes run at the end: the messages may be on the others", running.len()));
+        return Err(InconclusiveDrain::NoMajority { running: up, all: running.len() });
     }
     drain_proof(ledger)
 }

@@ -24,7 +24,8 @@ pub(crate) fn find_unexplained_nack(ledger: &Ledger<'_>) -> Option<Witness> {
     let is_nacked = |attempt: &Attempt| matches!(attempt.outcome, Some((PublishOutcome::Nacked, _)));
     let logs = &ledger.applied_log().queues;
     let known = !logs.is_empty() && logs.values().all(|log| log.from_start && log.incomplete.is_none());
-    if !known || !ledger.wiped.is_empty() || !ledger.attempts.iter().any(is_nacked) {
+    let can_be_judged = known && ledger.wiped.is_empty();
+    if !can_be_judged || !ledger.attempts.iter().any(is_nacked) {
         return None;
     }
     let full = full_positions(ledger);

@@ -19,7 +19,7 @@ use crate::{
         applied_log::QueueLog,
         ledger::{Ledger, Position},
         pairing,
-        verdict::{Judgement, Witness, seconds},
+        verdict::{Judgement, Tally, Witness, seconds},
     },
     queues::prefetch::take_settled,
 };
@@ -41,11 +41,11 @@ pub(crate) fn single_owner(ledger: &Ledger<'_>) -> Judgement {
 }
 
 /// Checks that each requeue increments the delivery count and that each count is delivered once. Returns the number of
-/// assignments, the first violation, and the reason if a log is incomplete.
-pub(crate) fn check_counts(ledger: &Ledger<'_>) -> (u64, Option<Witness>, Option<String>) {
+/// assignments and the first violation.
+pub(crate) fn check_counts(ledger: &Ledger<'_>) -> Tally {
     let found = ledger.memoize(OwnershipReplay::new);
     let violation = found.miscounted.as_ref().map(|violation| violation.witness());
-    (found.assigned, violation, ledger.applied_log().incomplete(ledger))
+    Tally { checked: found.assigned, violation }
 }
 
 /// The result of replaying all queue logs: counters, and the first violation of each invariant.
@@ -135,7 +135,7 @@ impl OwnershipReplay {
                     if ledger.history.forgotten.has_number(group, message) =>
                 {
                     self.resurrected
-                        .get_or_insert_with(|| pruned_message_violation(ledger, (group, message), "reappeared", at));
+                        .get_or_insert_with(|| pruned_message_violation(ledger, group, message, "reappeared", at));
                 }
                 Observation::Assigned { message, owner, channel, count, .. } => {
                     self.assigned += 1;
@@ -239,7 +239,7 @@ impl OwnershipReplay {
                 if client.is_none_or(|client| client.lost.is_none_or(|lost| lost > at)) {
                     let action = format!("{node} sent it to the client of channel {channel}");
                     self.resurrected
-                        .get_or_insert_with(|| pruned_message_violation(ledger, (group, message), &action, at));
+                        .get_or_insert_with(|| pruned_message_violation(ledger, group, message, &action, at));
                 }
                 continue;
             }
@@ -298,12 +298,7 @@ impl OwnershipReplay {
 }
 
 /// Builds the violation for an event at `at` on a message that was already settled and pruned from the history.
-fn pruned_message_violation(
-    ledger: &Ledger<'_>,
-    (group, message): (GroupId, u64),
-    what: &str,
-    at: Position,
-) -> Violation {
+fn pruned_message_violation(ledger: &Ledger<'_>, group: GroupId, message: u64, what: &str, at: Position) -> Violation {
     let queue = ledger.group(group);
     let before = seconds(ledger.history.forgotten.until.0);
     let explanation =

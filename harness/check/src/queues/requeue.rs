@@ -16,18 +16,18 @@ use warren_platform::{GroupId, NodeId, Observation};
 use crate::{
     evidence::{
         ledger::{Ledger, Position},
-        verdict::{Judgement, Witness},
+        verdict::{Judgement, Tally, Witness},
     },
     queues::prefetch::take_settled,
 };
 
 pub(crate) fn requeue_order(ledger: &Ledger<'_>) -> Judgement {
-    let (inside, witness) = replay(ledger);
-    if let Some(witness) = witness {
-        return Judgement::violated(inside, witness);
+    let in_broker = replay(ledger);
+    if let Some(witness) = in_broker.violation {
+        return Judgement::violated(in_broker.checked, witness);
     }
-    let (outside, witness) = check_sole_consumers(ledger);
-    Judgement::from_witness(inside + outside, witness)
+    let at_clients = check_sole_consumers(ledger);
+    Judgement::from_witness(in_broker.checked + at_clients.checked, at_clients.violation)
 }
 
 /// One node's view of one queue, built from its events since its last restart or snapshot.
@@ -41,7 +41,7 @@ struct Replay {
     reassigned: BTreeSet<u64>,
 }
 
-fn replay(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+fn replay(ledger: &Ledger<'_>) -> Tally {
     let mut replays: BTreeMap<(NodeId, GroupId), Replay> = BTreeMap::new();
     let groups = ledger.groups.keys().copied();
     let by_priority: BTreeSet<GroupId> = groups
@@ -82,7 +82,7 @@ fn replay(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                             ledger.clock(at)
                         )
                     };
-                    return (checked, Some(Witness { explanation, events }));
+                    return Tally::violated(checked, Witness { explanation, events });
                 }
             }
             Observation::Requeued { group, message } => {
@@ -103,7 +103,7 @@ fn replay(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
             _ => {}
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 impl Replay {
@@ -151,7 +151,7 @@ struct SoleConsumer {
     get: Option<Position>,
 }
 
-fn check_sole_consumers(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+fn check_sole_consumers(ledger: &Ledger<'_>) -> Tally {
     // `None` disables the check for a queue, for example after a second channel has consumed from it.
     let mut consumers: BTreeMap<QueueId, Option<SoleConsumer>> = BTreeMap::new();
     let mut next = 0;
@@ -179,7 +179,7 @@ fn check_sole_consumers(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                 }
                 checked += u64::from(!consumer.waiting.is_empty());
                 if let Some(witness) = consumer.receive(ledger, attempt, delivery, get_sent, at) {
-                    return (checked, Some(witness));
+                    return Tally::violated(checked, witness);
                 }
             }
             // A purge or delete may remove the requeued messages, so stop checking this queue.
@@ -205,7 +205,7 @@ fn check_sole_consumers(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
             _ => {}
         }
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 fn sole_consumer<'t>(

@@ -54,10 +54,10 @@ pub(crate) struct ClientSettle {
 pub(crate) fn settle_applied(ledger: &Ledger<'_>) -> Judgement {
     let ends = assignment_ends(ledger);
     let (settles, no_ack_channels) = client_settles(ledger);
-    let (mut checked, forgotten) = check_acks_before_close(ledger, &settles, &ends);
-    let (commits, early) = check_tx_commits(ledger, &ends);
-    checked += commits;
-    if let Some(witness) = forgotten.or(early) {
+    let closes = check_acks_before_close(ledger, &settles, &ends);
+    let commits = check_tx_commits(ledger, &ends);
+    let mut checked = closes.checked + commits.checked;
+    if let Some(witness) = closes.violation.or(commits.violation) {
         return Judgement::violated(checked, witness);
     }
     for (&channel, broker_channel) in pairing::all_broker_channels(ledger).iter() {

@@ -136,10 +136,9 @@ impl QueueTracker<'_, '_> {
 
     fn on_delivery(&mut self, at: Position, number: u64, redelivered: bool) -> Result<(), Witness> {
         // After a fault, a message sent to an earlier queue with the same name may arrive late.
-        if self.kind == Kind::Exclusive
-            && self.state.sent_first.is_none_or(|first| number < first)
-            && !self.is_fault_free(at)
-        {
+        let is_for_earlier_queue =
+            self.kind == Kind::Exclusive && self.state.sent_first.is_none_or(|first| number < first);
+        if is_for_earlier_queue && !self.is_fault_free(at) {
             return Ok(());
         }
         let is_new = self.state.in_flight.remove(&number);

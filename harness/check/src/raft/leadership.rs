@@ -13,7 +13,7 @@ use warren_platform::{GroupId, NodeId, Observation, RecoveredState};
 use crate::{
     evidence::{
         ledger::{Ledger, Position},
-        verdict::Witness,
+        verdict::{Tally, Witness},
     },
     raft::logs::{Entry, Log, Logs},
 };
@@ -34,7 +34,7 @@ struct TermStart {
 
 /// Checks appended entries from earlier terms against the current leader's log. Returns the number checked and the
 /// first mismatch.
-pub(crate) fn check_stale_appends(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+pub(crate) fn check_stale_appends(ledger: &Ledger<'_>) -> Tally {
     let mut logs = Logs::default();
     let mut term_states: BTreeMap<(NodeId, GroupId), TermState> = BTreeMap::new();
     let mut term_starts: BTreeMap<(GroupId, u64), TermStart> = BTreeMap::new();
@@ -83,7 +83,7 @@ pub(crate) fn check_stale_appends(ledger: &Ledger<'_>) -> (u64, Option<Witness>)
                             ledger.clock(at)
                         );
                         let events = term_start.map(|term_start| term_start.began).into_iter().chain([at]).collect();
-                        return (checked, Some(Witness { explanation, events }));
+                        return Tally::violated(checked, Witness { explanation, events });
                     }
                 }
             }
@@ -91,7 +91,7 @@ pub(crate) fn check_stale_appends(ledger: &Ledger<'_>) -> (u64, Option<Witness>)
         }
         logs.observe(node, observation);
     }
-    (checked, None)
+    Tally::holds(checked)
 }
 
 /// Returns the reason why the leader cannot have sent the entry, if any.

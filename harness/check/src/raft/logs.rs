@@ -100,7 +100,7 @@ impl Log {
         }
     }
 
-    fn recover(&mut self, snapshot: u64, (last, term): (u64, u64)) {
+    fn recover(&mut self, snapshot: u64, last: u64, term: u64) {
         self.end_unknown = false;
         let last = last.max(snapshot);
         let replaced_from = std::mem::take(&mut self.unsynced)
@@ -154,7 +154,9 @@ impl Logs {
                 self.of(node, group).append(index.0, Entry { term: term.0, hash });
             }
             Observation::Recovered(ref state) => {
-                self.of(node, state.group).recover(state.snapshot.0.0, (state.last.0.0, state.last.1.0));
+                let (snapshot_index, _) = state.snapshot;
+                let (last_index, last_term) = state.last;
+                self.of(node, state.group).recover(snapshot_index.0, last_index.0, last_term.0);
             }
             Observation::Persisted { group, last } => self.of(node, group).unsynced.persist(last.0),
             Observation::SnapshotInstalled { group, index, term, .. } => {

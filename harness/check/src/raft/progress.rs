@@ -74,8 +74,8 @@ pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
         }
         logs.observe(node, observation);
     }
-    let (stale_checked, witness) = check_stale_appends(ledger);
-    Judgement::from_witness(checked + stale_checked, witness)
+    let appends = check_stale_appends(ledger);
+    Judgement::from_witness(checked + appends.checked, appends.violation)
 }
 
 /// An entry that has appeared in some node's log.

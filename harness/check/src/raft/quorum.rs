@@ -70,7 +70,7 @@ pub(crate) fn quorum(ledger: &Ledger<'_>) -> Judgement {
                 continue;
             }
             &EventKind::VoterChanged { queue, node, votes } => {
-                match quorum.check_voter_change(ledger, &ledger.queue(queue), (node, votes), at) {
+                match quorum.check_voter_change(ledger, &ledger.queue(queue), node, votes, at) {
                     Some(witness) => return Judgement::violated(quorum.checked, witness),
                     None => continue,
                 }
@@ -121,17 +121,17 @@ impl<'h> Quorum<'h> {
                 self.current_voters.insert((node, group), (voters, at));
                 self.voters.entry(group).or_default().push((at, voters));
                 self.applied.insert((node, group), index.0);
-                self.check_membership(ledger, (group, index.0), [voters, learners], node, at)
+                self.check_membership(ledger, group, index.0, [voters, learners], node, at)
             }
             Observation::Committed { group, index, term } => {
-                self.check_commit(ledger, node, group, (index.0, term.0), at)
+                self.check_commit(ledger, node, group, index.0, term.0, at)
             }
             Observation::Applied { group, index, .. } => {
                 self.applied.insert((node, group), index.0);
                 None
             }
             Observation::ChangeBegan { group, index, term } => {
-                self.check_change_start(ledger, node, group, (index.0, term.0), at)
+                self.check_change_start(ledger, node, group, index.0, term.0, at)
             }
             Observation::GroupClosed { group } => {
                 self.closed.insert(group);
@@ -151,15 +151,16 @@ impl<'h> Quorum<'h> {
         &mut self,
         ledger: &Ledger<'h>,
         queue: &str,
-        (node, votes): (NodeId, bool),
+        node: NodeId,
+        votes: bool,
         at: Position,
     ) -> Option<Witness> {
         let group = *self.groups.get(queue)?;
         // The reply may refer to an earlier queue with the same name.
         let redeclared = self.redeclared.get(queue).map(|redeclared| ledger.time(at).0 - ledger.time(*redeclared).0);
-        if self.closed.contains(&group) && ledger.is_deleted(group)
-            || redeclared.is_some_and(|since| since < STALE_REPLY_MAX_NS)
-        {
+        let is_deleted = self.closed.contains(&group) && ledger.is_deleted(group);
+        let may_be_stale = redeclared.is_some_and(|since| since < STALE_REPLY_MAX_NS);
+        if is_deleted || may_be_stale {
             return None;
         }
         self.checked += 1;
@@ -183,12 +184,13 @@ impl<'h> Quorum<'h> {
     fn check_membership(
         &mut self,
         ledger: &Ledger<'h>,
-        from: (GroupId, u64),
+        group: GroupId,
+        index: u64,
         members: Members<'h>,
         node: NodeId,
         at: Position,
     ) -> Option<Witness> {
-        let known = match self.agreed.entry(from) {
+        let known = match self.agreed.entry((group, index)) {
             Slot::Vacant(slot) => {
                 slot.insert((members, node, at));
                 return None;
@@ -203,9 +205,8 @@ impl<'h> Quorum<'h> {
         let describe =
             |[voters, learners]: [&[NodeId]; 2]| format!("voters {}, learners {}", nodes(voters), nodes(learners));
         let explanation = format!(
-            "for entry {} of {}, {first} reported {} at {}, but {node} reported {} at {}",
-            from.1,
-            ledger.group(from.0),
+            "for entry {index} of {}, {first} reported {} at {}, but {node} reported {} at {}",
+            ledger.group(group),
             describe(expected),
             ledger.clock(since),
             describe(members),
@@ -219,7 +220,8 @@ impl<'h> Quorum<'h> {
         ledger: &Ledger<'h>,
         node: NodeId,
         group: GroupId,
-        (index, term): (u64, u64),
+        index: u64,
+        term: u64,
         at: Position,
     ) -> Option<Witness> {
         if self.closed.contains(&group) && ledger.is_deleted(group) {
@@ -259,7 +261,8 @@ impl<'h> Quorum<'h> {
         ledger: &Ledger<'h>,
         node: NodeId,
         group: GroupId,
-        (index, term): (u64, u64),
+        index: u64,
+        term: u64,
         at: Position,
     ) -> Option<Witness> {
         let applied = self.applied.get(&(node, group)).copied().unwrap_or(0);

@@ -177,7 +177,8 @@ impl Checker<'_> {
             }
             let any = |is: fn(&Decision) -> bool| decisions.iter().flatten().any(is);
             let is_over = any(|one| matches!(one, Decision::Violated(_) | Decision::Stopped));
-            if is_over || budget >= self.limits.budget || !any(|one| matches!(one, Decision::Undecided(_))) {
+            let may_retry = budget < self.limits.budget && any(|one| matches!(one, Decision::Undecided(_)));
+            if is_over || !may_retry {
                 break;
             }
             budget = budget.saturating_mul(BUDGET_GROWTH).min(self.limits.budget);

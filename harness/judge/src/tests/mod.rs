@@ -176,7 +176,10 @@ fn agrees(mut operations: Vec<Operation>, model: ModelKind, initial: Plain) -> R
     // this check if several objects are violated, because the witness covers only one. Also skip it for queues and
     // lists, whose witnesses have a different form.
     let by_pattern = matches!(model, ModelKind::Queue | ModelKind::UnorderedQueue | ModelKind::ListAppend);
-    if let ([stuck], [_], false) = (verdict.offending.as_slice(), verdict.violated.as_slice(), by_pattern) {
+    if !by_pattern
+        && verdict.violated.len() == 1
+        && let [stuck] = verdict.offending.as_slice()
+    {
         let all = history(operations.clone());
         let stuck = judged(&all, model).offending.first().copied().unwrap_or(*stuck);
         let horizon = operations[stuck].end.expect("an operation that must be placed");

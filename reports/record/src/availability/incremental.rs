@@ -118,8 +118,10 @@ impl Queue {
         }
         let before = self.confirmed.replace(at);
         let length = self.tracker.silences.get(silences).map_or(0, |outage| outage.to_ns - outage.from_ns);
-        let is_first = before < fault_ended || load_stopped.is_some() && before <= load_stopped;
-        if !is_first && length <= self.longest && length < OUTAGE_MIN_NS {
+        let is_first_after_load = load_stopped.is_some() && before <= load_stopped;
+        let is_first = before < fault_ended || is_first_after_load;
+        let is_worth_keeping = is_first || length > self.longest || length >= OUTAGE_MIN_NS;
+        if !is_worth_keeping {
             self.tracker.confirms.pop();
             self.tracker.silences.truncate(silences);
         }

@@ -27,7 +27,12 @@ pub(in crate::html) fn log(run: &RunRecord, application: &ApplicationRecord) -> 
     if application.processes.is_empty() {
         return Markup::default();
     }
-    let mut entries: Vec<_> = application.processes.iter().enumerate().flat_map(process_entries).collect();
+    let mut entries: Vec<_> = application
+        .processes
+        .iter()
+        .enumerate()
+        .flat_map(|(number, process)| process_entries(number, process))
+        .collect();
     entries.extend(fault_entries(run));
     entries.sort_by_key(|entry| (entry.at_ns, entry.kind));
     let lines = application.processes.iter().map(|process| process.output.len()).sum();
@@ -45,7 +50,7 @@ pub(in crate::html) fn log(run: &RunRecord, application: &ApplicationRecord) -> 
     }
 }
 
-fn process_entries((number, process): (usize, &ProcessRecord)) -> Vec<Entry<'_>> {
+fn process_entries(number: usize, process: &ProcessRecord) -> Vec<Entry<'_>> {
     let entry = |at_ns, kind, text| Entry { at_ns, kind, who: &process.name, text, id: None };
     let mut entries = Vec::new();
     for (index, life) in process.lives.iter().enumerate() {

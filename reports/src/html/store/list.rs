@@ -44,13 +44,14 @@ impl StoreDetails {
         filter: &StoreFilter,
         failed_only: bool,
     ) -> String {
-        page(store, (calls, self), filter, failed_only)
+        page(store, calls, self, filter, failed_only)
     }
 }
 
 fn page(
     store: &str,
-    (calls, details): (&[StoredInvocation], &StoreDetails),
+    calls: &[StoredInvocation],
+    details: &StoreDetails,
     filter: &StoreFilter,
     failed_only: bool,
 ) -> String {

@@ -173,7 +173,7 @@ fn row(time: u64, run: &StoredRun, details: &StoreDetails) -> Markup {
             td.r { (duration(run.latency.unavailable_max_ns)) }
             td.what {
                 (join(run.violated(), ", "))
-                @if let (None, Some(reason)) = (run.violated().next(), run.reasons.first()) {
+                @if let Some(reason) = run.reasons.first().filter(|_| run.violated().next().is_none()) {
                     (clip(quoted::without_output(reason), 110))
                 }
                 @if let Some(bug) = &run.sabotage { " " code { (bug) } }
