@@ -1,9 +1,10 @@
-# A gate as an Indexed Job: each pod is one part. Then judge where the volume is:
+# Runs a gate as an Indexed Job, with one shard per pod. Afterwards, merge and check the results on a machine that
+# mounts the volume:
 #
 #   ferret merge /parts/1 /parts/2 /parts/3 /parts/4 --out whole; ferret gate --from whole
 #
-# What `podFailurePolicy` says rests on determinism: a verdict is the same on every node, so it is never tried again;
-# only what the node did to the pod is.
+# Runs are deterministic, so a retry would give the same verdict. `podFailurePolicy` therefore retries only a pod that
+# ended without a verdict.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -15,18 +16,18 @@ spec:
   backoffLimit: 8
   podFailurePolicy:
     rules:
-      # The node was drained or is gone: the same part on another node, not counted against backoffLimit.
+      # The node was drained or lost. Retry the shard on another node, without counting against backoffLimit.
       - action: Ignore
         onPodConditions:
           - type: DisruptionTarget
             status: "True"
-      # The command line, the policy or a scenario is wrong: no other part can go better.
+      # The command line, the policy or a scenario is invalid. Every shard would fail, so fail the job.
       - action: FailJob
         onExitCodes:
           containerName: ferret
           operator: In
           values: [2, 3, 4]
-      # A bug of Ferret (1), or out of budget (5): once more, within backoffLimit.
+      # After an internal error of Ferret (1) or an exhausted time budget (5), retry up to backoffLimit.
       - action: Count
         onExitCodes:
           containerName: ferret
@@ -37,11 +38,11 @@ spec:
       restartPolicy: Never
       containers:
         - name: ferret
-          image: registry.example/ferret:COMMIT # one image for all parts: merge refuses different programs
-          workingDir: /work # with scenarios/
+          image: registry.example/ferret:COMMIT # use one image for all shards: merge refuses different builds
+          workingDir: /work # must contain scenarios/
           command: [sh, -c]
-          # Indices count from 0, parts from 1. A verdict (10, 99, 100, 102, 103, 104) is a result, not a failed pod: it
-          # is in the part's sweep.json, and `ferret gate --from` gives it back.
+          # Job indices start at 0, and shards at 1. An exit code that is a verdict (10, 99, 100, 102, 103, 104) does
+          # not fail the pod. The verdict is stored in the shard's sweep.json, and `ferret gate --from` reports it.
           args:
             - |
               part=$((JOB_COMPLETION_INDEX + 1))

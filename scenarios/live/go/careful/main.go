@@ -1,8 +1,8 @@
-// A shop that survives the loss of a node: confirms, retries, acks after the work, and new connections.
+// A shop that survives the loss of a node. It uses publisher confirms, retries, acks after the work, and reconnects.
 //
 //	ferret live builtin:live/first-node.toml -- go run ./careful
 //
-// Needs github.com/rabbitmq/amqp091-go (go mod tidy). Ends with 0 once every order that was placed has been worked on.
+// Needs github.com/rabbitmq/amqp091-go (go mod tidy). Exits with status 0 once every order has been processed.
 package main
 
 import (
@@ -22,10 +22,10 @@ var (
 	lock     sync.Mutex
 	placed   = map[int]bool{}
 	workedOn = map[int]bool{}
-	all      bool // orders are placed
+	all      bool // whether all orders have been placed
 )
 
-// connect tries one node after the other, with a pause that grows while nobody answers.
+// connect tries the nodes in turn, and backs off while none accepts the connection.
 func connect() (*amqp.Connection, *amqp.Channel) {
 	for turn, pause := 0, 100*time.Millisecond; ; turn++ {
 		connection, err := amqp.Dial(urls[turn%len(urls)])
@@ -45,7 +45,7 @@ func connect() (*amqp.Connection, *amqp.Channel) {
 	}
 }
 
-// placeOrders publishes an order again until the broker has confirmed it.
+// placeOrders republishes each order until the broker has confirmed it.
 func placeOrders(ends time.Time) {
 	for number := 1; time.Now().Before(ends); {
 		connection, channel := connect()
@@ -63,8 +63,8 @@ func placeOrders(ends time.Time) {
 	all = true
 }
 
-// place publishes an order and waits for its confirm, but not for ever. (A DeferredConfirmation of amqp091-go 1.5 does:
-// it misses a confirm that is faster than itself.)
+// place publishes an order and waits for its confirm, with a timeout. It avoids DeferredConfirmation, which in
+// amqp091-go 1.5 can miss an early confirm and then wait forever.
 func place(channel *amqp.Channel, confirms <-chan amqp.Confirmation, number int) bool {
 	order := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte(strconv.Itoa(number))}
 	if channel.PublishWithContext(context.Background(), "", "shop", false, false, order) != nil {
@@ -95,7 +95,7 @@ func isDone() bool {
 	return all
 }
 
-// work acks an order when it is done. One that comes a second time is done already.
+// work acks each order after processing it. A duplicate delivery has no further effect.
 func work() {
 	for !isDone() {
 		connection, channel := connect()
@@ -108,7 +108,7 @@ func work() {
 					lock.Lock()
 					workedOn[number] = true
 					lock.Unlock()
-					order.Ack(false) // if that fails, the order comes again
+					order.Ack(false) // if the ack fails, the order is redelivered
 				}
 			case <-time.After(100 * time.Millisecond):
 			}

@@ -1,8 +1,8 @@
-// The same shop as careful, as it is often written: no confirms, automatic acks, and one connection for ever.
+// The shop of ../careful with three common mistakes: no publisher confirms, automatic acks, and no reconnect.
 //
 //	ferret live builtin:live/first-node.toml -- go run ./careless
 //
-// Ferret says which messages that costs. Needs github.com/rabbitmq/amqp091-go (go mod tidy).
+// Ferret reports the messages that it loses. Needs github.com/rabbitmq/amqp091-go (go mod tidy).
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Tests that break things: an order outlives the node that took it.
+// A test that injects its own fault: a confirmed order must survive the loss of a node.
 //
 //	ferret live builtin:live/from-tests.toml -- go test ./orders
 //
@@ -17,7 +17,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
-// ferret asks Ferret for something; a step makes it a POST.
+// ferret calls Ferret's HTTP API: a POST with step as the body, or a GET if there is no step.
 func ferret(t *testing.T, path, step string) map[string]any {
 	t.Helper()
 	url := os.Getenv("FERRET_URL") + path
@@ -36,7 +36,7 @@ func ferret(t *testing.T, path, step string) map[string]any {
 	return told
 }
 
-// channel leads through whichever node answers first.
+// channel opens a channel on the first node that accepts a connection.
 func channel(t *testing.T) *amqp.Channel {
 	t.Helper()
 	for _, url := range strings.Split(os.Getenv("AMQP_URLS"), ",") {
