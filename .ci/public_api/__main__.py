@@ -84,7 +84,12 @@ def main() -> int:
     if unknown := set(crates) - set(release["checks"]):
         sys.exit(f"not in the release {RELEASE}: {', '.join(sorted(unknown))}")
     checks = [Check(**check) for crate in crates for check in release["checks"][crate]]
-    failures = compiler.failures(checks, compiler.build(arguments.build, arguments.packages))
+    packages = arguments.packages
+    if packages:
+        # A released signature may name a crate on which its own crate no longer depends.
+        named = {name.replace("_", "-") for name in release["checks"] if any(f"{name}::" in it.code for it in checks)}
+        packages += sorted(named - compiler.with_dependencies(packages))
+    failures = compiler.failures(checks, compiler.build(arguments.build, packages))
     for failure in failures:
         print(f"{failure.check.subject}\n    {failure.message}")
         if arguments.verbose:

@@ -36,6 +36,19 @@ def published_packages(workspace: Path) -> list[Json]:
     return [package for package in metadata(workspace)["packages"] if package["publish"] != []]
 
 
+def with_dependencies(names: list[str]) -> set[str]:
+    """Returns these packages of the working tree and their dependencies."""
+    packages = {package["name"]: package["dependencies"] for package in metadata(Path.cwd())["packages"]}
+    found: set[str] = set()
+    pending = list(names)
+    while pending:
+        name = pending.pop()
+        if name not in found:
+            found.add(name)
+            pending += [dependency["name"] for dependency in packages.get(name, []) if dependency["kind"] is None]
+    return found
+
+
 def extract(commit: str, folder: Path) -> None:
     """Writes the files of a commit into `folder`."""
     shutil.rmtree(folder, ignore_errors=True)
