@@ -130,7 +130,9 @@ impl Checker<'_> {
                 );
             }
         }
-        if let (Field(Some(at)), true) = (&table.leave, table.leave_every.0.is_none()) {
+        if let Field(Some(at)) = &table.leave
+            && table.leave_every.0.is_none()
+        {
             let help = "add `leave-every = \"5s\"`, or leave `leave` out".to_owned();
             self.problems.add(&at.span, "`leave` requires `leave-every`", "no interval is set", Some(help));
         }
@@ -162,14 +164,15 @@ impl Checker<'_> {
             ("on-cancel", requeues_on_cancel, (recovers && !table.also.is_empty(), "also")),
         ];
         for (key, span, own) in clashes {
-            let (Some(span), Some((_, other))) = (span, [auto, forwards, own].into_iter().find(|(is, _)| *is)) else {
-                continue;
-            };
+            let Some(span) = span else { continue };
+            let Some((_, other)) = [auto, forwards, own].into_iter().find(|(is, _)| *is) else { continue };
             let help = Some("leave one of the two out".to_owned());
             self.problems.add(span, format!("`{key}` cannot be combined with `{other}`"), "this group sets both", help);
         }
         let varies = table.work.0.as_ref().is_some_and(|work| work.value.as_ref().contains(".."));
-        if let (Some(span), false) = (span(&table.any_order).filter(|_| behavior.any_order), varies) {
+        if let Some(span) = span(&table.any_order).filter(|_| behavior.any_order)
+            && !varies
+        {
             let help = "add a range such as `work = \"5ms..50ms\"`, or leave `any-order` out".to_owned();
             self.problems.add(span, "`any-order` has no effect", "`work` is the same for every delivery", Some(help));
         }
@@ -179,7 +182,9 @@ impl Checker<'_> {
             let help = "add `reject = 0.1`, or leave `reject-by-nack` out".to_owned();
             self.problems.add(span, "`reject-by-nack` requires `reject`", "`reject` is 0", Some(help));
         }
-        if let (Some(span), None) = (requeues_on_cancel, behavior.cancel_every) {
+        if let Some(span) = requeues_on_cancel
+            && behavior.cancel_every.is_none()
+        {
             let help = "add `cancel-every = \"5s\"`, or leave `on-cancel` out".to_owned();
             self.problems.add(span, "`on-cancel` requires `cancel-every`", "no interval is set", Some(help));
         }
@@ -196,7 +201,9 @@ impl Checker<'_> {
             }
             known.push(&at.value);
         }
-        if let (AckMode::Auto, Some(at)) = (ack, table.also.first()) {
+        if ack == AckMode::Auto
+            && let Some(at) = table.also.first()
+        {
             let help = "write `ack = \"manual\"`, or leave `also` out".to_owned();
             let message = "`also` requires manual acks, because the queues share a prefetch limit";
             self.problems.add(&at.span, message, "the ack mode is auto", Some(help));

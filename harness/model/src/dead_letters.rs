@@ -30,12 +30,16 @@ impl Checker<'_> {
                 scenario.queues[index].rules.dead_letters = Some(to);
             }
             exchanges[index] = self.exchange_named(&table.dead_letter_exchange, &scenario.exchanges);
-            if let (Field(Some(at)), Some(_)) = (&table.dead_letter_exchange, &table.dead_letters.0) {
+            if let Field(Some(at)) = &table.dead_letter_exchange
+                && table.dead_letters.0.is_some()
+            {
                 let help = "leave one of them out".to_owned();
                 let message = "`dead-letter-exchange` cannot be combined with `dead-letters`";
                 self.problems.add(&at.span, message, "`dead-letters` names a queue", Some(help));
             }
-            if let (Field(Some(at)), None) = (&table.dead_letter_key, &table.dead_letter_exchange.0) {
+            if let Field(Some(at)) = &table.dead_letter_key
+                && table.dead_letter_exchange.0.is_none()
+            {
                 let help = "add `dead-letter-exchange` with the name of one of the `[[exchanges]]`".to_owned();
                 self.problems.add(
                     &at.span,

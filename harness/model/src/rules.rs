@@ -21,7 +21,10 @@ impl Checker<'_> {
             .is_some()
             .then(|| self.duration_range(&table.ttl, Spread::exactly(*bounds.start()), bounds).min);
         let bytes_max = table.max_length_bytes.size(self.problems, None);
-        if let (Field(Some(at)), None, None) = (&table.overflow, &table.max_length.0, &table.max_length_bytes.0) {
+        if let Field(Some(at)) = &table.overflow
+            && table.max_length.0.is_none()
+            && table.max_length_bytes.0.is_none()
+        {
             let help = "add `max-length = 100`, or leave `overflow` out".to_owned();
             self.problems.add(&at.span, "this queue never overflows", "it has no `max-length`", Some(help));
         }
@@ -40,7 +43,8 @@ impl Checker<'_> {
             single_active: table.single_active.or(false),
             by_policy: table.by_policy.or(false),
         };
-        if let (Field(Some(at)), true) = (&table.by_policy, rules.by_policy)
+        if let Field(Some(at)) = &table.by_policy
+            && rules.by_policy
             && table.dead_letters.0.is_none()
             && table.dead_letter_exchange.0.is_none()
             && (rules.ttl_ms, rules.length_max, rules.bytes_max, rules.delivery_limit) == (None, None, None, None)

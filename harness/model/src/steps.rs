@@ -46,7 +46,8 @@ impl StepChecker<'_> {
         let table = &at.value;
         let begins = self.schedule(at);
         let lasts = self.range(&table.lasts);
-        if let (Some(lasts), Field(Some(field))) = (lasts, &table.lasts)
+        if let Some(lasts) = lasts
+            && let Field(Some(field)) = &table.lasts
             && lasts.max == Duration::ZERO
         {
             self.problems.add(

@@ -111,12 +111,15 @@ impl Checker<'_> {
     fn binding(&mut self, table: &At<BindingTable>, kind: ExchangeKind, queues: &[&str]) -> Binding {
         let At { value: BindingTable { queue, exchange, key, headers, matching }, span } = table;
         let by_headers = kind == ExchangeKind::Headers;
-        if !by_headers && (!headers.is_empty() || matching.0.is_some()) {
+        let matches_headers = !headers.is_empty() || matching.0.is_some();
+        if matches_headers && !by_headers {
             let help = "write `type = \"headers\"` for the exchange, or remove `headers` and `match`".to_owned();
             let message = format!("a {} exchange ignores headers", kind.name());
             self.problems.add(span, message, "this binding matches on headers", Some(help));
         }
-        if let (Field(Some(at)), ExchangeKind::Fanout | ExchangeKind::Headers) = (key, kind) {
+        if let Field(Some(at)) = key
+            && matches!(kind, ExchangeKind::Fanout | ExchangeKind::Headers)
+        {
             let message = format!("a {} exchange ignores routing keys", kind.name());
             self.problems.add(&at.span, message, "this key is unused", Some("leave `key` out".into()));
         }
@@ -151,7 +154,9 @@ impl Checker<'_> {
     /// Returns the routing key and headers of a publisher group, and reports options that conflict with them.
     pub(super) fn routing(&mut self, table: &PublishersTable) -> Routing {
         let PublishersTable { key, headers, exchange, properties, expires, .. } = table;
-        if let (Field(Some(at)), None) = (key, &exchange.0) {
+        if let Field(Some(at)) = key
+            && exchange.0.is_none()
+        {
             let help = "add `exchange` with the name of one of the `[[exchanges]]`".to_owned();
             let message = "the default exchange routes by the name of the queue";
             self.problems.add(&at.span, message, "`key` requires `exchange`", Some(help));
@@ -172,12 +177,16 @@ impl Checker<'_> {
             let Publishers { queue, exchange, routing, delay, .. } = group;
             let index = exchange.unwrap_or_default();
             let exchange = exchange.map(|exchange| &scenario.exchanges[exchange]);
-            if let (Field(Some(at)), true) = (&table.exchange, exchange.is_some_and(|exchange| exchange.internal)) {
+            if let Field(Some(at)) = &table.exchange
+                && exchange.is_some_and(|exchange| exchange.internal)
+            {
                 let help = "publish to an exchange that routes to it, or remove `internal` from it".to_owned();
                 let message = format!("no client can publish to `{}`", at.value);
                 self.problems.add(&at.span, message, "it is internal", Some(help));
             }
-            if let (Field(Some(at)), Some(delay)) = (&table.delay, delay) {
+            if let Field(Some(at)) = &table.delay
+                && let Some(delay) = delay
+            {
                 if !exchange.is_some_and(|exchange| exchange.delayed) {
                     let help = "publish through one of the `[[exchanges]]` with `delayed = true`".to_owned();
                     let message = "`delay` requires a delayed exchange";
@@ -189,7 +198,9 @@ impl Checker<'_> {
                 }
             }
             let begins = group.start.unwrap_or_default();
-            if let (Field(Some(at)), true) = (&table.start, begins >= group.until.unwrap_or(scenario.run.duration)) {
+            if let Field(Some(at)) = &table.start
+                && begins >= group.until.unwrap_or(scenario.run.duration)
+            {
                 let help = "lower `start`, or raise `until` or the run's `duration`".to_owned();
                 let message = format!("`{}` would never publish", group.name);
                 self.problems.add(&at.span, message, "publishing has ended by this time", Some(help));
@@ -216,16 +227,19 @@ impl Checker<'_> {
     /// Reports admins that would delete or rebind a queue or exchange that other routes depend on.
     pub(super) fn check_admin_targets(&mut self, tables: &[At<AdminsTable>], scenario: &Scenario) {
         for (At { value: table, .. }, group) in tables.iter().zip(&scenario.admins) {
-            let (Field(Some(at)), Some(exchange)) = (&table.exchange, group.exchange) else { continue };
+            let Field(Some(at)) = &table.exchange else { continue };
+            let Some(exchange) = group.exchange else { continue };
             let Exchange { name, delayed, .. } = &scenario.exchanges[exchange];
-            if group.requests.contains(&Request::DeleteExchange) && (*delayed || name.starts_with("amq.")) {
+            let is_protected = *delayed || name.starts_with("amq.");
+            if group.requests.contains(&Request::DeleteExchange) && is_protected {
                 let label = if *delayed { "its delayed messages would be lost" } else { "it is a built-in exchange" };
                 let help = "let admins delete another exchange".to_owned();
                 self.problems.add(&at.span, format!("`{name}` cannot be deleted"), label, Some(help));
             }
             let forwards =
                 scenario.exchanges[exchange].bindings.iter().any(|binding| binding.way != BindingPath::Straight);
-            if group.requests.iter().any(|request| request.binds()) && (forwards || scenario.is_sent_to(exchange)) {
+            let is_part_of_route = forwards || scenario.is_sent_to(exchange);
+            if group.requests.iter().any(|request| request.binds()) && is_part_of_route {
                 let message = format!("`{}` is part of an exchange-to-exchange or dead-letter route", at.value);
                 let help = "choose an exchange that only routes from clients directly to queues".to_owned();
                 self.problems.add(&at.span, message, "its bindings must stay as they are", Some(help));

@@ -162,7 +162,9 @@ impl StepChecker<'_> {
             (.., Field(Some(when))) => Some(self.event_trigger(when)?),
             _ => None,
         };
-        if let (Some(_), Field(Some(every))) = (&trigger, every) {
+        if trigger.is_some()
+            && let Field(Some(every)) = every
+        {
             let help = "leave `every` out, or write `at`".to_owned();
             self.problems.add(
                 &every.span,
@@ -172,12 +174,17 @@ impl StepChecker<'_> {
             );
             return None;
         }
-        if let (None, None, Field(Some(delay))) = (&after.0, &when.0, delay) {
+        if after.0.is_none()
+            && when.0.is_none()
+            && let Field(Some(delay)) = delay
+        {
             let help = "write a later `at`".to_owned();
             self.problems.add(&delay.span, "only `after` and `when` have a `delay`", "neither is set", Some(help));
             return None;
         }
-        if let (None, Some(span)) = (&every.0, span(count).or(span(until))) {
+        if every.0.is_none()
+            && let Some(span) = span(count).or(span(until))
+        {
             let help = "add `every = \"5s\"`, or leave this out".to_owned();
             self.problems.add(span, "this step is not repeated", "there is no `every`", Some(help));
             return None;
@@ -229,7 +236,9 @@ impl StepChecker<'_> {
             return None;
         }
         let count = step.count.0.as_ref().map(|at| at.value);
-        if let (Some(count), Field(Some(field))) = (count, &step.count) {
+        if let Some(count) = count
+            && let Field(Some(field)) = &step.count
+        {
             let last = at.max + every.max * u32::try_from(count - 1).unwrap_or(u32::MAX);
             if last >= until {
                 let help = "lower `count`, or remove it to repeat as often as fits".to_owned();
@@ -270,7 +279,8 @@ impl StepChecker<'_> {
             .into_iter()
             .zip(counts)
             .filter_map(|(counter, field)| Some((counter, field.0.as_ref()?)));
-        let (Some((counter, count)), None) = (given.next(), given.next()) else {
+        let first = given.next();
+        let Some((counter, count)) = first.filter(|_| given.next().is_none()) else {
             let any = counts.iter().any(|field| field.0.is_some());
             let keys = "`published`, `confirmed`, `delivered` or `acked`";
             self.report_not_exactly_one_key(any, &at.span, &format!("`{}`", moment.name()), keys);

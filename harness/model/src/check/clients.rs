@@ -58,7 +58,9 @@ impl Checker<'_> {
             self.problems.add(&at.span, "only manual acks can requeue", "the ack mode is auto", Some(help));
         }
         for (field, key) in [(&table.reject, "reject"), (&table.poison, "poison")] {
-            if let (AckMode::Auto, Field(Some(at))) = (ack, field) {
+            if ack == AckMode::Auto
+                && let Field(Some(at)) = field
+            {
                 self.report_needs_manual_ack(&at.span, key);
             }
         }

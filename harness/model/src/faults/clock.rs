@@ -76,7 +76,9 @@ pub(crate) const CLOCK_DRIFT: Fault = Fault {
     parse: |checker, step| {
         let table = step.clock_drift.value()?;
         let gain = table.rate.value().map(|rate| ((rate - 1.0) * 1e6).round() as i32);
-        if let (Some(0), Field(Some(rate))) = (gain, &table.rate) {
+        if gain == Some(0)
+            && let Field(Some(rate)) = &table.rate
+        {
             let help = "write how fast it runs, such as `rate = 0.9` or `rate = 1.1`".to_owned();
             checker.problems.add(&rate.span, "a clock rate of 1 has no effect", "must differ from 1", Some(help));
         }

@@ -299,7 +299,8 @@ impl ClientGenerator {
         self.pin_required_invariants(scenario);
         for (index, group) in scenario.publishers.iter().enumerate().filter(|(_, group)| free.contains(&group.queue)) {
             // `properties` generates its own headers, so such publishers cannot use the headers exchange.
-            if !self.one_in(2) || by_headers && group.properties {
+            let has_own_headers = by_headers && group.properties;
+            if !self.one_in(2) || has_own_headers {
                 continue;
             }
             let of = |key| Key::new("publishers", index, key);

@@ -137,8 +137,8 @@ impl Kind {
             // tracked, so they rule out generated removals.
             Self::RemoveMember => {
                 let replaced = swarm.faults.contains(&Self::AddMember) && Self::AddMember.applies_to(scenario, swarm);
-                (nodes > MEMBERS_MIN || nodes == MEMBERS_MIN && replaced)
-                    && !keeps_admin_action(scenario, swarm, AdminAction::RemoveMember)
+                let keeps_enough_members = nodes > MEMBERS_MIN || nodes == MEMBERS_MIN && replaced;
+                keeps_enough_members && !keeps_admin_action(scenario, swarm, AdminAction::RemoveMember)
             }
             // Every queue must tolerate the loss of one voter.
             _ if self.loses_data() => scenario.queues.iter().all(|queue| queue.group_size > 2),

@@ -61,7 +61,9 @@ fn write_with(
         disk.as_inline_table_mut().into_iter().for_each(InlineTable::fmt);
     }
     let expect = file.entry("expect").or_insert_with(|| Item::Table(Table::new()));
-    if let (false, Some(expect)) = (swarm.keeps, expect.as_table_like_mut()) {
+    if !swarm.keeps
+        && let Some(expect) = expect.as_table_like_mut()
+    {
         expect.remove("thresholds");
         expect.remove("sometimes");
     }
@@ -136,7 +138,9 @@ fn step_to_table(step: &DrawnStep) -> InlineTable {
     table.insert(if step.when.is_some() { "delay" } else { "at" }, format!("{}ms", step.at).into());
     table.insert(step.kind, step.action.clone());
     // A rolling restart ends by itself and does not accept `for`.
-    if let (Some(lasts), false) = (step.lasts, step.kind == "rolling-restart") {
+    if let Some(lasts) = step.lasts
+        && step.kind != "rolling-restart"
+    {
         table.insert("for", format!("{lasts}ms").into());
     }
     table.insert("may-miss", true.into());

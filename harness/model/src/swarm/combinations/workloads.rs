@@ -137,8 +137,9 @@ impl Workloads<'_> {
         self.maybe_set(7, &mut keys, "single-active", |_| true);
         let drops_messages = overflow.is_some() || expires || queue.has_delivery_limit;
         let forwards = overflow == Some("reject-publish-dlx");
-        queue.has_dead_letters =
-            forwards || allow_dead_letters && self.rng.random_range(0..3) < if drops_messages { 2 } else { 1 };
+        let thirds = if drops_messages { 2 } else { 1 };
+        let mut draws_dead_letters = || allow_dead_letters && self.rng.random_range(0..3) < thirds;
+        queue.has_dead_letters = forwards || draws_dead_letters();
         if queue.has_dead_letters {
             let (key, to) = match !drops_messages && self.rng.one_in(3) {
                 true => ("dead-letters", self.retry_queue(&queue)),
