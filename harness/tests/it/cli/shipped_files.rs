@@ -69,7 +69,7 @@ fn every_incident_cites_its_source_and_a_matching_planted_bug() {
         let scenario = Scenario::parse("incidents", &text).expect("the scenario is valid");
         assert_eq!(Some(scenario.name.as_str()), path.file_stem().and_then(|stem| stem.to_str()));
         assert!(scenario.matching_sabotage.is_some() && scenario.sabotage.is_none(), "{}", scenario.name);
-        assert!(text.contains("# What happened: ") && text.contains("# Reported: "), "{}", scenario.name);
+        assert!(text.contains("# Incident: ") && text.contains("# Reported: "), "{}", scenario.name);
         incidents += 1;
     }
     assert!(incidents >= 14, "{incidents}");
