@@ -142,7 +142,7 @@ pub(crate) mod cli {
         }
 
         fn bare(&self, scenario: &Scenario, simulated: &Simulated<TraceEvent>) -> Option<Bare> {
-            ferret_run::bare(scenario, &simulated.trace, simulated.machines.len()).ok()
+            ferret_run::internal::bare(scenario, &simulated.trace, simulated.machines.len()).ok()
         }
 
         fn describe(event: &TraceEvent, machines: &[String]) -> String {

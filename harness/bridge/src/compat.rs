@@ -1,16 +1,24 @@
 //! The released functions. Each forwards to an internal function.
 
-use ferret_model::Scenario;
+use std::sync::atomic::AtomicBool;
+
+use ferret_app::Judged;
+use ferret_engine::{RunOptions, progress::Progress};
+use ferret_scenario::Scenario;
 
 use crate::internal;
-pub use crate::internal::run;
+
+/// Like [`ferret_run::run`], for a scenario with processes. All events stay in memory.
+pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> Judged {
+    internal::run(&scenario.to_model(), seed, options, stop, progress)
+}
 
 /// Checks that this machine can run the scenario's processes in virtual time.
 ///
 /// # Errors
 /// A message for the user.
 pub fn check_support(scenario: &Scenario) -> Result<(), String> {
-    internal::check_support(scenario).map_err(|error| error.to_string())
+    internal::check_support(&scenario.to_model()).map_err(|error| error.to_string())
 }
 
 /// Lets a program sleep for an hour of virtual time. Returns the reasons why runs may not replay on this machine.

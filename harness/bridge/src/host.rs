@@ -12,7 +12,11 @@ use std::{
     time::Duration,
 };
 
-use ferret_app::{Child, Host, Launch, Network, Variables, amqp_variables, definitions, proxy::Proxy};
+use ferret_app::{
+    Child, Launch, Network, Variables, amqp_variables,
+    internal::{Host, TestDefinitions, mask_secrets, skipped_entries},
+    proxy::Proxy,
+};
 use ferret_engine::{Backend, Faults, Halt, PhaseResult, Scheduler, WorkloadState};
 use ferret_events::{History, Nanos, recorder::Recorder};
 use ferret_model::Scenario;
@@ -68,12 +72,12 @@ impl<'a> SimHost<'a> {
         self.wait_for_nodes().await?;
         let refused = |reason| Error::Definitions { reason };
         if let Some((file, _)) = self.scenario.definitions_file().map_err(|error| refused(error.to_string()))? {
-            let (import, removed) = definitions::for_test_cluster(&file);
+            let TestDefinitions { definitions, skipped, .. } = TestDefinitions::of(&file);
             let request =
-                async move |cluster: Management, platform| cluster.import_definitions(&platform, &import).await;
+                async move |cluster: Management, platform| cluster.import_definitions(&platform, &definitions).await;
             let response = self.ask_cluster(request).await?;
-            let response = response.map_err(|error| refused(definitions::mask_secrets(&error.to_string(), &file)))?;
-            let skipped = removed.into_iter().chain(definitions::skipped_entries(&response));
+            let response = response.map_err(|error| refused(mask_secrets(&error.to_string(), &file)))?;
+            let skipped = skipped.into_iter().chain(skipped_entries(&response));
             self.notes.extend(skipped.map(|entry| format!("not loaded from `[cluster] definitions`: {entry}")));
         }
         self.zero = self.backend.start_clock();
@@ -161,7 +165,7 @@ impl Host for SimHost<'_> {
             machine.spawn(Box::pin(async move {
                 let mut listener = own.platform().listen(&address(node)).await.expect("the port is free");
                 while let Ok((client, _)) = listener.accept().await {
-                    own.spawn(Box::pin(proxy.clone().serve(client, (own.clone(), node), || None)));
+                    own.spawn(Box::pin(proxy.clone().relay(client, own.clone(), node, || None)));
                 }
             }));
         }
@@ -190,7 +194,7 @@ impl Host for SimHost<'_> {
     }
 
     fn snapshot(&self) -> (History, Vec<FaultRecord>) {
-        self.backend.snapshot()
+        self.backend.results_so_far()
     }
 }
 

@@ -1,8 +1,11 @@
 //! Tries virtual time on this machine, for `ferret doctor`.
 
-use std::{collections::BTreeMap, error::Error, io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use ferret_supervisor::{Config, Event, Supervisor};
+use ferret_supervisor::{
+    Config, Event, Supervisor,
+    internal::{Unsupported, check_support},
+};
 
 /// `sleep` needs a few steps. The limit keeps the probe short if it is not the usual program.
 const STEPS_MAX: usize = 10_000;
@@ -10,12 +13,12 @@ const STEPS_MAX: usize = 10_000;
 /// Why programs cannot run in virtual time on this machine.
 #[derive(Debug, thiserror::Error)]
 pub enum ProbeError {
-    #[error("{0}")]
-    Unsupported(Box<dyn Error + Send + Sync>),
+    #[error(transparent)]
+    Unsupported(#[from] Unsupported),
     #[error(transparent)]
     DataFolder(io::Error),
-    #[error("{0}")]
-    Supervisor(Box<dyn Error + Send + Sync>),
+    #[error(transparent)]
+    Supervisor(#[from] ferret_supervisor::Error),
     #[error("cannot start /bin/sleep: {0}")]
     Spawn(io::Error),
     #[error("/bin/sleep did not finish under the supervisor")]
@@ -27,7 +30,7 @@ pub enum ProbeError {
 /// # Errors
 /// The reason why programs cannot run in virtual time.
 pub fn probe() -> Result<Vec<String>, ProbeError> {
-    ferret_supervisor::check_support().map_err(|reason| ProbeError::Unsupported(reason.into()))?;
+    check_support()?;
     // A supervisor reaps the child processes of its thread.
     std::thread::scope(|scope| scope.spawn(sleep_for_an_hour).join().expect("the probe does not panic"))
 }
@@ -35,13 +38,13 @@ pub fn probe() -> Result<Vec<String>, ProbeError> {
 fn sleep_for_an_hour() -> Result<Vec<String>, ProbeError> {
     let folder = tempfile::tempdir().map_err(ProbeError::DataFolder)?;
     let config = Config { seed: 0, epoch: Duration::ZERO, data: folder.path().to_owned(), stop: Arc::default() };
-    let mut supervisor = Supervisor::new(config).map_err(|error| ProbeError::Supervisor(error.into()))?;
+    let mut supervisor = Supervisor::new(config)?;
     let caveats = supervisor.caveats();
     let command = ["/bin/sleep".into(), "3600".into()];
     supervisor.spawn("sleep", &command, &BTreeMap::new(), "/".as_ref()).map_err(ProbeError::Spawn)?;
     let mut now = Duration::ZERO;
     for _ in 0..STEPS_MAX {
-        let step = supervisor.step(now).map_err(|error| ProbeError::Supervisor(error.into()))?;
+        let step = supervisor.step(now)?;
         if step.events.iter().any(|event| matches!(event, Event::Exited(_, status) if status.success())) {
             return Ok(caveats);
         }

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_app::{Child, Launch, Network, Signal, proxy::Proxy};
+use ferret_app::{Child, Launch, Network, Signal, internal::Sleep, proxy::Proxy};
 use ferret_run::client_address;
 use ferret_sim::{SimPlatform, internal::Socket, without_watchdog};
 use ferret_supervisor::{ConnectionId, Event, ProcessId, Supervisor};
@@ -171,7 +171,7 @@ impl Programs {
         match result {
             Ok(stream) => {
                 self.change(|supervisor| supervisor.accept(id));
-                proxy.serve(connection, (Dialled::new(machine, stream, failure), node), || None).await;
+                proxy.relay(connection, Dialled::new(machine, stream, failure), node, || None).await;
             }
             Err(error) => {
                 failure.set(Some(errno(&error)));
@@ -226,9 +226,9 @@ impl Child for Process {
         self.programs.state.borrow().processes[&self.id].exit
     }
 
-    fn sleeps(&self) -> Vec<ferret_app::Sleep> {
-        let sleeps = self.programs.supervisor.borrow().sleeps(self.id).into_iter();
-        sleeps.map(|(remaining, waits_for_io)| ferret_app::Sleep { remaining, waits_for_io }).collect()
+    fn sleeps(&self) -> Vec<Sleep> {
+        let waits = self.programs.supervisor.borrow().timed_waits(self.id).into_iter();
+        waits.map(|wait| Sleep { remaining: wait.remaining, waits_for_io: wait.waits_for_io }).collect()
     }
 }
 

@@ -6,7 +6,10 @@ use std::{
     time::Instant,
 };
 
-use ferret_app::{AppRun, Judged, Observations};
+use ferret_app::{
+    AppRun, Observations,
+    internal::{Judged, mask_scenario},
+};
 use ferret_check::{CheckConfig, Invariant};
 use ferret_engine::{
     Clients, Evaluation, Halt, RawRun, RunOptions, RunOutput, evaluate,
@@ -46,7 +49,7 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
         let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };
         let output = evaluate(Evaluation { scenario: &scenario, seed, options, raw: RawRun::default(), clients });
         let mut judged = Judged { output, observations: Observations::default() };
-        judged.output.record.scenario.text = ferret_app::mask_scenario(&scenario.text, &scenario.application);
+        judged.output.record.scenario.text = mask_scenario(&scenario.text, &scenario.application);
         judged.output.record.replay = ferret_app::mask_command(&judged.output.record.replay);
         abandon(&mut judged.output.record, error);
         judged
@@ -82,7 +85,7 @@ struct Trial {
 fn execute(trial: &Trial, data: PathBuf, stop: &Arc<AtomicBool>, progress: &Progress) -> Result<Judged, Error> {
     let Trial { ref scenario, seed, ref options } = *trial;
     let config = Config { seed, epoch: ferret_sim::entropy::EPOCH, data, stop: Arc::clone(stop) };
-    let mut host = SimHost::new(SimBackend::new(scenario, seed, options, progress), scenario, config)?;
+    let mut host = SimHost::new(SimBackend::build(scenario, seed, options, progress), scenario, config)?;
     let (outcome, log) = ferret_run::drive(options, async {
         if let Err(Halt::Failed(error)) = host.start_cluster().await {
             return Err(error);
@@ -96,7 +99,7 @@ fn execute(trial: &Trial, data: PathBuf, stop: &Arc<AtomicBool>, progress: &Prog
     progress.enter(Phase::Judging);
     let programs = host.programs.summary();
     let notes = std::mem::take(&mut host.notes);
-    let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.finish().with_log(log) };
+    let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.into_raw_run().with_log(log) };
     if let Err(Error::Simulation(error)) = &result {
         raw.stopped = false;
         raw.failure = Some(error.clone());
@@ -113,7 +116,7 @@ fn execute(trial: &Trial, data: PathBuf, stop: &Arc<AtomicBool>, progress: &Prog
                 EventKind::VoterChanged { .. } | EventKind::FaultHits { victim: Victim::Client(_), .. }
             )
         });
-        run.judge(raw, (seed, options), None)
+        run.evaluate(raw, seed, options, None)
     });
     let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu), ..output };
     observations.application.notes.extend(notes);

@@ -1,18 +1,18 @@
 //! Checks, before a run, that this machine can run a scenario's processes in virtual time.
 
-use std::error::Error;
-
+use ferret_app::internal::{ProgramError, check_programs};
 use ferret_model::Scenario;
+use ferret_supervisor::internal::Unsupported;
 
 /// Why a scenario's processes cannot run in virtual time.
 #[derive(Debug, thiserror::Error)]
 pub enum SupportError {
     /// A program that the scenario names cannot be started.
-    #[error("{0}")]
-    Program(Box<dyn Error + Send + Sync>),
+    #[error(transparent)]
+    Program(#[from] ProgramError),
     /// The supervisor does not work on this machine. `path` is the scenario's file.
     #[error("{path}: {reason}. `ferret doctor` gives the remedy")]
-    Machine { path: String, reason: Box<dyn Error + Send + Sync> },
+    Machine { path: String, reason: Unsupported },
 }
 
 /// Checks that this machine can run the scenario's processes in virtual time.
@@ -20,7 +20,7 @@ pub enum SupportError {
 /// # Errors
 /// If a program is missing, or the supervisor does not work here.
 pub fn check_support(scenario: &Scenario) -> Result<(), SupportError> {
-    ferret_app::check_programs(scenario).map_err(|error| SupportError::Program(error.into()))?;
-    ferret_supervisor::check_support()
-        .map_err(|reason| SupportError::Machine { path: scenario.path.clone(), reason: reason.into() })
+    check_programs(scenario)?;
+    ferret_supervisor::internal::check_support()
+        .map_err(|reason| SupportError::Machine { path: scenario.path.clone(), reason })
 }

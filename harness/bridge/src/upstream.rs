@@ -17,7 +17,7 @@ use ferret_sim::{
     LocalBoxFuture, SimStream,
     internal::{KeepAlive, SocketTimeouts},
 };
-use ferret_supervisor::TcpTimeouts;
+use ferret_supervisor::internal::TcpTimeouts;
 use rustix::io::Errno;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use warren_platform::NodeId;

@@ -8,6 +8,7 @@
 
 mod builtin;
 pub mod clients;
+pub mod compat;
 mod evaluate;
 mod event_log;
 mod initial_history;

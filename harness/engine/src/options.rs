@@ -37,10 +37,3 @@ impl RunOptions {
         scenario.drawn_by_swarm(seed)
     }
 }
-
-impl RunOptions {
-    /// Returns the scenario with these overrides, and with the steps that its swarm draws for `seed`.
-    pub fn apply_to(&self, scenario: &Scenario, seed: u64) -> Scenario {
-        self.scenario_for_seed(scenario, seed)
-    }
-}

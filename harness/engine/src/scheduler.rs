@@ -71,7 +71,7 @@ pub struct Roster {
     pub running: Vec<NodeId>,
 }
 
-/// A step that must be passed to [`Scheduler::begin_step`] now.
+/// A step that must be passed to [`Scheduler::start_step`] now.
 pub struct DueStep {
     fault: u32,
     step: DrawnStep,
@@ -90,7 +90,9 @@ pub struct BegunStep {
 }
 
 impl Scheduler {
-    pub fn new(
+    /// Schedules `steps`, which were drawn from the timeline of `scenario`.
+    #[doc(hidden)]
+    pub fn for_steps(
         scenario: Rc<Scenario>,
         recorder: Rc<Recorder>,
         view: Rc<RefCell<ClusterView>>,
@@ -149,6 +151,7 @@ impl Scheduler {
     /// Takes the earliest step that can begin now.
     pub fn next_due(&mut self) -> Option<DueStep> {
         let elapsed = self.elapsed()?;
+        debug_assert!(self.pending.is_sorted_by_key(|(_, step)| step.at), "pending steps are out of order");
         let due = self.pending.partition_point(|(_, step)| step.at <= elapsed);
         let targets_process = |(_, step): &mut (u32, DrawnStep)| step.action.of_process().is_some();
         self.due_for_processes.extend(self.pending.extract_if(..due, targets_process));
@@ -172,7 +175,11 @@ impl Scheduler {
     }
 
     /// Resolves the step's targets to nodes, and records that it began and which nodes and clients it may harm.
-    pub fn begin_step(&mut self, DueStep { fault, step }: DueStep, roster: &Roster) -> BegunStep {
+    #[doc(hidden)]
+    pub fn start_step(&mut self, DueStep { fault, step }: DueStep, roster: &Roster) -> BegunStep {
+        assert!(self.origin.is_some(), "a step began before the timeline");
+        assert!(self.record(fault).began_ns.is_none(), "fault {fault} has already begun");
+        assert!(step.action.of_process().is_none(), "fault {fault} is for the workload to inject, not the backend");
         let began = self.recorder.now();
         let written = &self.scenario.steps[step.step];
         let waited = format_duration(self.elapsed().unwrap_or_default().saturating_sub(step.at));
@@ -207,6 +214,7 @@ impl Scheduler {
 
     /// Records that the backend has undone a fault.
     pub fn end_step(&mut self, fault: u32) {
+        self.assert_scheduled(fault);
         self.active.remove(&fault);
         self.recorder.record(EventKind::FaultEnded { fault });
         self.records[fault as usize].ended_ns = Some(self.recorder.now().0);
@@ -214,6 +222,7 @@ impl Scheduler {
 
     /// Records whether a fault had an effect, with a description of the effect or of the reason for none.
     pub fn set_effect(&mut self, fault: u32, had_effect: bool, description: String) {
+        self.assert_scheduled(fault);
         let record = &mut self.records[fault as usize];
         // Both the backend and the workload report the effect of a `heal`.
         if had_effect || !record.bit {
@@ -236,6 +245,7 @@ impl Scheduler {
 
     /// Cancels a step. Its lack of effect then does not fail the run.
     pub fn withdraw(&mut self, fault: u32) {
+        self.assert_scheduled(fault);
         self.pending.retain(|(other, _)| *other != fault);
         self.awaiting.retain(|(other, _)| *other != fault);
         self.records[fault as usize].may_miss = true;
@@ -262,6 +272,7 @@ impl Scheduler {
     }
 
     pub fn record(&self, fault: u32) -> &FaultRecord {
+        self.assert_scheduled(fault);
         &self.records[fault as usize]
     }
 
@@ -284,7 +295,14 @@ impl Scheduler {
         records
     }
 
+    #[track_caller]
+    fn assert_scheduled(&self, fault: u32) {
+        let count = self.records.len();
+        assert!((fault as usize) < count, "there is no fault {fault} among the {count} of this timeline");
+    }
+
     fn enqueue(&mut self, step: DrawnStep) -> u32 {
+        assert!(step.step < self.scenario.steps.len(), "step {} was drawn from another scenario", step.step);
         let fault = self.records.len() as u32;
         let written = &self.scenario.steps[step.step];
         let kind = step.action.kind();

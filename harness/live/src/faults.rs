@@ -88,7 +88,7 @@ impl FaultInjector {
         affects_all_nodes: bool,
     ) -> Self {
         let drawn = scenario.draw(seed);
-        let scheduler = Scheduler::new(scenario, recorder.clone(), view.clone(), Leaders::Polled, drawn);
+        let scheduler = Scheduler::for_steps(scenario, recorder.clone(), view.clone(), Leaders::Polled, drawn);
         Self {
             scheduler,
             recorder,
@@ -131,7 +131,7 @@ impl FaultInjector {
         while let Some(due) = self.scheduler.next_due() {
             let members = cluster.nodes();
             let running = members.iter().copied().filter(|node| !self.is_down(*node)).collect();
-            let step = self.scheduler.begin_step(due, &Roster { members, running });
+            let step = self.scheduler.start_step(due, &Roster { members, running });
             self.inject(step, cluster)?;
         }
         if self.clients.is_none() && self.scheduler.overdue() > Some(QUEUE_FALLBACK_DELAY) {

@@ -8,7 +8,6 @@ use std::{
 };
 
 use ferret_model::{CONSUMER_TIMEOUT, Scenario};
-use ferret_workload::policies;
 use warren::{
     node::{Config, Definitions},
     operator::{self, Reply, Request},
@@ -139,7 +138,7 @@ pub(super) async fn start(
         }
         let data = folder.join(format!("{node}"));
         let mut definitions = None;
-        if let Some(json) = policies::definitions(scenario, node) {
+        if let Some(json) = ferret_workload::internal::definitions(scenario, node) {
             let file = folder.join(format!("{node}.definitions.json"));
             let written = std::fs::write(&file, json.to_string());
             written.map_err(LiveError::io(format!("write to {}", file.display())))?;

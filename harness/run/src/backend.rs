@@ -51,10 +51,10 @@ pub(super) fn execute(
     stop: &AtomicBool,
     progress: &Progress,
 ) -> RawRun {
-    let mut backend = SimBackend { handover, ..SimBackend::new(scenario, seed, options, progress) };
+    let mut backend = SimBackend { handover, ..SimBackend::build(scenario, seed, options, progress) };
     let mut clients = BuiltinClients { scenario, state: Rc::clone(&backend.workload_state), stop };
     let (result, log) = drive(options, run_phases(&mut backend, &mut clients, progress));
-    RawRun { stopped: matches!(result, Ok(false)), failure: result.err(), ..backend.finish().with_log(log) }
+    RawRun { stopped: matches!(result, Ok(false)), failure: result.err(), ..backend.into_raw_run().with_log(log) }
 }
 
 /// Completes a future that waits only for ticks of the simulation. Also returns the brokers' log, if it is requested.
@@ -71,7 +71,7 @@ pub struct SimBackend<'a> {
     progress: &'a Progress,
     /// The run is interrupted this long after its load began.
     until: Option<Duration>,
-    scenario: Rc<Scenario>,
+    pub(crate) scenario: Rc<Scenario>,
     world: World,
     recorder: Rc<Recorder>,
     workload_state: Rc<WorkloadState>,
@@ -95,7 +95,9 @@ pub struct SimBackend<'a> {
 }
 
 impl<'a> SimBackend<'a> {
-    pub fn new(scenario: &Scenario, seed: u64, options: &RunOptions, progress: &'a Progress) -> Self {
+    /// Builds the world of `scenario`: its nodes, its clients and its timeline.
+    #[doc(hidden)]
+    pub fn build(scenario: &Scenario, seed: u64, options: &RunOptions, progress: &'a Progress) -> Self {
         let scenario = Rc::new(scenario.clone());
         let mut history = empty_history(&scenario);
         let roles = client_roles(&scenario);
@@ -125,7 +127,7 @@ impl<'a> SimBackend<'a> {
                     *queue = queue.replace('\0', "/");
                 }
                 let event = EventKind::Observed { node, observation };
-                disturbances.borrow_mut().observe(at, &event);
+                disturbances.borrow_mut().track(at, &event);
                 if !is_hidden && let Some(recorder) = &*recorder.borrow() {
                     recorder.record_at(at, event);
                 }
@@ -136,7 +138,7 @@ impl<'a> SimBackend<'a> {
             let world = world.clone();
             let disturbances = disturbances.clone();
             move |event: &Event| {
-                disturbances.borrow_mut().observe(event.at, &event.kind);
+                disturbances.borrow_mut().track(event.at, &event.kind);
                 world.trace(None, event.at.0, stable_hash(&event.kind));
             }
         };
@@ -253,7 +255,9 @@ impl<'a> SimBackend<'a> {
         self.slowed = slowed;
     }
 
-    pub fn finish(self) -> RawRun {
+    /// Ends the run, and returns its results. Their times count from the start of the load.
+    #[doc(hidden)]
+    pub fn into_raw_run(self) -> RawRun {
         self.recorder.record(EventKind::Ended);
         let (trace_hash, trace_events) = self.world.trace_hash();
         let mut faults = self.nemesis.records();

@@ -25,7 +25,7 @@ pub use ferret_engine::{Measured, RunOptions, measured, metric_time, progress, r
 
 pub use self::{
     addresses::{client_address, cluster_address},
-    backend::drive,
+    backend::{SimBackend, drive},
     bare::Bare,
     client_host::ClientHost,
     compat::released::*,

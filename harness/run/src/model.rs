@@ -7,7 +7,8 @@ use ferret_model::{DISK_UNLIMITED, Scenario};
 use ferret_sim::World;
 use ferret_workload::{
     WorkloadState,
-    model::{self, Disturbances, ModelClient, VHOST_PREFIX},
+    internal::{ModelClient, run_model_client},
+    model::{Disturbances, VHOST_PREFIX},
 };
 use warren_platform::{GroupId, Observation};
 
@@ -39,7 +40,7 @@ pub(crate) fn add(
         on_outcome: Box::new(move |outcome| recorder.record(EventKind::Exercised(outcome))),
         started: 0.into(),
     });
-    world.add_client(MACHINE, move |platform| model::run_client(platform, Rc::clone(&model)));
+    world.add_client(MACHINE, move |platform| run_model_client(platform, Rc::clone(&model)));
 }
 
 /// The Raft groups of the model client's queues. The other checkers do not know the rules of these queues, so the

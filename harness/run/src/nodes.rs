@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, rc::Rc, sync::OnceLock, time::Duration};
 
 use ferret_model::{Cluster, DISK_UNLIMITED, Scenario};
 use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
-use ferret_workload::policies::definitions;
+use ferret_workload::internal::definitions;
 use serde_json::{Value as Json, json};
 use warren::node::{self, Config, Definitions};
 use warren_platform::{NodeId, Platform};
@@ -174,7 +174,7 @@ fn definitions_of(plan: &NodePlan) -> Option<Definitions> {
         json["users"] = json!([{ "name": format!("operator-{}", plan.node), "password": password }]);
     }
     let wanted = plan.definitions.is_some() || plan.password.is_some();
-    wanted.then(|| Definitions::read(json.to_string().as_bytes()).expect("the scenario's policies are valid"))
+    wanted.then(|| Definitions::parse(json.to_string().as_bytes()).expect("the scenario's policies are valid"))
 }
 
 fn run_current_release(platform: SimPlatform, plan: &NodePlan, has_application: bool) -> LocalBoxFuture<'static, ()> {

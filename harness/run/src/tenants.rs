@@ -8,7 +8,7 @@ use ferret_engine::RawRun;
 use ferret_events::EventKind;
 use ferret_model::{Action, Scenario};
 use ferret_sim::World;
-use ferret_workload::{WorkloadState, tenant};
+use ferret_workload::{WorkloadState, internal::run_tenant_client};
 
 use crate::client_address;
 
@@ -27,7 +27,7 @@ pub(crate) fn add(world: &World, scenario: &Scenario, workload: &Rc<WorkloadStat
     world.add_client(MACHINE, move |platform| {
         let recorder = Rc::clone(&workload.recorder);
         let record = move |request, reply| recorder.record(EventKind::TenantCall { request: Box::new(request), reply });
-        Box::pin(tenant::run_client(platform, addresses.clone(), Rc::clone(&workload), record))
+        Box::pin(run_tenant_client(platform, addresses.clone(), Rc::clone(&workload), record))
     });
 }
 

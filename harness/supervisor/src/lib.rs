@@ -54,8 +54,6 @@ use std::{
 };
 
 pub use compat::check_support;
-#[doc(hidden)]
-pub use sockets::TcpTimeouts;
 pub use supervisor::Supervisor;
 
 /// The settings of a [`Supervisor`].

@@ -20,8 +20,37 @@ pub(crate) mod body {
 }
 
 pub(crate) mod drain {
+    use std::time::Duration;
+
+    use ferret_scenario::Scenario;
+
+    #[doc(hidden)]
     #[deprecated = "renamed"]
-    pub use crate::drain::max_duration as longest;
+    pub use self::max_duration as longest;
+
+    /// Returns an upper bound on the duration of the scenario's drain.
+    pub fn max_duration(scenario: &Scenario) -> Duration {
+        ferret_engine::clients::drain_duration_max(&scenario.to_model())
+    }
+}
+
+/// Builds broker policies for the queues that set `by-policy` in the scenario.
+pub mod policies {
+    use ferret_scenario::Scenario;
+    use serde_json::Value as Json;
+    use warren_platform::NodeId;
+
+    pub use crate::policy::MIRRORED;
+
+    /// Returns the scenario's policies as (name, JSON) in the format of RabbitMQ's API.
+    pub fn policies(scenario: &Scenario, node: NodeId) -> Vec<(String, Json)> {
+        crate::policy::policies(&scenario.to_model(), node)
+    }
+
+    /// Returns the scenario's policies as a definitions file, or `None` if there are none.
+    pub fn definitions(scenario: &Scenario, node: NodeId) -> Option<Json> {
+        crate::policy::definitions(&scenario.to_model(), node)
+    }
 }
 
 pub(crate) mod model {
@@ -36,7 +65,10 @@ pub(crate) mod model {
 
     use crate::{
         WorkloadState,
-        model::{Disturbances, ModelClient, run_client},
+        model::{
+            Disturbances,
+            client::{ModelClient, run_client},
+        },
     };
 
     /// The state that the model client shares with the run.
@@ -73,13 +105,15 @@ pub(crate) mod model {
     }
 }
 
-pub(crate) mod tenant {
+/// The tenant client, which makes permitted and forbidden requests in two virtual hosts.
+pub mod tenant {
     use std::{cell::RefCell, rc::Rc};
 
     use ferret_events::tenant::Call;
     use warren_platform::Platform;
 
-    use crate::{WorkloadState, tenant::run_client};
+    pub use crate::tenant_client::add_definitions;
+    use crate::{WorkloadState, tenant_client::run_client};
 
     /// Makes requests to the nodes at `addresses` until the load ends, and appends them to `calls`.
     pub async fn run<P: Platform>(
@@ -104,6 +138,12 @@ pub(crate) mod root {
 pub(crate) mod publisher_faults {
     #[deprecated = "renamed"]
     pub use crate::publisher_faults::PublisherFaults as Conduct;
+}
+
+impl crate::model::Disturbances {
+    pub fn observe(&mut self, at: ferret_events::Nanos, event: &ferret_history::EventKind) {
+        self.track(at, &event.clone().into());
+    }
 }
 
 impl Link {

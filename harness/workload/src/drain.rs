@@ -8,7 +8,6 @@
 use std::{rc::Rc, time::Duration};
 
 use ferret_engine::clients::DRAIN_LIMIT_FACTOR_MAX;
-pub use ferret_engine::clients::drain_duration_max as max_duration;
 use ferret_events::{ChannelId, CloseReason, EventKind, QueueId, Settle};
 use ferret_model::QueueKind;
 use warren_platform::{NodeId, Platform};
@@ -18,7 +17,6 @@ use super::{
     link::{Incoming, Link, LinkEvent},
     link_error::LinkError,
 };
-#[doc(hidden)]
 pub use crate::compat::drain::*;
 
 /// If a queue delivers nothing for this long, the drain stops consuming and checks it with `basic.get`.

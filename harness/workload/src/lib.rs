@@ -17,11 +17,11 @@ mod link_error;
 pub mod lock;
 pub mod model;
 pub mod native;
-pub mod policies;
+mod policy;
 pub mod publisher;
 pub mod publisher_faults;
 pub mod subscriber;
-pub mod tenant;
+mod tenant_client;
 
 use std::{rc::Rc, time::Duration};
 
@@ -37,11 +37,17 @@ use self::{
 };
 #[doc(hidden)]
 pub use crate::compat::root::*;
+pub use crate::compat::{policies, tenant};
 
 /// Items for Ferret's own crates. This module is not a stable interface.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::link_error::LinkError;
+    pub use crate::{
+        link_error::LinkError,
+        model::client::{ModelClient, run_client as run_model_client},
+        policy::{definitions, policies},
+        tenant_client::run_client as run_tenant_client,
+    };
 }
 
 /// How long a client waits before it connects to the next node.

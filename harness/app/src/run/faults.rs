@@ -54,16 +54,16 @@ impl ProcessFaults {
     /// Call this between two ticks.
     pub fn poll(&mut self, scheduler: &mut Scheduler, instances: &mut [Instance]) {
         let now = self.interceptor.recorder.now();
-        scheduler.take_armed().into_iter().for_each(|step| self.interceptor.arm(step));
+        scheduler.take_armed_steps().into_iter().for_each(|step| self.interceptor.arm(step));
         for FiredTrigger { fault, at, owner } in self.interceptor.take_fired() {
-            scheduler.fire(fault, Duration::from_nanos(now - at), (&owner.name, &owner.group));
+            scheduler.fire_trigger(fault, Duration::from_nanos(now - at), &owner.name, &owner.group);
             self.held.push(HeldProcess { fault, owner, had_begun: false });
         }
         if let Some(heal) = scheduler.take_heal().filter(|_| !self.active.is_empty()) {
             scheduler.set_effect(heal, true, "ended the faults of processes".to_owned());
             mem::take(&mut self.active).into_iter().for_each(|fault| self.end(fault, scheduler, instances));
         }
-        for step in scheduler.begin_process_steps() {
+        for step in scheduler.start_process_steps() {
             let fault = self.begin(now, step, instances);
             self.active.push(fault);
         }

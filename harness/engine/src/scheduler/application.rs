@@ -16,7 +16,7 @@ use super::{Scheduler, triggers::describe_fired};
 pub struct ArmedStep {
     pub fault: u32,
     pub trigger: ProtocolTrigger,
-    /// The time between the event and [`Scheduler::fire`].
+    /// The time between the event and [`Scheduler::fire_trigger`].
     pub delay: Duration,
     pub action: Option<ProcessAction>,
 }
@@ -30,7 +30,8 @@ pub struct ProcessStep {
 
 impl Scheduler {
     /// Returns the steps that wait for a protocol event, and that no earlier call has returned.
-    pub fn take_armed(&mut self) -> Vec<ArmedStep> {
+    #[doc(hidden)]
+    pub fn take_armed_steps(&mut self) -> Vec<ArmedStep> {
         let first = mem::replace(&mut self.armed, self.records.len() as u32);
         let arm = |(fault, step): &(u32, DrawnStep)| {
             let trigger = match self.scenario.steps[step.step].trigger.as_ref()? {
@@ -50,7 +51,8 @@ impl Scheduler {
     /// Makes an armed step due. If the step targets the `group` of the event's `process`, it targets only that process.
     ///
     /// The trigger fired `ago`. The process has been held since then, so its fault is recorded with that time.
-    pub fn fire(&mut self, fault: u32, ago: Duration, (process, group): (&str, &str)) {
+    #[doc(hidden)]
+    pub fn fire_trigger(&mut self, fault: u32, ago: Duration, process: &str, group: &str) {
         let Some((_, mut step)) = self.awaiting.extract_if(.., |(other, _)| *other == fault).next() else { return };
         if let Action::Process(ProcessAction { process: Some(target), .. }) = &mut step.action
             && target == group
@@ -62,7 +64,8 @@ impl Scheduler {
     }
 
     /// Begins the faults of processes that [`Self::next_due`] has found due.
-    pub fn begin_process_steps(&mut self) -> Vec<ProcessStep> {
+    #[doc(hidden)]
+    pub fn start_process_steps(&mut self) -> Vec<ProcessStep> {
         let due = mem::take(&mut self.due_for_processes);
         let begin = |(fault, step): (u32, DrawnStep)| {
             let now = self.recorder.now();
@@ -72,6 +75,7 @@ impl Scheduler {
             let held = self.elapsed().filter(|_| was_held);
             let held = nanos(held.unwrap_or_default().saturating_sub(step.at));
             let record = &mut self.records[fault as usize];
+            assert!(record.began_ns.is_none(), "fault {fault} has already begun");
             record.description = description;
             record.began_ns = Some(now.0.saturating_sub(held));
             self.recorder.record(EventKind::FaultBegan { fault });

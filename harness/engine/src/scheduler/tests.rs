@@ -36,7 +36,7 @@ impl Fixture {
         let clock = Rc::clone(&seconds);
         let recorder = Rc::new(Recorder::start(History::default(), move || Nanos(clock.get() * 1_000_000_000), |_| {}));
         let mut scheduler =
-            Scheduler::new(scenario.clone(), recorder.clone(), Rc::default(), leaders, scenario.draw(seed));
+            Scheduler::for_steps(scenario.clone(), recorder.clone(), Rc::default(), leaders, scenario.draw(seed));
         scheduler.begin();
         Self { scheduler, recorder, seconds }
     }
@@ -46,7 +46,7 @@ impl Fixture {
         self.seconds.set(seconds);
         self.scheduler.poll_triggers();
         let roster = Roster { members: [1, 2, 3].map(NodeId).into(), running: [2, 3].map(NodeId).into() };
-        iter::from_fn(|| self.scheduler.next_due().map(|due| self.scheduler.begin_step(due, &roster).fault)).collect()
+        iter::from_fn(|| self.scheduler.next_due().map(|due| self.scheduler.start_step(due, &roster).fault)).collect()
     }
 
     fn record_kill(&self) {

@@ -54,7 +54,7 @@ impl TriggerTracker {
     pub fn has_fired(&self, trigger: &Trigger) -> bool {
         match trigger {
             Trigger::Reached(counter, count) => self.count(*counter) >= *count,
-            // The workload counts these events, and calls `Scheduler::fire`.
+            // The workload counts these events, and calls `Scheduler::fire_trigger`.
             Trigger::Protocol(_) => false,
             Trigger::Happened(event) => self.fired.contains(event),
         }

@@ -47,7 +47,8 @@ impl SimBackend<'_> {
     }
 
     /// Returns a copy of the history and of the fault records so far.
-    pub fn snapshot(&self) -> (History, Vec<FaultRecord>) {
+    #[doc(hidden)]
+    pub fn results_so_far(&self) -> (History, Vec<FaultRecord>) {
         let zero = self.workload_state.load_began.get().unwrap_or_default();
         let mut history = self.recorder.read(History::clone);
         let mut faults = self.nemesis.scheduler.records();

@@ -4,12 +4,19 @@ pub(crate) mod released;
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
+use ferret_engine::{RunOptions, compat::RawRun, progress::Progress};
 use ferret_events::{ClusterView, recorder::Recorder};
-use ferret_model::{DrawnStep, Scenario};
+use ferret_history::History;
+use ferret_record::FaultRecord;
+use ferret_scenario::{DrawnStep, Scenario};
 use ferret_sim::{MachineId, World};
 use warren_platform::NodeId;
 
-use crate::faults::{Machines, Nemesis, Operator, PublisherControls};
+use crate::{
+    SimBackend,
+    faults::{Machines, Nemesis, Operator, PublisherControls},
+    tenants::check_client_events,
+};
 
 pub(crate) mod faults {
     #[deprecated = "renamed"]
@@ -19,6 +26,38 @@ pub(crate) mod faults {
 pub(crate) mod root {
     #[deprecated = "renamed"]
     pub use crate::{RawRun as Played, evaluate_history as judged, register_releases as bring_releases};
+}
+
+/// Resolves a step's targets to nodes, and labels them with their roles.
+pub mod targets {
+    pub use ferret_engine::targets::{resolve_targets, ring_partition_links};
+    use ferret_model::faults::ResolvedTargets;
+    use ferret_scenario::Action;
+    use warren_platform::NodeId;
+
+    /// Returns the nodes that an action targets, sorted and without duplicates.
+    pub fn target_nodes(action: &Action<ResolvedTargets>) -> Vec<NodeId> {
+        ferret_engine::targets::target_nodes(&action.to_model())
+    }
+}
+
+impl<'a> SimBackend<'a> {
+    pub fn new(scenario: &Scenario, seed: u64, options: &RunOptions, progress: &'a Progress) -> Self {
+        Self::build(&scenario.to_model(), seed, options, progress)
+    }
+
+    /// Returns a copy of the history and of the fault records so far.
+    pub fn snapshot(&self) -> (History, Vec<FaultRecord>) {
+        let (history, faults) = self.results_so_far();
+        (history.into(), faults)
+    }
+
+    pub fn finish(self) -> RawRun {
+        let scenario = Rc::clone(&self.scenario);
+        let mut raw = self.into_raw_run();
+        check_client_events(&scenario, &mut raw);
+        raw.into()
+    }
 }
 
 impl Nemesis {
@@ -34,6 +73,8 @@ impl Nemesis {
         operator: Operator,
         drawn: Vec<DrawnStep>,
     ) -> Self {
+        let scenario = Rc::new(scenario.to_model());
+        let drawn = drawn.iter().map(|drawn| drawn.to_model(&scenario.steps[drawn.step])).collect();
         Self::with_steps(Machines { world, nodes, clients, controls, operator }, scenario, recorder, view, drawn)
     }
 

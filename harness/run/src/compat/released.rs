@@ -1,21 +1,76 @@
 //! The released functions of the crate's root. Each forwards to an internal function.
 
-use ferret_check::Invariant;
-use ferret_engine::{Clients, Evaluation, RunOptions, Stall, client_roles, evaluate};
-pub use ferret_engine::{RawRun, RunOutput, blank_record, empty_history, event_log, replay_command};
-use ferret_events::History;
-use ferret_model::Scenario;
-use ferret_record::{FaultRecord, InvariantResult, RunRecord, Standstill};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::atomic::AtomicBool};
 
-pub use crate::internal::{SimBackend, add_clients, bare, run};
-use crate::{Release, internal};
+use ferret_check::Invariant;
+pub use ferret_engine::compat::{RawRun, RunOutput};
+use ferret_engine::{Clients, Evaluation, RunOptions, WorkloadState, client_roles, evaluate, progress::Progress};
+use ferret_events::ClusterView;
+use ferret_history::History;
+use ferret_model::ClientKind;
+use ferret_record::{EventLog, FaultRecord, InvariantResult, RunRecord, Standstill};
+use ferret_scenario::Scenario;
+use ferret_sim::{MachineId, SimError, TraceEvent};
+use warren_platform::Sabotage;
+
+use crate::{Bare, ClientHost, Release, faults::PublisherControls, internal};
 
 /// The run engine: one sequence of phases and one fault scheduler for all backends.
 pub mod engine {
     pub use ferret_engine::{
-        ArmedStep, Backend, BegunStep, BuiltinClients, DueStep, Faults, Halt, Leaders, PhaseResult, ProcessStep,
-        Roster, Scheduler, Support, Workload, completed, run_phases,
+        Backend, DueStep, Faults, Halt, Leaders, PhaseResult, Roster, Scheduler, Support, Workload,
+        compat::{ArmedStep, BegunStep, BuiltinClients, ProcessStep},
+        completed, run_phases,
     };
+}
+
+/// Runs `scenario` with `seed` on a dedicated thread, until it finishes or `stop` is set.
+pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> RunOutput {
+    internal::run(&scenario.to_model(), seed, options, stop, progress).into()
+}
+
+/// Replays the packets of a recorded `trace` between `machines` otherwise idle machines, and measures the wall time.
+///
+/// # Errors
+/// Returns the engine's error if the simulation fails.
+pub fn bare(scenario: &Scenario, trace: &[TraceEvent], machines: usize) -> Result<Bare, SimError> {
+    internal::bare(&scenario.to_model(), trace, machines)
+}
+
+/// Adds the scenario's clients to `host`. Returns each group's machines by group name, and the controls for publisher
+/// misbehaviour.
+pub fn add_clients<V: ClientHost>(
+    host: &V,
+    scenario: &Rc<Scenario>,
+    workload: &Rc<WorkloadState>,
+    view: &Rc<RefCell<ClusterView>>,
+) -> (BTreeMap<String, Vec<MachineId>>, PublisherControls) {
+    internal::add_clients(host, &Rc::new(scenario.to_model()), workload, view)
+}
+
+/// Returns a history with no events and with the names of the scenario's clients, queues and nodes.
+pub fn empty_history(scenario: &Scenario) -> History {
+    ferret_engine::empty_history(&scenario.to_model()).into()
+}
+
+/// Converts all events of `history` into report rows.
+pub fn event_log(history: &History) -> EventLog {
+    ferret_engine::event_log(&history.to_model())
+}
+
+/// Returns a run record with the scenario's metadata and no results.
+pub fn blank_record(scenario: &Scenario, seed: u64, options: &RunOptions) -> RunRecord {
+    ferret_engine::blank_record(&scenario.to_model(), seed, options)
+}
+
+/// Returns the command that reproduces the run, including command-line overrides of the planted bug and the client.
+pub fn replay_command(
+    scenario: &Scenario,
+    seed: u64,
+    sabotage: Option<Sabotage>,
+    client: Option<ClientKind>,
+) -> String {
+    ferret_engine::replay_command(&scenario.to_model(), seed, sabotage, client)
 }
 
 /// Returns the older release that the scenario's cluster starts with, if it names one.
@@ -23,7 +78,7 @@ pub mod engine {
 /// # Errors
 /// Returns a message if this program does not include that release.
 pub fn release_of(scenario: &Scenario) -> Result<Option<Release>, String> {
-    internal::release_of(scenario).map_err(|error| error.to_string())
+    internal::release_of(&scenario.to_model()).map_err(|error| error.to_string())
 }
 
 /// Checks an externally supplied history as a run of `scenario`, and returns the run record.
@@ -34,7 +89,9 @@ pub fn evaluate_history(
     history: History,
     faults: Vec<FaultRecord>,
 ) -> RunRecord {
-    let raw = RawRun { history, faults, roles: client_roles(scenario), ..RawRun::default() };
+    let scenario = &scenario.to_model();
+    let history = history.into();
+    let raw = ferret_engine::RawRun { history, faults, roles: client_roles(scenario), ..Default::default() };
     evaluate(Evaluation { scenario, seed, options, raw, clients: Clients::Builtin }).record
 }
 
@@ -47,11 +104,19 @@ pub fn evaluate_live_run(
     faults: Vec<FaultRecord>,
     stopped: bool,
 ) -> (RunRecord, History) {
-    let raw =
-        RawRun { history, faults, roles: client_roles(scenario), stopped, from_outside: true, ..RawRun::default() };
+    let scenario = &scenario.to_model();
+    let history = history.into();
+    let raw = ferret_engine::RawRun {
+        history,
+        faults,
+        roles: client_roles(scenario),
+        stopped,
+        from_outside: true,
+        ..Default::default()
+    };
     let options = &RunOptions::default();
     let output = evaluate(Evaluation { scenario, seed, options, raw, clients: Clients::Builtin });
-    (output.record, output.history)
+    (output.record, output.history.into())
 }
 
 /// Checks an application's run and returns its record and history.
@@ -82,18 +147,5 @@ pub fn evaluate_application(
     standstills: Vec<Standstill>,
 ) -> RunOutput {
     let clients = Clients::Application { standstills, longest_stall: None };
-    evaluate(Evaluation { scenario, seed, options, raw, clients })
-}
-
-#[doc(hidden)]
-pub fn evaluate_stalled_application(
-    scenario: &Scenario,
-    seed: u64,
-    options: &RunOptions,
-    raw: RawRun,
-    standstills: Vec<Standstill>,
-    stall: Option<(u64, String)>,
-) -> RunOutput {
-    let longest_stall = stall.map(|(length_ns, queue)| Stall { length_ns, queue });
-    evaluate(Evaluation { scenario, seed, options, raw, clients: Clients::Application { standstills, longest_stall } })
+    evaluate(Evaluation { scenario: &scenario.to_model(), seed, options, raw: raw.into(), clients }).into()
 }

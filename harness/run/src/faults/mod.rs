@@ -17,7 +17,6 @@ mod recurring;
 mod slowed;
 
 pub use catalogue::{CATALOGUE, CatalogueEntry, TRIGGERS};
-pub use ferret_engine::targets;
 pub use ferret_events::ClusterView;
 pub use impairments::PublisherControls;
 pub(crate) use nemesis::Machines;
@@ -26,3 +25,4 @@ pub use operator::Operator;
 
 #[doc(hidden)]
 pub use crate::compat::faults::*;
+pub use crate::compat::targets;

@@ -91,7 +91,8 @@ impl Nemesis {
     ) -> Self {
         let Machines { world, nodes, clients, controls, operator } = machines;
         let impairments = Impairments::new(world.clone(), controls, drawn.len());
-        let scheduler = Scheduler::new(scenario.clone(), recorder.clone(), view.clone(), Leaders::Observed, drawn);
+        let scheduler =
+            Scheduler::for_steps(scenario.clone(), recorder.clone(), view.clone(), Leaders::Observed, drawn);
         let absent = scenario.cluster.spare_ids().collect();
         Self {
             world,
@@ -150,7 +151,7 @@ impl Nemesis {
         while let Some(due) = self.scheduler.next_due() {
             let members = self.cluster_nodes();
             let running = members.iter().copied().filter(|node| self.world.is_running(self.nodes[node])).collect();
-            let step = self.scheduler.begin_step(due, &Roster { members, running });
+            let step = self.scheduler.start_step(due, &Roster { members, running });
             self.inject(step);
         }
     }

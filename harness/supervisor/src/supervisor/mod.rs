@@ -196,12 +196,6 @@ impl Supervisor {
         });
         waits.collect()
     }
-
-    /// Like [`Supervisor::timed_waits`].
-    #[doc(hidden)]
-    pub fn sleeps(&self, command: ProcessId) -> Vec<(Duration, bool)> {
-        self.timed_waits(command).into_iter().map(|wait| (wait.remaining, wait.waits_for_io)).collect()
-    }
 }
 
 impl Drop for Supervisor {

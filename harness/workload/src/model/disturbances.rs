@@ -17,7 +17,8 @@ pub struct Disturbances {
 }
 
 impl Disturbances {
-    pub fn observe(&mut self, at: Nanos, event: &EventKind) {
+    #[doc(hidden)]
+    pub fn track(&mut self, at: Nanos, event: &EventKind) {
         use Observation::{Revoked, SnapshotInstalled, SteppedDown};
         match *event {
             EventKind::FaultBegan { fault } => _ = self.active_faults.insert(fault),
@@ -50,11 +51,11 @@ mod tests {
     #[test]
     fn a_fault_excuses_only_the_exercises_that_began_before_its_end() {
         let mut disturbances = Disturbances::default();
-        disturbances.observe(Nanos(0), &EventKind::NodeUp { node: NodeId(1) });
+        disturbances.track(Nanos(0), &EventKind::NodeUp { node: NodeId(1) });
         assert!(!disturbances.any_since(Nanos(0)));
-        disturbances.observe(Nanos(10), &EventKind::FaultBegan { fault: 0 });
+        disturbances.track(Nanos(10), &EventKind::FaultBegan { fault: 0 });
         assert!(disturbances.any_since(Nanos(15)));
-        disturbances.observe(Nanos(20), &EventKind::FaultEnded { fault: 0 });
+        disturbances.track(Nanos(20), &EventKind::FaultEnded { fault: 0 });
         assert!(disturbances.any_since(Nanos(20)) && !disturbances.any_since(Nanos(21)));
     }
 }

@@ -17,7 +17,6 @@ use serde_json::{Value as Json, json};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use warren_platform::Platform;
 
-pub use crate::compat::tenant::*;
 use crate::{
     BusyGuard, Phase, WorkloadState,
     link::LinkSetup,
@@ -59,7 +58,6 @@ pub fn add_definitions(definitions: &mut Json) {
 }
 
 /// Makes requests to the nodes at `addresses` until the load ends, and passes each to `on_reply`.
-#[doc(hidden)]
 pub async fn run_client<P: Platform>(
     platform: P,
     addresses: Vec<String>,
