@@ -8,9 +8,8 @@ use std::{
 
 use ferret_check::evidence::{
     ledger::{Attempt, Position, Receipt},
-    pairing::{
-        AssignmentId, {self},
-    },
+    pairing,
+    pairing::AssignmentId,
 };
 use ferret_events::{EventKind, MessageId, Nanos, PublishOutcome, Settle};
 use ferret_reports::WitnessEvent;

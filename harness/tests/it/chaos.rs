@@ -6,9 +6,7 @@ use ferret_model::Scenario;
 use ferret_reports::{RunRecord, Verdict};
 use warren::platform::Chaos;
 
-use crate::fixture::{
-    TestScenario, {self},
-};
+use crate::{fixture, fixture::TestScenario};
 
 fn hunt_scenarios() -> Vec<Scenario> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/hunt");

@@ -12,9 +12,8 @@ use std::{
 };
 
 use ferret::{
-    cli::{
-        Interrupt, Streams, Style, exit, {self},
-    },
+    cli,
+    cli::{Interrupt, Streams, Style, exit},
     internal::{RunRequest, Simulate, Simulated},
 };
 use ferret_engine::progress::Progress;

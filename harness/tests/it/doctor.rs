@@ -1,13 +1,6 @@
 //! Tests of `ferret doctor`, on this machine and with parts of it replaced.
 
-use std::{
-    fs::{
-        Permissions, {self},
-    },
-    os::unix::fs::PermissionsExt,
-    path::Path,
-    process::Command,
-};
+use std::{fs, fs::Permissions, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
 use serde_json::Value;
 

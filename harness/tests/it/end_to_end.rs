@@ -7,9 +7,7 @@ use ferret_events::{EventKind, PublishOutcome};
 use ferret_model::Scenario;
 use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Verdict};
 
-use super::fixture::{
-    TestScenario, {self},
-};
+use super::{fixture, fixture::TestScenario};
 
 const PARTITION: &str = r#"{ at = "1s..1.5s", partition = { isolate = "leader:orders" }, for = "2s" }"#;
 

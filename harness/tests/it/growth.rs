@@ -4,9 +4,7 @@ use ferret_engine::RunOutput;
 use ferret_events::EventKind;
 use ferret_reports::{Growth, Verdict};
 
-use super::fixture::{
-    TestScenario, {self},
-};
+use super::{fixture, fixture::TestScenario};
 
 /// A publisher of 30 messages of 10 KiB per second, with no consumer.
 const PUBLISHER: &str = "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\nrate = 30\nbody = \"10KiB\"";

@@ -6,9 +6,8 @@ mod malformed;
 use std::{ffi::OsString, fs, sync::atomic::AtomicBool};
 
 use ferret::{
-    cli::{
-        Interrupt, Streams, Style, {self},
-    },
+    cli,
+    cli::{Interrupt, Streams, Style},
     internal::{RunRequest, Simulate, Simulated, execute},
 };
 use ferret_engine::progress::Progress;

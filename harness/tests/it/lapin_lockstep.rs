@@ -12,8 +12,9 @@ use std::{
 };
 
 use ferret_sim::{SimError, SimPlatform, TraceEvent, TraceMode, WorldConfig, first_difference, run_isolated};
-use ferret_workload::lapin::{
-    Connection, Options, {self as lock_step},
+use ferret_workload::{
+    lapin as lock_step,
+    lapin::{Connection, Options},
 };
 use lapin::{
     Channel, ErrorKind, PublisherConfirm,

@@ -4,9 +4,8 @@ mod clusters;
 
 use std::{
     collections::BTreeMap,
-    fs::{
-        Permissions, {self},
-    },
+    fs,
+    fs::Permissions,
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
     ops::{Deref, DerefMut},
@@ -28,11 +27,10 @@ use ferret_workload::{
 use tempfile::TempDir;
 use tokio::task::LocalSet;
 use tokio_rustls::{
-    TlsConnector,
+    TlsConnector, rustls,
     rustls::{
         ClientConfig, RootCertStore,
         pki_types::{CertificateDer, ServerName, pem::PemObject},
-        {self},
     },
 };
 use warren::platform::{NodeId, real::RealPlatform};
@@ -144,7 +142,7 @@ fn publish(address: &str, folder: &Path) {
             transactions: false,
             prefetch: 0,
         };
-        let mut link = NativeLink::open(&platform, address, &setup).await.expect("it connects");
+        let mut link = NativeLink::connect(&platform, address, &setup).await.expect("it connects");
         for _ in 0..2 {
             link.publish(&Route::to("orders"), BasicProperties::default(), b"an order");
             let outcome = link.next().await;

@@ -8,9 +8,7 @@ use ferret_model::Scenario;
 use ferret_reports::{InvariantResult, InvariantVerdict, Verdict};
 use warren::platform::Sabotage;
 
-use super::fixture::{
-    TestScenario, {self},
-};
+use super::{fixture, fixture::TestScenario};
 
 const GETTERS: &str = r#"
 [[lockers]]

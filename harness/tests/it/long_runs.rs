@@ -11,12 +11,7 @@ use ferret_reports::{InvariantResult, InvariantVerdict, Verdict};
 use flate2::read::MultiGzDecoder;
 use warren::platform::{Observation, Sabotage};
 
-use crate::{
-    fixture::{
-        SECOND, {self},
-    },
-    reproducer::ferret,
-};
+use crate::{fixture, fixture::SECOND, reproducer::ferret};
 
 const HOLD: usize = 5_000;
 

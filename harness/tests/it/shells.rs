@@ -8,9 +8,8 @@ use std::{
 };
 
 use ferret::{
-    cli::{
-        Interrupt, Simulation, Streams, Style, {self},
-    },
+    cli,
+    cli::{Interrupt, Simulation, Streams, Style},
     internal::execute,
 };
 

@@ -1,11 +1,6 @@
 //! Tests for sweeps of many runs, with a fake simulator: filters, stored seeds, limits, partitions and merging.
 
-use std::{
-    ffi::OsString,
-    io::{
-        Write, {self},
-    },
-};
+use std::{ffi::OsString, io, io::Write};
 
 use ferret::{
     cli::{Interrupt, Streams, Style, exit},

@@ -5,9 +5,8 @@ use std::rc::Rc;
 use ferret_run::{NodePlan, Release};
 use ferret_sim::{LocalBoxFuture, SimPlatform};
 use warren_4a93df2::{
-    node::{
-        Config, Definitions, {self},
-    },
+    node,
+    node::{Config, Definitions},
     platform::NodeId,
 };
 

@@ -4,8 +4,9 @@ use std::{future::Future, io, time::Duration};
 
 use ferret_sim::{SimDisk, SimFile, SimListener, SimPlatform, SimStream};
 use tokio::task::AbortHandle;
-use warren::platform::{
-    Chaos, Disk as _, File as _, Listener as _, Observation, Platform as _, {self as today},
+use warren::{
+    platform as today,
+    platform::{Chaos, Disk as _, File as _, Listener as _, Observation, Platform as _},
 };
 use warren_4a93df2::platform as older;
 

@@ -10,9 +10,7 @@
 //!
 //! Times are virtual nanoseconds. Events with equal times are spaced one nanosecond apart to preserve their order.
 
-use std::io::{
-    Write, {self},
-};
+use std::{io, io::Write};
 
 use ferret_check::{
     evidence::ledger::{Attempt, Ledger, Position, Receipt},

@@ -3,12 +3,7 @@
 //! Each sample is labelled with the scenario and the seed. Values are exact for that run, never rates or estimates.
 //! Samples have no timestamp, because virtual time is meaningless in a database of wall-clock times.
 
-use std::{
-    collections::BTreeMap,
-    io::{
-        Write, {self},
-    },
-};
+use std::{collections::BTreeMap, io, io::Write};
 
 use ferret_engine::event_log;
 use ferret_events::History;

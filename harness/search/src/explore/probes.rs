@@ -1,16 +1,13 @@
 //! The faults that an exploration tries at each kind of event.
 
 use ferret_model::{
-    MessageCounter::{
-        Acked, Confirmed, Delivered, Published, {self},
-    },
+    MessageCounter,
+    MessageCounter::{Acked, Confirmed, Delivered, Published},
     application::{
-        Moment::{
-            After, Before, {self},
-        },
-        ProcessFault::{
-            Block, Cancel, Kill, LoseAck, LoseConfirm, Nack, Reset, Stop, {self},
-        },
+        Moment,
+        Moment::{After, Before},
+        ProcessFault,
+        ProcessFault::{Block, Cancel, Kill, LoseAck, LoseConfirm, Nack, Reset, Stop},
     },
 };
 

@@ -12,9 +12,8 @@ use super::{
     comparison::{Comparison, pluralize},
     edits::Edits,
     policy::{Planted, WithLine},
-    unit::{
-        Unit, {self},
-    },
+    unit,
+    unit::Unit,
 };
 use crate::hunt::Detection;
 

@@ -8,8 +8,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::checks::{describe_failure, edited_since};
-use crate::parts::{
-    MergeError, Part, {self},
+use crate::{
+    parts,
+    parts::{MergeError, Part},
 };
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ferret_app::internal::check_programs;
 use ferret_model::{Scenario, findings::Severity};
 use ferret_search::gate;
 use ferret_text::visible;
@@ -82,8 +83,8 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> CommandResul
             )?;
         }
         // The scenario may be meant for another machine, so it is still valid.
-        if let Err(why) = ferret_app::check_programs(scenario) {
-            writeln!(streams.out, "    warning: {}", visible::escape_line(&why))?;
+        if let Err(why) = check_programs(scenario) {
+            writeln!(streams.out, "    warning: {}", visible::escape_line(&why.to_string()))?;
         }
         write!(streams.out, "{risks}")?;
         for lost in scenario.lost_letters() {

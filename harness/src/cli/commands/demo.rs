@@ -8,10 +8,8 @@ mod application;
 use std::{
     env,
     ffi::OsString,
-    fs,
-    io::{
-        Write, {self},
-    },
+    fs, io,
+    io::Write,
     num::NonZeroUsize,
     path::{Path, PathBuf},
     time::Duration,

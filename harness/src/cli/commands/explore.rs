@@ -10,7 +10,11 @@ use std::{
 };
 
 use clap::{Args, ValueHint, value_parser};
-use ferret_live::{Broker, Commands, HttpApi};
+use ferret_app::internal::check_programs;
+use ferret_live::{
+    Broker, Commands, HttpApi,
+    internal::{check_api, unsupported},
+};
 use ferret_model::Scenario;
 use ferret_reports::{PlannedRun, RunRecord, SWEEP_VERSION, SkippedRuns, SweepRecord, SweptScenario, Verdict};
 use ferret_search::results;
@@ -20,7 +24,7 @@ use crate::cli::{
     commands::{
         live::{
             broker_arg::BrokerArg,
-            brokers::{BrokerError, check_api},
+            brokers::BrokerError,
             masked::{Masked, scenario_path},
         },
         options::budget_parser,
@@ -38,9 +42,8 @@ use crate::cli::{
         simulate::Simulate,
         simulation, sweep,
         ticker::{Ticker, now},
-        trials::{
-            Backend, Trials, {self},
-        },
+        trials,
+        trials::{Backend, Trials},
     },
     terminal::{
         escape::CLEAR_LINE,
@@ -93,7 +96,7 @@ pub(crate) struct ExploreArgs {
     #[arg(long, value_name = "BROKER", value_parser = Masked(str::parse::<BrokerArg>))]
     broker: Option<BrokerArg>,
     /// The management API of your cluster, as http://USER:PASSWORD@HOST:15672
-    #[arg(long, value_name = "URL", value_parser = Masked(str::parse::<HttpApi>), requires = "broker")]
+    #[arg(long, value_name = "URL", value_parser = Masked(HttpApi::from_url), requires = "broker")]
     api: Option<HttpApi>,
     /// The command that kills a node of your cluster; $NODE is the node's number
     #[arg(long, value_name = "COMMAND", requires_all = ["start", "broker"])]
@@ -182,16 +185,16 @@ impl ExploreArgs {
         if !scenario.has_processes() {
             return Err(UsageError::NoProcesses(scenario.path.clone()).into());
         }
-        ferret_app::check_programs(scenario).map_err(|error| UsageError::MissingProgram(error.into()))?;
+        check_programs(scenario).map_err(UsageError::MissingProgram)?;
         let chosen = self.broker.as_ref().unwrap_or(&BrokerArg::Warren);
         let commands = Commands { kill: self.kill.clone(), start: self.start.clone(), ..Commands::default() };
         let mut broker = chosen.broker(commands, None).map_err(UsageError::Broker)?;
         if let Broker::Existing(endpoints, _) = &mut broker {
-            self.api.as_ref().map_or(Ok(()), check_api)?;
+            self.api.as_ref().map_or(Ok(()), check_api).map_err(BrokerError::Api)?;
             endpoints.iter_mut().for_each(|endpoint| endpoint.set_api(self.api.clone()));
         }
         chosen.check_node_count(slice::from_ref(scenario))?;
-        match ferret_live::unsupported(scenario, &broker, true) {
+        match unsupported(scenario, &broker, true) {
             Some(why) => Err(BrokerError::MissingFeature(why).into()),
             None => Ok(broker),
         }

@@ -1,10 +1,8 @@
 //! `ferret export`: converts a run to the formats of other tools.
 
 use std::{
-    fs,
-    io::{
-        BufWriter, Write, {self},
-    },
+    fs, io,
+    io::{BufWriter, Write},
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };

@@ -18,8 +18,9 @@ use std::{
 use clap::Args;
 use ferret_engine::RunOptions;
 use ferret_model::Scenario;
-use ferret_search::hunt::{
-    ControlSummary, HuntResult, Limits, Run, {self},
+use ferret_search::{
+    hunt,
+    hunt::{ControlSummary, HuntResult, Limits, Run},
 };
 use serde_json::json;
 use warren::platform::Sabotage;

@@ -1,10 +1,8 @@
 //! `ferret judge`: checks a history recorded by any tool against a model, such as a queue, a register or a lock.
 
 use std::{
-    fs,
-    io::{
-        BufRead as _, BufReader, Read as _, Write, {self},
-    },
+    fs, io,
+    io::{BufRead as _, BufReader, Read as _, Write},
     path::{Path, PathBuf},
 };
 

@@ -5,9 +5,8 @@ use std::{fmt::Write as _, io, path::PathBuf, thread, time::Duration};
 use clap::{Args, ValueEnum};
 use ferret_live::{
     Commands,
-    load::{
-        BODY_BYTES_MIN, Load, Subject, {self},
-    },
+    internal::{Benchmark, run_benchmark},
+    load::{BODY_BYTES_MIN, Load, Subject},
 };
 use ferret_model::{QueueKind, parse_size};
 use ferret_reports::{LOAD_VERSION, LoadRecord, LoadRound, LoadedBroker, grouped, load_comparison, render_load_html};
@@ -153,15 +152,14 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
     make_folder(&args.out)?;
     // The folder is new, so removing it cannot hit the user's files or the nodes of another invocation.
     let nodes = tempfile::Builder::new().prefix("nodes-").tempdir_in(&args.out)?.keep();
-    let size = (args.nodes, args.rounds);
+
     let width = subjects.iter().map(|it| it.name.len()).max().unwrap_or(0);
     let measured = thread::scope(|scope| {
         let (sender, turns) = std::sync::mpsc::channel();
-        let subjects = &subjects;
-        let load = &load;
-        let nodes = &nodes;
+        let benchmark =
+            Benchmark { subjects: &subjects, load: &load, nodes: args.nodes, rounds: args.rounds, folder: &nodes };
         let measuring = scope.spawn(move || {
-            load::measure(subjects, load, size, (nodes, interrupt.flag()), |subject, round, turn| {
+            run_benchmark(benchmark, interrupt.flag(), |subject, round, turn| {
                 // The receiver normally outlives this thread.
                 let _ = sender.send(format!("{:width$}  turn {round}  {}", subject.name, format_rates(turn)));
             })
@@ -173,8 +171,8 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
         Ok::<_, io::Error>(measuring.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })?;
     let brokers = measured.map_err(|error| match interrupt.asked() {
-        true => CommandError::LoadInterrupted(error.into()),
-        false => CommandError::Load(error.into()),
+        true => CommandError::LoadInterrupted(error),
+        false => CommandError::Load(error),
     })?;
     // The nodes' data is no longer needed.
     let _ = std::fs::remove_dir_all(&nodes);

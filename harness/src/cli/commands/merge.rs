@@ -5,20 +5,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use ferret_reports::{SkippedRuns, SweepRecord, Verdict};
 use ferret_search::{
-    gate::unit::{
-        Unit, {self},
-    },
-    parts::{
-        Part, {self},
-    },
+    gate::{unit, unit::Unit},
+    parts,
+    parts::Part,
     results,
 };
 
 use crate::cli::{
-    commands::gate::{
-        table::format_checks,
-        unit_files::{self},
-    },
+    commands::gate::{table::format_checks, unit_files},
     error::CommandResult,
     files::{
         artifacts::{Artifacts, Summary},

@@ -3,6 +3,7 @@
 use std::{io, path::PathBuf, time::Duration};
 
 use clap::Args;
+use ferret_app::internal::programs_hash;
 use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::Nanos;
 use ferret_explain::internal::Narrator;
@@ -110,7 +111,7 @@ pub(crate) fn replay<S: Simulate>(
     let is_unchanged = || repro.build == build_id() && !repro.was_edited(&scenario.text);
     let trace = &simulated.record.trace_hash;
     let application_change = match &scenario.application.programs_hash {
-        Some(hash) if *hash != ferret_app::programs_hash(scenario) => Some("the application's code has changed since"),
+        Some(hash) if *hash != programs_hash(scenario) => Some("the application's code has changed since"),
         // The hash covers neither libraries nor the environment. A change there gives a new trace that repeats.
         Some(_) if *trace != repro.trace && is_unchanged() && run_again() == *trace => {
             Some("the application's libraries, files or environment have changed since")

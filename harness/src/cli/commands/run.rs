@@ -2,9 +2,8 @@
 //! disk.
 
 use std::{
-    io::{
-        Write, {self},
-    },
+    io,
+    io::Write,
     num::NonZeroUsize,
     path::{Path, PathBuf},
     time::Duration,

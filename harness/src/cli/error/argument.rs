@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use ferret_live::{VARIABLES, load::BODY_BYTES_MIN};
+use ferret_live::{VARIABLES, internal::EndpointError, load::BODY_BYTES_MIN};
 use ferret_search::internal::SeedError;
 
 use crate::cli::runner::hold::EVENTS_MIN;
@@ -40,7 +40,7 @@ pub(crate) enum ArgumentError {
     #[error("write `warren`, `rabbitmq`, or an AMQP URL for each node, with commas between them")]
     UnknownBroker,
     #[error(transparent)]
-    BrokerUrl(Box<dyn std::error::Error + Send + Sync>),
+    BrokerUrl(#[from] EndpointError),
     #[error("write --compare before a second broker, and commas between the nodes of one cluster")]
     SecondBroker,
     #[error("this is a URL, not a scenario: write --broker URL,URL,URL without spaces")]

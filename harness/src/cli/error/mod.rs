@@ -5,7 +5,10 @@ pub(crate) mod usage;
 
 use std::{io, path::PathBuf};
 
-use ferret_live::LiveError;
+use ferret_live::{
+    LiveError,
+    internal::{LoadError, NodeError},
+};
 use ferret_reports::Verdict;
 use serde_json::json;
 
@@ -33,7 +36,7 @@ pub(crate) enum CommandError {
     #[error("{error}; {remedy}. The results so far are printed above; the result files are incomplete")]
     ResultsNotWritten { error: io::Error, remedy: &'static str },
     #[error(transparent)]
-    Load(Box<dyn std::error::Error>),
+    Load(LoadError),
 
     /// The errors have been printed with their source lines, so this one is not printed.
     #[error("an input file is invalid")]
@@ -57,7 +60,7 @@ pub(crate) enum CommandError {
     #[error("interrupted; nothing was written")]
     Interrupted,
     #[error(transparent)]
-    LoadInterrupted(Box<dyn std::error::Error>),
+    LoadInterrupted(LoadError),
 
     #[error("{} ended with \"{}\": only a passing run can be saved as a baseline", run.shown(), verdict_name(*verdict))]
     FailedBaselineRun { run: PathBuf, verdict: Verdict },
@@ -67,7 +70,7 @@ pub(crate) enum CommandError {
     #[error(transparent)]
     Live(#[from] LiveError),
     #[error(transparent)]
-    Node(Box<dyn std::error::Error>),
+    Node(#[from] NodeError),
     #[error("the demo went wrong: {0}")]
     Demo(#[from] StageError),
     #[error("{}{}", .0, format_remedy(.0))]

@@ -2,6 +2,7 @@
 
 use std::{io, net::SocketAddr, path::PathBuf};
 
+use ferret_app::internal::ProgramError;
 use ferret_explain::internal::MessageError;
 
 use crate::cli::{
@@ -78,7 +79,7 @@ pub(crate) enum UsageError {
     #[error(transparent)]
     Broker(BrokerError),
     #[error(transparent)]
-    MissingProgram(Box<dyn std::error::Error>),
+    MissingProgram(ProgramError),
     #[error("cannot serve {}: {error}; `ferret run` and `ferret demo` make target/ferret", folder.shown())]
     CannotServe { folder: PathBuf, error: io::Error },
     #[error("cannot listen on {address}: {error}; --listen {} takes any free port", SocketAddr::new(address.ip(), 0))]

@@ -13,9 +13,8 @@
 //! ```
 
 use std::{
-    fs::{
-        File, {self},
-    },
+    fs,
+    fs::File,
     io,
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, OnceLock, PoisonError},
@@ -41,10 +40,8 @@ use crate::cli::{
         out_lock::OutLock,
         previous_output::PreviousOutput,
         reading::{read_text, read_verbatim},
-        run_id,
-        writing::{
-            io_context, make_folder, write_file, {self},
-        },
+        run_id, writing,
+        writing::{io_context, make_folder, write_file},
     },
     terminal::{
         escape::Shown,

@@ -5,9 +5,8 @@
 //! by running other scenarios.
 
 use std::{
-    io::{
-        ErrorKind, {self},
-    },
+    io,
+    io::ErrorKind,
     path::{Path, PathBuf},
     sync::OnceLock,
 };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_app::CodeVersion;
+use ferret_app::internal::CodeVersion;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

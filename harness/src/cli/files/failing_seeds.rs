@@ -2,16 +2,13 @@
 
 use std::{
     collections::BTreeMap,
-    io::{
-        Write, {self},
-    },
+    io,
+    io::Write,
     path::{Path, PathBuf},
 };
 
 use ferret_reports::RunRecord;
-use ferret_search::regressions::{
-    StoredSeed, {self},
-};
+use ferret_search::{regressions, regressions::StoredSeed};
 
 use crate::cli::{
     files::{

@@ -7,12 +7,10 @@
 use std::{
     env,
     ffi::OsString,
-    fs::{
-        File, OpenOptions, TryLockError, {self},
-    },
-    io::{
-        ErrorKind, Read, Write, {self},
-    },
+    fs,
+    fs::{File, OpenOptions, TryLockError},
+    io,
+    io::{ErrorKind, Read, Write},
     os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     process,

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ferret_app::internal::unmask_copy;
 use ferret_model::{Problem, Scenario};
 use ferret_search::{filter::Filter, gate, regressions};
 
@@ -135,8 +136,7 @@ impl Selection {
 
 /// Reads a scenario file. If Ferret wrote it as a copy of another one, its masked values are restored.
 fn read_with_secrets(file: &Path) -> io::Result<String> {
-    ferret_app::unmask_copy(read_text(file)?, file, read_text)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    unmask_copy(read_text(file)?, file, read_text).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 /// A filter matches none of the scenarios. The message lists the available tags.

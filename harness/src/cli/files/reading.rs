@@ -4,15 +4,7 @@
 //! reach end of file. Scenarios, policies, baselines and result files must therefore be regular files. `ferret judge`
 //! is the exception: it reads from standard input or any path.
 
-use std::{
-    fs::{
-        File, {self},
-    },
-    io::{
-        ErrorKind, {self},
-    },
-    path::Path,
-};
+use std::{fs, fs::File, io, io::ErrorKind, path::Path};
 
 use warren::text::{NotText, decode};
 

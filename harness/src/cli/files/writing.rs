@@ -2,16 +2,14 @@
 
 use std::{
     error::Error,
-    fmt,
-    fs::{
-        File, OpenOptions, {self},
-    },
-    io::{
-        ErrorKind, Write, {self},
-    },
+    fmt, fs,
+    fs::{File, OpenOptions},
+    io,
+    io::{ErrorKind, Write},
     path::{Path, PathBuf},
 };
 
+use ferret_app::internal::mask_copy;
 use ferret_model::Scenario;
 
 use crate::cli::terminal::escape::Shown;
@@ -75,7 +73,7 @@ fn replace(path: &Path, contents: &[u8], old: &fs::Metadata) -> io::Result<()> {
 
 /// Returns the text for a copy of `scenario` in `folder`, without its secrets.
 pub(crate) fn copy_for_folder(scenario: &Scenario, folder: &Path) -> String {
-    ferret_app::mask_copy(&scenario.text_for_folder(folder), scenario, folder)
+    mask_copy(&scenario.text_for_folder(folder), scenario, folder)
 }
 
 pub(crate) fn create_file(path: &Path) -> io::Result<File> {

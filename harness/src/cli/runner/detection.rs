@@ -4,9 +4,7 @@ use ferret_model::findings::is_finding;
 use ferret_reports::{RunRecord, Verdict};
 use warren::platform::Sabotage;
 
-use crate::cli::files::artifacts::{
-    Artifacts, {self},
-};
+use crate::cli::files::{artifacts, artifacts::Artifacts};
 
 /// The `--sabotage` value that plants the bug named by each scenario.
 pub(crate) const MATCHING: &str = "matching";

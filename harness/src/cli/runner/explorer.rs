@@ -3,7 +3,7 @@
 use std::{io, path::Path};
 
 use ferret_app::Observations;
-use ferret_live::{LiveError, unsupported_thresholds};
+use ferret_live::{LiveError, internal::unsupported_thresholds};
 use ferret_model::{Scenario, application::Application, faults::Capability};
 use ferret_record::traffic::Traffic;
 use ferret_reports::{ExplorationRecord, FailurePoint, RunRecord, SkippedPoint, Verdict};

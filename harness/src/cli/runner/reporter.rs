@@ -4,9 +4,8 @@ use std::{
     cell::RefCell,
     collections::BTreeSet,
     fmt::Write as _,
-    io::{
-        Write, {self},
-    },
+    io,
+    io::Write,
     time::{Duration, Instant},
 };
 

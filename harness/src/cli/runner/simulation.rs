@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicBool;
 
-use ferret_app::Judged;
+use ferret_app::internal::Judged;
 use ferret_bridge::internal::SupportError;
 use ferret_engine::{RunOutput, progress::Progress};
 use ferret_model::Scenario;

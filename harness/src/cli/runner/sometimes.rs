@@ -2,9 +2,7 @@
 
 use ferret_reports::{PlannedRun, RunRecord, Verdict};
 
-use crate::cli::files::artifacts::{
-    Artifacts, {self},
-};
+use crate::cli::files::{artifacts, artifacts::Artifacts};
 
 /// Checks the `sometimes` conditions of every scenario in a finished sweep, and rewrites changed records on disk.
 /// `records` is parallel to `plan`, and `folders` is indexed by scenario.

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, io, path::Path};
 
-use ferret_app::CodeVersion;
+use ferret_app::internal::CodeVersion;
 use ferret_engine::RunOptions;
 use ferret_model::Scenario;
 use ferret_reports::{
@@ -11,9 +11,8 @@ use ferret_reports::{
     SweptScenario, Verdict, grouped,
 };
 use ferret_search::{
-    plan::{
-        Order, Seeds, {self},
-    },
+    plan,
+    plan::{Order, Seeds},
     results,
 };
 use warren::platform::Sabotage;

@@ -12,13 +12,17 @@ use std::{
 use ferret_app::Observations;
 use ferret_engine::progress::Progress;
 use ferret_events::History;
-use ferret_live::{App, Broker, LiveError, Runner};
+use ferret_live::{
+    App, Broker, LiveError, Runner,
+    internal::{LiveOutcome, LiveRun, supported_scenario},
+};
 use ferret_model::Scenario;
 use ferret_reports::RunRecord;
 
 use crate::cli::{
-    files::artifacts::{
-        Artifacts, Keep, RunFiles, {self},
+    files::{
+        artifacts,
+        artifacts::{Artifacts, Keep, RunFiles},
     },
     runner::{
         determinism::{Verify, simulate_and_verify},
@@ -155,11 +159,17 @@ impl Trials<'_> {
                     Some(kept) => kept,
                     None => kept.insert((broker, Runner::new(broker)?)),
                 };
-                let scenario = ferret_live::supported_scenario(trial.scenario, broker, self.app.is_some());
+                let scenario = supported_scenario(trial.scenario, broker, self.app.is_some());
                 let nodes = trial.folder.join("nodes");
-                let (live, observations) =
-                    runner.run_and_clean_up((&scenario, trial.seed), &nodes, self.app, self.interrupt.flag())?;
-                FinishedRun { record: live.record, history: live.history, observations }
+                let run = LiveRun {
+                    scenario: &scenario,
+                    seed: trial.seed,
+                    folder: &nodes,
+                    app: self.app,
+                    stop: self.interrupt.flag(),
+                };
+                let LiveOutcome { record, history, observations, .. } = runner.execute_and_clean_up(run)?;
+                FinishedRun { record, history, observations }
             }
         };
         record.replay.clone_from(&trial.command);

@@ -3,9 +3,7 @@
 //! The runs continue, write their files and determine the exit code. A gate's result must not depend on the process
 //! that reads its output.
 
-use std::io::{
-    Write, {self},
-};
+use std::{io, io::Write};
 
 /// A writer that discards all output after the reader has closed the pipe.
 pub struct UntilClosed<W> {

@@ -5,12 +5,7 @@
 //! output is unchanged, and human-readable output uses [`Printable::plain`]. [`Shown`] escapes paths for use in any
 //! text.
 
-use std::{
-    io::{
-        Write, {self},
-    },
-    path::Path,
-};
+use std::{io, io::Write, path::Path};
 
 use ferret_text::visible::{escape_char, escape_line};
 

@@ -1,11 +1,6 @@
 //! Writes the pcapng block types that the export needs, in little-endian byte order (draft-ietf-opsawg-pcapng).
 
-use std::{
-    io::{
-        Write, {self},
-    },
-    net::Ipv4Addr,
-};
+use std::{io, io::Write, net::Ipv4Addr};
 
 const SECTION: u32 = 0x0a0d_0d0a;
 const INTERFACE: u32 = 1;

@@ -9,9 +9,7 @@
 mod blocks;
 mod tcp;
 
-use std::io::{
-    Write, {self},
-};
+use std::{io, io::Write};
 
 use ferret_sim::{MachineId, Packet, PacketOutcome};
 

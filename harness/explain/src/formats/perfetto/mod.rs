@@ -11,12 +11,7 @@ mod disk;
 mod node;
 mod trace;
 
-use std::{
-    collections::BTreeMap,
-    io::{
-        Write, {self},
-    },
-};
+use std::{collections::BTreeMap, io, io::Write};
 
 use ferret_engine::event_log;
 use ferret_events::{ChannelId, EventKind, History};

@@ -5,13 +5,7 @@
 //! name, in as many rows as needed. Times are whole microseconds. Virtual time advances in steps of a millisecond, so
 //! no precision is lost and rounding cannot make adjacent slices overlap.
 
-use std::{
-    collections::BTreeMap,
-    io::{
-        Write, {self},
-    },
-    ops::Range,
-};
+use std::{collections::BTreeMap, io, io::Write, ops::Range};
 
 use serde::Serialize;
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use ferret_live::probe;
+use ferret_live::internal::{erlang_release, output_of, preload_library, rabbitmq_in, rabbitmq_version};
 
 use super::{Diagnosis, Feature};
 
@@ -88,13 +88,13 @@ fn preload() -> Result<Diagnosis, Failure> {
     temporary_folder()?;
     let remedy = "use 64-bit Linux with glibc, with /proc mounted and memfd_create allowed. `ferret run` simulates these \
                   faults without the library";
-    probe::preload_library().map_err(|why| Failure::new(why, remedy))?;
+    preload_library().map_err(|why| Failure::new(why, remedy))?;
     Ok(ok("the library for disk and clock faults changed a program's clock"))
 }
 
 fn rabbitmq() -> Result<Diagnosis, Failure> {
     let wrong_home = env::var_os("RABBITMQ_HOME")
-        .filter(|home| !home.is_empty() && probe::rabbitmq_in(home.as_ref()).is_none())
+        .filter(|home| !home.is_empty() && rabbitmq_in(home.as_ref()).is_none())
         .map(|home| format!("RABBITMQ_HOME is {}, which has no rabbitmq-server", home.display()));
     let Some(server) = ferret_live::rabbitmq_installed() else {
         return Err(match wrong_home {
@@ -105,7 +105,7 @@ fn rabbitmq() -> Result<Diagnosis, Failure> {
     if !server.metadata().is_ok_and(|file| file.permissions().mode() & 0o111 != 0) {
         return Err(Failure::new(format!("{} is not executable", server.display()), INSTALL_RABBITMQ));
     }
-    let Some(version) = probe::rabbitmq_version(&server) else {
+    let Some(version) = rabbitmq_version(&server) else {
         return Ok(Diagnosis::Limited {
             detail: format!("found {}, but no RabbitMQ plugins beside it, so it was not checked", server.display()),
             remedy: "set RABBITMQ_HOME to the folder that contains sbin and plugins",
@@ -113,7 +113,7 @@ fn rabbitmq() -> Result<Diagnosis, Failure> {
     };
     let found = format!("found RabbitMQ {version} at {}", server.display());
     let erlang =
-        probe::erlang_release(&server).map_err(|why| Failure::new(format!("{found}, but {why}"), INSTALL_RABBITMQ))?;
+        erlang_release(&server).map_err(|why| Failure::new(format!("{found}, but {why}"), INSTALL_RABBITMQ))?;
     let detail = format!("{found}, with Erlang/OTP {erlang} (no node was started)");
     Ok(match wrong_home {
         Some(why) => Diagnosis::Limited { detail: format!("{why}; {detail}"), remedy: CORRECT_HOME },
@@ -130,7 +130,7 @@ fn python() -> Result<Diagnosis, Failure> {
         let mut python = Command::new("python3");
         // Python would import modules from the current folder.
         python.args(["-c", &format!("import sys; sys.path = [p for p in sys.path if p]; {code}")]);
-        probe::output_of(python)
+        output_of(python)
     };
     let python =
         evaluate("print(sys.version.split()[0])").map_err(|why| Failure::new(why, "install Python 3 and pika"))?;

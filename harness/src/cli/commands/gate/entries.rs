@@ -2,8 +2,11 @@
 
 use std::path::Path;
 
-use ferret_app::CodeVersion;
-use ferret_live::{Broker, Commands};
+use ferret_app::internal::{CodeVersion, check_programs};
+use ferret_live::{
+    Broker, Commands,
+    internal::{unsupported, unsupported_thresholds},
+};
 use ferret_model::Scenario;
 use ferret_reports::FileError;
 use ferret_search::{
@@ -139,7 +142,7 @@ impl Task<'_> {
     fn obstacles(&self, broker: &Broker) -> Vec<String> {
         let scenario = &self.scenario;
         let path = &self.scenario.path;
-        let mut found = Vec::from_iter(ferret_app::check_programs(scenario).err());
+        let mut found = Vec::from_iter(check_programs(scenario).err().map(|error| error.to_string()));
         let mut has_app = scenario.has_processes();
         match &self.entry.mode {
             Mode::Live { command, .. } => {
@@ -153,13 +156,13 @@ impl Task<'_> {
             )),
         }
         found.extend(
-            ferret_live::unsupported_thresholds(scenario)
+            unsupported_thresholds(scenario)
                 .map(|limit| format!("{path}: a live run cannot measure {}. Remove the limit", limit.metric.name())),
         );
         found.extend(
             scenario.from.iter().map(|from| format!("{path} begins with Warren {from}: use `ferret live --from`")),
         );
-        found.extend(ferret_live::unsupported(scenario, broker, has_app).map(|why| format!("{path}: {why}")));
+        found.extend(unsupported(scenario, broker, has_app).map(|why| format!("{path}: {why}")));
         found
     }
 
@@ -184,7 +187,7 @@ fn live_obstacles(scenario: &Scenario, command: &[String], broker: &Broker) -> V
         _ => {}
     }
     found.extend(scenario.steps.iter().filter_map(|step| {
-        let why = ferret_live::refusal(scenario, step, broker, !command.is_empty())?;
+        let why = ferret_live::internal::refusal(scenario, step, broker, !command.is_empty())?;
         Some(format!("{path}:{}: not possible with this broker: {why}. Remove the step", step.line))
     }));
     if scenario.swarm.is_some() {

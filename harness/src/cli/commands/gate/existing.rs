@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use ferret_app::CodeVersion;
+use ferret_app::internal::CodeVersion;
 use ferret_model::Scenario;
 use ferret_reports::SweptScenario;
 use ferret_search::{
@@ -29,10 +29,8 @@ use crate::cli::{
         writing::{copy_for_folder, write_file},
     },
     runner::{
-        sometimes,
-        sweep::{
-            Sweep, SweepResult, {self},
-        },
+        sometimes, sweep,
+        sweep::{Sweep, SweepResult},
     },
     terminal::escape::Shown,
 };

@@ -4,12 +4,7 @@ use std::io;
 
 use ferret_reports::{GATE_VERSION, GateRecord, RunRecord, render_annotations};
 use ferret_search::{
-    gate::{
-        Policy,
-        unit::{
-            Unit, {self},
-        },
-    },
+    gate::{Policy, unit, unit::Unit},
     internal::warning_examples,
 };
 use ferret_text::{visible::escape_line, workflow::write_own_commands};

@@ -3,9 +3,8 @@
 use std::{
     sync::{
         atomic::{AtomicUsize, Ordering},
-        mpsc::{
-            RecvTimeoutError, {self},
-        },
+        mpsc,
+        mpsc::RecvTimeoutError,
     },
     thread,
 };
@@ -14,12 +13,7 @@ use ferret_engine::RunOptions;
 use ferret_model::Scenario;
 use ferret_reports::Stopped;
 use ferret_search::{
-    gate::{
-        judge::{
-            PlantedBugResult, {self},
-        },
-        policy::Planted,
-    },
+    gate::{judge, judge::PlantedBugResult, policy::Planted},
     hunt,
 };
 

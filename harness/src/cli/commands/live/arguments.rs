@@ -79,7 +79,7 @@ pub(crate) struct LiveArgs {
     /// The management API of your cluster, as http://USER:PASSWORD@HOST:15672
     ///
     /// Ferret reads queues, bindings and policies from it, and changes nothing. The user must be an administrator.
-    #[arg(long, value_name = "URL", value_parser = Masked(str::parse::<HttpApi>))]
+    #[arg(long, value_name = "URL", value_parser = Masked(HttpApi::from_url))]
     pub(super) api: Option<HttpApi>,
 
     /// Start the nodes with this older `ferret` or `rabbitmq-server`. A node is upgraded when it restarts

@@ -22,8 +22,7 @@ impl std::str::FromStr for BrokerArg {
             "warren" => Ok(Self::Warren),
             "rabbitmq" => Ok(Self::RabbitMq),
             urls if urls.contains("://") => {
-                let endpoints = urls.split(',').map(str::parse::<NodeEndpoint>).collect::<Result<_, _>>();
-                endpoints.map(Self::Existing).map_err(|error| ArgumentError::BrokerUrl(error.into()))
+                Ok(Self::Existing(urls.split(',').map(NodeEndpoint::from_url).collect::<Result<_, _>>()?))
             }
             _ => Err(ArgumentError::UnknownBroker),
         }

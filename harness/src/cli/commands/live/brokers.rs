@@ -2,7 +2,10 @@
 
 use std::{io, path::PathBuf};
 
-use ferret_live::{Broker, Commands, Program};
+use ferret_live::{
+    Broker, Commands, Program,
+    internal::{ApiCheckError, check_api, supported_scenario, unsupported, unsupported_thresholds},
+};
 use ferret_model::{Action, Scenario, Step};
 use warren_types::text::quoted;
 
@@ -28,7 +31,7 @@ pub(crate) enum BrokerError {
     #[error("--api needs exactly one running cluster: name it with --broker URL,URL,URL")]
     ApiWithoutCluster,
     #[error(transparent)]
-    Api(Box<dyn std::error::Error>),
+    Api(#[from] ApiCheckError),
     #[error("not possible with this broker:\n{}\nRemove these, or add --skip-impossible", .0.join("\n"))]
     UnsupportedSteps(Vec<String>),
     /// The scenario needs a feature that this version of the broker lacks.
@@ -39,10 +42,6 @@ pub(crate) enum BrokerError {
     /// The path of Ferret's own executable, which contains Warren, is unknown.
     #[error(transparent)]
     Io(#[from] io::Error),
-}
-
-pub(in crate::cli::commands) fn check_api(api: &ferret_live::HttpApi) -> Result<(), BrokerError> {
-    ferret_live::check_api(api).map_err(|error| BrokerError::Api(error.into()))
 }
 
 impl BrokerArg {
@@ -136,10 +135,10 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> Result<Vec<Tria
         }
         for scenario in scenarios {
             impossible.extend(scenario.steps.iter().filter_map(|step| {
-                let why = ferret_live::refusal(scenario, step, &broker, has_app)?;
+                let why = ferret_live::internal::refusal(scenario, step, &broker, has_app)?;
                 Some(format!("  {}:{}: {why}", scenario.path.shown(), step.line))
             }));
-            let limits = ferret_live::unsupported_thresholds(scenario);
+            let limits = unsupported_thresholds(scenario);
             impossible.extend(
                 limits.map(|limit| format!("  {}: the limit on {}", scenario.path.shown(), limit.metric.name())),
             );
@@ -150,11 +149,11 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> Result<Vec<Tria
             let again = rerun_command(scenario, broker_arg, args);
             let has_builtin_clients = !has_app && !scenario.has_processes();
             let simulated = (matches!(broker_arg, BrokerArg::Warren) && has_builtin_clients).then(|| scenario.clone());
-            let mut scenario = ferret_live::supported_scenario(scenario, &broker, has_app);
+            let mut scenario = supported_scenario(scenario, &broker, has_app);
             if brokers.len() > 1 {
                 scenario.name = format!("{}.{}", scenario.name, broker_arg.label());
             }
-            let unsupported = ferret_live::unsupported(&scenario, &broker, has_app || scenario.has_processes());
+            let unsupported = unsupported(&scenario, &broker, has_app || scenario.has_processes());
             trials.push(Trial { scenario, broker: broker.clone(), simulated, rerun_command: again, unsupported });
         }
     }

@@ -3,11 +3,11 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use ferret_live::NodePlan;
+use ferret_live::{NodePlan, internal::run_node};
 use warren::platform::NodeId;
 
 use crate::cli::{
-    error::{CommandError, CommandResult, argument::ArgumentError},
+    error::{CommandResult, argument::ArgumentError},
     exit_status::Exit,
 };
 
@@ -44,6 +44,6 @@ pub(crate) fn node(args: NodeArgs) -> CommandResult {
     let peers = peers.into_iter().collect();
     let consumer_timeout = consumer_timeout.map(Duration::from_millis);
     let plan = NodePlan { node: NodeId(node), clients, cluster, peers, data, definitions, consumer_timeout, memory };
-    ferret_live::run_node(plan).map_err(|error| CommandError::Node(error.into()))?;
+    run_node(plan)?;
     Ok(Exit::Pass)
 }

@@ -23,9 +23,8 @@ use http_body_util::Full;
 use hyper::{
     Method, Request, Response, StatusCode,
     body::{Bytes, Incoming},
-    header::{
-        HeaderValue, {self},
-    },
+    header,
+    header::HeaderValue,
     server::conn::http1,
     service::service_fn,
 };

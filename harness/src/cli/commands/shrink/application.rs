@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, io, path::Path, thread, time::Duration};
 
+use ferret_app::internal::{mask_copy, programs_hash, unmask_copy};
 use ferret_model::{Repro, Scenario, Spread, Step, Trigger, application::ProtocolTrigger};
 use ferret_reports::{RunRecord, Verdict};
 use ferret_search::shrink::shrink_steps;
@@ -114,15 +115,15 @@ impl Search<'_> {
             self.scenario.with_steps(steps, self.seed).map_err(|problems| io::Error::other(format!("{problems:?}")))?;
         let folder = out.parent().unwrap_or(Path::new(""));
         let mut text = scenario.text_for_folder(folder) + "\n[repro]\n";
-        let programs = ferret_app::programs_hash(&scenario);
+        let programs = programs_hash(&scenario);
         let values = [goal, &record.trace_hash, build_id(), &programs, self.found_by];
         for (key, value) in ["violates", "trace", "build", "programs", "found-by"].into_iter().zip(values) {
             text += &format!("{key} = {}\n", toml::Value::from(value));
         }
         let faults = pluralize(steps.len() as u64, "fault");
-        let text = ferret_app::mask_copy(&text, &scenario, folder);
+        let text = mask_copy(&text, &scenario, folder);
         // The hash is that of the text as it is loaded, with its secrets.
-        let loaded = ferret_app::unmask_copy(text.clone(), out, crate::cli::files::reading::read_text);
+        let loaded = unmask_copy(text.clone(), out, crate::cli::files::reading::read_text);
         let hash = Repro::hash_of(loaded.as_deref().unwrap_or(&text));
         write_file(out, format!("# Violates {goal} with {faults}.\n\n{text}text-hash = \"{hash}\"\n"))
     }
