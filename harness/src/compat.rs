@@ -4,10 +4,10 @@ pub(crate) mod cli {
     use std::{ffi::OsString, sync::atomic::AtomicBool, time::Duration};
 
     use ferret_app::Observations;
-    use ferret_events::{History, Spool};
-    use ferret_model::Scenario;
+    use ferret_history::{History, Spool};
     use ferret_reports::RunRecord;
     use ferret_run::{Bare, RunOptions, progress::Progress};
+    use ferret_scenario::Scenario;
     use ferret_sim::{LogLine, Packet, TraceEvent};
 
     #[doc(hidden)]
@@ -137,12 +137,12 @@ pub(crate) mod cli {
             stop: &AtomicBool,
             progress: &Progress,
         ) -> (Simulated<TraceEvent>, Option<Observations>) {
-            let request = RunRequest { scenario, seed, options: *options };
+            let request = RunRequest { scenario: &scenario.to_model(), seed, options: *options };
             to_released(internal::Simulate::simulate(self, request, stop, progress))
         }
 
         fn bare(&self, scenario: &Scenario, simulated: &Simulated<TraceEvent>) -> Option<Bare> {
-            ferret_run::internal::bare(scenario, &simulated.trace, simulated.machines.len()).ok()
+            ferret_run::internal::bare(&scenario.to_model(), &simulated.trace, simulated.machines.len()).ok()
         }
 
         fn describe(event: &TraceEvent, machines: &[String]) -> String {
@@ -162,14 +162,24 @@ pub(crate) mod cli {
             stop: &AtomicBool,
             progress: &Progress,
         ) -> internal::Simulated<S::Event> {
-            let (simulated, observations) =
-                self.0.observe(request.scenario, request.seed, &request.options, stop, progress);
+            let scenario = Scenario::from(request.scenario.clone());
+            let (simulated, observations) = self.0.observe(&scenario, request.seed, &request.options, stop, progress);
             let Simulated { record, trace, packets, machines, history, spool, log, cpu } = simulated;
-            internal::Simulated { record, trace, packets, machines, history, spool, log, cpu, observations }
+            internal::Simulated {
+                record,
+                trace,
+                packets,
+                machines,
+                history: history.into(),
+                spool,
+                log,
+                cpu,
+                observations,
+            }
         }
 
         fn bare(&self, scenario: &ferret_model::Scenario, simulated: internal::Simulated<S::Event>) -> Option<Bare> {
-            self.0.bare(scenario, &to_released(simulated).0)
+            self.0.bare(&scenario.clone().into(), &to_released(simulated).0)
         }
 
         fn describe(event: &S::Event, machines: &[String]) -> String {
@@ -180,6 +190,6 @@ pub(crate) mod cli {
     fn to_released<E>(simulated: internal::Simulated<E>) -> (Simulated<E>, Option<Observations>) {
         let internal::Simulated { record, trace, packets, machines, history, spool, log, cpu, observations } =
             simulated;
-        (Simulated { record, trace, packets, machines, history, spool, log, cpu }, observations)
+        (Simulated { record, trace, packets, machines, history: history.into(), spool, log, cpu }, observations)
     }
 }

@@ -1,16 +1,10 @@
 //! The released interface: old names of renamed items, and wrappers around the internal functions.
 
 pub(crate) mod root {
-    pub use super::narrator::Narrator;
+    pub use super::{excerpt::Excerpt, export, narrator::Narrator};
     #[doc(hidden)]
     #[deprecated = "renamed"]
     pub use crate::Lifecycle as Life;
-    pub use crate::internal::Excerpt;
-
-    /// Converts a run to the formats of other tools.
-    pub mod export {
-        pub use crate::formats::{history, openmetrics, pcap, perfetto};
-    }
 }
 
 pub(crate) mod life {
@@ -21,7 +15,7 @@ pub(crate) mod life {
 mod narrator {
     use std::{cell::OnceCell, marker::PhantomData};
 
-    use ferret_events::History;
+    use ferret_history::History;
     use ferret_reports::{RunRecord, WitnessEvent};
 
     use crate::{Lifecycle, MessageName, Story, internal};
@@ -37,7 +31,7 @@ mod narrator {
 
     impl<'h> Narrator<'h> {
         pub fn new(history: &'h History) -> Self {
-            Self { history: history.clone(), events: OnceCell::new(), source: PhantomData }
+            Self { history: history.to_model(), events: OnceCell::new(), source: PhantomData }
         }
 
         /// Returns a description of the event at `position`.
@@ -83,6 +77,81 @@ mod narrator {
         /// the scenario requires.
         pub fn of(narrator: &Narrator<'_>, record: &RunRecord, message: Option<&MessageName>) -> Self {
             Self::explain(&narrator.internal(), record, message)
+        }
+    }
+}
+
+mod excerpt {
+    use ferret_history::{Event, History};
+    use ferret_reports::RunRecord;
+
+    use crate::internal;
+
+    /// Discards old events as the run did, but keeps the events around witnesses and around messages named by a
+    /// violation or by the user.
+    pub struct Excerpt(internal::Excerpt);
+
+    impl Excerpt {
+        /// Creates an empty excerpt. `history` must have no events yet. `message` names a message to keep, such as
+        /// `pub-1/417`.
+        pub fn new(history: History, record: &RunRecord, message: Option<&str>, hold: usize) -> Self {
+            Self(internal::Excerpt::new(history.into(), record, message, hold))
+        }
+
+        pub fn push(&mut self, event: Event) {
+            self.0.push(event.into());
+        }
+
+        pub fn finish(self) -> History {
+            self.0.finish().into()
+        }
+    }
+}
+
+/// Exports a run in the formats of other tools. Each function fails if writing to `out` fails.
+pub mod export {
+    pub use crate::formats::pcap;
+
+    /// Exports operations or events as JSON Lines.
+    pub mod history {
+        use std::io::{self, Write};
+
+        use ferret_history::History;
+
+        /// Writes the clients' queue operations in the format of `ferret judge`, and returns their number.
+        pub fn write(out: &mut dyn Write, history: &History) -> io::Result<u64> {
+            crate::formats::history::write(out, &history.to_model())
+        }
+
+        /// Writes one JSON line per recorded event, with its time, actor, description and raw data.
+        pub fn write_events(out: &mut dyn Write, history: &History) -> io::Result<u64> {
+            crate::formats::history::write_events(out, &history.to_model())
+        }
+    }
+
+    /// Exports a run's counts, latency histograms and verdicts as OpenMetrics text.
+    pub mod openmetrics {
+        use std::io::{self, Write};
+
+        use ferret_history::History;
+        use ferret_reports::RunRecord;
+
+        /// Writes the run's metrics and returns the number of samples.
+        pub fn write(out: &mut dyn Write, record: &RunRecord, history: &History) -> io::Result<u64> {
+            crate::formats::openmetrics::write(out, record, &history.to_model())
+        }
+    }
+
+    /// Exports a run as a trace for Perfetto or Chrome's `about:tracing`.
+    pub mod perfetto {
+        use std::io::{self, Write};
+
+        use ferret_history::History;
+        use ferret_reports::RunRecord;
+
+        /// Writes the trace and returns the number of events.
+        pub fn write(out: &mut dyn Write, record: &RunRecord, history: &History) -> io::Result<u64> {
+            crate::formats::perfetto::write(out, record, &history.to_model())
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The released interface: old names of renamed items, and wrappers around the internal functions.
 
-use ferret_events::History;
-use ferret_model::Scenario;
+use ferret_history::History;
 use ferret_reports::RunRecord;
+use ferret_scenario::Scenario;
 
 use crate::{
     filter::Filter,
@@ -51,8 +51,8 @@ pub(crate) mod plan {
 }
 
 pub(crate) mod explore {
-    use ferret_model::application::{Application, ProtocolEvent};
     use ferret_reports::{FailureCause, RunRecord};
+    use ferret_scenario::application::{Application, ProtocolEvent};
 
     use crate::{explore::Point, internal};
 
@@ -82,7 +82,7 @@ pub(crate) mod explore {
 
         fn with_internal<T>(&self, call: impl FnOnce(internal::Planner<'_>) -> T) -> T {
             call(internal::Planner {
-                application: self.application,
+                application: &self.application.to_model(),
                 can_kill_nodes: self.can_kill_nodes,
                 fsyncs: self.fsyncs,
             })
@@ -95,7 +95,7 @@ pub(crate) mod explore {
         runs: impl Iterator<Item = (&'a Point, &'a RunRecord)>,
         application: &Application,
     ) -> Vec<FailureCause> {
-        internal::causes(runs, application)
+        internal::causes(runs, &application.to_model())
     }
 }
 
@@ -149,7 +149,10 @@ pub(crate) mod hunt {
     /// Returns the scenario to run with `seed`, which counts from 1. Scenarios are used round-robin. Scenarios that
     /// generate random combinations differ with every seed, so they get all even seeds.
     pub fn scenario_of(scenarios: &[Scenario], seed: u64) -> &Scenario {
-        crate::internal::scenario_of(scenarios, seed)
+        let converted: Vec<_> = scenarios.iter().map(Scenario::to_model).collect();
+        let chosen = crate::internal::scenario_of(&converted, seed);
+        let index = converted.iter().position(|scenario| std::ptr::eq(scenario, chosen));
+        &scenarios[index.expect("the chosen scenario is one of the list")]
     }
 }
 
@@ -159,28 +162,93 @@ pub(crate) mod parts {
 }
 
 pub(crate) mod shrink {
-    pub use crate::internal::{Reproduction, Trials, shrink};
+    use ferret_reports::RunRecord;
+    use ferret_scenario::Scenario;
+
     #[doc(hidden)]
     #[deprecated = "renamed"]
     pub use crate::shrink::{Reproduction as Found, ShrinkHints as Sights};
+    use crate::{
+        internal,
+        shrink::{Goal, ShrinkHints, Size},
+    };
+
+    /// A scenario that reproduces the goal, with the results of its run.
+    #[derive(Clone, Debug)]
+    pub struct Reproduction {
+        /// The scenario. Its `run.seeds` contains only the failing seed.
+        pub scenario: Scenario,
+        pub record: RunRecord,
+        pub sights: ShrinkHints,
+    }
+
+    impl Reproduction {
+        pub fn size(&self) -> Size {
+            Size::of(&self.scenario, &self.record)
+        }
+
+        fn from_internal(found: internal::Reproduction) -> Self {
+            Self { scenario: found.scenario.into(), record: found.record, sights: found.sights }
+        }
+
+        fn into_internal(self) -> internal::Reproduction {
+            internal::Reproduction { scenario: self.scenario.to_model(), record: self.record, sights: self.sights }
+        }
+    }
+
+    /// Runs the candidate scenarios that the shrinker proposes.
+    pub trait Trials {
+        /// Returns the first of `proposals` whose run reproduces the goal and is smaller than `than`. Returns `None` if
+        /// there is none or the time limit is reached.
+        fn first(&mut self, proposals: Vec<Scenario>, than: &Size) -> Option<Reproduction>;
+
+        /// Returns whether shrinking should stop and keep the best result so far.
+        fn over(&self) -> bool;
+
+        /// Reports a new best result, for progress output.
+        fn better(&mut self, best: &Reproduction);
+    }
+
+    /// Shrinks `start` until no pass makes progress or the time limit is reached.
+    pub fn shrink(goal: Goal, start: Reproduction, trials: &mut impl Trials) -> Reproduction {
+        Reproduction::from_internal(internal::shrink(goal, start.into_internal(), &mut Adapter(trials)))
+    }
+
+    /// Lets the shrinker use an implementation of the released trait.
+    struct Adapter<'a, T>(&'a mut T);
+
+    impl<T: Trials> internal::Trials for Adapter<'_, T> {
+        fn first(&mut self, proposals: Vec<ferret_model::Scenario>, than: &Size) -> Option<internal::Reproduction> {
+            let proposals = proposals.into_iter().map(Scenario::from).collect();
+            self.0.first(proposals, than).map(Reproduction::into_internal)
+        }
+
+        fn over(&self) -> bool {
+            self.0.over()
+        }
+
+        fn better(&mut self, best: &internal::Reproduction) {
+            self.0.better(&Reproduction::from_internal(best.clone()));
+        }
+    }
 }
 
 impl Filter {
     /// Returns whether the filter selects `scenario`.
     pub fn picks(&self, scenario: &Scenario) -> bool {
-        self.matches(scenario)
+        self.matches(&scenario.to_model())
     }
 }
 
 impl ShrinkHints {
     pub fn of(goal: Goal, record: &RunRecord, history: &History) -> Self {
-        Self::from_history(goal, record, history)
+        Self::from_history(goal, record, &history.to_model())
     }
 }
 
 impl Size {
     pub fn of(scenario: &Scenario, record: &RunRecord) -> Self {
-        Self::measure(scenario, record)
+        Self::measure(&scenario.to_model(), record)
     }
 }
 
