@@ -1,8 +1,8 @@
 //! Finds the causes of witness events in the history: why a consumer was detached, and why a message was requeued.
 
-use ferret_check::evidence::{ledger::Position, pairing};
+use ferret_check::internal::{ledger::Position, pairing};
 use ferret_events::EventKind;
-use ferret_reports::{InvariantResult, WitnessEvent};
+use ferret_record::{InvariantResult, WitnessEvent};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::narrator::Narrator;

@@ -16,7 +16,7 @@ mod narrator {
     use std::{cell::OnceCell, marker::PhantomData};
 
     use ferret_history::History;
-    use ferret_reports::{RunRecord, WitnessEvent};
+    use ferret_record::{RunRecord, WitnessEvent};
 
     use crate::{Lifecycle, MessageName, Story, internal};
 
@@ -83,7 +83,7 @@ mod narrator {
 
 mod excerpt {
     use ferret_history::{Event, History};
-    use ferret_reports::RunRecord;
+    use ferret_record::RunRecord;
 
     use crate::internal;
 
@@ -134,7 +134,7 @@ pub mod export {
         use std::io::{self, Write};
 
         use ferret_history::History;
-        use ferret_reports::RunRecord;
+        use ferret_record::RunRecord;
 
         /// Writes the run's metrics and returns the number of samples.
         pub fn write(out: &mut dyn Write, record: &RunRecord, history: &History) -> io::Result<u64> {
@@ -147,7 +147,7 @@ pub mod export {
         use std::io::{self, Write};
 
         use ferret_history::History;
-        use ferret_reports::RunRecord;
+        use ferret_record::RunRecord;
 
         /// Writes the trace and returns the number of events.
         pub fn write(out: &mut dyn Write, record: &RunRecord, history: &History) -> io::Result<u64> {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ferret_check::{CheckConfig, IncrementalChecker};
+use ferret_check::{CheckConfig, internal::IncrementalChecker};
 use ferret_events::{ClientId, Event, EventKind, History};
 use ferret_model::Scenario;
-use ferret_reports::RunRecord;
+use ferret_record::RunRecord;
 use warren_platform::Observation;
 
 /// Maximum number of events passed to the incremental checker in one batch.

@@ -6,13 +6,13 @@ use std::{
     ops::RangeInclusive,
 };
 
-use ferret_check::evidence::{
+use ferret_check::internal::{
     ledger::{Attempt, Position, Receipt},
     pairing,
     pairing::AssignmentId,
 };
 use ferret_events::{EventKind, MessageId, Nanos, PublishOutcome, Settle};
-use ferret_reports::WitnessEvent;
+use ferret_record::WitnessEvent;
 use warren_platform::{GroupId, LogIndex, NodeId, Observation, Reason, Term};
 
 #[doc(hidden)]

@@ -7,12 +7,12 @@ use std::{
     rc::Rc,
 };
 
-use ferret_check::evidence::{
+use ferret_check::internal::{
     ledger::{Ledger, Position},
     pairing::BrokerChannel,
 };
 use ferret_events::{ChannelId, ClientId, History, MessageId};
-use ferret_reports::WitnessEvent;
+use ferret_record::WitnessEvent;
 use warren_platform::{GroupId, Observation};
 
 /// Maps a queue's group and a message number to the messages (publisher and sequence number) received under that

@@ -3,7 +3,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
-use ferret_check::evidence::verdict::describe_exit;
+use ferret_check::internal::verdict::describe_exit;
 use ferret_events::{EventKind, Nanos};
 use warren_platform::{NodeId, Observation};
 

@@ -3,7 +3,7 @@
 //! A message can have several copies, after a retry or through several queues. And the history of an application's run
 //! does not link a delivery to the queue's log. So a settle that is not found in the log may still have been committed.
 
-use ferret_check::evidence::ledger::{Position, Receipt};
+use ferret_check::internal::ledger::{Position, Receipt};
 use ferret_events::{EventKind, Settle};
 use warren_platform::Observation;
 

@@ -4,14 +4,14 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use ferret_check::{
     Invariant,
-    evidence::{
+    internal::{
         participants::{METADATA, affects_any},
         queue_rules::describe_drop_reason,
         verdict::seconds,
     },
 };
 use ferret_events::{ClientId, Nanos, PublishOutcome, QueueId, Victim};
-use ferret_reports::{FaultRecord, InvariantResult, RunRecord};
+use ferret_record::{FaultRecord, InvariantResult, RunRecord};
 
 use crate::{
     Lifecycle, MessageName,
@@ -337,7 +337,7 @@ fn format_result(result: &InvariantResult) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ferret_reports::{InvariantVerdict, WitnessEvent, WitnessKind};
+    use ferret_record::{InvariantVerdict, WitnessEvent, WitnessKind};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::{ffi::OsString, io::Write};
 
 use clap::{CommandFactory, Parser, Subcommand, error::ErrorKind};
-use ferret_text::workflow::WithoutCommands;
+use ferret_text::internal::WithoutCommands;
 
 use crate::cli::{
     commands::{

@@ -59,7 +59,7 @@ fn verdicts(results: &[InvariantResult]) -> Vec<(&str, InvariantVerdict, Option<
 }
 
 fn violated(history: &History) -> Vec<String> {
-    let results = ferret_check::check(history, &CheckConfig::default(), &Invariant::ALL).into_iter();
+    let results = ferret_check::internal::check(history, &CheckConfig::default(), &Invariant::ALL).into_iter();
     results.filter(|result| result.verdict == InvariantVerdict::Violated).map(|result| result.name).collect()
 }
 
@@ -104,11 +104,11 @@ fn an_early_violation_is_kept_and_pruning_continues() {
 /// Asserts that the invariant is violated in both the full and the pruned history.
 fn assert_found_after_pruning(history: &History, name: Invariant) {
     assert!(violated(history).contains(&name.name().to_owned()));
-    let left = ferret_check::pruned_history(history, &CheckConfig::default(), HOLD);
-    let result = ferret_check::check(&left, &CheckConfig::default(), &[name]).remove(0);
+    let left = ferret_check::internal::pruned_history(history, &CheckConfig::default(), HOLD);
+    let result = ferret_check::internal::check(&left, &CheckConfig::default(), &[name]).remove(0);
     let printed = result.explanation.unwrap_or_default();
     assert!(result.verdict == InvariantVerdict::Violated && printed.contains("settled before"), "{name:?}: {printed}");
-    let count = ferret_check::check(&left, &CheckConfig::default(), &[Invariant::DeliveryCount]).remove(0);
+    let count = ferret_check::internal::check(&left, &CheckConfig::default(), &[Invariant::DeliveryCount]).remove(0);
     assert_eq!(count.verdict, InvariantVerdict::Undecided, "the earlier requeue count was pruned");
 }
 
@@ -116,7 +116,7 @@ fn assert_found_after_pruning(history: &History, name: Invariant) {
 #[ignore = "second tier: slow"]
 fn a_pruned_message_that_reappears_is_a_violation() {
     let history = run(80, None, None).history;
-    assert_eq!(violated(&ferret_check::pruned_history(&history, &CheckConfig::default(), HOLD)), [""; 0]);
+    assert_eq!(violated(&ferret_check::internal::pruned_history(&history, &CheckConfig::default(), HOLD)), [""; 0]);
     let from = |second: u64| history.events.partition_point(|event| event.at < Nanos(second * SECOND));
     let early = &history.events[from(12)..];
     let late = from(78);
@@ -162,7 +162,10 @@ timeline = { steps = [{ at = "30s", partition = { isolate = "leader:orders" }, f
 "#;
     let history = fixture::run(&fixture::parse(text), 1).history;
     assert_eq!(violated(&history), ["settle-applied"]);
-    assert_eq!(violated(&ferret_check::pruned_history(&history, &CheckConfig::default(), 1_000)), ["settle-applied"]);
+    assert_eq!(
+        violated(&ferret_check::internal::pruned_history(&history, &CheckConfig::default(), 1_000)),
+        ["settle-applied"]
+    );
 }
 
 #[test]

@@ -12,9 +12,10 @@
 
 use std::{io, io::Write};
 
-use ferret_check::{
-    evidence::ledger::{Attempt, Ledger, Position, Receipt},
-    queues::{linearizability, loss},
+use ferret_check::internal::{
+    absence_is_explained,
+    ledger::{Attempt, Ledger, Position, Receipt},
+    unobserved_removals_from,
 };
 use ferret_events::{History, PublishOutcome, QueueId};
 use serde_json::{Value, json};
@@ -28,7 +29,7 @@ use crate::narrator::Narrator;
 pub fn write(out: &mut dyn Write, history: &History) -> io::Result<u64> {
     let ledger = Ledger::new(history);
     let mut lines = OperationWriter { out, ledger: &ledger, times: times(history), count: 0 };
-    let excused = loss::absence_is_explained(&ledger);
+    let excused = absence_is_explained(&ledger);
     for attempt in &ledger.attempts {
         lines.enqueue(attempt)?;
         let first = first_delivery(&ledger, attempt);
@@ -187,7 +188,7 @@ impl OperationWriter<'_> {
 
     /// Writes a dequeue with an unknown outcome, which may have removed the message.
     fn unobserved_dequeue(&mut self, attempt: &Attempt) -> io::Result<()> {
-        let Some(from) = linearizability::unobserved_removals_from(self.ledger, attempt.queue) else { return Ok(()) };
+        let Some(from) = unobserved_removals_from(self.ledger, attempt.queue) else { return Ok(()) };
         let note = "a message may have been removed unseen";
         self.write(Operation {
             process: "somebody",

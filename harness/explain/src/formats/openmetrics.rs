@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, io, io::Write};
 
 use ferret_engine::event_log;
 use ferret_events::History;
-use ferret_reports::{EventLog, InvariantVerdict, Outcome, RunRecord};
+use ferret_record::{EventLog, InvariantVerdict, Outcome, RunRecord};
 use ferret_text::visible;
 
 /// Upper bounds of the latency buckets: the `le` label in seconds, and the value in nanoseconds.

@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, io, io::Write};
 
 use ferret_engine::event_log;
 use ferret_events::{ChannelId, EventKind, History};
-use ferret_reports::{Outcome, RunRecord, Settled};
+use ferret_record::{Outcome, RunRecord, Settled};
 use serde_json::json;
 
 use self::trace::{Process, Trace, Track};
@@ -80,7 +80,7 @@ fn slices(trace: &mut Trace, track: Track, spans: impl Iterator<Item = (u64, Opt
     }
 }
 
-fn clients(trace: &mut Trace, record: &RunRecord, history: &History, log: &ferret_reports::EventLog) {
+fn clients(trace: &mut Trace, record: &RunRecord, history: &History, log: &ferret_record::EventLog) {
     let end = record.timeline.end_ns;
     let mut tracks: Vec<(Process, Track)> = Vec::new();
     for client in &record.timeline.clients {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ferret_events::{EventKind, History};
-use ferret_reports::{EventLog, ReplicaEvent, ReplicaKind, RunRecord};
+use ferret_record::{EventLog, ReplicaEvent, ReplicaKind, RunRecord};
 use serde_json::json;
 
 use super::{

@@ -12,7 +12,7 @@ use ferret_search::{
     gate::{Baseline, Policy, entry::Entry},
     internal::{BaselineError, parse_baseline},
 };
-use ferret_text::workflow::write_own_commands;
+use ferret_text::internal::write_own_commands;
 use serde_json::json;
 
 use crate::cli::{

@@ -7,7 +7,7 @@ use ferret_search::{
     gate::{Policy, unit, unit::Unit},
     internal::warning_examples,
 };
-use ferret_text::{visible::escape_line, workflow::write_own_commands};
+use ferret_text::{internal::write_own_commands, visible::escape_line};
 use serde_json::json;
 
 use super::{Annotate, GateArgs, table, unit_files};
