@@ -4,14 +4,12 @@
 
 use std::{env, fs, path::Path};
 
-use ferret::{
-    live::{Broker, Commands, Program},
-    run::engine::Support,
-    scenario::{
-        self, Scenario, SwarmKind, TRIGGER_EVENTS,
-        application::ProcessFault,
-        faults::{Capability, Fault, GROUPS},
-    },
+use ferret::live::{Broker, Commands, Program};
+use ferret_engine::Support;
+use ferret_model::{
+    Scenario, SwarmKind, TRIGGER_EVENTS,
+    application::ProcessFault,
+    faults::{Capability, Fault, GROUPS},
 };
 use serde_json::Value;
 
@@ -257,7 +255,7 @@ struct Schema(Value);
 
 impl Schema {
     fn new() -> Self {
-        Self(scenario::schema().to_value())
+        Self(ferret_model::schema().to_value())
     }
 
     fn resolve<'a>(&'a self, value: &'a Value) -> &'a Value {

@@ -6,10 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ferret::{
-    check::Invariant,
-    scenario::{self, Metric, Sometimes},
-};
+use ferret_model::{Invariant, Metric, Sometimes};
 use serde_json::Value;
 
 /// Returns the text of every manual page, keyed by its path in the repository.
@@ -77,7 +74,7 @@ fn keys(schema: &Value) -> BTreeSet<&str> {
 #[test]
 fn the_manual_has_every_key_and_name_of_scenarios_and_policies() {
     let pages = pages();
-    let scenario = scenario::schema();
+    let scenario = ferret_model::schema();
     let policy = ferret::gate::schema();
     let names = Invariant::ALL.map(Invariant::name).into_iter().chain(Sometimes::ALL.map(Sometimes::name));
     let of_scenarios = keys(scenario.as_value()).into_iter().chain(names).chain(Metric::ALL.map(Metric::name));
