@@ -84,8 +84,8 @@ pub(crate) mod cli {
         /// An event of the simulation.
         type Event: PartialEq + Send;
 
-        /// Runs `scenario` with `seed` on the calling thread, which must be new. If `stop` becomes true, returns promptly
-        /// with partial results and the verdict `incomplete`.
+        /// Runs `scenario` with `seed` on the calling thread, which must be new. If `stop` becomes true, returns
+        /// promptly with partial results and the verdict `incomplete`.
         fn simulate(
             &self,
             scenario: &Scenario,

@@ -4,7 +4,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use ferret_reports::Verdict;
-use ferret_search::gate::{Baseline, Tolerance, comparison, edits::Edits};
+use ferret_search::{
+    gate::{Baseline, Tolerance, comparison, edits::Edits},
+    internal::parse_percent,
+};
 
 use crate::cli::{
     commands::gate::{
@@ -70,7 +73,7 @@ enum Action {
         #[arg(value_name = "FILE")]
         file: PathBuf,
         /// How much worse than the baseline a metric may be
-        #[arg(long, value_name = "PERCENT", default_value = "10%", value_parser = ferret_search::internal::parse_percent)]
+        #[arg(long, value_name = "PERCENT", default_value = "10%", value_parser = parse_percent)]
         tolerance: f64,
         /// Also compare scenarios that were edited after the baseline was saved
         #[arg(long)]

@@ -246,7 +246,8 @@ enum ReadHistoryError {
     #[error(transparent)]
     Io(io::Error),
     #[error(
-        "this is a run's result file, not a history of operations; use `ferret export {run} --format history | ferret judge -`"
+        "this is a run's result file, not a history of operations; use `ferret export {run} --format history | \
+         ferret judge -`"
     )]
     RunOutput { run: String },
     #[error("it is compressed; write `{command} | ferret judge -`")]

@@ -71,7 +71,8 @@ pub(crate) enum MergeFailure {
     #[error(transparent)]
     Join(parts::MergeError),
     #[error(
-        "in {folder}, {difference} from the earlier parts: use one commit and one build of the application on all machines"
+        "in {folder}, {difference} from the earlier parts: use one commit and one build of the application on all \
+         machines"
     )]
     Code { folder: String, difference: CodeDiffers },
 }

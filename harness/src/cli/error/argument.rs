@@ -35,7 +35,10 @@ pub(crate) enum ArgumentError {
     UnnamedVariable,
     #[error("`{0}` is not a valid variable name: it contains a space")]
     VariableWithSpace(String),
-    #[error("`{value}` is not one of {}. Set other variables in the shell: {name}=… ferret live …", VARIABLES.join(", "))]
+    #[error(
+        "`{value}` is not one of {}. Set other variables in the shell: {name}=… ferret live …",
+        VARIABLES.join(", ")
+    )]
     UnknownVariable { name: String, value: String },
     #[error("write `warren`, `rabbitmq`, or an AMQP URL for each node, with commas between them")]
     UnknownBroker,

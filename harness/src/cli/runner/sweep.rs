@@ -354,7 +354,11 @@ pub(crate) fn slice(text: &str) -> Result<Slice, ArgumentError> {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("{} runs were requested, but the limit is {}: use fewer seeds at a time", grouped(*runs), grouped(plan::RUNS_MAX as u64))]
+#[error(
+    "{} runs were requested, but the limit is {}: use fewer seeds at a time",
+    grouped(*runs),
+    grouped(plan::RUNS_MAX as u64)
+)]
 pub(crate) struct TooManyRuns {
     runs: u64,
 }
