@@ -40,7 +40,7 @@ fn a_history_passes_as_recorded_and_fails_without_its_publishes() {
     let RunOutput { record, mut history, .. } = simulate(&scenario());
     assert_eq!(record.verdict, Verdict::Pass, "{:?}", record.reasons);
     let is_violated = |history: &History| {
-        let results = check(history, &CheckConfig::default(), &Invariant::ALL);
+        let results = check(history, &CheckConfig::default(), &[Invariant::NoPhantom]);
         results.iter().any(|result| result.verdict == InvariantVerdict::Violated)
     };
     assert!(!is_violated(&history));
