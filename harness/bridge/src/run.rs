@@ -107,8 +107,11 @@ fn execute(trial: &Trial, data: PathBuf, stop: &Arc<AtomicBool>, progress: &Prog
     let zero = raw.load_began.0;
     let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {
         let white_box: Vec<Invariant> = REPLICATION_INVARIANTS.into_iter().filter_map(Invariant::from_name).collect();
-        raw.found =
-            ferret_check::check(&raw.history, &CheckConfig { liveness_bound: scenario.run.liveness }, &white_box);
+        raw.found = ferret_check::internal::check(
+            &raw.history,
+            &CheckConfig { liveness_bound: scenario.run.liveness },
+            &white_box,
+        );
         // These events number queues and clients as the scenario does, and the application's history does not.
         raw.history.events.retain(|event| {
             !matches!(

@@ -8,7 +8,7 @@ use ferret_record::{InvariantResult, WitnessEvent, WitnessKind};
 
 use crate::{
     Invariant,
-    evidence::{
+    analysis::{
         ledger::Ledger,
         verdict::{Judgement, Witness},
     },

@@ -1,15 +1,16 @@
 //! The invariant checkers, one file per family.
 //!
-//! A checker reads only a [`History`]. It never reports behaviour that a correct broker may show. If the history has
+//! A checker reads only a history. It never reports behaviour that a correct broker may show. If the history has
 //! too little information, the verdict is *undecided* or the case is not counted. Every checker is linear in the length
 //! of the history, or linear after one sort.
 //!
 //! `queues` checks client-visible guarantees, `raft` checks the replicas' logs, and `liveness` checks recovery from
-//! faults. `evidence` holds the shared indexes. [`fifo`] is the algorithm behind `queue-linearizable`. `incremental`
+//! faults. `analysis` holds the shared indexes. [`fifo`] is the algorithm behind `queue-linearizable`. `incremental`
 //! checks a long history while it grows. `invariant` has the descriptor of each invariant.
 
+mod analysis;
+mod checker;
 mod compat;
-pub mod evidence;
 mod exercises;
 pub mod fifo;
 mod incremental;
@@ -22,20 +23,13 @@ mod tenants;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeSet, time::Duration};
-
-use evidence::{
-    ledger::{Ledger, Position},
-    verdict::{Judgement, seconds},
+pub use checker::CheckConfig;
+pub use compat::{
+    IncrementalChecker, applicable_invariants, check, check_drains, evidence, lock_overlaps, pruned_history,
 };
 pub use exercises::check_exercises;
-use ferret_events::History;
-use ferret_record::InvariantResult;
-pub use incremental::{IncrementalChecker, pruned_history};
-use invariant::DataLoss;
 pub use invariant::Invariant;
 pub use liveness::checks::LivenessCheck;
-pub use queues::graceful_drain::check_drains;
 pub use tenants::check_tenants;
 
 #[doc(hidden)]
@@ -45,110 +39,11 @@ pub use crate::compat::root::*;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
-        applicable_invariants, check,
-        evidence::{ledger, pairing, participants, queue_rules, verdict},
+        analysis::{ledger, pairing, participants, queue_rules, verdict},
+        checker::{applicable_invariants, check, lock_overlaps},
         incremental::{IncrementalChecker, pruned_history},
-        lock_overlaps,
-        queues::{graceful_drain::check_drains, linearizability::unobserved_removals_from, loss::absence_is_explained},
+        queues::{
+            confirmed_loss::absence_is_explained, graceful_drain::check_drains, linearizable::unobserved_removals_from,
+        },
     };
-}
-
-/// Returns how often a client acquired a lock while another client still believed that it held the lock.
-pub fn lock_overlaps(history: &History) -> u64 {
-    queues::lock::overlap(history).times
-}
-
-/// Settings for the checkers.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CheckConfig {
-    /// How long the cluster may take to recover after the last heal, in virtual time.
-    pub liveness_bound: Duration,
-}
-
-impl Default for CheckConfig {
-    fn default() -> Self {
-        Self { liveness_bound: Duration::from_secs(10) }
-    }
-}
-
-/// Returns the invariants to check. An invariant about a feature that the run does not use is omitted unless it is in
-/// `requested`.
-pub fn applicable_invariants(history: &History, requested: &BTreeSet<Invariant>) -> Vec<Invariant> {
-    let applies = |invariant: &Invariant| invariant.descriptor().applies.is_none_or(|(_, applies)| applies(history));
-    Invariant::ALL.into_iter().filter(|invariant| requested.contains(invariant) || applies(invariant)).collect()
-}
-
-/// Checks `history` against each invariant in `names`, in order. Every result is marked as required.
-///
-/// After a loss that no broker could recover from (see [`Ledger::unrecoverable_loss`]), new violations and newly
-/// undecided results are reported as *not recoverable*. The history before the loss is checked separately. A violation
-/// found there remains a violation, and a result that is undecided both there and at the end remains undecided.
-pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Vec<InvariantResult> {
-    let ledger = Ledger::new(history);
-    let data_loss = ledger.unrecoverable_loss();
-    let before = data_loss.as_ref().map(|data_loss| history_prefix(history, data_loss.at));
-    let before = before.as_ref().map(Ledger::new);
-    let amnesiac_election = data_loss.is_some() && ledger.has_amnesiac_election();
-    let reappeared_at = incremental::pruned_message_reappeared_at(&ledger);
-    let judge = |&name: &Invariant| {
-        if let Some(violated) = earlier_violation(history, name) {
-            return violated.clone();
-        }
-        let excused = match name.descriptor().data_loss {
-            DataLoss::Excuses => true,
-            DataLoss::ExcusesAfterAmnesiacElection => amnesiac_election,
-            DataLoss::NeverExcuses => false,
-        };
-        let prefix = before.as_ref().filter(|_| excused);
-        let mut was_undecided = false;
-        if let Some(prefix) = prefix {
-            let judgement = run_checker_on_prefix(prefix, config, name);
-            if judgement.is_violated() {
-                return judgement.into_result(name, prefix);
-            }
-            was_undecided = judgement.is_undecided();
-            if name == Invariant::CommittedStays
-                && let Some(violated) = raft::rebootstrap::find_rebootstrap(&ledger)
-            {
-                return InvariantResult { unit: "elections".to_owned(), ..violated.into_result(name, &ledger) };
-            }
-        }
-        let mut judgement = run_checker(&ledger, config, name);
-        if let Some(at) = reappeared_at.filter(|_| name.descriptor().needs_message_history) {
-            let reason = format!(
-                "a message reappeared at {} after its events were pruned; rerun with `--hold all`",
-                seconds(at.0)
-            );
-            judgement = judgement.downgrade_to_undecided(reason);
-        }
-        let stays_undecided = was_undecided && judgement.is_undecided();
-        let judgement = match &data_loss {
-            Some(data_loss) if excused && !stays_undecided => judgement.into_not_recoverable(&data_loss.reason),
-            _ => judgement,
-        };
-        judgement.into_result(name, &ledger)
-    };
-    names.iter().map(judge).collect()
-}
-
-/// Returns a copy of the history before `at`.
-fn history_prefix(history: &History, at: Position) -> History {
-    History { events: history.events[..at].to_vec(), forgotten: history.forgotten.clone(), ..history.without_events() }
-}
-
-/// Returns the violation of the invariant that incremental checking found during the run, if any.
-fn earlier_violation(history: &History, name: Invariant) -> Option<&InvariantResult> {
-    history.forgotten.violated.iter().find(|result| result.name == name.name())
-}
-
-/// Checks one invariant on a prefix of the history, skipping the checks that apply only after the heal.
-fn run_checker_on_prefix(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judgement {
-    match name {
-        Invariant::Liveness => liveness::check_during_faults(ledger, config),
-        _ => run_checker(ledger, config, name),
-    }
-}
-
-fn run_checker(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judgement {
-    (name.descriptor().checker)(ledger, config)
 }

@@ -32,7 +32,7 @@ use warren_platform::{GroupId, NodeId};
 
 use crate::{
     CheckConfig, LivenessCheck,
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Tally, Witness, seconds},
     },

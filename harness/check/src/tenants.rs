@@ -13,7 +13,7 @@ use ferret_record::{InvariantResult, WitnessEvent, WitnessKind};
 
 use crate::{
     Invariant,
-    evidence::{
+    analysis::{
         ledger::Ledger,
         verdict::{Judgement, Witness, seconds},
     },

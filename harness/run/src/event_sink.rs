@@ -8,7 +8,7 @@ use std::{
     sync::mpsc::{self, Receiver, SyncSender},
 };
 
-use ferret_check::{CheckConfig, IncrementalChecker};
+use ferret_check::{CheckConfig, internal::IncrementalChecker};
 use ferret_engine::{Meter, RunMetrics, client_roles};
 use ferret_events::{History, Nanos, Spool, nanos, spool::SpoolWriter};
 use ferret_model::Scenario;

@@ -10,7 +10,7 @@ use warren_platform::{GroupId, NodeId, Observation};
 
 use super::PruneWindow;
 use crate::{
-    evidence::{
+    analysis::{
         applied_log::group_of_effect,
         ledger::{Ledger, Position},
     },

@@ -14,7 +14,7 @@ use warren_platform::{GroupId, NodeId, Observation};
 
 use super::{PruneWindow, entries::RetainedEntries};
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Attempt, Ledger, Position, Receipt},
         pairing::{self, AssignmentId, BrokerChannel},
     },

@@ -23,10 +23,10 @@ use rangemap::RangeSet;
 pub(super) use self::messages::pruned_message_reappeared_at;
 use super::{
     CheckConfig, Invariant,
-    evidence::ledger::{Ledger, Position},
+    analysis::ledger::{Ledger, Position},
+    checker::{earlier_violation, run_checker},
     liveness,
     queues::{delivery, ownership},
-    run_checker,
 };
 
 /// Minimum age of an event before it can be pruned, in virtual nanoseconds. The liveness bound applies instead if it is
@@ -94,13 +94,18 @@ impl IncrementalChecker {
             self.history.events.append(&mut events);
         }
         let held = self.history.events.len();
-        if held >= self.next_check_len {
+        if self.is_check_due(held) {
             self.check_and_prune();
             // Every check processes the retained events again. Scale the interval with their number, so that the cost
             // stays proportional to the new events.
             let left = self.history.events.len();
             self.next_check_len = left + self.check_interval.max(if left < held { left } else { left / 2 });
         }
+    }
+
+    /// Returns whether a history with this many retained events must be checked.
+    pub(crate) fn is_check_due(&self, events: usize) -> bool {
+        events >= self.next_check_len
     }
 
     /// Appends the final events and returns the pruned history.
@@ -192,8 +197,7 @@ impl Counters {
     fn collect(ledger: &Ledger<'_>, config: &CheckConfig) -> (Self, Vec<InvariantResult>) {
         let mut checked = BTreeMap::new();
         let mut violated = Vec::new();
-        for name in Invariant::ALL.into_iter().filter(|name| super::earlier_violation(ledger.history, *name).is_none())
-        {
+        for name in Invariant::ALL.into_iter().filter(|name| earlier_violation(ledger.history, *name).is_none()) {
             let judgement = match name {
                 Invariant::Liveness => liveness::check_in_progress(ledger, config),
                 _ => run_checker(ledger, config, name),
@@ -218,8 +222,8 @@ impl Counters {
     }
 }
 
-/// Returns `history` as it would be after a run that starts pruning at `hold` events. [`check`](super::check) gives the
-/// same verdicts for the result as for the full history.
+/// Returns `history` as it would be after a run that starts pruning at `hold` events. The checkers give the same
+/// verdicts for the result as for the full history.
 pub fn pruned_history(history: &History, config: &CheckConfig, hold: usize) -> History {
     let mut checker = IncrementalChecker::new(history.without_events(), config.clone(), hold);
     let (most, last) = history.events.split_at(history.events.len().saturating_sub(1));

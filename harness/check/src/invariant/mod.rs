@@ -10,7 +10,7 @@ pub use table::Invariant;
 
 use crate::{
     CheckConfig,
-    evidence::{ledger::Ledger, verdict::Judgement},
+    analysis::{ledger::Ledger, verdict::Judgement},
 };
 
 type Checker = fn(&Ledger<'_>, &CheckConfig) -> Judgement;

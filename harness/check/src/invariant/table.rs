@@ -7,7 +7,7 @@ use ferret_events::EventKind;
 use serde::{Deserialize, Serialize};
 
 use super::{DataLoss, Descriptor, FromOutside};
-use crate::{evidence::verdict::Judgement, liveness, queues, raft};
+use crate::{analysis::verdict::Judgement, liveness, queues, raft};
 
 /// A guarantee that the broker must uphold. Scenarios and reports refer to it by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         excuses: "The message may have gone to a no-ack consumer or get, or was unroutable, purged, deleted with \
             its queue, or dropped by a TTL or limit. It may also still be in a delayed exchange.",
         from_outside: FromOutside::Yes,
-        ..Descriptor::new(Invariant::NoConfirmedLoss, |ledger, _| queues::loss::no_confirmed_loss(ledger))
+        ..Descriptor::new(Invariant::NoConfirmedLoss, |ledger, _| queues::confirmed_loss::no_confirmed_loss(ledger))
     },
     Descriptor {
         name: "no-phantom",
@@ -182,7 +182,7 @@ pub(super) const DESCRIPTORS: &[Descriptor] = &[
         excuses: "An unconfirmed publish may have had no effect. Queues with priorities may reorder messages.",
         needs_message_history: true,
         from_outside: FromOutside::Yes,
-        ..Descriptor::new(Invariant::QueueLinearizable, |ledger, _| queues::linearizability::queue_linearizable(ledger))
+        ..Descriptor::new(Invariant::QueueLinearizable, |ledger, _| queues::linearizable::queue_linearizable(ledger))
     },
     Descriptor {
         name: "one-leader-per-term",

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use ferret_events::EventKind;
 use warren_platform::NodeId;
 
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Drain, Ledger, Position},
     verdict::{Tally, Witness, seconds},
 };

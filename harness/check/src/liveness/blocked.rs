@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use ferret_events::{ChannelId, EventKind};
 use warren_platform::Observation;
 
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Ledger, Position},
     verdict::{Tally, Witness, seconds},
 };

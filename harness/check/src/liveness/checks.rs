@@ -5,7 +5,7 @@
 
 use ferret_record::InvariantResult;
 
-use crate::evidence::verdict::Witness;
+use crate::analysis::verdict::Witness;
 
 /// One of the checks of `liveness`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

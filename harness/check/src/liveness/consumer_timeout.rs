@@ -9,7 +9,7 @@ use ferret_events::{ChannelId, CloseReason, EventKind, nanos};
 use warren_platform::{defaults::CONSUMER_TIMEOUT, reply::ReplyCause};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         pairing,
         verdict::{Tally, Witness, seconds},

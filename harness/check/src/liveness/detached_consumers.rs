@@ -10,7 +10,7 @@ use ferret_events::{ChannelId, EventKind, QueueId};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         pairing::{self, BrokerChannel},
         verdict::{Tally, Witness},

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use ferret_record::size;
 use warren_platform::{GroupId, NodeId, Observation, defaults::PAGE_FILE_BYTES};
 
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Drain, Ledger},
     verdict::{Tally, Witness},
 };

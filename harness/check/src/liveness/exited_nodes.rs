@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_events::{EventKind, NodeDown};
 use warren_platform::{NodeId, Observation};
 
-use crate::evidence::ledger::{Ledger, Position};
+use crate::analysis::ledger::{Ledger, Position};
 
 /// How long after the heal a node may still exit because of an error injected before the heal, in nanoseconds.
 const EXIT_GRACE_NS: u64 = 1_000_000_000;

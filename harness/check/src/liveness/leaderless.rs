@@ -10,7 +10,7 @@ use ferret_events::EventKind;
 use warren_platform::{GroupId, NodeId, Observation, Term};
 
 use super::stalled_queue::{FAILURE_DETECTION_NS, Health};
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Ledger, Position},
     verdict::{Tally, Witness, nodes, seconds},
 };

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_events::EventKind;
 use warren_platform::{GroupId, NodeId, Observation, Term};
 
-use crate::evidence::{
+use crate::analysis::{
     applied_log::QueueLog,
     ledger::{Ledger, Position},
     verdict::{Tally, Witness, seconds},

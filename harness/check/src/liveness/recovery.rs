@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     LivenessCheck,
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         pairing,
         verdict::{Tally, Witness, seconds},

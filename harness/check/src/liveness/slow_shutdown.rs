@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_events::EventKind;
 use warren_platform::NodeId;
 
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Ledger, Position},
     verdict::{Tally, Witness, seconds},
 };

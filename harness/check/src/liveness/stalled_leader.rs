@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_events::EventKind;
 use warren_platform::{GroupId, NodeId, Observation};
 
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Ledger, Position},
     verdict::{Tally, Witness, seconds},
 };

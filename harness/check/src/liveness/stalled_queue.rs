@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_events::{ChannelId, EventKind, PublishOutcome, QueueId, Victim};
 use warren_platform::{GroupId, NodeId, Observation};
 
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Attempt, Ledger, Position},
     verdict::{Tally, Witness, nodes, seconds},
 };

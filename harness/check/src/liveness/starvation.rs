@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use super::checks::LivenessCheck;
-use crate::evidence::{
+use crate::analysis::{
     applied_log::LogEffect,
     ledger::{Ledger, Position},
     priorities::Priorities,

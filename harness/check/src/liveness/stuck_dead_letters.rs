@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use ferret_events::EventKind;
 use warren_platform::{GroupId, Observation};
 
-use crate::evidence::{
+use crate::analysis::{
     applied_log::QueueLog,
     ledger::{Ledger, Position},
     verdict::{Tally, Witness, seconds},

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, EventKind};
 
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Attempt, Ledger},
     verdict::{Witness, seconds},
 };

@@ -14,7 +14,7 @@ use ferret_events::{ChannelId, CloseReason, Event, EventKind, PublishOutcome};
 use warren_platform::{NodeId, Observation, reply::ReplyCause};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::Ledger,
         verdict::{Tally, Witness, seconds},
     },

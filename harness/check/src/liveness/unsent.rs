@@ -21,7 +21,7 @@ use ferret_events::{ChannelId, EventKind};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
-    evidence::{
+    analysis::{
         applied_log::LogEffect,
         ledger::{Ledger, Position},
         pairing::{self, AssignmentId, BrokerChannel},

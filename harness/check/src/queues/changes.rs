@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use ferret_events::{Change, ChangeOutcome, PublishOutcome, QueueId};
 use warren_platform::{GroupId, Observation};
 
-use crate::evidence::{
+use crate::analysis::{
     applied_log::QueueLog,
     ledger::{Attempt, Ledger, Position, Receipt},
     topology::ChangeRequest,

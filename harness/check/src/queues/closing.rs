@@ -14,7 +14,7 @@ use ferret_events::{ChannelId, EventKind};
 use warren_platform::{GroupId, LogIndex, NodeId, Observation};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         pairing::{self, AssignmentId},
         verdict::{Tally, Witness},

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ferret_events::EventKind;
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::Ledger,
         pairing::{self, AssignmentId},
         verdict::{Tally, Witness},

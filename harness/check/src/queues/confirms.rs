@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, btree_map::Entry};
 use ferret_events::{EventKind, PublishOutcome, Stray};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Attempt, Drain, Ledger, Position},
         verdict::{Judgement, Witness},
     },

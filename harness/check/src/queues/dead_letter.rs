@@ -17,13 +17,13 @@ use ferret_events::{EventKind, MessageId, PublishOutcome, QueueId};
 use warren_platform::{GroupId, Observation, Reason};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position, Receipt},
         queue_rules::{DropSite, dead_letter_targets, describe_drop_reason},
         unreceived::Unreceived,
         verdict::{Judgement, Tally, Witness},
     },
-    queues::loss::conclusive_drain,
+    queues::confirmed_loss::conclusive_drain,
 };
 
 /// How long a queue delete waits for pending dead letters to be forwarded, in virtual nanoseconds.

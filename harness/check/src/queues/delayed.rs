@@ -7,7 +7,7 @@
 use ferret_events::EventKind;
 use warren_platform::Observation;
 
-use crate::evidence::ledger::{Attempt, Ledger};
+use crate::analysis::ledger::{Attempt, Ledger};
 
 /// The name prefix of the internal queues in which Warren stores delayed messages.
 const DELAY_QUEUE_PREFIX: &str = "amq.delayed.";

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ferret_events::{ClientId, PublishOutcome, QueueId, ToleratedCounts};
 
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Ledger, Receipt},
     verdict::{Judgement, Witness, seconds},
 };

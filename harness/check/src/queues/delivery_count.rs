@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use warren_platform::{Observation, Reason};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position, Receipt},
         verdict::{Judgement, Tally, Witness},
     },

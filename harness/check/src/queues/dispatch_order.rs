@@ -10,7 +10,7 @@ use std::{
 
 use warren_platform::{NodeId, Observation};
 
-use crate::evidence::{
+use crate::analysis::{
     applied_log::{LogEffect, QueueLog},
     ledger::{Ledger, Position},
     verdict::{Judgement, Witness},

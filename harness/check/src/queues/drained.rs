@@ -12,7 +12,7 @@ use std::{
 use ferret_events::QueueId;
 use warren_platform::{NodeId, Observation};
 
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Drain, Ledger, Position},
     verdict::describe_exit,
 };

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use warren_platform::{GroupId, LogIndex, Observation, Reason, Term};
 
-use crate::evidence::{
+use crate::analysis::{
     applied_log::{LogEffect, QueueLog},
     ledger::{Ledger, Position, Receipt},
     verdict::{Judgement, Witness, seconds},

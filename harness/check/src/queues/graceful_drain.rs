@@ -10,7 +10,7 @@ use warren_platform::{NodeId, Observation};
 use super::graceful_stop::{FAULT_RECOVERY_NS, unanswered_at_forced_close};
 use crate::{
     Invariant,
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Witness},
     },

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_events::{CloseReason, CloseScope, EventKind, History, NodeDown, PublishOutcome};
 use warren_platform::{GroupId, NodeId, Observation};
 
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Attempt, Ledger, Position},
     verdict::{Judgement, Witness},
 };

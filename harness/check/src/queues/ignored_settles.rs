@@ -16,7 +16,7 @@ use ferret_events::{ChannelId, ClientId, CloseReason, EventKind};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         pairing::{self, AssignmentId, BrokerChannel},
         verdict::{Tally, Witness, seconds},

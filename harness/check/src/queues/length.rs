@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use warren_platform::{GroupId, Observation, Reason};
 
-use crate::evidence::{
+use crate::analysis::{
     applied_log::QueueLog,
     ledger::{Ledger, Position},
     verdict::{Judgement, Witness},

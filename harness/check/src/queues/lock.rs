@@ -14,7 +14,7 @@ use ferret_events::{ChannelId, EventKind, History, Nanos, QueueId};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
-    evidence::{
+    analysis::{
         applied_log::QueueLog,
         ledger::{Ledger, Position},
         verdict::{Judgement, Tally, Witness, seconds},

@@ -3,6 +3,7 @@
 pub(crate) mod changes;
 pub(crate) mod closing;
 pub(crate) mod commits;
+pub(crate) mod confirmed_loss;
 pub(crate) mod confirms;
 pub(crate) mod dead_letter;
 pub(crate) mod delayed;
@@ -15,9 +16,8 @@ pub(crate) mod graceful_drain;
 pub(crate) mod graceful_stop;
 pub(crate) mod ignored_settles;
 pub(crate) mod length;
-pub mod linearizability;
+pub(crate) mod linearizable;
 pub(crate) mod lock;
-pub mod loss;
 pub(crate) mod nacks;
 pub(crate) mod order;
 pub(crate) mod ownership;
@@ -26,3 +26,5 @@ pub(crate) mod requeue;
 pub(crate) mod settles;
 pub(crate) mod temporary;
 pub(crate) mod two_priorities;
+
+pub use crate::compat::queues::{linearizability, loss};

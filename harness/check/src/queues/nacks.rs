@@ -9,7 +9,7 @@ use ferret_events::PublishOutcome;
 use warren_platform::{NodeId, Observation};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Attempt, Ledger, Position},
         verdict::Witness,
     },

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, btree_map::Entry};
 
 use ferret_events::{ChannelId, QueueId};
 
-use crate::evidence::{
+use crate::analysis::{
     declined::Decliner,
     ledger::{Ledger, Position},
     verdict::{Judgement, Witness},

@@ -15,7 +15,7 @@ use ferret_events::{ChannelId, EventKind};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
-    evidence::{
+    analysis::{
         applied_log::QueueLog,
         ledger::{Ledger, Position},
         pairing,

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ferret_events::{ChannelId, EventKind, QueueId, Settle};
 
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Ledger, Position, Receipt},
     verdict::{Judgement, Witness},
 };

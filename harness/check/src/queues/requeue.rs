@@ -14,7 +14,7 @@ use ferret_events::{Change, ChannelId, Delivery, EventKind, QueueId, Settle};
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Tally, Witness},
     },

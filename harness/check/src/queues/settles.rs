@@ -19,7 +19,7 @@ use ferret_events::{ChannelId, EventKind, Settle};
 use warren_platform::{GroupId, NodeId, Observation, Reason};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         pairing::{self, AssignmentId, BrokerChannel, ReusedTag},
         verdict::{Judgement, Witness, seconds},

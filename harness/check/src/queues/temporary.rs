@@ -17,7 +17,7 @@ use warren_platform::{NodeId, Observation};
 
 use crate::{
     CheckConfig,
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Witness, seconds},
     },

@@ -14,7 +14,7 @@ use warren_platform::{GroupId, Observation};
 use super::dispatch_order::ReadyMessages;
 use crate::{
     Invariant,
-    evidence::{
+    analysis::{
         applied_log::QueueLog,
         ledger::{Ledger, Position},
         verdict::{Judgement, Witness},

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_events::EventKind;
 use warren_platform::{GroupId, NodeId, Observation, RecoveredState, Term};
 
-use crate::evidence::ledger::{Ledger, Position};
+use crate::analysis::ledger::{Ledger, Position};
 
 /// An election decided by a voter that had lost fsynced data without detecting it.
 pub(crate) struct AmnesiacElection {

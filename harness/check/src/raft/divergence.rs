@@ -3,7 +3,7 @@
 use ferret_events::EventKind;
 use warren_platform::{GroupId, Observation};
 
-use crate::evidence::{
+use crate::analysis::{
     applied_log::group_of_effect,
     ledger::{Ledger, Position},
 };

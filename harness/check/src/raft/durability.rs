@@ -11,7 +11,7 @@ use ferret_events::EventKind;
 use warren_platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState, Term};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Witness, describe_exit},
     },

@@ -8,7 +8,7 @@ use ferret_events::EventKind;
 use warren_platform::{GroupId, NodeId, Observation, RecoveredState};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Witness},
     },

@@ -10,7 +10,7 @@ use ferret_events::EventKind;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         verdict::{Judgement, Witness},
     },

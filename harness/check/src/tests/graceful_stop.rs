@@ -59,7 +59,7 @@ fn drain(seconds: u64, during: impl Fn(Story) -> Story) -> String {
         Observation::Members { group: GROUP, index: LogIndex(0), voters: [N1, N2].into(), learners: [].into() };
     let before = story().observe(N1, opened()).observe(N1, members).observe(N1, leader(1));
     let story = during(before.begin_fault(&[Victim::Node(N1)])).wait(seconds).end_fault();
-    crate::check_drains(&story.history, &[0]).explanation.unwrap_or_default()
+    crate::internal::check_drains(&story.history, &[0]).explanation.unwrap_or_default()
 }
 
 #[test]

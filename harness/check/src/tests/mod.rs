@@ -4,6 +4,7 @@ mod changes;
 mod client;
 mod client_liveness;
 mod commit_progress;
+mod compat;
 mod confirms;
 mod false_positives;
 mod fifo;
@@ -37,7 +38,7 @@ use ferret_events::{
 use ferret_record::{InvariantResult, InvariantVerdict};
 use warren_platform::{GroupId, LogIndex, NodeId, Observation, RecoveredState, Term};
 
-use super::{CheckConfig, Invariant, LivenessCheck, check};
+use super::{CheckConfig, Invariant, LivenessCheck, checker::check};
 
 const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);

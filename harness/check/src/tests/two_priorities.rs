@@ -53,7 +53,8 @@ fn a_requeue_or_a_drop_restarts_the_count_but_an_ack_does_not() {
 
 #[test]
 fn the_invariant_applies_only_to_high_messages_in_a_queue_without_strict_priorities() {
-    let applies = |story: &Story| crate::applicable_invariants(&story.history, &[].into()).contains(&QuorumPriority);
+    let applies =
+        |story: &Story| crate::internal::applicable_invariants(&story.history, &[].into()).contains(&QuorumPriority);
     let mut story = queue(HIGH, &[]);
     assert!(applies(&story) && !applies(&queue(&[], &[])));
     story.history.rules = vec![ferret_events::QueueRules { priorities: 5, ..Default::default() }];

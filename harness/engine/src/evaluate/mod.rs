@@ -124,7 +124,7 @@ impl Evaluator<'_> {
         let faults = (0..).zip(&self.record.faults);
         let drains: Vec<u32> = faults.filter(|(_, it)| it.kind == "drain" && it.bit).map(|(fault, _)| fault).collect();
         if !drains.is_empty() && !self.has_application {
-            found.push(ferret_check::check_drains(&self.raw.history, &drains));
+            found.push(ferret_check::internal::check_drains(&self.raw.history, &drains));
         }
         found
     }
@@ -137,10 +137,10 @@ impl Evaluator<'_> {
             self.raw.owed.unwrap_or_default().to_vec()
         } else {
             let requested = &scenario.expect.invariants | &scenario.expect.violated;
-            ferret_check::applicable_invariants(history, &requested)
+            ferret_check::internal::applicable_invariants(history, &requested)
         };
         let config = CheckConfig { liveness_bound: scenario.run.liveness };
-        let mut results = ferret_check::check(history, &config, &invariants);
+        let mut results = ferret_check::internal::check(history, &config, &invariants);
         if !self.has_application {
             results.retain(|result| found.iter().all(|found| found.name != result.name));
         }

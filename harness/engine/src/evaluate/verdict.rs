@@ -245,7 +245,8 @@ mod tests {
 
     #[test]
     fn an_expected_liveness_check_does_not_excuse_another() {
-        let mut results = ferret_check::check(&Default::default(), &Default::default(), &[Invariant::Liveness]);
+        let mut results =
+            ferret_check::internal::check(&Default::default(), &Default::default(), &[Invariant::Liveness]);
         results[0].verdict = InvariantVerdict::Violated;
         results[0].explanation = Some(LivenessCheck::Leaderless.tag("orders had no leader"));
         assert!(unexpected_liveness_check(&[LivenessCheck::UnsentDelivery], &results).is_some());

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_check::evidence::queue_rules::dead_letter_targets;
+use ferret_check::internal::queue_rules::dead_letter_targets;
 use ferret_events::{
     Change, ChannelId, Delivery, EventKind, ExchangeId, History, MessageId, PublishOutcome, Publishing, QueueId, Settle,
 };

@@ -54,7 +54,7 @@ impl SometimesCounter {
     /// Adds the number of lock overlaps, and returns all counts. A lock's message is never settled, so even a pruned
     /// `history` has all lock events.
     pub(super) fn finish(mut self, history: &History) -> BTreeMap<Sometimes, u64> {
-        self.counts.insert(Sometimes::LockOverlap, ferret_check::lock_overlaps(history));
+        self.counts.insert(Sometimes::LockOverlap, ferret_check::internal::lock_overlaps(history));
         self.counts
     }
 }

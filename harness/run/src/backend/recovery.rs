@@ -74,8 +74,12 @@ impl SimBackend<'_> {
                 let events = released.iter().chain(held.stored_events()).chain([&end]).cloned().collect();
                 History { events, ..held.without_events() }
             };
-            ferret_check::check(&self.recorder.read(ended), &CheckConfig { liveness_bound }, &[Invariant::Liveness])[0]
-                .verdict
+            ferret_check::internal::check(
+                &self.recorder.read(ended),
+                &CheckConfig { liveness_bound },
+                &[Invariant::Liveness],
+            )[0]
+            .verdict
         })
     }
 }

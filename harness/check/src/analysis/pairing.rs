@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, rc::Rc};
 use ferret_events::{ChannelId, EventKind};
 use warren_platform::{GroupId, NodeId, Observation};
 
-use crate::evidence::ledger::{Ledger, Position};
+use crate::analysis::ledger::{Ledger, Position};
 
 /// Identifies one assignment of a message to a channel: the queue, the message number, and the number of earlier
 /// requeues.

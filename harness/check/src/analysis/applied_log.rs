@@ -10,7 +10,7 @@ use ferret_events::EventKind;
 use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::{
-    evidence::ledger::{Ledger, Position},
+    analysis::ledger::{Ledger, Position},
     raft::logs::Entry,
 };
 
@@ -76,6 +76,27 @@ impl<'h> AppliedLog<'h> {
             }
         }
         log
+    }
+
+    /// Returns a copy that borrows its observations from another history with the same events. `observation_at`
+    /// returns the observation at a position of that history.
+    pub(crate) fn borrowing_from<'o>(&self, observation_at: impl Fn(Position) -> &'o Observation) -> AppliedLog<'o> {
+        let copy = |effects: &[LogEffect<'_>]| -> Vec<LogEffect<'o>> {
+            effects
+                .iter()
+                .map(|&LogEffect { at, node, .. }| LogEffect { at, node, observation: observation_at(at) })
+                .collect()
+        };
+        let queues = self.queues.iter().map(|(&group, log)| {
+            let log = QueueLog {
+                effects: copy(&log.effects),
+                from_start: log.from_start,
+                incomplete: log.incomplete.clone(),
+                entries: log.entries.clone(),
+            };
+            (group, log)
+        });
+        AppliedLog { queues: queues.collect(), deliveries: copy(&self.deliveries) }
     }
 
     /// Returns the reason why some queue's log could not be fully reconstructed, if any.

@@ -15,7 +15,7 @@
 use ferret_events::QueueId;
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Attempt, Ledger, Position, Receipt},
         topology::definitely_enqueued,
         verdict::{Judgement, Witness},

@@ -14,7 +14,7 @@ use ferret_events::{ChannelId, ClientId, EventKind, QueueId, Settle};
 use warren_platform::{NodeId, Observation};
 
 use crate::{
-    evidence::{
+    analysis::{
         ledger::{Attempt, Get, Ledger, Position},
         queue_rules::dead_letter_targets,
         topology::{MissingCause, find_excess_missing, missing_cause},

@@ -11,7 +11,7 @@ use warren_platform::{GroupId, NodeId, Observation, RecoveredState};
 
 use crate::{
     Invariant,
-    evidence::{
+    analysis::{
         ledger::{Ledger, Position},
         participants::affects_any,
         queue_rules::describe_drop_reason,

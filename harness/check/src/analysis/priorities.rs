@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ferret_events::{ChannelId, EventKind};
 use warren_platform::NodeId;
 
-use crate::evidence::{ledger::Ledger, pairing::broker_channels};
+use crate::analysis::{ledger::Ledger, pairing::broker_channels};
 
 /// Consumer priorities by node and channel number. Holds `None` if no consumer in the run set a priority.
 pub(crate) struct Priorities(Option<BTreeMap<(NodeId, u64), Option<i32>>>);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ferret_events::{History, MessageId, QueueId, QueueRules};
 use warren_platform::{GroupId, Reason};
 
-use crate::evidence::{ledger::Ledger, pairing};
+use crate::analysis::{ledger::Ledger, pairing};
 
 /// The rules of a queue that was declared without arguments.
 static DEFAULT_RULES: QueueRules = QueueRules {

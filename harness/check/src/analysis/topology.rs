@@ -31,7 +31,7 @@ use ferret_events::{
 };
 use warren_platform::{Observation, Reason};
 
-use crate::evidence::{
+use crate::analysis::{
     ledger::{Attempt, Ledger, Position},
     queue_rules::DropSite,
     verdict::Witness,

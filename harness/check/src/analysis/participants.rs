@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ferret_events::{ChannelId, ClientId, EventKind, Victim, temporary::Step};
 use warren_platform::{NodeId, Observation};
 
-use crate::evidence::ledger::{FaultWindow, Ledger, Position};
+use crate::analysis::ledger::{FaultWindow, Ledger, Position};
 
 /// The display name of the Raft group that stores queue definitions and cluster membership.
 pub const METADATA: &str = "meta";

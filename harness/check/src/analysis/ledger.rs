@@ -18,7 +18,7 @@ use ferret_events::{
 };
 use warren_platform::{GroupId, NodeId, Observation};
 
-use crate::evidence::{
+use crate::analysis::{
     applied_log::AppliedLog,
     declined::{self, Decliner},
     fault_intervals::FaultIntervals,
