@@ -24,8 +24,6 @@ mod title;
 
 pub use annotations::{FileError, render_annotations, render_file_errors};
 pub use exploration::{ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, SkippedPoint};
-#[doc(hidden)]
-pub use ferret_record::traffic;
 pub use ferret_record::{
     ApplicationRecord, Attempt, Availability, AvailabilityByQueue, AvailabilityTracker, Channel, ChaosRecord,
     CheckRecord, ClientLane, ConnectionSpan, DiskSample, DownSpan, EventLog, Fate, FaultRecord, Growth,
@@ -52,11 +50,7 @@ pub use store::*;
 pub use sweep::*;
 
 #[doc(hidden)]
-pub use crate::{
-    compat::root::*,
-    markdown::render_gate_summary,
-    matrix::{MatrixCell, PointCounts, PointOutcome, describe_fault},
-};
+pub use crate::compat::root::*;
 
 /// Items that only Ferret's own crates use. This module is not a stable interface.
 #[doc(hidden)]

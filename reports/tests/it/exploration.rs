@@ -3,8 +3,8 @@
 use ferret_reports::{
     ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, LinkedRun, RunRecord, SkippedRuns,
     Verdict::{self, Incomplete, Pass, Undecided, Vacuous, Violated},
+    internal::render_gate_summary,
     render_exploration_html, render_exploration_junit, render_exploration_markdown, render_exploration_summary,
-    render_gate_summary,
 };
 
 use crate::{

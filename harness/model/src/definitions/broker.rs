@@ -92,7 +92,7 @@ impl Policy {
     /// Parses a policy. Returns `None` if its pattern is missing or invalid.
     fn read(item: &Json) -> Option<Self> {
         Some(Self {
-            pattern: warren_types::compile_pattern(item["pattern"].as_str()?).ok()?,
+            pattern: warren_types::internal::compile_pattern(item["pattern"].as_str()?).ok()?,
             applies_to: item["apply-to"].as_str().filter(|to| !to.is_empty()).unwrap_or("all").to_owned(),
             priority: item["priority"].as_i64().unwrap_or(0),
             definition: entries(&item["definition"]),
