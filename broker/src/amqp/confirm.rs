@@ -213,59 +213,59 @@ mod tests {
     }
 
     proptest! {
-            #![proptest_config(ProptestConfig::with_cases(256))]
+        #![proptest_config(ProptestConfig::with_cases(256))]
 
-            /// For any order of outcomes, each publish is confirmed exactly once. It is acked if and only if all its queues
-            /// applied it.
-            #[test]
-            fn every_publish_is_confirmed_once_with_the_right_outcome(
-                publishes in vec(0usize..4, 1..40),
-                order in vec((any::<usize>(), 0u8..8), 0..200),
-            ) {
-                let mut confirms = Confirms::default();
-    let mut open = BTreeSet::new();
-    let mut received = BTreeMap::new();
-                let mut waiting: Vec<(GroupId, u64)> = Vec::new();
-                let mut remaining: BTreeMap<u64, usize> = BTreeMap::new();
-                let mut expected: BTreeMap<u64, bool> = BTreeMap::new();
-                let mut publishes = publishes.into_iter().zip(1u64..);
-                let mut steps = order.into_iter();
-                loop {
-                    let (pick, action) = steps.next().unwrap_or((0, 0));
-                    if action < 4 && let Some((queues, tag)) = publishes.next() {
-                        let operations: Vec<_> = (0..queues as u64).map(|queue| (GroupId(2 + queue), tag)).collect();
-                        confirms.published(operations.clone());
-                        waiting.extend(operations);
-                        open.insert(tag);
-                        remaining.insert(tag, queues);
-                        expected.insert(tag, true);
-                    } else if waiting.is_empty() {
-                        break;
-                    } else if action == 7 {
-                        let (group, _) = waiting[pick % waiting.len()];
-                        confirms.queue_gone(group, true);
-                        for (_, tag) in waiting.extract_if(.., |(other, _)| *other == group) {
-                            *remaining.get_mut(&tag).unwrap() -= 1;
-                            expected.insert(tag, false);
-                        }
-                    } else {
-                        let (group, tag) = waiting.swap_remove(pick % waiting.len());
-                        prop_assert!(confirms.applied(group, tag));
+        /// For any order of outcomes, each publish is confirmed exactly once. It is acked if and only if all its queues
+        /// applied it.
+        #[test]
+        fn every_publish_is_confirmed_once_with_the_right_outcome(
+            publishes in vec(0usize..4, 1..40),
+            order in vec((any::<usize>(), 0u8..8), 0..200),
+        ) {
+            let mut confirms = Confirms::default();
+            let mut open = BTreeSet::new();
+            let mut received = BTreeMap::new();
+            let mut waiting: Vec<(GroupId, u64)> = Vec::new();
+            let mut remaining: BTreeMap<u64, usize> = BTreeMap::new();
+            let mut expected: BTreeMap<u64, bool> = BTreeMap::new();
+            let mut publishes = publishes.into_iter().zip(1u64..);
+            let mut steps = order.into_iter();
+            loop {
+                let (pick, action) = steps.next().unwrap_or((0, 0));
+                if action < 4 && let Some((queues, tag)) = publishes.next() {
+                    let operations: Vec<_> = (0..queues as u64).map(|queue| (GroupId(2 + queue), tag)).collect();
+                    confirms.published(operations.clone());
+                    waiting.extend(operations);
+                    open.insert(tag);
+                    remaining.insert(tag, queues);
+                    expected.insert(tag, true);
+                } else if waiting.is_empty() {
+                    break;
+                } else if action == 7 {
+                    let (group, _) = waiting[pick % waiting.len()];
+                    confirms.queue_gone(group, true);
+                    for (_, tag) in waiting.extract_if(.., |(other, _)| *other == group) {
                         *remaining.get_mut(&tag).unwrap() -= 1;
+                        expected.insert(tag, false);
                     }
-                    if action % 2 == 0 {
-                        for confirm in confirms.take_ready() {
-                            receive(&mut open, &mut received, confirm);
-                        }
-                        let done: Vec<_> = remaining.iter().filter(|(_, left)| **left == 0).map(|(tag, _)| *tag).collect();
-                        prop_assert_eq!(received.keys().copied().collect::<Vec<_>>(), done);
+                } else {
+                    let (group, tag) = waiting.swap_remove(pick % waiting.len());
+                    prop_assert!(confirms.applied(group, tag));
+                    *remaining.get_mut(&tag).unwrap() -= 1;
+                }
+                if action % 2 == 0 {
+                    for confirm in confirms.take_ready() {
+                        receive(&mut open, &mut received, confirm);
                     }
+                    let done: Vec<_> = remaining.iter().filter(|(_, left)| **left == 0).map(|(tag, _)| *tag).collect();
+                    prop_assert_eq!(received.keys().copied().collect::<Vec<_>>(), done);
                 }
-                for confirm in confirms.take_ready() {
-                    receive(&mut open, &mut received, confirm);
-                }
-                prop_assert!(open.is_empty());
-                prop_assert_eq!(received, expected);
             }
+            for confirm in confirms.take_ready() {
+                receive(&mut open, &mut received, confirm);
+            }
+            prop_assert!(open.is_empty());
+            prop_assert_eq!(received, expected);
         }
+    }
 }

@@ -107,28 +107,28 @@ mod tests {
     }
 
     proptest! {
-            #[test]
-            fn the_trie_agrees_with_a_linear_scan_as_bindings_are_removed(
-                bindings in vec((tables(), select(vec!["all", "any", "all-with-x", "any-with-x"]), "[p-z]"), 0..16),
-                headers in tables(),
-            ) {
-    let mut index = Headers::default();
-    let mut left = Vec::new();
-                for (mut arguments, how, queue) in bindings {
-                    arguments.insert(MATCH.to_owned(), Value::text(how));
-                    let to = Destination::Queue(queue);
-                    index.add(&arguments, &to);
-                    left.push((arguments, to));
-                }
-                while !left.is_empty() {
-                    let expected = left.iter().filter(|(arguments, _)| naive(arguments, &headers)).map(|(_, to)| to);
-                    prop_assert_eq!(index.matching(&headers), expected.collect::<BTreeSet<_>>());
-                    let (arguments, to) = left.swap_remove(0);
-                    index.remove(&arguments, &to);
-                }
-                prop_assert_eq!(index.0.node_count(), 1);
+        #[test]
+        fn the_trie_agrees_with_a_linear_scan_as_bindings_are_removed(
+            bindings in vec((tables(), select(vec!["all", "any", "all-with-x", "any-with-x"]), "[p-z]"), 0..16),
+            headers in tables(),
+        ) {
+            let mut index = Headers::default();
+            let mut left = Vec::new();
+            for (mut arguments, how, queue) in bindings {
+                arguments.insert(MATCH.to_owned(), Value::text(how));
+                let to = Destination::Queue(queue);
+                index.add(&arguments, &to);
+                left.push((arguments, to));
             }
+            while !left.is_empty() {
+                let expected = left.iter().filter(|(arguments, _)| naive(arguments, &headers)).map(|(_, to)| to);
+                prop_assert_eq!(index.matching(&headers), expected.collect::<BTreeSet<_>>());
+                let (arguments, to) = left.swap_remove(0);
+                index.remove(&arguments, &to);
+            }
+            prop_assert_eq!(index.0.node_count(), 1);
         }
+    }
 
     fn table(fields: &[(&str, Value)]) -> Arguments {
         fields.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect()

@@ -142,8 +142,8 @@ proptest! {
     #[test]
     #[ignore = "second tier: slow"]
     fn the_queue_does_what_the_naive_model_does(sent in proptest::collection::vec(sent(), 0..60)) {
-let mut model = Naive::default();
-let mut state = QueueState::default();
+        let mut model = Naive::default();
+        let mut state = QueueState::default();
         for command in commands(&sent) {
             prop_assert_eq!(state.apply(&command), model.apply(&command));
             check_against(&model, &state)?;
@@ -222,8 +222,8 @@ let mut state = QueueState::default();
         sent in proptest::collection::vec(sent(), 0..60),
         missed in 0..20_u64,
     ) {
-let mut model = Naive::default();
-let mut state = QueueState::default();
+        let mut model = Naive::default();
+        let mut state = QueueState::default();
         for command in commands(&sent) {
             model.apply(&command);
             state.apply(&command);

@@ -168,57 +168,57 @@ mod tests {
     const UNRELIABLE: GroupId = GroupId(3);
 
     proptest! {
-            /// Each round adds dead letters, and one target accepts them, refuses them or does not respond. If `short` is
-            /// set, only part of each round is sent and that target may be paused.
-            #[test]
-            #[ignore = "second tier: slow"]
-            fn each_target_gets_each_letter_once_and_in_order_and_none_waits_for_another(
-                rounds in vec((0..BATCH as u64, any::<Option<bool>>(), 1..2 * BATCH, any::<bool>()), 0..30),
-                short: bool,
-            ) {
-    let mut progress = Progress::default();
-    let mut dead = BTreeSet::new();
-    let mut sent = Vec::new();
-                let mut got = BTreeMap::from([(HEALTHY, Vec::new()), (UNRELIABLE, Vec::new())]);
-    let mut last = 0;
-    let mut sequence = 0;
-    let final_round = (0, Some(true), usize::MAX, false);
-                for (round, (more, accepts, room, pause)) in (0..).zip(rounds.into_iter().chain([final_round; 100])) {
-                    let now = FULL_PAUSE / 2 * round;
-                    dead.extend((last..last + more).map(MessageNumber));
-                    last += more;
-                    progress.track_new(dead.iter().copied());
-                    let mut numbers = Vec::from_iter(progress.next_round(now));
-                    if short {
-                        numbers.drain(room.min(numbers.len())..).for_each(|number| progress.defer(number));
+        /// Each round adds dead letters, and one target accepts them, refuses them or does not respond. If `short` is
+        /// set, only part of each round is sent and that target may be paused.
+        #[test]
+        #[ignore = "second tier: slow"]
+        fn each_target_gets_each_letter_once_and_in_order_and_none_waits_for_another(
+            rounds in vec((0..BATCH as u64, any::<Option<bool>>(), 1..2 * BATCH, any::<bool>()), 0..30),
+            short: bool,
+        ) {
+            let mut progress = Progress::default();
+            let mut dead = BTreeSet::new();
+            let mut sent = Vec::new();
+            let mut got = BTreeMap::from([(HEALTHY, Vec::new()), (UNRELIABLE, Vec::new())]);
+            let mut last = 0;
+            let mut sequence = 0;
+            let final_round = (0, Some(true), usize::MAX, false);
+            for (round, (more, accepts, room, pause)) in (0..).zip(rounds.into_iter().chain([final_round; 100])) {
+                let now = FULL_PAUSE / 2 * round;
+                dead.extend((last..last + more).map(MessageNumber));
+                last += more;
+                progress.track_new(dead.iter().copied());
+                let mut numbers = Vec::from_iter(progress.next_round(now));
+                if short {
+                    numbers.drain(room.min(numbers.len())..).for_each(|number| progress.defer(number));
+                }
+                for number in numbers {
+                    if short && pause {
+                        progress.pause(UNRELIABLE, now);
                     }
-                    for number in numbers {
-                        if short && pause {
-                            progress.pause(UNRELIABLE, now);
-                        }
-                        for target in [HEALTHY, UNRELIABLE] {
-                            sequence += 1;
-                            progress.route(number, target, || {
-                                sent.push((target, sequence, number));
-                                Some(sequence)
-                            });
-                        }
-                    }
-                    for (target, sequence, number) in sent.extract_if(.., |it| it.0 == HEALTHY || accepts.is_some()) {
-                        if target == HEALTHY || accepts == Some(true) {
-                            got.entry(target).or_default().push(number.0);
-                            progress.arrived(target, sequence);
-                        } else {
-                            progress.refused(target, sequence, now);
-                        }
-                    }
-                    prop_assert!(short || got[&HEALTHY].iter().copied().eq(0..last));
-                    for number in progress.take_done() {
-                        prop_assert!(dead.remove(&number) && got[&UNRELIABLE].contains(&number.0));
+                    for target in [HEALTHY, UNRELIABLE] {
+                        sequence += 1;
+                        progress.route(number, target, || {
+                            sent.push((target, sequence, number));
+                            Some(sequence)
+                        });
                     }
                 }
-                prop_assert!(got.values().all(|numbers| numbers.iter().copied().eq(0..last)), "{got:?}");
-                prop_assert!(dead.is_empty() && progress.letters.is_empty() && progress.target_states.is_empty());
+                for (target, sequence, number) in sent.extract_if(.., |it| it.0 == HEALTHY || accepts.is_some()) {
+                    if target == HEALTHY || accepts == Some(true) {
+                        got.entry(target).or_default().push(number.0);
+                        progress.arrived(target, sequence);
+                    } else {
+                        progress.refused(target, sequence, now);
+                    }
+                }
+                prop_assert!(short || got[&HEALTHY].iter().copied().eq(0..last));
+                for number in progress.take_done() {
+                    prop_assert!(dead.remove(&number) && got[&UNRELIABLE].contains(&number.0));
+                }
             }
+            prop_assert!(got.values().all(|numbers| numbers.iter().copied().eq(0..last)), "{got:?}");
+            prop_assert!(dead.is_empty() && progress.letters.is_empty() && progress.target_states.is_empty());
         }
+    }
 }

@@ -279,8 +279,8 @@ proptest! {
     ) {
         let mut queue = TestQueue::new(rules.clone());
         let mut other = QueueState::following(rules.clone());
-let mut now = 1000;
-let mut settled = BTreeSet::new();
+        let mut now = 1000;
+        let mut settled = BTreeSet::new();
         let mut expiries: BTreeMap<u64, u64> = BTreeMap::new();
         for (step, (passed, mut operation, snapshot)) in steps.into_iter().enumerate() {
             if let Some((_, policy)) = policies.iter().find(|(at, _)| *at == step) {
