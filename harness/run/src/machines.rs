@@ -62,7 +62,6 @@ pub fn add_clients<V: ClientHost>(
     workload: &Rc<WorkloadState>,
     view: &Rc<RefCell<ClusterView>>,
 ) -> (BTreeMap<String, Vec<MachineId>>, PublisherControls) {
-    let mut controls = PublisherControls::new();
     let machines = BTreeMap::new();
     let queues = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
     let mut builder = ClientBuilder {
@@ -75,134 +74,14 @@ pub fn add_clients<V: ClientHost>(
         queues,
         machines,
     };
-    for group in &scenario.publishers {
-        for member in 0..group.count {
-            let conduct = Rc::<PublisherFaults>::default();
-            let mut role = builder.role(group.queue, group.node, member, group.confirms || group.transactions, 0);
-            role.setup.transactions = group.transactions;
-            role.setup.declare = group.declare;
-            role.relies = !group.declare || group.exchange.is_some() || builder.has_dead_letter_target(group.queue);
-            role.until = group.until;
-            if group.channels > 1 || group.transactions {
-                role.kind = ClientKind::Native;
-            }
-            let exchange = group.exchange.map_or_else(String::new, |index| scenario.exchanges[index].name.clone());
-            let mut plan = PublisherPlan {
-                route: Route {
-                    exchange,
-                    key: scenario.routing_key(&group.routing, group.queue),
-                    mandatory: group.mandatory,
-                },
-                headers: headers(group),
-                expiration: group.expires.map(|time| millis(time).to_string()),
-                start: group.start,
-                ramp: group.ramp,
-                exchange: group.exchange.map(exchange_id),
-                role,
-                interval: interval(group.rate),
-                messages: group.messages,
-                body: group.body,
-                properties: group.properties,
-                priority: published_priority(scenario, group.priority),
-                channels: group.channels,
-                in_flight: if group.transactions { 1 } else { group.in_flight as usize },
-                retry: group.retry,
-                timeout: scenario.run.publish_timeout,
-                sequence_last: Rc::default(),
-                conduct: Rc::clone(&conduct),
-            };
-            if group.bcc {
-                // Clear the routing key only if there are no bindings, because a binding could match the empty key.
-                let has_bindings =
-                    group.exchange.is_some() || scenario.queues[group.queue].rules.letter_exchange.is_some();
-                plan.route_via_bcc(!has_bindings);
-            }
-            let machine =
-                builder.add(&group.name, move |platform, workload| publisher::run(platform, plan.clone(), workload));
-            controls.insert(machine, conduct);
-        }
-    }
-    for group in &scenario.consumers {
-        for member in 0..group.count {
-            let mut role = builder.role(group.queue, group.node, member, false, group.prefetch);
-            role.setup.declare = group.declare;
-            role.relies = !group.declare || group.habits.forward.is_some() || !group.also.is_empty();
-            role.setup.shares_prefetch = !group.also.is_empty();
-            role.until = group.until;
-            role.setup.confirms = group.habits.forward.is_some();
-            role.setup.transactions = group.habits.transactions;
-            let needs_native_client =
-                group.habits != ConsumerBehavior::default() || group.channels > 1 || !group.also.is_empty();
-            if needs_native_client {
-                role.kind = ClientKind::Native;
-            }
-            let forward = group.habits.forward.map(|to| (queue_id(to), Route::to(&scenario.queues[to].name)));
-            let plan = ConsumerPlan {
-                role,
-                habits: group.habits,
-                vanish_until: (scenario.run.duration + scenario.run.liveness).saturating_sub(DEAD_CLIENT_TIMEOUT),
-                channels: group.channels,
-                also: group.also.iter().map(|&of| (queue_id(of), scenario.queues[of].name.clone())).collect(),
-                forward,
-                timeout: scenario.run.publish_timeout,
-                sequence_last: Rc::default(),
-                no_ack: group.ack == AckMode::Auto,
-                work: group.work,
-                requeue: group.requeue,
-                reject: group.reject,
-                poison: group.poison,
-            };
-            builder.add(&group.name, move |platform, workload| {
-                let machine = platform.clone();
-                consumer::run(platform, plan.clone(), workload, move || V::unplug(&machine))
-            });
-        }
-    }
-    for group in &scenario.getters {
-        for member in 0..group.count {
-            let mut role = builder.role(group.queue, group.node, member, false, 0);
-            role.setup.declare = group.declare;
-            role.relies = !group.declare;
-            role.until = group.until;
-            let plan = GetterPlan {
-                role,
-                no_ack: group.ack == AckMode::Auto,
-                interval: interval(group.rate),
-                timeout: GET_TIMEOUT,
-            };
-            builder.add(&group.name, move |platform, workload| getter::run(platform, plan.clone(), workload));
-        }
-    }
-    for group in &scenario.lockers {
-        for member in 0..group.count {
-            let plan = LockerPlan {
-                role: builder.role(group.queue, group.node, member, false, 1),
-                take: group.take,
-                hold: group.hold,
-                retry: group.retry,
-                timeout: GET_TIMEOUT,
-            };
-            builder.add(&group.name, move |platform, workload| lock::run(platform, plan.clone(), workload));
-        }
-    }
+    // Client ids follow this order, which `client_roles` must match.
+    let controls = builder.add_publishers();
+    builder.add_consumers();
+    builder.add_getters();
+    builder.add_lockers();
     builder.add_subscribers();
-    for queue in scenario.locks() {
-        let role = builder.role(queue, Placement::Spread, 0, true, 0);
-        builder.add("seeder", move |platform, workload| lock::seed(platform, role.clone(), workload));
-    }
-    let plan = DrainPlan {
-        roles: (0..scenario.queues.len())
-            .map(|queue| builder.role(queue, Placement::Spread, 0, false, DRAIN_PREFETCH))
-            .collect(),
-        nodes: {
-            let view = view.clone();
-            let scenario = scenario.clone();
-            Rc::new(move || members(&view, &scenario).len())
-        },
-        limit: scenario.run.drain,
-        twice: scenario.queues.iter().any(|queue| queue.rules.dead_letters.is_some()),
-    };
-    builder.add("drain", move |platform, workload| drain::run(platform, plan.clone(), workload));
+    builder.add_seeders();
+    builder.add_drain();
     if scenario.needs_setup() {
         builder.add_admins();
     }
@@ -266,6 +145,135 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
         self.scenario.queues[queue].rules.letter_queues().next().is_some()
     }
 
+    /// Returns the controls for publisher misbehaviour.
+    fn add_publishers(&mut self) -> PublisherControls {
+        let scenario = self.scenario;
+        let mut controls = PublisherControls::new();
+        for group in &scenario.publishers {
+            for member in 0..group.count {
+                let conduct = Rc::<PublisherFaults>::default();
+                let mut role = self.role(group.queue, group.node, member, group.confirms || group.transactions, 0);
+                role.setup.transactions = group.transactions;
+                role.setup.declare = group.declare;
+                role.relies = !group.declare || group.exchange.is_some() || self.has_dead_letter_target(group.queue);
+                role.until = group.until;
+                if group.channels > 1 || group.transactions {
+                    role.kind = ClientKind::Native;
+                }
+                let exchange = group.exchange.map_or_else(String::new, |index| scenario.exchanges[index].name.clone());
+                let mut plan = PublisherPlan {
+                    route: Route {
+                        exchange,
+                        key: scenario.routing_key(&group.routing, group.queue),
+                        mandatory: group.mandatory,
+                    },
+                    headers: headers(group),
+                    expiration: group.expires.map(|time| millis(time).to_string()),
+                    start: group.start,
+                    ramp: group.ramp,
+                    exchange: group.exchange.map(exchange_id),
+                    role,
+                    interval: interval(group.rate),
+                    messages: group.messages,
+                    body: group.body,
+                    properties: group.properties,
+                    priority: published_priority(scenario, group.priority),
+                    channels: group.channels,
+                    in_flight: if group.transactions { 1 } else { group.in_flight as usize },
+                    retry: group.retry,
+                    timeout: scenario.run.publish_timeout,
+                    sequence_last: Rc::default(),
+                    conduct: Rc::clone(&conduct),
+                };
+                if group.bcc {
+                    // Clear the routing key only if there are no bindings, because a binding could match the empty key.
+                    let has_bindings =
+                        group.exchange.is_some() || scenario.queues[group.queue].rules.letter_exchange.is_some();
+                    plan.route_via_bcc(!has_bindings);
+                }
+                let machine =
+                    self.add(&group.name, move |platform, workload| publisher::run(platform, plan.clone(), workload));
+                controls.insert(machine, conduct);
+            }
+        }
+        controls
+    }
+
+    fn add_consumers(&mut self) {
+        let scenario = self.scenario;
+        for group in &scenario.consumers {
+            for member in 0..group.count {
+                let mut role = self.role(group.queue, group.node, member, false, group.prefetch);
+                role.setup.declare = group.declare;
+                role.relies = !group.declare || group.habits.forward.is_some() || !group.also.is_empty();
+                role.setup.shares_prefetch = !group.also.is_empty();
+                role.until = group.until;
+                role.setup.confirms = group.habits.forward.is_some();
+                role.setup.transactions = group.habits.transactions;
+                let needs_native_client =
+                    group.habits != ConsumerBehavior::default() || group.channels > 1 || !group.also.is_empty();
+                if needs_native_client {
+                    role.kind = ClientKind::Native;
+                }
+                let forward = group.habits.forward.map(|to| (queue_id(to), Route::to(&scenario.queues[to].name)));
+                let plan = ConsumerPlan {
+                    role,
+                    habits: group.habits,
+                    vanish_until: (scenario.run.duration + scenario.run.liveness).saturating_sub(DEAD_CLIENT_TIMEOUT),
+                    channels: group.channels,
+                    also: group.also.iter().map(|&of| (queue_id(of), scenario.queues[of].name.clone())).collect(),
+                    forward,
+                    timeout: scenario.run.publish_timeout,
+                    sequence_last: Rc::default(),
+                    no_ack: group.ack == AckMode::Auto,
+                    work: group.work,
+                    requeue: group.requeue,
+                    reject: group.reject,
+                    poison: group.poison,
+                };
+                self.add(&group.name, move |platform, workload| {
+                    let machine = platform.clone();
+                    consumer::run(platform, plan.clone(), workload, move || V::unplug(&machine))
+                });
+            }
+        }
+    }
+
+    fn add_getters(&mut self) {
+        let scenario = self.scenario;
+        for group in &scenario.getters {
+            for member in 0..group.count {
+                let mut role = self.role(group.queue, group.node, member, false, 0);
+                role.setup.declare = group.declare;
+                role.relies = !group.declare;
+                role.until = group.until;
+                let plan = GetterPlan {
+                    role,
+                    no_ack: group.ack == AckMode::Auto,
+                    interval: interval(group.rate),
+                    timeout: GET_TIMEOUT,
+                };
+                self.add(&group.name, move |platform, workload| getter::run(platform, plan.clone(), workload));
+            }
+        }
+    }
+
+    fn add_lockers(&mut self) {
+        let scenario = self.scenario;
+        for group in &scenario.lockers {
+            for member in 0..group.count {
+                let plan = LockerPlan {
+                    role: self.role(group.queue, group.node, member, false, 1),
+                    take: group.take,
+                    hold: group.hold,
+                    retry: group.retry,
+                    timeout: GET_TIMEOUT,
+                };
+                self.add(&group.name, move |platform, workload| lock::run(platform, plan.clone(), workload));
+            }
+        }
+    }
+
     fn add_subscribers(&mut self) {
         for group in &self.scenario.subscribers {
             for member in 0..group.count {
@@ -284,6 +292,32 @@ impl<V: ClientHost> ClientBuilder<'_, V> {
                 self.add(&group.name, move |platform, workload| subscriber::run(platform, plan.clone(), workload));
             }
         }
+    }
+
+    /// Adds a client for each lock, which publishes its one message.
+    fn add_seeders(&mut self) {
+        let scenario = self.scenario;
+        for queue in scenario.locks() {
+            let role = self.role(queue, Placement::Spread, 0, true, 0);
+            self.add("seeder", move |platform, workload| lock::seed(platform, role.clone(), workload));
+        }
+    }
+
+    fn add_drain(&mut self) {
+        let scenario = self.scenario;
+        let plan = DrainPlan {
+            roles: (0..scenario.queues.len())
+                .map(|queue| self.role(queue, Placement::Spread, 0, false, DRAIN_PREFETCH))
+                .collect(),
+            nodes: {
+                let view = self.view.clone();
+                let scenario = scenario.clone();
+                Rc::new(move || members(&view, &scenario).len())
+            },
+            limit: scenario.run.drain,
+            twice: scenario.queues.iter().any(|queue| queue.rules.dead_letters.is_some()),
+        };
+        self.add("drain", move |platform, workload| drain::run(platform, plan.clone(), workload));
     }
 
     /// Adds the admin clients, which change queues and bindings, and the setup client, which declares them at the

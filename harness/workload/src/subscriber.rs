@@ -88,6 +88,13 @@ struct Round<'a, P: Platform> {
     sender: NativeLink,
 }
 
+struct Published {
+    /// The tag that the broker's confirm will have.
+    tag: u64,
+    /// The subscriber's own number for the message.
+    number: u64,
+}
+
 impl<P: Platform> Round<'_, P> {
     async fn run(&mut self, rng: &mut Pcg64) -> Result<(), LinkError> {
         let name = match self.kind {
@@ -203,7 +210,7 @@ impl<P: Platform> Round<'_, P> {
             if now >= next {
                 next = now + self.plan.interval;
                 if !stopped && unanswered.len() < IN_FLIGHT_MAX {
-                    let (tag, number) = self.publish(route);
+                    let Published { tag, number } = self.publish(route);
                     unanswered.insert(tag, number);
                     awaited.insert(number);
                 }
@@ -233,13 +240,14 @@ impl<P: Platform> Round<'_, P> {
         }
     }
 
-    /// Publishes the next message. Returns its confirm tag and message number.
-    fn publish(&mut self, route: &Route) -> (u64, u64) {
+    /// Publishes the next message.
+    fn publish(&mut self, route: &Route) -> Published {
         let number = self.plan.number_last.get() + 1;
         self.plan.number_last.set(number);
         self.record(Step::Sent { number });
         let message = MessageId { publisher: self.plan.role.client, sequence: number, attempt: 1 };
-        (self.sender.publish(route, body::persistent(), &body::encode(message, BODY_BYTES)), number)
+        let tag = self.sender.publish(route, body::persistent(), &body::encode(message, BODY_BYTES));
+        Published { tag, number }
     }
 
     fn receive(&mut self, incoming: &Incoming) -> Option<u64> {

@@ -108,7 +108,8 @@ pub struct RunOutput {
     /// Machine names, indexed by the machine ids in `trace` and `packets`.
     pub machines: Vec<String>,
     pub history: History,
-    /// The full history on disk. Present if [`RunOptions::spool`](crate::RunOptions::spool) is set and events were discarded from `history`.
+    /// The full history on disk. Present if [`RunOptions::spool`](crate::RunOptions::spool) is set and events were
+    /// discarded from `history`.
     pub spool: Option<Spool>,
     /// The brokers' log lines. Empty unless [`RunOptions::log`](crate::RunOptions::log) is set.
     pub log: Vec<LogLine>,

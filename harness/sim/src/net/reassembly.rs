@@ -38,6 +38,13 @@ pub(super) struct Reassembly {
     duplicate_acks_due: u32,
 }
 
+/// The stream positions that an outgoing segment reports to the peer.
+pub(super) struct Acknowledgement {
+    /// All bytes before this position have been received.
+    pub acknowledged: u64,
+    pub window_end: u64,
+}
+
 impl Reassembly {
     pub(super) fn new() -> Self {
         Self {
@@ -141,11 +148,11 @@ impl Reassembly {
 
     /// Returns the acknowledged position and window end for an outgoing segment, and clears the pending
     /// acknowledgement.
-    pub(super) fn acknowledge(&mut self, config: &StreamConfig) -> (u64, u64) {
+    pub(super) fn acknowledge(&mut self, config: &StreamConfig) -> Acknowledgement {
         self.advertised = self.advertised.max(self.window_end(config));
         self.acknowledged = self.next;
         self.due = AckDue::No;
-        (self.next, self.advertised)
+        Acknowledgement { acknowledged: self.next, window_end: self.advertised }
     }
 
     /// Makes the next flush send an acknowledgement.

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use super::{
     super::{
         StreamConfig,
+        reassembly::Acknowledgement,
         segment::{Segment, SegmentKind},
     },
     Closing, Connection, InFlight, Phase,
@@ -121,7 +122,7 @@ impl Connection {
 
     /// Builds a segment without payload. Every segment carries the latest acknowledgement.
     fn segment(&mut self, kind: SegmentKind, config: &StreamConfig) -> Segment {
-        let (acknowledged, window_end) = self.received.acknowledge(config);
+        let Acknowledgement { acknowledged, window_end } = self.received.acknowledge(config);
         Segment {
             from: self.machine,
             to: self.peer,
