@@ -184,43 +184,43 @@ impl<P: Platform> Consumer<P> {
             }
             self.cancel_or_resubscribe(link, now);
             tokio::select! {
-                            biased;
-                            event = link.next() => match event {
-                                LinkEvent::Delivered(incoming) => {
-            let queue = self.queue_of(incoming.consumer);
-            let delivery = delivery(&incoming);
-                                    workload.recorder.record(EventKind::Deliver { channel, queue, delivery });
-                                    dead_letters::record_origin(&workload, channel, &incoming);
-                                    match &plan.forward {
-                                        Some((queue, route)) => self.forward(link, *queue, route, &incoming, now),
-                                        None if !plan.no_ack => self.schedule_settle(&incoming, delivery.message, now),
-                                        None => {}
-                                    }
-                                }
-                                LinkEvent::Outcome { tag, outcome } => self.on_forward_outcome(link, tag, outcome),
-                                LinkEvent::Returned(body) => self.published.mark_returned(body::decode(&body)),
-                                LinkEvent::Consuming(consumer) => {
-                                    workload.recorder.record(EventKind::Subscribed { channel, queue: self.queue_of(consumer) });
-                                }
-                                LinkEvent::Cancelled(consumer) => {
-                                    workload.recorder.record(EventKind::Unsubscribed { channel, queue: self.queue_of(consumer) });
-                                    if consumer == 0 {
-                                        if self.state == State::Cancelling {
-                                            self.requeue_unsettled(link);
-                                        }
-                                        self.state = State::Cancelled(platform.now() + RESUBSCRIBE_DELAY);
-                                    }
-                                }
-                                LinkEvent::Committed => {
-                                    if let Some(tag) = self.committing.pop_front() {
-                                        workload.recorder.record(EventKind::SettleCommitted { channel, tag });
-                                    }
-                                }
-                                LinkEvent::Closed(reason) => return reason,
-                                _ => {}
-                            },
-                            () = platform.sleep(self.time_until_next_action(now)) => {}
+                biased;
+                event = link.next() => match event {
+                    LinkEvent::Delivered(incoming) => {
+                        let queue = self.queue_of(incoming.consumer);
+                        let delivery = delivery(&incoming);
+                        workload.recorder.record(EventKind::Deliver { channel, queue, delivery });
+                        dead_letters::record_origin(&workload, channel, &incoming);
+                        match &plan.forward {
+                            Some((queue, route)) => self.forward(link, *queue, route, &incoming, now),
+                            None if !plan.no_ack => self.schedule_settle(&incoming, delivery.message, now),
+                            None => {}
                         }
+                    }
+                    LinkEvent::Outcome { tag, outcome } => self.on_forward_outcome(link, tag, outcome),
+                    LinkEvent::Returned(body) => self.published.mark_returned(body::decode(&body)),
+                    LinkEvent::Consuming(consumer) => {
+                        workload.recorder.record(EventKind::Subscribed { channel, queue: self.queue_of(consumer) });
+                    }
+                    LinkEvent::Cancelled(consumer) => {
+                        workload.recorder.record(EventKind::Unsubscribed { channel, queue: self.queue_of(consumer) });
+                        if consumer == 0 {
+                            if self.state == State::Cancelling {
+                                self.requeue_unsettled(link);
+                            }
+                            self.state = State::Cancelled(platform.now() + RESUBSCRIBE_DELAY);
+                        }
+                    }
+                    LinkEvent::Committed => {
+                        if let Some(tag) = self.committing.pop_front() {
+                            workload.recorder.record(EventKind::SettleCommitted { channel, tag });
+                        }
+                    }
+                    LinkEvent::Closed(reason) => return reason,
+                    _ => {}
+                },
+                () = platform.sleep(self.time_until_next_action(now)) => {}
+            }
         }
     }
 
