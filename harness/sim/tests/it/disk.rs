@@ -260,10 +260,10 @@ proptest! {
         coins in prop::collection::vec(any::<bool>(), 1..40),
     ) {
         let mut contents = Contents::default();
-let mut seen = Vec::new();
-let mut durable = Vec::new();
-let mut syncs = Vec::new();
-let mut durable_since = 0;
+        let mut seen = Vec::new();
+        let mut durable = Vec::new();
+        let mut syncs = Vec::new();
+        let mut durable_since = 0;
         for (now, step) in steps.into_iter().enumerate() {
             match step {
                 Step::Write { offset, byte, len } => {
@@ -306,8 +306,8 @@ durable = covered;
         for start in (0..after.len()).step_by(SECTOR_BYTES) {
             let len = SECTOR_BYTES.min(after.len() - start);
             let sector = &after[start..start + len];
-let old = padded(&durable, start);
-let new = padded(&seen, start);
+            let old = padded(&durable, start);
+            let new = padded(&seen, start);
             prop_assert!(*sector == old[..len] || *sector == new[..len], "sector at {}", start);
         }
         // The surviving data is durable: a second power loss changes nothing.
