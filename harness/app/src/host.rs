@@ -31,7 +31,6 @@ pub trait Host: Backend {
     fn clock(&self) -> Box<dyn Fn() -> u64>;
 
     /// Returns whether waiting takes no real time, so that Ferret can wait for long jobs and delays.
-    #[doc(hidden)]
     fn has_virtual_time(&self) -> bool {
         false
     }
@@ -63,7 +62,6 @@ pub trait Host: Backend {
     async fn definitions(&mut self) -> Option<Value>;
 
     /// Reports the policies to `watch` until the run ends, if a client outside the proxy can change them.
-    #[doc(hidden)]
     fn watch_policies(&mut self, _watch: PolicyWatch) {}
 
     /// Returns a copy of the cluster's history and of the fault records.

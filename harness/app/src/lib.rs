@@ -36,13 +36,13 @@ mod topology;
 mod tracker;
 
 pub use self::{
-    compat::{check_programs, definitions},
+    compat::{Host, Judged, check_programs, definitions, mask_scenario, programs_hash},
     findings::{Ending, REPEATS, UNCONFIRMED, were},
-    host::{Child, Host, Launch, Network, OutputSink, Signal, Stream, Variables, amqp_variables},
-    passwords::{mask_command, mask_passwords, mask_scenario, mask_urls_in},
+    host::{Child, Launch, Network, OutputSink, Signal, Stream, Variables, amqp_variables},
+    passwords::{mask_command, mask_passwords, mask_urls_in},
     recording::Process,
-    run::{AppRun, Attached, Judged, Observations},
-    services::programs::{find_program, programs_hash},
+    run::{AppRun, Attached, Observations},
+    services::programs::find_program,
 };
 #[doc(hidden)]
 pub use self::{

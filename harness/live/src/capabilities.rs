@@ -2,7 +2,7 @@
 
 use ferret_engine::Support;
 use ferret_model::{
-    Metric, Scenario, Step, Threshold,
+    ClientKind, Metric, Scenario, Step, Threshold,
     faults::Capability::{
         BuiltinClients, GracefulStop, Kill, LogEvents, Machine, Packets, Pause, PeerLinks, QueueRoles, Wipe,
     },
@@ -43,6 +43,25 @@ fn existing_cluster(Commands { kill, start, pause, resume }: &Commands) -> Suppo
         .without(&[PeerLinks], "the traffic between the nodes does not pass through Ferret")
         .without(&[GracefulStop, Wipe, Machine], "it needs nodes that Ferret has started")
         .without(&[QueueRoles], "Ferret does not know the queue leaders of an existing cluster")
+}
+
+/// Returns `scenario` adapted to a live run. It uses the native client, and omits [`unsupported_steps`],
+/// [`unsupported_thresholds`] and the swarm.
+pub fn supported_scenario(scenario: &Scenario, broker: &Broker, has_app: bool) -> Scenario {
+    let mut scenario = scenario.clone();
+    let skipped: Vec<u32> = unsupported_steps(&scenario, broker, has_app).into_iter().map(|step| step.number).collect();
+    scenario.steps.retain(|step| !skipped.contains(&step.number));
+    scenario.expect.thresholds.retain(|threshold| !needs_node_metrics(threshold));
+    let had_swarm = scenario.swarm.take().is_some();
+    scenario.run.client = ClientKind::Native;
+    if matches!(broker, Broker::Existing(..)) {
+        // Do not change the policies of an existing cluster. Queue arguments carry the same settings.
+        scenario.queues.iter_mut().for_each(|queue| queue.rules.by_policy = false);
+    }
+    if had_swarm || !skipped.is_empty() {
+        scenario.expect.effective_faults = scenario.expect.effective_faults.min(scenario.steps.len() as u64);
+    }
+    scenario
 }
 
 /// Returns the steps that cannot run on `broker`. `has_app` is true if an application replaces the built-in clients.

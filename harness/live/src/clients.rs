@@ -114,7 +114,11 @@ impl ClientHost for Clients {
             let address = known.entry(node).or_insert_with(|| {
                 // If no port can be opened, the address is empty and the client sees a connection failure.
                 proxy
-                    .open_link_for(client_node_id(client), LinkDirection::new(CLIENTS, node), endpoint.address.clone())
+                    .open_party_link(
+                        client_node_id(client),
+                        LinkDirection::new(CLIENTS, node),
+                        endpoint.address.clone(),
+                    )
                     .unwrap_or_default()
             });
             endpoint.url(address)

@@ -223,7 +223,7 @@ impl FaultInjector {
         let ops = fault_ops::plan(&action, lasts, &nodes);
         let due = ops.into_iter().map(|(after, op)| (Nanos(began.0 + nanos(after)), op)).collect();
         let links = fault_ops::affected_links(&action, &nodes);
-        let delays_before = cluster.wires.delay_count(&links);
+        let delays_before = cluster.wires.delays_on(&links);
         let hits_before = self.hits(&action, cluster);
         self.active.push(ActiveFault {
             fault,
@@ -253,15 +253,15 @@ impl FaultInjector {
         let mut effects = None;
         match &op {
             FaultOp::ImpairLinks(links, impairment) => {
-                cluster.wires.impair(links, self.active[active].fault, impairment);
+                cluster.wires.impair_links(links, self.active[active].fault, impairment);
                 undo = Some(FaultOp::ClearImpairment(links.clone()));
             }
-            FaultOp::ClearImpairment(links) => cluster.wires.clear_impairment(links, self.active[active].fault),
+            FaultOp::ClearImpairment(links) => cluster.wires.restore_links(links, self.active[active].fault),
             FaultOp::Cut(links) => {
-                cluster.wires.cut(links);
+                cluster.wires.cut_links(links);
                 undo = Some(FaultOp::Reconnect(links.clone()));
             }
-            FaultOp::Reconnect(links) => cluster.wires.heal(links),
+            FaultOp::Reconnect(links) => cluster.wires.heal_links(links),
             FaultOp::Kill(node) => {
                 undo = Some(FaultOp::Start(*node));
                 let killed = self.take_down(*node, NodeDown::Killed, cluster)?;
@@ -270,9 +270,9 @@ impl FaultInjector {
             FaultOp::LosePower(node) => {
                 undo = Some(FaultOp::Start(*node));
                 let links = fault_ops::boundary_links(&[*node], &cluster.nodes());
-                cluster.wires.cut(&links);
+                cluster.wires.cut_links(&links);
                 if let Some(before) = self.powered_off.insert(*node, links) {
-                    cluster.wires.heal(&before);
+                    cluster.wires.heal_links(&before);
                 }
                 let killed = self.take_down(*node, NodeDown::PowerLost, cluster)?;
                 if let Some(machine) = cluster.machine(*node) {
@@ -404,7 +404,7 @@ impl FaultInjector {
             let (verb, noun) = action.descriptor().hit_label;
             effects.push(format!("{verb} {hits} {noun}{}", if hits == 1 { "" } else { "s" }));
         }
-        let held = cluster.wires.delay_count(&links) - delays_before;
+        let held = cluster.wires.delays_on(&links) - delays_before;
         if held > 0 {
             effects.push(format!("delayed traffic {held} time{}", if held == 1 { "" } else { "s" }));
         }

@@ -1,7 +1,10 @@
 //! Items for Ferret's own crates. This module is not a stable interface.
 
 pub use crate::{
-    capabilities::{describe_unsupported, explain_unsupported, refusal, unsupported_steps, unsupported_thresholds},
+    capabilities::{
+        describe_unsupported, explain_unsupported, refusal, supported_scenario, unsupported_steps,
+        unsupported_thresholds,
+    },
     existing::EndpointError,
     http_api::{ApiError, ApiUrlError},
     load::{
@@ -15,6 +18,5 @@ pub use crate::{
     },
     requirements::{ProbeError, erlang_release, output_of, preload_library},
     runner::{LiveOutcome, LiveRun},
-    supported_scenario,
     warren::{NodeError, run_node},
 };

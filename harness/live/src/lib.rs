@@ -53,15 +53,20 @@ use std::{
 };
 
 pub use app::{App, VARIABLES};
-pub use capabilities::{describe_unsupported, explain_unsupported, refusal, unsupported_steps, unsupported_thresholds};
 pub use cluster::Cluster;
-pub use compat::{LiveOutput, check_api, probe, run_node, run_scenario, run_with_ledger};
+pub use compat::{
+    LiveOutput, check_api, probe, run_node, run_scenario, run_with_ledger,
+    support::{
+        describe_unsupported, explain_unsupported, refusal, supported_scenario, unsupported, unsupported_steps,
+        unsupported_thresholds,
+    },
+};
 pub use existing::{Commands, NodeEndpoint};
 pub use ferret_app::{REPEATS, UNCONFIRMED, mask_passwords, mask_urls_in, were};
 use ferret_events::ClusterView;
-use ferret_model::{ClientKind, Scenario};
+use ferret_model::Scenario;
 pub use http_api::HttpApi;
-pub use rabbitmq::{installed as rabbitmq_installed, unsupported};
+pub use rabbitmq::installed as rabbitmq_installed;
 pub use real::{now, sleep};
 pub use runner::Runner;
 pub use warren::NodePlan;
@@ -173,23 +178,4 @@ impl LiveError {
         let what = what.into();
         move |source| Self::Io { what, source }
     }
-}
-
-/// Returns `scenario` adapted to a live run. It uses the native client, and omits [`unsupported_steps`],
-/// [`unsupported_thresholds`] and the swarm.
-pub fn supported_scenario(scenario: &Scenario, broker: &Broker, has_app: bool) -> Scenario {
-    let mut scenario = scenario.clone();
-    let skipped: Vec<u32> = unsupported_steps(&scenario, broker, has_app).into_iter().map(|step| step.number).collect();
-    scenario.steps.retain(|step| !skipped.contains(&step.number));
-    scenario.expect.thresholds.retain(|threshold| !capabilities::needs_node_metrics(threshold));
-    let had_swarm = scenario.swarm.take().is_some();
-    scenario.run.client = ClientKind::Native;
-    if matches!(broker, Broker::Existing(..)) {
-        // Do not change the policies of an existing cluster. Queue arguments carry the same settings.
-        scenario.queues.iter_mut().for_each(|queue| queue.rules.by_policy = false);
-    }
-    if had_swarm || !skipped.is_empty() {
-        scenario.expect.effective_faults = scenario.expect.effective_faults.min(scenario.steps.len() as u64);
-    }
-    scenario
 }

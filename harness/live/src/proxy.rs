@@ -89,12 +89,17 @@ impl NetworkProxy {
 
     /// Opens a proxy port through which `from` reaches `to`, which listens on `address`. Returns the proxy's address.
     pub fn open_link(&self, from: NodeId, to: NodeId, address: String) -> io::Result<String> {
-        self.open_link_for(from, LinkDirection::new(from, to), address)
+        self.open_party_link(from, LinkDirection::new(from, to), address)
     }
 
     /// Opens a proxy port to `address` for one of several clients that share a direction. `party` identifies the
     /// client, so that its connections can be reset separately.
-    pub fn open_link_for(&self, party: NodeId, direction: LinkDirection, address: String) -> io::Result<String> {
+    pub(crate) fn open_party_link(
+        &self,
+        party: NodeId,
+        direction: LinkDirection,
+        address: String,
+    ) -> io::Result<String> {
         if self.0.direct {
             return Ok(address);
         }
@@ -121,13 +126,13 @@ impl NetworkProxy {
         Ok(port)
     }
 
-    pub fn cut(&self, directions: &[LinkDirection]) {
+    pub(crate) fn cut_links(&self, directions: &[LinkDirection]) {
         for direction in directions {
             *self.0.cuts.borrow_mut().entry(*direction).or_default() += 1;
         }
     }
 
-    pub fn heal(&self, directions: &[LinkDirection]) {
+    pub(crate) fn heal_links(&self, directions: &[LinkDirection]) {
         for direction in directions {
             let mut cuts = self.0.cuts.borrow_mut();
             if let Some(count) = cuts.get_mut(direction) {
@@ -141,13 +146,13 @@ impl NetworkProxy {
     }
 
     /// Applies a link impairment to these directions. `fault` is the number by which it is later cleared.
-    pub fn impair(&self, directions: &[LinkDirection], fault: u32, impairment: &LinkFault) {
+    pub(crate) fn impair_links(&self, directions: &[LinkDirection], fault: u32, impairment: &LinkFault) {
         for direction in directions {
             self.0.impairments.borrow_mut().entry(*direction).or_default().push((fault, impairment.clone()));
         }
     }
 
-    pub fn clear_impairment(&self, directions: &[LinkDirection], fault: u32) {
+    pub(crate) fn restore_links(&self, directions: &[LinkDirection], fault: u32) {
         for direction in directions {
             if let Some(impairment) = self.0.impairments.borrow_mut().get_mut(direction) {
                 impairment.retain(|(of, _)| *of != fault);
@@ -208,7 +213,7 @@ impl NetworkProxy {
     }
 
     /// Returns how often data was blocked or delayed in these directions so far.
-    pub fn delay_count(&self, directions: &[LinkDirection]) -> u64 {
+    pub(crate) fn delays_on(&self, directions: &[LinkDirection]) -> u64 {
         let held = self.0.delay_counts.borrow();
         directions.iter().filter_map(|direction| held.get(direction)).sum()
     }
@@ -381,13 +386,13 @@ mod tests {
         let proxy = NetworkProxy::default();
         let mut rng = Pcg64::seed_from_u64(1);
         let latency = LinkFault::Latency(Spread::exactly(Duration::from_millis(50)));
-        proxy.impair(&[DIRECTION], 7, &latency);
-        proxy.impair(&[DIRECTION], 8, &LinkFault::Latency(Spread::exactly(Duration::from_millis(100))));
+        proxy.impair_links(&[DIRECTION], 7, &latency);
+        proxy.impair_links(&[DIRECTION], 8, &LinkFault::Latency(Spread::exactly(Duration::from_millis(100))));
         assert_eq!(proxy.delay(DIRECTION, 100, &mut rng), Duration::from_millis(150));
         assert_eq!(proxy.delay(DIRECTION.reversed(), 100, &mut rng), Duration::ZERO);
-        proxy.clear_impairment(&[DIRECTION], 7);
+        proxy.restore_links(&[DIRECTION], 7);
         assert_eq!(proxy.delay(DIRECTION, 100, &mut rng), Duration::from_millis(100));
-        assert_eq!(proxy.delay_count(&[DIRECTION]), 2);
+        assert_eq!(proxy.delays_on(&[DIRECTION]), 2);
     }
 
     #[test]
@@ -402,12 +407,12 @@ mod tests {
         let proxy = NetworkProxy::default();
         let start = now();
         let millis = Duration::from_millis;
-        proxy.impair(&[DIRECTION], 7, &LinkFault::Bandwidth { bytes_per_second: 1000, queue_bytes: 0 });
+        proxy.impair_links(&[DIRECTION], 7, &LinkFault::Bandwidth { bytes_per_second: 1000, queue_bytes: 0 });
         assert_eq!(proxy.reserve(DIRECTION, 10, start), Some((10, millis(10))));
         assert_eq!(proxy.reserve(DIRECTION, 5000, start), Some((50, millis(60))));
         // An idle link does not save up bandwidth.
         assert_eq!(proxy.reserve(DIRECTION, 10, start + millis(900)), Some((10, millis(10))));
-        proxy.clear_impairment(&[DIRECTION], 7);
+        proxy.restore_links(&[DIRECTION], 7);
         assert_eq!(proxy.reserve(DIRECTION, 10, start), None);
     }
 }

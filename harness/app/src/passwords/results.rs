@@ -10,7 +10,7 @@ use serde_json::Value;
 use warren_platform::Observation;
 
 use super::Secrets;
-use crate::{Judged, Observations};
+use crate::{Observations, run::Judged};
 
 impl Secrets {
     /// Masks every text of `judged` that the application can influence. The scenario's text must be masked already.

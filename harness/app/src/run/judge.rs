@@ -85,7 +85,7 @@ impl AppRun<'_> {
             .longest_stall
             .map(|it| Stall { length_ns: it.length, queue: recording.queue(it.queue).to_string() });
         let clients = Clients::Application { standstills, longest_stall };
-        let mut output = evaluate(Evaluation { scenario: self.scenario, seed, options, raw, clients });
+        let mut output = evaluate(Evaluation { scenario: &self.scenario, seed, options, raw, clients });
         if self.services.start_failure.is_some() {
             // The other reasons only say that nothing happened.
             output.record.reasons.truncate(1);

@@ -33,10 +33,11 @@ use self::{
     quiet::{Activity, QuietDetector},
 };
 use crate::{
-    Ending, Host, Variables,
+    Ending, Variables,
     client::Login,
     drain::Drain,
     findings::Conclusion,
+    host::Host,
     intervals::Disturbances,
     passwords::Secrets,
     proxy::{
@@ -68,7 +69,7 @@ pub struct AppRun<'a> {
     pub needs_attention: Box<dyn Fn() -> bool + 'a>,
     /// False if the run was interrupted.
     pub is_complete: bool,
-    scenario: &'a Scenario,
+    scenario: Scenario,
     application: Application,
     attached: Option<Attached<'a>>,
     stop: &'a AtomicBool,
@@ -94,9 +95,10 @@ impl<'a> AppRun<'a> {
     ///
     /// # Errors
     /// The host's error, if it cannot open the ports.
-    pub async fn new<H: Host>(
+    #[doc(hidden)]
+    pub async fn prepare<H: Host>(
         host: &mut H,
-        scenario: &'a Scenario,
+        scenario: &Scenario,
         attached: Option<Attached<'a>>,
         stop: &'a AtomicBool,
     ) -> Result<Self, H::Error> {
@@ -155,7 +157,7 @@ impl<'a> AppRun<'a> {
             calm_from: 0,
             waited_until: 0,
             conclusion: None,
-            scenario,
+            scenario: scenario.clone(),
             application,
             attached,
             stop,

@@ -16,8 +16,9 @@ use super::{
     quiet::Activity,
 };
 use crate::{
-    Host, Variables,
+    Variables,
     findings::Conclusion,
+    host::Host,
     recording::TOOLS,
     services::{
         instance::{Instance, State},

@@ -8,8 +8,8 @@ use ferret_record::{ProcessLife, ProcessRecord};
 
 use super::launcher::{Launcher, SharedOutput, describe_exit, spawn};
 use crate::{
-    Host, Signal, Variables,
-    host::Sleep,
+    Signal, Variables,
+    host::{Host, Sleep},
     proxy::{interceptor::Owner, relay::Ending},
     recording::{EndCause, Exit, ExitCause, Recording, SECOND, Time},
 };

@@ -7,7 +7,7 @@ use std::{
 use ferret_model::application::Command;
 
 use super::output::Output;
-use crate::{Child, Host, Launch, Variables, passwords::Secrets, recording::Recorder};
+use crate::{Child, Launch, Variables, host::Host, passwords::Secrets, recording::Recorder};
 
 pub type SharedOutput = Rc<RefCell<Output>>;
 

@@ -19,7 +19,8 @@ use self::{
     launcher::{Launcher, SharedOutput, SpawnError, describe_exit, spawn},
 };
 use crate::{
-    Child, Host, Variables,
+    Child, Variables,
+    host::Host,
     proxy::{
         Proxy,
         interceptor::{Interceptor, Owner},

@@ -10,7 +10,9 @@ use std::{
 };
 
 use ferret_app::{
-    Child, Host, Launch, Network, Stream, Variables, amqp_variables, internal::PolicyWatch, proxy::Proxy,
+    Child, Launch, Network, Stream, Variables, amqp_variables,
+    internal::{Host, PolicyWatch},
+    proxy::Proxy,
 };
 use ferret_engine::{Backend, Faults, LocalBoxFuture, PhaseResult, Scheduler, WorkloadState};
 use ferret_events::{History, nanos, recorder::Recorder};

@@ -19,7 +19,11 @@ use std::{
     time::Duration,
 };
 
-use ferret_app::{AppRun, Attached, Judged, find_program, internal::check_programs, mask_urls_in};
+use ferret_app::{
+    AppRun, Attached, find_program,
+    internal::{Judged, check_programs},
+    mask_urls_in,
+};
 use ferret_engine::{progress::Progress, run_phases};
 use ferret_model::Scenario;
 
@@ -74,7 +78,7 @@ pub async fn run_application(
         data: data.path().to_owned(),
     };
     let attached = app.map(|app| Attached { command: app.command, aliases: app.variables, lasts: app.lasts });
-    let mut run = AppRun::new(&mut host, scenario, attached, stop).await?;
+    let mut run = AppRun::prepare(&mut host, scenario, attached, stop).await?;
     run.needs_attention = Box::new(|| control.has_pending());
     if app.is_some_and(|app| app.command.is_empty()) {
         let lines = VARIABLES.map(|name| format!("{name}={}\n", masked(&run.variables[name]))).concat();

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use ferret_app::{AppRun, Ending, Host, Judged};
+use ferret_app::{
+    AppRun, Ending,
+    internal::{Host, Judged},
+};
 use ferret_engine::{Backend, Faults, Halt, PhaseResult, RawRun, RunOptions, Workload};
 use ferret_model::{Action, Partition, Scenario};
 use ferret_record::InvariantVerdict;

@@ -2,7 +2,7 @@
 
 use ferret_model::{Expect, Scenario, Step};
 
-use crate::{Broker, refusal};
+use crate::{Broker, capabilities::refusal};
 
 /// Why a requested fault was refused.
 #[derive(Debug, thiserror::Error)]

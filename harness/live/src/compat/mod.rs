@@ -1,15 +1,17 @@
 //! The released signatures of items that Ferret's own code calls in another form.
 
 pub(crate) mod load;
+mod network;
 pub mod probe;
 pub(crate) mod renamed;
+pub(crate) mod support;
 
 use std::{path::Path, str::FromStr, sync::atomic::AtomicBool};
 
 use ferret_app::Observations;
-use ferret_events::History;
-use ferret_model::Scenario;
+use ferret_history::History;
 use ferret_record::{MessageLedger, RunRecord};
+use ferret_scenario::Scenario;
 
 use crate::{
     App, Broker, HttpApi, LiveError, NodeEndpoint, NodePlan, Runner,
@@ -63,7 +65,7 @@ impl Runner<'_> {
         app: Option<&App<'_>>,
         stop: &AtomicBool,
     ) -> Result<(LiveOutput, Option<Observations>), LiveError> {
-        self.execute(LiveRun { scenario, seed, folder, app, stop }).map(released_outcome)
+        self.execute(LiveRun { scenario: &scenario.to_model(), seed, folder, app, stop }).map(released_outcome)
     }
 
     /// Like [`Self::run`], but empties `folder` first, and afterwards keeps only the nodes' logs in it.
@@ -77,12 +79,13 @@ impl Runner<'_> {
         app: Option<&App<'_>>,
         stop: &AtomicBool,
     ) -> Result<(LiveOutput, Option<Observations>), LiveError> {
-        self.execute_and_clean_up(LiveRun { scenario, seed, folder, app, stop }).map(released_outcome)
+        self.execute_and_clean_up(LiveRun { scenario: &scenario.to_model(), seed, folder, app, stop })
+            .map(released_outcome)
     }
 }
 
 fn released_outcome(outcome: LiveOutcome) -> (LiveOutput, Option<Observations>) {
-    (LiveOutput { record: outcome.record, history: outcome.history }, outcome.observations)
+    (LiveOutput { record: outcome.record, history: outcome.history.into() }, outcome.observations)
 }
 
 /// Checks that the API of `--api` exports definitions.

@@ -13,7 +13,7 @@ impl FaultInjector {
     /// Starts the node, or returns false if it is already running. `NodeUp` is recorded once the node accepts clients.
     pub(super) fn start(&mut self, node: NodeId, cluster: &mut Cluster) -> Result<bool, LiveError> {
         if let Some(links) = self.powered_off.remove(&node) {
-            cluster.wires.heal(&links);
+            cluster.wires.heal_links(&links);
         }
         if self.stopping.remove(&node).is_some() && cluster.kill(node)? {
             self.record_down(node, NodeDown::Killed, cluster);

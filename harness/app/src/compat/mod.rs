@@ -1,19 +1,41 @@
 //! The released signatures of items that Ferret's own code calls in another form.
 
-use std::{rc::Rc, time::Duration};
+mod host;
 
-use ferret_engine::{Faults, PhaseResult, RawRun, RunOptions};
-use ferret_model::Scenario;
+use std::{rc::Rc, sync::atomic::AtomicBool, time::Duration};
+
+use ferret_engine::{
+    Faults, PhaseResult, RunOptions,
+    compat::{RawRun, RunOutput},
+};
+use ferret_scenario::{Scenario, application::Application};
 use warren_platform::NodeId;
 
-use crate::{AppRun, Ending, Host, Judged, Network, Process, Stream, internal, proxy::Proxy};
+pub use self::host::Host;
+use crate::{AppRun, Attached, Ending, Network, Observations, Process, Stream, internal, proxy::Proxy};
+
+pub struct Judged {
+    pub output: RunOutput,
+    pub observations: Observations,
+}
+
+/// Returns the text of a scenario without the passwords of its variables and URLs.
+pub fn mask_scenario(text: &str, application: &Application) -> String {
+    internal::mask_scenario(text, &application.to_model())
+}
+
+/// Hashes each command's program, the files that its arguments name, and the source files beside them and in the
+/// working directory. Libraries in other folders are not covered.
+pub fn programs_hash(scenario: &Scenario) -> String {
+    internal::programs_hash(&scenario.to_model())
+}
 
 /// Checks that the scenario's commands can start, as far as that is known before the run.
 ///
 /// # Errors
 /// A message for the user.
 pub fn check_programs(scenario: &Scenario) -> Result<(), String> {
-    internal::check_programs(scenario).map_err(|error| error.to_string())
+    internal::check_programs(&scenario.to_model()).map_err(|error| error.to_string())
 }
 
 /// Adapts the file of `[cluster] definitions` for a cluster that Ferret has started.
@@ -42,7 +64,20 @@ impl Proxy {
     }
 }
 
-impl AppRun<'_> {
+impl<'a> AppRun<'a> {
+    /// Prepares a run on a cluster that is ready.
+    ///
+    /// # Errors
+    /// The host's error, if it cannot open the ports.
+    pub async fn new<H: Host>(
+        host: &mut H,
+        scenario: &'a Scenario,
+        attached: Option<Attached<'a>>,
+        stop: &'a AtomicBool,
+    ) -> Result<Self, H::Error> {
+        Self::prepare(host, &scenario.to_model(), attached, stop).await
+    }
+
     /// Lets time pass until `done` holds or `limit` has passed. An interruption does not end the wait.
     ///
     /// # Errors
@@ -59,6 +94,7 @@ impl AppRun<'_> {
     /// Judges the run. `raw` has the cluster's history and the faults. With `interim`, the run goes on, so the
     /// processes and the checks are not judged.
     pub fn judge(&self, raw: RawRun, (seed, options): (u64, &RunOptions), interim: Option<Ending>) -> Judged {
-        self.evaluate(raw, seed, options, interim)
+        let internal::Judged { output, observations } = self.evaluate(raw.into(), seed, options, interim);
+        Judged { output: output.into(), observations }
     }
 }
