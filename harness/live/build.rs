@@ -22,10 +22,10 @@ fn main() {
 /// Fails if the target is unsupported or rustc fails.
 fn preload(library: &Path) -> io::Result<()> {
     let is = |name: &str, value: &str| env::var(name).is_ok_and(|found| found == value);
-    if !(is("CARGO_CFG_TARGET_OS", "linux")
+    let is_supported = is("CARGO_CFG_TARGET_OS", "linux")
         && is("CARGO_CFG_TARGET_ENV", "gnu")
-        && is("CARGO_CFG_TARGET_POINTER_WIDTH", "64"))
-    {
+        && is("CARGO_CFG_TARGET_POINTER_WIDTH", "64");
+    if !is_supported {
         return Err(io::Error::other("they require 64-bit Linux with glibc"));
     }
     let mut compiler = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));

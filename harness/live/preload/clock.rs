@@ -32,11 +32,12 @@ impl Skew {
     /// Reads a consistent snapshot from the shared page. Retries while Ferret is updating the values (a seqlock).
     fn read() -> Self {
         loop {
-            let sequence = page()[Word::ClocksTurn as usize].load(Acquire);
+            let sequence = page()[Word::ClockSequence as usize].load(Acquire);
             let [since, ahead, drift_ppm, wall_ahead, wall_frozen_at] =
-                [Word::Since, Word::Ahead, Word::Gain, Word::WallAhead, Word::WallStands].map(|word| get(word) as i64);
+                [Word::ClockChangedAt, Word::ClockOffset, Word::DriftPpm, Word::WallOffset, Word::WallFrozenAt]
+                    .map(|word| get(word) as i64);
             fence(Acquire);
-            if sequence.is_multiple_of(2) && get(Word::ClocksTurn) == sequence {
+            if sequence.is_multiple_of(2) && get(Word::ClockSequence) == sequence {
                 return Self { since, ahead, drift_ppm, wall_ahead, wall_frozen_at };
             }
             std::hint::spin_loop();
@@ -76,7 +77,7 @@ fn apply_skew(clock: c_int, time: i64) -> i64 {
         false => time + ahead,
     };
     if skewed != time {
-        count(Word::Misread);
+        count(Word::SkewedReads);
     }
     skewed
 }
@@ -86,7 +87,7 @@ fn apply_skew(clock: c_int, time: i64) -> i64 {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut Time) -> c_int {
     let status = true_time(clock, out);
-    if status == 0 && get(Word::Clocks) != 0 {
+    if status == 0 && get(Word::SkewsClocks) != 0 {
         // SAFETY: the caller guarantees that `out` is valid, and the call above initialized it.
         let time = unsafe { &mut *out };
         let skewed = apply_skew(clock, time.seconds * SECOND + time.fraction);
@@ -102,7 +103,8 @@ pub unsafe extern "C" fn gettimeofday(out: *mut Time, zone: *mut c_void) -> c_in
     let real = original!(c"gettimeofday", fn(*mut Time, *mut c_void) -> c_int);
     // SAFETY: the same contract as the intercepted function.
     let status = unsafe { real(out, zone) };
-    if status == 0 && !out.is_null() && get(Word::Clocks) != 0 {
+    let has_result = status == 0 && !out.is_null();
+    if has_result && get(Word::SkewsClocks) != 0 {
         // SAFETY: the caller guarantees that `out` is valid, and the call above initialized it.
         let time = unsafe { &mut *out };
         let skewed = apply_skew(REALTIME, time.seconds * SECOND + time.fraction * 1000);
@@ -127,7 +129,7 @@ pub unsafe extern "C" fn time(out: *mut c_long) -> c_long {
 
 /// Converts a timeout on the drifting clock to real time. Both are in milliseconds.
 fn real_timeout(wait: c_int) -> c_int {
-    if wait <= 0 || get(Word::Clocks) == 0 {
+    if wait <= 0 || get(Word::SkewsClocks) == 0 {
         return wait;
     }
     match MILLION + Skew::read().drift_ppm {
@@ -137,9 +139,9 @@ fn real_timeout(wait: c_int) -> c_int {
 }
 
 fn after_wake(events: c_int) -> c_int {
-    let extra = get(Word::Wake);
+    let extra = get(Word::WakeDelay);
     if events > 0 && extra > 0 {
-        count(Word::Woken);
+        count(Word::DelayedWakeUps);
         pause(Duration::from_nanos(extra));
     }
     events

@@ -49,15 +49,15 @@ fn is_data_file(file: c_int) -> bool {
 }
 
 fn inject_error(operation: u64, code: c_int) -> Result<(), c_int> {
-    if get(Word::Fails) & operation == 0 {
+    if get(Word::FailingOperations) & operation == 0 {
         return Ok(());
     }
-    count(Word::Failed);
+    count(Word::FailedOperations);
     Err(code)
 }
 
 fn before_read(file: c_int) -> Result<(), c_int> {
-    if get(Word::Files) == 0 || !is_data_file(file) {
+    if get(Word::InterceptsFiles) == 0 || !is_data_file(file) {
         return Ok(());
     }
     wait_while(Word::Stall, 2);
@@ -66,7 +66,7 @@ fn before_read(file: c_int) -> Result<(), c_int> {
 
 /// Applies disk faults to a write and journals the write. If `at` is `None`, the file's current offset is used.
 fn before_write(file: c_int, at: Option<i64>, bytes: usize) -> Result<(), c_int> {
-    if get(Word::Files) == 0 {
+    if get(Word::InterceptsFiles) == 0 {
         return Ok(());
     }
     let write = |path: &Path| {
@@ -81,14 +81,14 @@ fn before_write(file: c_int, at: Option<i64>, bytes: usize) -> Result<(), c_int>
 fn sync(file: c_int, kind: u64, real: unsafe extern "C" fn(c_int) -> c_int) -> c_int {
     // SAFETY: the same contract as the intercepted function.
     let sync = || unsafe { real(file) };
-    if get(Word::Files) == 0 || !is_data_file(file) {
+    if get(Word::InterceptsFiles) == 0 || !is_data_file(file) {
         return sync();
     }
     wait_while(Word::Stall, 1);
     let min = get(Word::SlowMin);
     let max = get(Word::SlowMax);
     if max > 0 {
-        count(Word::Slowed);
+        count(Word::SlowedSyncs);
         pause(Duration::from_nanos(min + next_random() % (max - min + 1)));
     }
     if let Err(code) = inject_error(FAILS_SYNCS, EIO) {

@@ -62,8 +62,8 @@ fn before_remove(directory: c_int, name: Name) -> Option<Lock> {
     Lock::take().inspect(|_| journal::will_remove(&path))
 }
 
-fn before_rename(from: (c_int, Name), to: (c_int, Name), flags: c_uint) -> Option<Lock> {
-    match (resolve(from.0, from.1), resolve(to.0, to.1)) {
+fn before_rename(from_at: c_int, from: Name, to_at: c_int, to: Name, flags: c_uint) -> Option<Lock> {
+    match (resolve(from_at, from), resolve(to_at, to)) {
         (None, None) => None,
         (Some(from), Some(to)) if flags & !RENAME_NOREPLACE == 0 => {
             Lock::take().inspect(|_| journal::will_rename(&from, &to))
@@ -91,15 +91,15 @@ fn will_truncate(path: &Path, length: i64) -> Option<()> {
 
 /// Defines functions that journal a change and then call the C library, both under the journal's lock.
 macro_rules! intercept {
-    ($($name:ident = $own:literal ($($given:ident: $type:ty),*) $before:expr;)*) => {$(
+    ($($name:ident = $own:literal ($($argument:ident: $type:ty),*) $before:expr;)*) => {$(
         /// # Safety
         /// As the C library's function of this name.
         #[unsafe(no_mangle)]
-        pub unsafe extern "C" fn $name($($given: $type),*) -> c_int {
+        pub unsafe extern "C" fn $name($($argument: $type),*) -> c_int {
             let real = original!($own, fn($($type),*) -> c_int);
             let _lock = $before;
             // SAFETY: the same contract as the intercepted function.
-            unsafe { real($($given),*) }
+            unsafe { real($($argument),*) }
         }
     )*};
 }
@@ -122,11 +122,11 @@ intercept! {
     unlinkat = c"unlinkat" (at: c_int, name: Name, flags: c_int) before_remove(at, name);
     rmdir = c"rmdir" (name: Name) before_remove(AT_FDCWD, name);
     remove = c"remove" (name: Name) before_remove(AT_FDCWD, name);
-    rename = c"rename" (from: Name, to: Name) before_rename((AT_FDCWD, from), (AT_FDCWD, to), 0);
+    rename = c"rename" (from: Name, to: Name) before_rename(AT_FDCWD, from, AT_FDCWD, to, 0);
     renameat = c"renameat" (from_at: c_int, from: Name, to_at: c_int, to: Name)
-        before_rename((from_at, from), (to_at, to), 0);
+        before_rename(from_at, from, to_at, to, 0);
     renameat2 = c"renameat2" (from_at: c_int, from: Name, to_at: c_int, to: Name, flags: c_uint)
-        before_rename((from_at, from), (to_at, to), flags);
+        before_rename(from_at, from, to_at, to, flags);
     truncate = c"truncate" (name: Name, length: i64) before_truncate(name, length);
     truncate64 = c"truncate64" (name: Name, length: i64) before_truncate(name, length);
     ftruncate = c"ftruncate" (file: c_int, length: i64) before_ftruncate(file, length);

@@ -8,40 +8,39 @@
 #[repr(usize)]
 pub enum Word {
     /// Nonzero if file I/O is intercepted. At 0, reads, writes and fsyncs skip the path lookup.
-    Files,
+    InterceptsFiles,
     /// The stall level: 1 blocks fsyncs, and 2 also blocks reads and writes.
     Stall,
     /// The minimum extra latency of each fsync, in nanoseconds. `SlowMax` is the maximum.
     SlowMin,
     SlowMax,
     /// The operations that fail, as a bit mask of the `FAILS_*` constants.
-    Fails,
+    FailingOperations,
     /// The extra delay after each `epoll_wait` that returns events, in nanoseconds.
-    Wake,
+    WakeDelay,
     /// Nonzero if a clock is skewed.
-    Clocks,
+    SkewsClocks,
     /// The seqlock counter for the clock words below. It is odd while Ferret updates them.
-    ClocksTurn,
-    /// The real monotonic time of the last clock change, in nanoseconds. `Ahead` is the offset of the monotonic and
-    /// wall clocks at that time.
-    Since,
-    Ahead,
+    ClockSequence,
+    /// The real monotonic time of the last clock change, in nanoseconds.
+    ClockChangedAt,
+    /// The offset of the monotonic and wall clocks at that time, in nanoseconds.
+    ClockOffset,
     /// The drift of both clocks since the last change, in parts per million. At -1,000,000 the clocks are frozen.
-    Gain,
+    DriftPpm,
     /// An additional offset of the wall clock only, in nanoseconds.
-    WallAhead,
+    WallOffset,
     /// The time at which the wall clock is frozen, in nanoseconds, or 0 if the clock is running.
-    WallStands,
-    /// The first of five counters that the node increments: stalled operations, slowed fsyncs, failed operations,
-    /// delayed wake-ups and skewed clock reads.
-    Held,
-    Slowed,
-    Failed,
-    Woken,
-    Misread,
+    WallFrozenAt,
+    // The node increments the remaining words.
+    StalledOperations,
+    SlowedSyncs,
+    FailedOperations,
+    DelayedWakeUps,
+    SkewedReads,
 }
 
-pub const WORDS: usize = Word::Misread as usize + 1;
+pub const WORDS: usize = Word::SkewedReads as usize + 1;
 
 pub const FAILS_SYNCS: u64 = 1;
 pub const FAILS_READS: u64 = 2;

@@ -90,7 +90,7 @@ pub fn count(word: Word) {
 /// Waits until `word` is less than `least`.
 pub fn wait_while(word: Word, least: u64) {
     if get(word) >= least {
-        count(Word::Held);
+        count(Word::StalledOperations);
     }
     while get(word) >= least {
         pause(POLL_INTERVAL);

@@ -48,11 +48,11 @@ impl PreloadFault {
     fn effect_counter(&self) -> EffectCounter {
         let counter = |word, verb, noun| EffectCounter { word, verb, noun };
         match self {
-            Self::Stall(_) => counter(Word::Held, "held", "disk operation"),
-            Self::SlowSyncs(_) => counter(Word::Slowed, "slowed", "sync"),
-            Self::Trouble(MachineFault::SlowCpu { .. }) => counter(Word::Woken, "delayed", "wake-up"),
-            Self::Trouble(MachineFault::DiskError(_)) => counter(Word::Failed, "failed", "disk operation"),
-            Self::Trouble(_) => counter(Word::Misread, "skewed", "clock reading"),
+            Self::Stall(_) => counter(Word::StalledOperations, "held", "disk operation"),
+            Self::SlowSyncs(_) => counter(Word::SlowedSyncs, "slowed", "sync"),
+            Self::Trouble(MachineFault::SlowCpu { .. }) => counter(Word::DelayedWakeUps, "delayed", "wake-up"),
+            Self::Trouble(MachineFault::DiskError(_)) => counter(Word::FailedOperations, "failed", "disk operation"),
+            Self::Trouble(_) => counter(Word::SkewedReads, "skewed", "clock reading"),
         }
     }
 
@@ -200,10 +200,10 @@ impl Machine {
         self.write(Word::Stall, stall)?;
         self.write(Word::SlowMin, nanos(slow[0]))?;
         self.write(Word::SlowMax, nanos(slow[1]))?;
-        self.write(Word::Fails, fails as i64)?;
-        self.write(Word::Wake, nanos(wake))?;
+        self.write(Word::FailingOperations, fails as i64)?;
+        self.write(Word::WakeDelay, nanos(wake))?;
         // Always journal writes, because a power loss can occur at any time.
-        self.write(Word::Files, 1)?;
+        self.write(Word::InterceptsFiles, 1)?;
         // A frozen clock is a drift of -100%. Other drifts are clamped just above that.
         let gain = if frozen { -MILLION } else { gain.max(1 - MILLION) };
         self.set_clocks(gain, wall_ahead, wall_frozen)
@@ -226,15 +226,15 @@ impl Machine {
         };
         let Clock { since, ahead, gain, wall_ahead, wall_frozen_at: wall_frozen } = *clock;
         let sequence = since | 1;
-        self.write(Word::ClocksTurn, sequence)?;
-        self.write(Word::Since, since)?;
-        self.write(Word::Ahead, ahead)?;
-        self.write(Word::Gain, gain)?;
-        self.write(Word::WallAhead, wall_ahead)?;
-        self.write(Word::WallStands, wall_frozen)?;
-        self.write(Word::ClocksTurn, sequence + 1)?;
+        self.write(Word::ClockSequence, sequence)?;
+        self.write(Word::ClockChangedAt, since)?;
+        self.write(Word::ClockOffset, ahead)?;
+        self.write(Word::DriftPpm, gain)?;
+        self.write(Word::WallOffset, wall_ahead)?;
+        self.write(Word::WallFrozenAt, wall_frozen)?;
+        self.write(Word::ClockSequence, sequence + 1)?;
         let is_skewed = ahead != 0 || gain != 0 || wall_ahead != 0 || wall_frozen != 0;
-        self.write(Word::Clocks, is_skewed.into())
+        self.write(Word::SkewsClocks, is_skewed.into())
     }
 }
 

@@ -203,12 +203,13 @@ impl<'a> Ledger<'a> {
         let absence = Absence::of(evidence);
         let inferred = InferredRoutes::of(evidence, &deliveries);
         let follow_all = |mut excuses: Excuses<'_>| -> Vec<Account<'a>> {
-            let follow = |(index, deliveries): (usize, &Vec<&'a Delivery>)| {
+            let follow = |index: usize| {
+                let deliveries = &deliveries[index];
                 let mut routed = evidence.routed(index);
                 inferred.complete(evidence, &mut routed, deliveries);
                 MessageTracer::account(evidence, &mut excuses, &routed, deliveries)
             };
-            deliveries.iter().enumerate().map(follow).collect()
+            (0..deliveries.len()).map(follow).collect()
         };
         // Whether a length limit explains a missing message depends on the other messages. The first pass assumes that
         // it does, which gives an upper bound on the contents of each queue.
