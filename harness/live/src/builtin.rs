@@ -120,7 +120,7 @@ async fn declare_quorum_queues(backend: &LiveBackend, platform: &RealPlatform) {
         let setup = ferret_run::queue_declaration(queue, &names);
         // The clients declare the queue again, so a failure here needs no handling.
         tokio::select! {
-            _ = Link::open(ClientKind::Native, platform, &url, &setup) => {}
+            _ = Link::connect(ClientKind::Native, platform, &url, &setup) => {}
             () = sleep(TIMEOUT) => return,
         }
     }

@@ -98,7 +98,7 @@ struct StartOptions<'a> {
 /// Prints a note on standard error while a run is under way.
 fn note(text: &str) {
     // A closed stream must not end the run.
-    let _ = writeln!(ferret_text::workflow::WithoutCommands::text(io::stderr()), "ferret: {text}");
+    let _ = writeln!(ferret_text::internal::WithoutCommands::text(io::stderr()), "ferret: {text}");
 }
 
 /// The executable of a broker node.

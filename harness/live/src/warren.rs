@@ -9,6 +9,7 @@ use std::{
 
 use ferret_model::{CONSUMER_TIMEOUT, Scenario};
 use warren::{
+    internal::{DefinitionsError, LaunchError},
     node::{Config, Definitions},
     operator::{self, Reply, Request},
     platform::real::RealAdminTransport,
@@ -75,12 +76,12 @@ impl NodePlan {
 pub enum NodeError {
     #[error("cannot read {}: {error}", file.display())]
     ReadDefinitions { file: PathBuf, error: io::Error },
-    #[error("{reason}")]
-    InvalidDefinitions { reason: String },
+    #[error(transparent)]
+    InvalidDefinitions(#[from] DefinitionsError),
     #[error("cannot start: {0}")]
     Thread(io::Error),
-    #[error("{reason}")]
-    Broker { reason: String },
+    #[error(transparent)]
+    Broker(#[from] LaunchError),
 }
 
 /// Runs a node in this process until standard input closes, which means that the parent has exited or is stopping the
@@ -100,7 +101,7 @@ pub fn run_node(plan: NodePlan) -> Result<(), NodeError> {
     config.clients.delivery_limit = std::env::var(DELIVERY_LIMIT_VARIABLE).ok().and_then(|limit| limit.parse().ok());
     if let Some(file) = plan.definitions {
         let text = std::fs::read(&file).map_err(|error| NodeError::ReadDefinitions { file, error })?;
-        config.definitions = Some(Definitions::read(&text).map_err(|reason| NodeError::InvalidDefinitions { reason })?);
+        config.definitions = Some(Definitions::parse(&text)?);
     }
     std::thread::Builder::new()
         .name("parent".to_owned())
@@ -111,8 +112,7 @@ pub fn run_node(plan: NodePlan) -> Result<(), NodeError> {
             std::process::exit(0);
         })
         .map_err(NodeError::Thread)?;
-    process::run_as_program(config, &plan.data, (Vec::new(), None), process::stop_signal())
-        .map_err(|reason| NodeError::Broker { reason })
+    Ok(warren::internal::Launch::new(config, &plan.data).run_as_program(process::stop_signal())?)
 }
 
 /// Starts the scenario's nodes with the executable `program`, and polls them for queue leaders in the background.

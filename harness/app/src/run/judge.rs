@@ -63,7 +63,7 @@ impl AppRun<'_> {
         application.notes.extend(conclusion.notes.iter().cloned().chain(findings.notes));
         let command = self.command_result(&evidence).filter(|_| interim.is_none());
         let has_failed = command.as_ref().is_some_and(|result| result.verdict == InvariantVerdict::Violated);
-        let of_processes = (interim.is_none() && !self.application.processes.is_empty())
+        let of_processes = (interim.is_none() && !self.scenario.application.processes.is_empty())
             .then(|| [self.crashes_result(&evidence), self.finishes_result(&evidence, &findings.results, &conclusion)]);
         raw.found.extend(findings.results);
         raw.found.extend(command);
@@ -91,7 +91,7 @@ impl AppRun<'_> {
             output.record.reasons.truncate(1);
         }
         output.record.replay = crate::mask_command(&output.record.replay);
-        output.record.scenario.text = mask_scenario(&self.scenario.text, &self.application);
+        output.record.scenario.text = mask_scenario(&self.scenario.text, &self.scenario.application);
         let mut judged = Judged {
             output,
             observations: Observations {

@@ -1,7 +1,7 @@
 //! How long Ferret waits for an application. Virtual time is cheap, so the limits are far longer there.
 
 use ferret_events::nanos;
-use ferret_model::{Scenario, application::Application};
+use ferret_model::Scenario;
 
 use crate::recording::{NEVER, SECOND, Time};
 
@@ -38,9 +38,9 @@ pub struct Limits {
 }
 
 impl Limits {
-    pub fn new(scenario: &Scenario, application: &Application) -> Self {
+    pub fn new(scenario: &Scenario) -> Self {
         Self {
-            quiet: nanos(application.quiet),
+            quiet: nanos(scenario.application.quiet),
             liveness: nanos(scenario.run.liveness),
             has_virtual_time: false,
             load_ended: NEVER,

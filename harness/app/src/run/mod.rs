@@ -23,7 +23,7 @@ use std::{
 
 use ferret_engine::{BuiltinClients, Faults, PhaseResult, WorkloadState};
 use ferret_events::{Nanos, nanos};
-use ferret_model::{Scenario, application::Application};
+use ferret_model::Scenario;
 
 pub use self::judge::{Judged, Observations};
 use self::{
@@ -70,7 +70,6 @@ pub struct AppRun<'a> {
     /// False if the run was interrupted.
     pub is_complete: bool,
     scenario: Scenario,
-    application: Application,
     attached: Option<Attached<'a>>,
     stop: &'a AtomicBool,
     recorder: Rc<Recorder>,
@@ -102,7 +101,7 @@ impl<'a> AppRun<'a> {
         attached: Option<Attached<'a>>,
         stop: &'a AtomicBool,
     ) -> Result<Self, H::Error> {
-        let application = scenario.application.clone();
+        let application = &scenario.application;
         let run = host.shared_cluster_run();
         let recorder = Recorder::new(host.clock(), run.unwrap_or(1), run.is_none());
         let export = host.definitions().await.or_else(|| Some(scenario.definitions_file().ok()??.0));
@@ -118,10 +117,10 @@ impl<'a> AppRun<'a> {
         shared.insert("PYTHONUNBUFFERED".to_owned(), env::var("PYTHONUNBUFFERED").unwrap_or("1".to_owned()));
         let command = attached.iter().flat_map(|it| it.command).map(|word| word.to_string_lossy().into_owned());
         let words: Vec<String> = command.chain([shared["AMQP_URL"].clone()]).collect();
-        let secrets = Rc::new(Secrets::of(&application, &words));
+        let secrets = Rc::new(Secrets::of(application, &words));
         let folder = scenario.working_directory();
         let launcher = Launcher { recorder: Rc::clone(&recorder), folder, variables: shared, secrets };
-        let mut services = Services::new(host, &application, launcher, &interceptor).await?;
+        let mut services = Services::new(host, application, launcher, &interceptor).await?;
 
         let mut variables = Variables::new();
         let mut served = None;
@@ -150,7 +149,7 @@ impl<'a> AppRun<'a> {
             needs_attention: Box::new(|| false),
             is_complete: true,
             faults: ProcessFaults::new(&interceptor, served),
-            quiet: QuietDetector::new(Limits::new(scenario, &application), scenario.expect.fates.clone()),
+            quiet: QuietDetector::new(Limits::new(scenario), scenario.expect.fates.clone()),
             checks: Vec::new(),
             final_activity: Activity::Finished,
             began: recorder.now(),
@@ -158,7 +157,6 @@ impl<'a> AppRun<'a> {
             waited_until: 0,
             conclusion: None,
             scenario: scenario.clone(),
-            application,
             attached,
             stop,
             recorder,

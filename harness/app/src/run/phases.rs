@@ -57,11 +57,11 @@ impl<H: Host> Workload<H> for AppRun<'_> {
     async fn settle(&mut self, host: &mut H) -> PhaseResult<H::Error> {
         let began = self.recorder.now();
         host.wait_for_nodes().await?;
-        if Duration::from_nanos(self.recorder.now() - began) > self.application.quiet / 4 {
+        if Duration::from_nanos(self.recorder.now() - began) > self.scenario.application.quiet / 4 {
             self.quiet.disturb(self.recorder.now());
         }
         self.run_checks(host).await?;
-        if !self.application.processes.is_empty() {
+        if !self.scenario.application.processes.is_empty() {
             self.conclusion = Some(self.conclude());
         }
         self.builtin.iter().for_each(|state| state.phase.set(Phase::Done));
@@ -222,13 +222,13 @@ impl AppRun<'_> {
         for _ in 0..RECHECKS_MAX {
             // Ending the load early must not be the reason for a failure.
             let skipped = if self.attached.is_none() { self.load_left(host) } else { Duration::ZERO };
-            if !self.recheck(host, skipped.max(RECHECK_FACTOR * self.application.quiet)).await? {
+            if !self.recheck(host, skipped.max(RECHECK_FACTOR * self.scenario.application.quiet)).await? {
                 break;
             }
         }
         for _ in 0..LONG_RECHECKS_MAX {
             let publishes = self.recorder.read().publishes.len();
-            let pause = LONG_RECHECK.max(self.longest_sleep() + self.application.quiet);
+            let pause = LONG_RECHECK.max(self.longest_sleep() + self.scenario.application.quiet);
             let has_changed = host.has_virtual_time() && self.recheck(host, pause).await?;
             let new = self.recorder.read().publishes.len() - publishes;
             let is_worth_repeating = has_changed && (1..LATE_PUBLISHES_MAX).contains(&new);
@@ -264,7 +264,7 @@ impl AppRun<'_> {
 
     async fn run_all_checks<H: Host>(&mut self, host: &mut H) -> PhaseResult<H::Error> {
         self.wait_until_quiet(host).await?;
-        for check in self.application.checks.clone() {
+        for check in self.scenario.application.checks.clone() {
             let run = self.run_check(host, check).await?;
             self.checks.push(run);
         }

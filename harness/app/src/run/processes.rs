@@ -99,7 +99,7 @@ impl AppRun<'_> {
             sentences.extend(causes_in_connections(evidence, process.is_some().then_some(&process)));
             Some(sentences.join(". ") + &instance.failure_output)
         });
-        let is_connected = match self.application.processes.is_empty() {
+        let is_connected = match self.scenario.application.processes.is_empty() {
             true => recording.dials > 0,
             false => self.attached.is_some() || instances.iter().any(|it| recording.clients.contains(&it.owner.name)),
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use fancy_regex::Regex;
 use ferret_model::ExchangeKind;
 use serde_json::Value;
-use warren_types::compile_pattern;
+use warren_types::internal::compile_pattern;
 
 use super::{ExchangeSpec, PolicyChange, QueueSpec, Window, entries, interim};
 use crate::{

@@ -14,7 +14,7 @@ use std::{
 };
 
 use ferret_app::{Launch, OutputSink};
-use ferret_text::workflow::CommandFilter;
+use ferret_text::internal::CommandFilter;
 use rustix::process::{Pid, Signal, getpriority_process, kill_process, kill_process_group, setpriority_pgrp};
 use tokio::{net::unix::pipe::Receiver, task::AbortHandle};
 

@@ -20,7 +20,7 @@ use warren_platform::NodeId;
 
 use super::{
     Load, Subject,
-    client::{Client, ClientError, PublisherLoad, connect, consume, publish, run_all},
+    client::{Client, ClientError, PublisherLoad, consume, publish, run_all},
     stats::LoadStats,
 };
 use crate::{Cluster, LiveError};
@@ -107,8 +107,9 @@ async fn run_rounds(
         let folder = folder.join(format!("{}", number + 1));
         let (cluster, endpoints) = crate::start(broker, nodes, &folder).await?;
         let urls: Vec<String> = endpoints.iter().map(|endpoint| endpoint.url(&endpoint.address)).collect();
-        let link = connect(&platform, &urls[0], &setup(load, String::new())).await;
-        let product = link.map_err(|error| LoadError::Client { broker: name.clone(), error })?.product().to_owned();
+        let link = NativeLink::connect(&platform, &urls[0], &setup(load, String::new())).await;
+        let product =
+            link.map_err(|error| LoadError::Client { broker: name.clone(), error: error.into() })?.product().to_owned();
         let results = LoadedBroker { name: name.clone(), product, turns: Vec::new() };
         brokers.push(RunningBroker { results, cluster, urls });
     }
@@ -131,7 +132,7 @@ async fn run_turn(
     cluster: Option<&Cluster>,
 ) -> Result<LoadRound, ClientError> {
     let queues: Vec<String> = (1..=load.queues).map(|number| format!("{QUEUE_PREFIX}-{number}")).collect();
-    let mut admin = connect(platform, &urls[0], &setup(load, String::new())).await?;
+    let mut admin = NativeLink::connect(platform, &urls[0], &setup(load, String::new())).await?;
     for queue in &queues {
         // Delete any queue left by an earlier run.
         send_request(&mut admin, Request::DeleteQueue { queue: queue.clone(), if_empty: false, if_unused: false })

@@ -5,6 +5,7 @@ use std::{collections::VecDeque, future::Future, pin::Pin, rc::Rc, time::Duratio
 use ferret_events::{PublishOutcome, Settle};
 use ferret_workload::{
     body::persistent,
+    internal::LinkError,
     link::{LinkEvent, LinkSetup, Route},
     native::NativeLink,
 };
@@ -23,8 +24,8 @@ const NO_TIMESTAMP: u64 = u64::MAX;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    #[error("{reason}")]
-    Connect { reason: String },
+    #[error(transparent)]
+    Connect(#[from] LinkError),
     /// The broker closed the connection or the channel.
     #[error("{reason}")]
     Closed { reason: String },
@@ -33,10 +34,6 @@ pub enum ClientError {
     Refused { reason: String },
     #[error(transparent)]
     Task(#[from] tokio::task::JoinError),
-}
-
-pub(super) async fn connect(platform: &RealPlatform, url: &str, setup: &LinkSetup) -> Result<NativeLink, ClientError> {
-    NativeLink::open(platform, url, setup).await.map_err(|reason| ClientError::Connect { reason })
 }
 
 pub(super) type Client = Pin<Box<dyn Future<Output = Result<(), ClientError>>>>;
@@ -73,7 +70,7 @@ pub(super) async fn publish(
     stats: Rc<LoadStats>,
     work: PublisherLoad,
 ) -> Result<(), ClientError> {
-    let mut link = connect(&platform, &url, &setup).await?;
+    let mut link = NativeLink::connect(&platform, &url, &setup).await?;
     let route = Route { exchange: String::new(), key: setup.queue, mandatory: false };
     let mut body = vec![b'.'; work.body.max(BODY_BYTES_MIN)];
     // The scheduled send time of each unconfirmed publish. The first entry has the delivery tag `settled + 1`.
@@ -147,7 +144,7 @@ pub(super) async fn consume(
     stats: Rc<LoadStats>,
     until: Duration,
 ) -> Result<(), ClientError> {
-    let mut link = connect(&platform, &url, &setup).await?;
+    let mut link = NativeLink::connect(&platform, &url, &setup).await?;
     stats.start().await;
     link.consume(0, &setup.queue, false);
     loop {

@@ -22,7 +22,7 @@ use ferret_record::{Fate, InvariantVerdict};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 use serde_json::{Value, json};
-use warren::node::Config;
+use warren::{internal::Launch, node::Config};
 use warren_platform::NodeId;
 
 use self::methods::{ack, bind, declare_exchange, declare_queue, fields, publish, reject, select_confirms};
@@ -308,9 +308,7 @@ fn correct_applications_balance_and_one_removed_message_is_reported() {
     let config = Config::new(NodeId(1), &clients, [(NodeId(1), peers)].into());
     let fates = std::thread::scope(|scope| {
         let (_running, ended) = tokio::sync::oneshot::channel::<&'static str>();
-        scope.spawn(|| {
-            warren::process::run(config, folder.path(), (Vec::new(), None), async { ended.await.unwrap_or("the test") })
-        });
+        scope.spawn(|| Launch::new(config, folder.path()).run(async { ended.await.unwrap_or("the test") }));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         tokio::task::LocalSet::new().block_on(&runtime, run_all(clients))
     });
