@@ -19,6 +19,12 @@ pub struct Judged {
     pub observations: Observations,
 }
 
+impl From<internal::Judged> for Judged {
+    fn from(judged: internal::Judged) -> Self {
+        Self { output: judged.output.into(), observations: judged.observations }
+    }
+}
+
 /// Returns the text of a scenario without the passwords of its variables and URLs.
 pub fn mask_scenario(text: &str, application: &Application) -> String {
     internal::mask_scenario(text, &application.to_model())
@@ -94,7 +100,6 @@ impl<'a> AppRun<'a> {
     /// Judges the run. `raw` has the cluster's history and the faults. With `interim`, the run goes on, so the
     /// processes and the checks are not judged.
     pub fn judge(&self, raw: RawRun, (seed, options): (u64, &RunOptions), interim: Option<Ending>) -> Judged {
-        let internal::Judged { output, observations } = self.evaluate(raw.into(), seed, options, interim);
-        Judged { output: output.into(), observations }
+        self.evaluate(raw.into(), seed, options, interim).into()
     }
 }
