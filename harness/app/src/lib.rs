@@ -44,12 +44,6 @@ pub use self::{
     run::{AppRun, Attached, Observations},
     services::programs::find_program,
 };
-#[doc(hidden)]
-pub use self::{
-    host::Sleep,
-    passwords::{Secrets, UnmaskError, mask_copy, unmask_copy},
-    services::code::CodeVersion,
-};
 
 /// Waits on the clock of the current runtime, which is virtual in a task of the simulation.
 #[expect(clippy::disallowed_methods, reason = "the proxy's machine has no faults of its own")]

@@ -90,7 +90,7 @@ fn execute(trial: &Trial, data: PathBuf, stop: &Arc<AtomicBool>, progress: &Prog
         if let Err(Halt::Failed(error)) = host.start_cluster().await {
             return Err(error);
         }
-        let mut run = AppRun::new(&mut host, scenario, None, stop).await?;
+        let mut run = AppRun::prepare(&mut host, scenario, None, stop).await?;
         let result = run_phases(&mut host, &mut run, progress).await;
         Ok((run, result))
     });
