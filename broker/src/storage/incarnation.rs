@@ -53,7 +53,7 @@ pub async fn next_start<D: Disk>(
         let last = read(disk, node).await?;
         Start { incarnation: last.incarnation + 1, ..last }
     } else if let Some(log) = names.iter().find(|name| segment::number_of(name).is_some()) {
-        return Err(corrupt(format!("it is not there, though its node has written {log}")));
+        return Err(corrupt(format!("the file is missing, although this node has already written {log}")));
     } else {
         Start { incarnation: initial_incarnation(time_of_day), disk: DiskId(random) }
     };
