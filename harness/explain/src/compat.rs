@@ -13,41 +13,48 @@ pub(crate) mod life {
 }
 
 mod narrator {
-    use std::{cell::OnceCell, marker::PhantomData};
+    use std::marker::PhantomData;
 
     use ferret_history::History;
     use ferret_record::{RunRecord, WitnessEvent};
 
-    use crate::{Lifecycle, MessageName, Story, internal};
+    use crate::{Lifecycle, MessageName, Story, internal::Narrator as ModelNarrator};
+
+    self_cell::self_cell!(
+        /// An internal narrator together with the history that it borrows.
+        struct OwnedNarrator {
+            owner: ferret_events::History,
+            #[not_covariant]
+            dependent: ModelNarrator,
+        }
+    );
 
     /// Describes the events of one history as text.
-    ///
-    /// The descriptions of events are computed once. Each other call takes time in proportion to the history's length.
     pub struct Narrator<'h> {
-        history: ferret_events::History,
-        events: OnceCell<Vec<WitnessEvent>>,
+        model: OwnedNarrator,
         source: PhantomData<&'h History>,
     }
 
     impl<'h> Narrator<'h> {
         pub fn new(history: &'h History) -> Self {
-            Self { history: history.to_model(), events: OnceCell::new(), source: PhantomData }
+            let model = OwnedNarrator::new(history.to_model(), |history| ModelNarrator::new(history));
+            Self { model, source: PhantomData }
         }
 
         /// Returns a description of the event at `position`.
         pub fn event(&self, position: usize) -> Option<WitnessEvent> {
-            self.described().get(position).cloned()
+            self.model.with_dependent(|_, narrator| narrator.event(position))
         }
 
         /// Returns a description of each event, in order.
         pub fn events(&self) -> impl Iterator<Item = WitnessEvent> {
-            self.described().iter().cloned()
+            (0..).map_while(|position| self.event(position))
         }
 
         /// Returns the messages that `text` mentions, without duplicates. Messages mentioned by name or as `message 7
         /// of orders` come first, in text order. The messages of entries mentioned as `entry 12 of orders` follow.
         pub fn messages_in(&self, text: &str) -> Vec<MessageName> {
-            self.internal().messages_in(text)
+            self.model.with_dependent(|_, narrator| narrator.messages_in(text))
         }
 
         /// Looks up a message by its name, such as `pub-1/417`.
@@ -55,20 +62,12 @@ mod narrator {
         /// # Errors
         /// Fails if the name is malformed or no such message was published in this run.
         pub fn message(&self, text: &str) -> Result<MessageName, String> {
-            self.internal().message(text).map_err(|error| error.to_string())
+            self.model.with_dependent(|_, narrator| narrator.message(text)).map_err(|error| error.to_string())
         }
 
         /// Returns the lifecycle of the message `name`, which comes from [`Narrator::message`].
         pub fn life(&self, name: &MessageName) -> Lifecycle {
-            self.internal().life(name)
-        }
-
-        fn described(&self) -> &[WitnessEvent] {
-            self.events.get_or_init(|| self.internal().events().collect())
-        }
-
-        fn internal(&self) -> internal::Narrator<'_> {
-            internal::Narrator::new(&self.history)
+            self.model.with_dependent(|_, narrator| narrator.life(name))
         }
     }
 
@@ -76,7 +75,7 @@ mod narrator {
         /// Explains `message` if it is given. Otherwise explains the first violation in `record` of an invariant that
         /// the scenario requires.
         pub fn of(narrator: &Narrator<'_>, record: &RunRecord, message: Option<&MessageName>) -> Self {
-            Self::explain(&narrator.internal(), record, message)
+            narrator.model.with_dependent(|_, narrator| Self::explain(narrator, record, message))
         }
     }
 }
