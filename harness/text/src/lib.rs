@@ -2,8 +2,7 @@
 
 pub mod problem;
 pub mod visible;
-#[doc(hidden)]
-pub mod workflow;
+mod workflow;
 
 /// Items that only Ferret's own crates use. This module is not a stable interface.
 #[doc(hidden)]
