@@ -285,7 +285,7 @@ fn a_sweep_with_inconsistent_files_does_not_pass() {
     assert!(shown("pass").contains(&report));
     let whole = edit("calm/seed-1/run.json", &|run| run["verdict"] = "violated".into());
     let list = shown("violated");
-    assert!(list.contains(&report) && list.contains("ended with `Pass`, and its record says"), "{list}");
+    assert!(list.contains(&report) && list.contains("ended with `Pass`, and its record has"), "{list}");
     fs::write(old.join("calm/seed-1/run.json"), whole).expect("it is written");
     assert!(shown("pass").contains(&report));
     let whole = edit("calm/seed-1/run.json", &|run| run["trace_hash"] = "0000".into());
