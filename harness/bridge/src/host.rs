@@ -55,7 +55,7 @@ impl<'a> SimHost<'a> {
         let stop = Arc::clone(&config.stop);
         let supervisor = Supervisor::new(config).map_err(|error| Error::Supervisor { reason: error.to_string() })?;
         let data = supervisor.data_folder().to_owned();
-        let programs = Programs::new(supervisor);
+        let programs = Programs::new(supervisor, backend.clock());
         let admin = Machine::add(&mut backend, "the harness");
         let ports = Ports::default();
         admin.spawn({

@@ -17,6 +17,7 @@ use std::{
 };
 
 use ferret_app::{Child, Launch, Network, Signal, internal::Sleep, proxy::Proxy};
+use ferret_events::Nanos;
 use ferret_run::client_address;
 use ferret_sim::{SimPlatform, internal::Socket, without_watchdog};
 use ferret_supervisor::{ConnectionId, Event, ProcessId, Supervisor};
@@ -37,6 +38,8 @@ pub struct Programs {
     /// Why the supervisor has stopped.
     pub failure: RefCell<Option<String>>,
     state: RefCell<State>,
+    /// The time of the simulation.
+    clock: Box<dyn Fn() -> Nanos>,
     changed: Notify,
 }
 
@@ -77,11 +80,12 @@ pub struct Summary {
 }
 
 impl Programs {
-    pub fn new(supervisor: Supervisor) -> Rc<Self> {
+    pub fn new(supervisor: Supervisor, clock: impl Fn() -> Nanos + 'static) -> Rc<Self> {
         Rc::new(Self {
             supervisor: supervisor.into(),
             failure: RefCell::default(),
             state: RefCell::default(),
+            clock: Box::new(clock),
             changed: Notify::new(),
         })
     }
@@ -189,7 +193,9 @@ impl Programs {
     /// Calls `act`, and makes the task step the supervisor.
     fn change<T>(&self, act: impl FnOnce(&mut Supervisor) -> T) -> T {
         self.changed.notify_one();
-        act(&mut self.supervisor.borrow_mut())
+        let supervisor = &mut *self.supervisor.borrow_mut();
+        supervisor.set_log_time(Duration::from_nanos((self.clock)().0));
+        act(supervisor)
     }
 }
 

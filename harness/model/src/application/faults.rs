@@ -5,6 +5,8 @@
 //! 2. Add its key in `step_table.rs`.
 //! 3. Inject it in `run/faults.rs` of `ferret-app`.
 //! 4. If it acts on single frames, handle it in `proxy/relay.rs` of that crate.
+//!
+//! A swarm and an exploration choose from their own lists, so a new fault changes neither stored seeds nor gates.
 
 use std::{ops::Range, time::Duration};
 
@@ -247,8 +249,13 @@ impl StepTable {
                 add(fault, span, &value.process, Some(("`node`", value.node.0.is_some())));
             }
         }
-        let fields = [&self.stop, &self.lose_confirm, &self.lose_ack, &self.nack, &self.block];
-        for (fault, field) in [Stop, LoseConfirm, LoseAck, Nack, Block].into_iter().zip(fields) {
+        for (fault, field) in [
+            (Stop, &self.stop),
+            (LoseConfirm, &self.lose_confirm),
+            (LoseAck, &self.lose_ack),
+            (Nack, &self.nack),
+            (Block, &self.block),
+        ] {
             if let Some(At { value, span }) = &field.0 {
                 add(fault, span, &value.process, None);
             }

@@ -109,7 +109,7 @@ impl Clock {
     }
 }
 
-fn capped(time: Duration) -> Nanos {
+pub fn capped(time: Duration) -> Nanos {
     time.as_nanos().min(TIME_MAX.into()) as Nanos
 }
 

@@ -149,6 +149,12 @@ impl Supervisor {
         self.after_exec().map(|()| command)
     }
 
+    /// Sets the time of the log's next lines, for a signal or a start between two steps. The clock does not change.
+    #[doc(hidden)]
+    pub fn set_log_time(&mut self, now: Duration) {
+        self.log.set_time(crate::clock::capped(now).max(self.clock.now()));
+    }
+
     /// Applies `signal` to a command. It has no effect after the command's exit.
     pub fn signal(&mut self, command: ProcessId, signal: Signal) {
         if self.scheduler.threads().any(|thread| thread.command() == command) {

@@ -2,7 +2,7 @@
 
 use std::{env, fs, path::Path, process::Command, sync::Arc, time::Duration};
 
-use ferret_supervisor::{Config, Supervisor};
+use ferret_supervisor::{Config, Signal, Supervisor};
 
 use crate::driver::{CHILD, Driver, this_test};
 
@@ -103,6 +103,23 @@ fn the_end_of_the_log_shows_where_each_thread_hangs() {
     assert_has_lines(&log, &["app#1 read(3) ...\n", "app#1 waits\n", "app#2 waits until 99."]);
     let (_, end) = log.split_once("supervisor ends\n").unwrap();
     assert_has_lines(end, &["app#1 ends in read(3), signal: 9", "app#2 ends in futex(), signal: 9"]);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_signal_between_two_steps_is_logged_with_its_own_time() {
+    let pause = || {
+        let mut driver = Driver::new(1);
+        let process = driver.python("time.sleep(99)");
+        driver.run_until(5).unwrap();
+        driver.supervisor.set_log_time(Duration::from_secs(7));
+        driver.supervisor.signal(process, Signal::Pause);
+        String::new()
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let Some(_) = run_in_child(Some(folder.path()), pause) else { return };
+    let log = fs::read_to_string(folder.path().join("seed-1-1.log")).unwrap();
+    assert_has_lines(&log, &["\n7.000000 app gets Pause\n"]);
 }
 
 #[test]
