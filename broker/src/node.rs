@@ -408,7 +408,7 @@ async fn stop_if_outdated<P: Platform>(cluster: Cluster<P>, links: Links, start:
     let node = cluster.session().node;
     let superseded = async {
         loop {
-            platform.sleep(INTERVAL).await;
+            platform.sleep_periodic(INTERVAL).await;
             if let Some(used) = later_incarnation(&cluster.meta(), Session { node, incarnation: start.incarnation }) {
                 return used;
             }

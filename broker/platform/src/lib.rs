@@ -71,6 +71,18 @@ pub trait Platform: Clone + 'static {
     /// Waits for `duration` of monotonic time.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static;
 
+    /// Like [`Self::sleep`], for the heartbeats and periodic checks of a node. While every node of the cluster is idle,
+    /// a simulation may stop all such timers together. See [`Self::report_next_work`].
+    #[doc(hidden)]
+    fn sleep_periodic(&self, period: Duration) -> impl Future<Output = ()> + 'static {
+        self.sleep(period)
+    }
+
+    /// Reports how long the node can do without its periodic timers, unless it gets new work. A node reports at each
+    /// tick, and reports zero whenever it gets work. The real platform never calls `delay`.
+    #[doc(hidden)]
+    fn report_next_work(&self, _delay: impl FnOnce() -> Duration) {}
+
     /// 64 fresh random bits.
     fn random(&self) -> u64;
 

@@ -1,6 +1,6 @@
 //! Implements the interface through which replication drives this node's state machines.
 
-use std::{collections::BTreeSet, rc::Rc};
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 
@@ -218,6 +218,10 @@ impl<P: Platform> Host for ClusterHost<P> {
 
     fn can_lead(&self) -> bool {
         !self.inner.leaving.get()
+    }
+
+    fn next_work(&self) -> Duration {
+        self.inner.next_work()
     }
 
     fn tick(&self) {

@@ -51,6 +51,10 @@ pub(super) struct Mailbox {
 }
 
 impl Mailbox {
+    pub(super) fn has_unacknowledged(&self) -> bool {
+        self.outgoing.values().any(|pending| pending.bytes() > 0)
+    }
+
     /// Returns the bytes queued for `session` and not yet acknowledged.
     pub(super) fn bytes_to(&self, session: Session) -> usize {
         self.outgoing.get(&session).map_or(0, Pending::bytes)

@@ -65,6 +65,11 @@ impl Replicas {
         self.active.iter_mut().map(|(group, queue)| (group, &mut **queue))
     }
 
+    /// Returns the earliest expiry of an idle replica, in milliseconds of wall time.
+    pub(super) fn next_idle_expiry(&self) -> Option<u64> {
+        self.timers.first().map(|(due, _)| *due)
+    }
+
     /// Activates the replicas with an expiry at or before `now_ms`.
     pub(super) fn activate_due(&mut self, now_ms: u64) {
         while let Some(&(_, group)) = self.timers.first().filter(|(due, _)| *due <= now_ms) {

@@ -274,7 +274,7 @@ impl<P: Platform> Cluster<P> {
             planted!(inner.platform, inner.check_disk(disk_min).await, DiskSeenLate => {});
             let on_demand = planted!(inner.platform, true, DiskSeenLate => false);
             loop {
-                let mut timer = std::pin::pin!(inner.platform.sleep(DISK_INTERVAL));
+                let mut timer = std::pin::pin!(inner.platform.sleep_periodic(DISK_INTERVAL));
                 loop {
                     tokio::select! {
                         biased;
@@ -295,7 +295,7 @@ impl<P: Platform> Cluster<P> {
         let inner = Rc::clone(&self.inner);
         self.platform().spawn("gather", async move {
             for interval in 1.. {
-                inner.platform.sleep(DISK_INTERVAL).await;
+                inner.platform.sleep_periodic(DISK_INTERVAL).await;
                 let low = inner.resources.disk_is_low.get();
                 let is_due = low || interval % PAGE_COMPACTION_INTERVALS == 0;
                 if is_due || inner.platform.chance(Chaos::PagedEarly) {

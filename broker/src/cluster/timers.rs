@@ -39,6 +39,18 @@ impl<P: Platform> Inner<P> {
             self.flush();
         }
     }
+
+    /// Returns the time until the next deadline of a queue, or zero if the next tick may have other work.
+    pub(super) fn next_work(&self) -> Duration {
+        let queues = self.queues.borrow();
+        let may_resend = self.meta.borrow().pending.bytes() > 0 || self.mailbox.borrow().has_unacknowledged();
+        let has_alarm = self.has_memory_alarm() || self.split_brain_ticks.get() > 0;
+        if may_resend || has_alarm || queues.active().next().is_some() {
+            return Duration::ZERO;
+        }
+        let due = queues.next_idle_expiry().into_iter().chain(self.transient.borrow().next_expiry()).min();
+        due.map_or(Duration::MAX, |due| Duration::from_millis(due.saturating_sub(self.wall_millis())))
+    }
 }
 
 impl<P: Platform> Cluster<P> {

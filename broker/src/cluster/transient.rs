@@ -7,7 +7,7 @@
 //! A queue is created before its name is published, so a request for an unknown queue means that it was deleted. A
 //! queue is deleted when its session ends or the metadata expires the session.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     ChannelEvent, Inner, LocalQueue, OPERATION_BYTES, QueueStatus, Traffic, channel_of, peer_messages::PeerMessage,
@@ -61,6 +61,11 @@ fn arguments_in_force(policies: &Policies, name: &str, spec: &QueueSpec) -> Argu
 }
 
 impl TransientQueues {
+    /// Returns the earliest expiry in a local queue, in milliseconds of wall time.
+    pub(super) fn next_expiry(&self) -> Option<u64> {
+        self.local.values().filter_map(|queue| queue.state.due_at()).min()
+    }
+
     /// Returns the local queues whose state matches `wanted`.
     pub(super) fn local_matching(&self, wanted: impl Fn(&QueueState) -> bool) -> Vec<GroupId> {
         self.local.iter().filter(|(_, queue)| wanted(&queue.state)).map(|(group, _)| *group).collect()
@@ -169,6 +174,7 @@ const QUEUES_LOST_REASON: &str =
 impl<P: Platform> Inner<P> {
     /// Creates a transient queue on this node without registering it in the metadata.
     pub(super) fn create_local(&self, group: GroupId, name: &str, spec: &QueueSpec, connection: Option<u64>) {
+        self.platform.report_next_work(|| Duration::ZERO);
         let (rules, policy_hash) = {
             let meta = &self.meta.borrow().state;
             let arguments = arguments_in_force(meta.policies(), name, spec);
@@ -214,6 +220,7 @@ impl<P: Platform> Inner<P> {
 
     /// Applies an operation of `session` to a local queue. Returns its sequence, or `None` if the queue does not exist.
     pub(super) fn apply_local(&self, group: GroupId, session: Session, operation: Operation) -> Option<u64> {
+        self.platform.report_next_work(|| Duration::ZERO);
         let (first, effects, ended) = {
             let mut transient = self.transient.borrow_mut();
             let HostedQueue { state, traffic, .. } = transient.local.get_mut(&group)?;

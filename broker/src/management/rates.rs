@@ -51,7 +51,7 @@ impl<P: Platform> Management<P> {
     /// Samples the counters every `INTERVAL`. Never returns.
     pub(super) async fn sample(self: Rc<Self>) {
         loop {
-            self.cluster.platform().sleep(self.sample_if_due()).await;
+            self.cluster.platform().sleep_periodic(self.sample_if_due()).await;
         }
     }
 

@@ -160,7 +160,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Runs the event loop until a fatal error occurs.
     pub async fn run(mut self) -> DriverError {
         loop {
-            let mut tick = pin!(self.platform.sleep(self.config.tick));
+            let mut tick = pin!(self.platform.sleep_periodic(self.config.tick));
             let mut ticked = false;
             while !ticked {
                 tokio::select! {
@@ -191,6 +191,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 
     fn handle_input(&mut self, input: Input) -> Result<(), DriverError> {
+        if !input.is_heartbeat() {
+            self.platform.report_next_work(|| Duration::ZERO);
+        }
         match input {
             Input::Peer { from, group, message } => {
                 self.contacts.note_traffic(from);
@@ -447,6 +450,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.recount_reserved_space();
         self.reconcile();
         self.host.tick();
+        self.platform.report_next_work(|| self.next_work());
     }
 
     /// The awake groups that this node leads and that have other voters.

@@ -51,6 +51,11 @@ pub(super) struct Hibernation {
 }
 
 impl Hibernation {
+    /// Whether every group but the metadata hibernates, and none is scheduled to wake.
+    pub(super) fn is_complete(&self) -> bool {
+        self.awake.iter().eq([&GroupId::META]) && self.scheduled.is_empty()
+    }
+
     pub(super) fn forget(&mut self, id: GroupId) {
         self.awake.remove(&id);
         self.scheduled.remove(&id);
@@ -93,7 +98,7 @@ impl Group {
     }
 
     /// Whether this replica has synced, committed and applied its whole log.
-    fn is_fully_applied(&self) -> bool {
+    pub(super) fn is_fully_applied(&self) -> bool {
         let log = &self.node.raft.raft_log;
         let written =
             self.unsynced == 0 && self.installing == 0 && self.probation.is_none() && self.probation_end_synced;

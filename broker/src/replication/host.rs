@@ -90,6 +90,12 @@ pub trait Host: 'static {
     /// A peer has reported its [`Self::has_memory_alarm`].
     fn peer_memory_alarm(&self, _peer: NodeId, _is_raised: bool) {}
 
+    /// Returns the time until [`Self::tick`] has work to do, unless the state changes before.
+    #[doc(hidden)]
+    fn next_work(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Called on every driver tick.
     fn tick(&self);
 }

@@ -206,7 +206,7 @@ impl Links {
         platform.spawn("link-silence", async move {
             let mut silent = BTreeSet::new();
             loop {
-                platform_.sleep(PING_INTERVAL).await;
+                platform_.sleep_periodic(PING_INTERVAL).await;
                 links.logged_warnings.borrow_mut().advance(PING_INTERVAL);
                 for (&node, peer) in links.peers.borrow().iter() {
                     peer.silent_intervals.set(peer.silent_intervals.get().saturating_add(1));
@@ -469,7 +469,7 @@ impl Links {
                 return io::Error::new(io::ErrorKind::ConnectionAborted, "closed by a chaos point");
             }
             self.send(to, &self.ping_frame());
-            platform.sleep(PING_INTERVAL).await;
+            platform.sleep_periodic(PING_INTERVAL).await;
         }
         io::Error::new(io::ErrorKind::TimedOut, "the peer timed out")
     }

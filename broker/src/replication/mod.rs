@@ -20,6 +20,7 @@ mod failover;
 mod group;
 mod hibernation;
 mod host;
+mod idle;
 mod inputs;
 mod large_messages;
 mod link;

@@ -103,6 +103,11 @@ struct Offered {
 }
 
 impl Transfers {
+    pub(super) fn is_empty(&self) -> bool {
+        let is_writing = self.writing || !self.awaiting_flush.is_empty();
+        !is_writing && self.incoming.is_empty() && self.declined.is_empty() && self.offered.is_empty()
+    }
+
     /// Discards all transfers of `group`.
     pub(super) fn forget(&mut self, group: GroupId) {
         self.awaiting_flush.retain(|(of, _)| *of != group);

@@ -1,7 +1,7 @@
 //! A minimal AMQP client with one channel. The drain needs message properties and error codes, which the workload's
 //! client does not expose.
 
-use std::{collections::VecDeque, io, time::Duration};
+use std::{collections::VecDeque, io, rc::Rc, time::Duration};
 
 use amq_protocol::{
     protocol::{AMQPClass, basic::AMQPMethod as Basic, channel, connection},
@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use warren_codec::{self as codec, Frame};
 
-use crate::sleep;
+use crate::Network;
 
 /// The timeout for a reply from the broker. It allows for a leader election in the queue.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -63,14 +63,20 @@ pub struct Received {
 
 pub struct Client {
     stream: DuplexStream,
+    network: Rc<dyn Network>,
     buffer: BytesMut,
     pub received: VecDeque<Received>,
 }
 
 impl Client {
-    pub(crate) async fn open(stream: DuplexStream, login: &Login, name: &str) -> Result<Self, ClientError> {
+    pub(crate) async fn open(
+        stream: DuplexStream,
+        network: Rc<dyn Network>,
+        login: &Login,
+        name: &str,
+    ) -> Result<Self, ClientError> {
         use connection::AMQPMethod::{Open, StartOk, Tune, TuneOk};
-        let mut client = Self { stream, buffer: BytesMut::new(), received: VecDeque::new() };
+        let mut client = Self { stream, network, buffer: BytesMut::new(), received: VecDeque::new() };
         client.write(&codec::PROTOCOL_HEADER).await?;
         client.reply().await?;
         let mut client_properties = FieldTable::default();
@@ -152,7 +158,7 @@ impl Client {
                 read = self.stream.read_buf(&mut self.buffer) => if !matches!(read, Ok(1..)) {
                     return Err(ClientError::Disconnected);
                 },
-                () = sleep(ANSWER_TIMEOUT) => return Err(ClientError::Timeout),
+                () = self.network.sleep(ANSWER_TIMEOUT) => return Err(ClientError::Timeout),
             }
         }
     }

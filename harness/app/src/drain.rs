@@ -22,7 +22,7 @@ use super::{
     topology::Exports,
     tracker::{Origin, Tracker},
 };
-use crate::{Network, sleep};
+use crate::Network;
 
 const PAUSE: Duration = Duration::from_millis(200);
 const NOT_FOUND: u16 = 404;
@@ -87,7 +87,7 @@ impl Drain {
                 if with_missing.is_empty() || now >= *deadline.get_or_insert(now + grace) {
                     break;
                 }
-                sleep(pause).await;
+                self.network.sleep(pause).await;
                 queues = with_missing;
                 pause = (2 * pause).min(10 * PAUSE);
             }
@@ -192,7 +192,7 @@ impl Drain {
 
     async fn connect(&self, login: &Login) -> Result<Client, ClientError> {
         let stream = proxy::connect(Tracker::new(&self.recorder, self.node, Origin::Drain), &self.network);
-        Client::open(stream, login, "drain").await
+        Client::open(stream, Rc::clone(&self.network), login, "drain").await
     }
 
     async fn get_all(&self, client: &mut Client, queue: &str) -> Result<(), DrainError> {
@@ -222,7 +222,7 @@ impl Drain {
             .call(AMQPClass::Basic(Basic::Consume(basic::Consume { queue: queue.into(), ..basic::Consume::default() })))
             .await?;
         loop {
-            sleep(2 * PAUSE).await;
+            self.network.sleep(2 * PAUSE).await;
             match (inspect(client, queue).await?.message_count, self.ack_own(client).await?) {
                 (0, 0) => return Ok(()),
                 (_, 0) => return Err(DrainError::OtherActiveConsumer),

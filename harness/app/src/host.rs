@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use ferret_engine::{Backend, LocalBoxFuture, PhaseResult, Scheduler, WorkloadState};
+use ferret_engine::{Backend, Faults, LocalBoxFuture, PhaseResult, Scheduler, WorkloadState};
 use ferret_events::History;
 use ferret_record::FaultRecord;
 use serde_json::Value;
@@ -33,6 +33,12 @@ pub trait Host: Backend {
     /// Returns whether waiting takes no real time, so that Ferret can wait for long jobs and delays.
     fn has_virtual_time(&self) -> bool {
         false
+    }
+
+    /// Like [`Backend::advance`], but a simulation also skips idle ticks, until `limit` has passed. It returns before
+    /// and after each tick in which something happens.
+    async fn advance_up_to(&mut self, faults: Faults, _limit: Duration) -> PhaseResult<Self::Error> {
+        self.advance(faults).await
     }
 
     /// If the cluster can have other clients, returns a number that distinguishes this run's messages from theirs.
@@ -128,6 +134,13 @@ pub trait Network {
     fn connect(&self, node: NodeId) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>>;
 
     fn spawn(&self, task: LocalBoxFuture<'static, ()>);
+
+    /// Waits on the machine's clock. A simulation must know every timer, or it would skip the tick in which it fires.
+    #[doc(hidden)]
+    #[expect(clippy::disallowed_methods, reason = "this is the timer of a live run")]
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(duration))
+    }
 }
 
 /// Returns the variables for a cluster with these URLs. The first node listens on `port` of 127.0.0.1.

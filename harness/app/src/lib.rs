@@ -44,9 +44,3 @@ pub use self::{
     run::{AppRun, Attached, Observations},
     services::programs::find_program,
 };
-
-/// Waits on the clock of the current runtime, which is virtual in a task of the simulation.
-#[expect(clippy::disallowed_methods, reason = "the proxy's machine has no faults of its own")]
-async fn sleep(duration: std::time::Duration) {
-    tokio::time::sleep(duration).await;
-}

@@ -97,6 +97,6 @@ impl StandaloneRecorder {
 
     async fn open(&self, origin: Origin) -> Result<Client, ClientError> {
         let stream = proxy::connect(Tracker::new(&self.recorder, NODE, origin), &self.network);
-        Client::open(stream, &self.login, "app").await
+        Client::open(stream, Rc::clone(&self.network), &self.login, "app").await
     }
 }

@@ -128,6 +128,15 @@ impl Host for SimHost<'_> {
         self.programs.supervisor.borrow().outside().is_empty()
     }
 
+    async fn advance_up_to(&mut self, faults: Faults, limit: Duration) -> PhaseResult<Error> {
+        self.backend.advance_up_to(faults, limit).map_err(simulation_error)?;
+        match &*self.programs.failure.borrow() {
+            _ if self.stop.load(Ordering::Relaxed) => Err(Halt::Interrupted),
+            Some(reason) => Err(Error::Supervisor { reason: reason.clone() }.into()),
+            None => Ok(()),
+        }
+    }
+
     fn shared_cluster_run(&self) -> Option<u32> {
         None
     }
@@ -212,12 +221,7 @@ impl Backend for SimHost<'_> {
     }
 
     async fn advance(&mut self, faults: Faults) -> PhaseResult<Error> {
-        self.backend.advance(faults).await.map_err(simulation_error)?;
-        match &*self.programs.failure.borrow() {
-            _ if self.stop.load(Ordering::Relaxed) => Err(Halt::Interrupted),
-            Some(reason) => Err(Error::Supervisor { reason: reason.clone() }.into()),
-            None => Ok(()),
-        }
+        self.advance_up_to(faults, Duration::ZERO).await
     }
 
     fn begin_timeline(&mut self) {

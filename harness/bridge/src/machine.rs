@@ -1,6 +1,6 @@
 //! A machine of the simulated network that runs the tasks which it is given.
 
-use std::{cell::OnceCell, io, rc::Rc};
+use std::{cell::OnceCell, io, rc::Rc, time::Duration};
 
 use ferret_app::{Network, Stream};
 use ferret_run::{client_address, internal::SimBackend};
@@ -21,14 +21,17 @@ impl Machine {
         let platform = Rc::new(OnceCell::new());
         let (tasks, queued) = mpsc::unbounded_channel();
         let once = std::cell::Cell::new(Some((Rc::clone(&platform), queued)));
+        // The run signals processes and releases connections between two ticks, which wakes these tasks.
+        let signal = backend.wake_signal();
         backend.add_client(name, move |platform| {
             let (shared, mut queued) = once.take().expect("the machine starts once");
             shared.get_or_init(|| platform.clone());
-            Box::pin(async move {
+            let signal = signal.clone();
+            Box::pin(signal.clone().watch(async move {
                 while let Some(task) = queued.recv().await {
-                    platform.spawn("bridge", task);
+                    platform.spawn("bridge", signal.clone().watch(task));
                 }
-            })
+            }))
         });
         Rc::new(Self { platform, tasks })
     }
@@ -48,5 +51,9 @@ impl Network for Machine {
     fn spawn(&self, task: LocalBoxFuture<'static, ()>) {
         // This fails only after the end of the simulation.
         let _ = self.tasks.send(task);
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
+        Box::pin(self.platform().sleep(duration))
     }
 }

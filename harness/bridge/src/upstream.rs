@@ -10,6 +10,7 @@ use std::{
     pin::Pin,
     rc::Rc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use ferret_app::{Network, Stream};
@@ -52,6 +53,10 @@ impl Network for Dialled {
 
     fn spawn(&self, task: LocalBoxFuture<'static, ()>) {
         self.machine.spawn(task);
+    }
+
+    fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()> {
+        self.machine.sleep(duration)
     }
 }
 

@@ -11,6 +11,7 @@ use std::{
 pub struct Progress {
     virtual_ns: AtomicU64,
     phase: AtomicU8,
+    advances: AtomicU64,
 }
 
 /// The current phase of a run.
@@ -44,6 +45,18 @@ impl Phase {
 impl Progress {
     pub fn set_virtual_time(&self, now: Duration) {
         self.virtual_ns.store(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    /// Counts one executed tick, or one jump over idle ticks.
+    #[doc(hidden)]
+    pub fn count_advance(&self) {
+        // Only the simulation thread writes.
+        self.advances.store(self.advances() + 1, Ordering::Relaxed);
+    }
+
+    #[doc(hidden)]
+    pub fn advances(&self) -> u64 {
+        self.advances.load(Ordering::Relaxed)
     }
 
     pub fn enter(&self, phase: Phase) {

@@ -1,6 +1,7 @@
 //! The simulation backend: builds the world of a scenario and steps it for the run engine.
 
 mod application;
+mod idle;
 pub(crate) mod management;
 mod recovery;
 
@@ -80,8 +81,8 @@ pub struct SimBackend<'a> {
     replicas: Rc<RefCell<Replicas>>,
     /// A copy of the events that the event sink took, while they are few. The trace must not depend on `--hold`.
     released: Option<Vec<Event>>,
-    /// An application's proxy has timers that the world does not know, so no tick of its run is skipped.
-    has_processes: bool,
+    /// Whether the scenario lets an idle cluster go without heartbeats.
+    may_rest: bool,
     healed: Nanos,
     nemesis: Nemesis,
     /// Each node's start count at its last exit, so that each exit is reported only once.
@@ -171,6 +172,7 @@ impl<'a> SimBackend<'a> {
         Self {
             progress,
             until: options.until,
+            may_rest: idle::may_rest(&scenario),
             scenario,
             world,
             recorder,
@@ -179,7 +181,6 @@ impl<'a> SimBackend<'a> {
             view,
             replicas,
             released: Some(Vec::new()),
-            has_processes,
             healed: Nanos(0),
             nemesis,
             exited: BTreeMap::new(),
@@ -202,14 +203,37 @@ impl<'a> SimBackend<'a> {
         Some(Duration::from_nanos(self.world.now().since(self.workload_state.load_began.get()?).0))
     }
 
-    /// Advances the simulation by one tick, and reports exited nodes to the nemesis.
-    fn step(&mut self) -> Result<(), SimError> {
-        if self.nemesis.take_acted() || self.has_processes {
-            self.record_slowed_nodes();
-        } else if self.world.skip_idle_tick() {
-            self.sampler.sample_if_due(&self.world, self.world.now());
-            return Ok(());
+    /// Like [`Backend::advance`], but if the tick is idle, also skips the idle ticks after it. Stops at the end of the
+    /// first tick that reaches `limit`.
+    ///
+    /// # Errors
+    /// If the simulation fails or is interrupted.
+    #[doc(hidden)]
+    pub fn advance_up_to(&mut self, faults: Faults, limit: Duration) -> PhaseResult<SimError> {
+        if self.until.is_some() && self.elapsed() >= self.until {
+            return Err(Halt::Interrupted);
         }
+        match faults {
+            Faults::On => self.nemesis.act(),
+            Faults::Off => self.nemesis.poll_admin_replies(),
+        }
+        let has_acted = self.nemesis.take_acted();
+        if self.may_rest {
+            self.world.allow_rest(!has_acted && self.nemesis.is_idle());
+        }
+        if has_acted {
+            self.record_slowed_nodes();
+        }
+        if has_acted || !self.skip_idle_ticks(faults, limit) {
+            self.step()?;
+        }
+        self.progress.count_advance();
+        self.progress.set_virtual_time(self.elapsed().unwrap_or_default());
+        Ok(())
+    }
+
+    /// Executes one tick, and reports exited nodes to the nemesis.
+    fn step(&mut self) -> Result<(), SimError> {
         let stepped = self.world.step();
         self.recorder.end_tick();
         self.sampler.sample_if_due(&self.world, self.world.now());
@@ -310,16 +334,7 @@ impl Backend for SimBackend<'_> {
     }
 
     async fn advance(&mut self, faults: Faults) -> PhaseResult<SimError> {
-        if self.until.is_some() && self.elapsed() >= self.until {
-            return Err(Halt::Interrupted);
-        }
-        match faults {
-            Faults::On => self.nemesis.act(),
-            Faults::Off => self.nemesis.poll_admin_replies(),
-        }
-        self.step()?;
-        self.progress.set_virtual_time(self.elapsed().unwrap_or_default());
-        Ok(())
+        self.advance_up_to(faults, Duration::ZERO)
     }
 
     fn begin_timeline(&mut self) {

@@ -49,6 +49,14 @@ impl Sampler {
         }
     }
 
+    /// Takes the first sample that was due in a stretch of idle time. The later ones would show no change.
+    pub fn sample_after_jump(&mut self, world: &World, now: Nanos) {
+        if now.0 >= self.due {
+            self.sample_if_due(world, Nanos(self.due));
+            self.due = (now.0 / SAMPLE_INTERVAL_NS + 1) * SAMPLE_INTERVAL_NS;
+        }
+    }
+
     /// Takes a sample if one is due.
     pub fn sample_if_due(&mut self, world: &World, now: Nanos) {
         if now.0 < self.due {

@@ -26,6 +26,7 @@ mod machine;
 pub mod net;
 mod platform;
 mod processor;
+mod rest;
 mod rng;
 mod shared_host;
 mod stable_hash;
@@ -59,9 +60,12 @@ pub use crate::compat::root::*;
 /// Items for Ferret's own crates. This module is not a stable interface.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::net::{
-        stream::Socket,
-        timeouts::{KeepAlive, SocketTimeouts},
+    pub use crate::{
+        idle::WakeSignal,
+        net::{
+            stream::Socket,
+            timeouts::{KeepAlive, SocketTimeouts},
+        },
     };
 }
 

@@ -118,6 +118,15 @@ impl Platform for SimPlatform {
         self.process.machine.sleep(duration)
     }
 
+    fn sleep_periodic(&self, period: Duration) -> impl Future<Output = ()> + 'static {
+        self.process.machine.sleep_periodic(period)
+    }
+
+    fn report_next_work(&self, delay: impl FnOnce() -> Duration) {
+        let world = &self.process.machine.world;
+        world.rest.report(world.now(), delay);
+    }
+
     fn random(&self) -> u64 {
         self.process.machine.rng.borrow_mut().next()
     }

@@ -18,10 +18,11 @@ use super::{
     clock::Clock,
     disk::DiskState,
     entropy,
-    idle::IdleTime,
+    idle::{IdleTime, WakeSignal},
     isolate::panic_message,
     machine::{Boot, Identity, Machine},
     net::{ConnectionId, Kernel, Stack, TransitQueue, Wire},
+    rest::Rest,
     rng::SimRng,
     shared_host::SharedHost,
     trace::Trace,
@@ -85,6 +86,7 @@ impl Default for WorldConfig {
 pub(super) struct Shared {
     clock: Cell<u64>,
     pub(super) idle: IdleTime,
+    pub(super) rest: Rest,
     pub(super) paging_divisor: Cell<u64>,
     trace: Trace,
     pub(super) wire: RefCell<Wire>,
@@ -195,6 +197,7 @@ impl World {
         let shared = Rc::new(Shared {
             clock: Cell::new(0),
             idle: IdleTime::default(),
+            rest: Rest::default(),
             paging_divisor: Cell::new(1),
             trace: Trace::new(config.trace),
             wire: RefCell::new(Wire::new(
@@ -301,13 +304,29 @@ impl World {
     /// Advances virtual time by one tick if no timer of a platform fires and no packet arrives in it. Otherwise returns
     /// false, and [`Self::step`] must run the tick. Use `step` also after any action that may have woken a task.
     pub fn skip_idle_tick(&self) -> bool {
+        !self.skip_idle_ticks(1).is_zero()
+    }
+
+    /// Like [`Self::skip_idle_tick`], for up to `ticks_max` ticks at once. Returns the skipped time.
+    #[doc(hidden)]
+    pub fn skip_idle_ticks(&self, ticks_max: u64) -> Duration {
         let shared = &self.0.shared;
-        let tick = nanos(self.0.config.tick);
-        let is_skipped = shared.idle.try_skip(shared.now(), tick);
-        if is_skipped {
-            shared.set_clock(shared.now() + tick);
+        let skipped = shared.idle.skip(shared.now(), nanos(self.0.config.tick), ticks_max);
+        if skipped > 0 {
+            shared.set_clock(shared.now() + skipped);
         }
-        is_skipped
+        Duration::from_nanos(skipped)
+    }
+
+    #[doc(hidden)]
+    pub fn wake_signal(&self) -> WakeSignal {
+        self.0.shared.idle.woken.clone()
+    }
+
+    /// Sets whether the heartbeats of an idle cluster may be left out. After `false`, [`Self::step`] must run the tick.
+    #[doc(hidden)]
+    pub fn allow_rest(&self, is_allowed: bool) {
+        self.0.shared.rest.allow(self.now().0, is_allowed);
     }
 
     /// Advances virtual time by `duration`, rounded up to whole ticks.

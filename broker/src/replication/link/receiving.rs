@@ -126,7 +126,7 @@ impl Links {
         };
         let silence = async {
             while silent.get() < SILENT_INTERVALS_MAX {
-                platform.sleep(PING_INTERVAL).await;
+                platform.sleep_periodic(PING_INTERVAL).await;
                 silent.set(silent.get() + 1);
             }
         };

@@ -21,7 +21,6 @@ use crate::{
     intervals::Disturbances,
     message::Table,
     recording::{Address, Recorder, Time},
-    sleep,
     topology::{Exports, Topology, Window},
     tracker::PendingEvent,
 };
@@ -209,8 +208,9 @@ impl Interceptor {
             } else {
                 let interceptor = Rc::clone(self);
                 let owner = Rc::clone(owner);
+                let timers = Rc::clone(network);
                 network.spawn(Box::pin(async move {
-                    sleep(delay).await;
+                    timers.sleep(delay).await;
                     interceptor.fire(fault, &owner);
                 }));
             }

@@ -27,7 +27,7 @@ use self::{
     relay::{Ending, Relay, Side},
 };
 use crate::{
-    Network, Process, Stream, sleep,
+    Network, Process, Stream,
     tracker::{Origin, Tracker},
 };
 
@@ -107,7 +107,7 @@ async fn serve(mut tracker: Tracker, proxy: Option<Proxy>, mut client: Box<dyn S
     let Ok(mut broker) = network.connect(tracker.node).await else {
         return tracker.closed(tracker.recorder().now(), false);
     };
-    let relay = Relay::new(tracker, proxy, network);
+    let relay = Relay::new(tracker, proxy, Rc::clone(&network));
     relay.borrow_mut().half(Side::Broker).output.extend_from_slice(&header);
     let ending = loop {
         let was_blocked = relay.borrow().is_blocked;
@@ -115,10 +115,11 @@ async fn serve(mut tracker: Tracker, proxy: Option<Proxy>, mut client: Box<dyn S
             Poll::Pending if relay.borrow().is_blocked != was_blocked => Poll::Ready(None),
             other => other.map(Some),
         });
+        let heartbeat_due = async { network.sleep(HEARTBEAT_INTERVAL).await };
         tokio::select! {
             biased;
             ending = pumped => if let Some(ending) = ending { break ending },
-            () = sleep(HEARTBEAT_INTERVAL), if was_blocked => relay.borrow_mut().send_heartbeat(),
+            () = heartbeat_due, if was_blocked => relay.borrow_mut().send_heartbeat(),
         }
     };
     let unsent = relay.borrow_mut().close(ending);
@@ -126,7 +127,7 @@ async fn serve(mut tracker: Tracker, proxy: Option<Proxy>, mut client: Box<dyn S
     if matches!(ending, Ending::Cut | Ending::Crashed) {
         tokio::select! {
             biased;
-            () = sleep(LINGER) => {}
+            () = network.sleep(LINGER) => {}
             _ = async { broker.write_all(&unsent).await.and(io::copy(&mut broker, &mut io::sink()).await) } => {}
         }
     }

@@ -168,6 +168,8 @@ impl<'a> AppRun<'a> {
 
     /// Lets time pass until `done` holds or `limit` has passed. An interruption does not end the wait.
     ///
+    /// A simulation skips idle time, so `done` may depend on the clock only at the times of `time_to_next_poll`.
+    ///
     /// # Errors
     /// The host's error.
     #[doc(hidden)]
@@ -190,8 +192,21 @@ impl<'a> AppRun<'a> {
             if done(self, host) || self.recorder.now() >= end {
                 return Ok(());
             }
-            host.advance(faults).await?;
+            let limit = self.time_to_next_poll(host, end);
+            host.advance_up_to(faults, limit).await?;
         }
+    }
+
+    /// Returns how long a poll has the same result as the last one, unless something happens in the simulation.
+    fn time_to_next_poll(&self, host: &mut impl Host, end: Time) -> Duration {
+        let is_faulty = host.scheduler().has_active_fault() || self.faults.is_holding();
+        if is_faulty || self.attached.is_some() {
+            return Duration::ZERO;
+        }
+        let now = self.recorder.now();
+        let load_end = Some(self.load_left(host)).filter(|left| !left.is_zero()).map(|left| now + nanos(left));
+        let deadlines = [load_end, self.services.next_deadline(now), self.quiet.next_deadline(now)];
+        Duration::from_nanos(deadlines.into_iter().flatten().fold(end, Time::min).saturating_sub(now))
     }
 
     /// Like [`Self::wait_until`], but also ends if the run is interrupted or cannot succeed.

@@ -150,7 +150,7 @@ impl AppRun<'_> {
         }
     }
 
-    fn load_left(&self, host: &mut impl Host) -> Duration {
+    pub(super) fn load_left(&self, host: &mut impl Host) -> Duration {
         let elapsed = host.scheduler().elapsed().unwrap_or_default();
         (self.scenario.run.duration + host.timeline_delay()).saturating_sub(elapsed)
     }

@@ -94,6 +94,7 @@ pub struct QuietDetector {
     disturbed_at: Time,
     /// The search for unfinished work reads the whole recording, so its result is kept until this time.
     valid_until: Time,
+    searched_at: Time,
     unfinished: Option<Unfinished>,
     unseen: UnseenWork,
 }
@@ -106,6 +107,7 @@ impl QuietDetector {
             expected,
             disturbed_at: 0,
             valid_until: 0,
+            searched_at: 0,
             unfinished: None,
             unseen: UnseenWork::default(),
         }
@@ -116,6 +118,25 @@ impl QuietDetector {
         self.disturbed_at = now;
         self.valid_until = now;
         self.unfinished = None;
+    }
+
+    /// Returns the first time after `now` at which [`Self::activity`] can have another result without new traffic.
+    ///
+    /// Every time with which that function compares the clock must be listed here.
+    pub fn next_deadline(&self, now: Time) -> Option<Time> {
+        let limits = &self.limits;
+        let since = self.traffic.progress_at.max(self.disturbed_at);
+        let deadlines = [
+            since + limits.quiet,
+            since + limits.liveness,
+            since + limits.wait_for(self.patience()),
+            self.traffic.active_at.max(self.disturbed_at) + limits.quiet,
+            self.valid_until,
+            // A search that finds the work finished has its effect at the next call.
+            self.searched_at + 1,
+            limits.deadline(),
+        ];
+        deadlines.into_iter().chain(self.unseen.deadline()).filter(|at| *at > now).min()
     }
 
     pub fn activity(&mut self, interceptor: &Interceptor, services: &Services) -> Activity {
@@ -145,6 +166,7 @@ impl QuietDetector {
         let silence = now.saturating_sub(self.traffic.active_at.max(self.disturbed_at));
         if now >= self.valid_until {
             self.valid_until = now + (without_progress / 16).max(self.search_interval(recording));
+            self.searched_at = now;
             let found = self.find_unfinished(interceptor, services);
             // A process that has just reconnected needs time to act.
             if found.is_none() && self.unfinished.is_some() {
@@ -154,7 +176,7 @@ impl QuietDetector {
             }
             self.unfinished = found;
         }
-        let patience = self.unfinished.as_ref().map_or(Patience::Short, |work| work.patience);
+        let patience = self.patience();
         let waited = self.limits.wait_for(patience);
         // On a busy machine, a process can be slow without being stuck.
         let has_waited = without_progress >= waited && !services.under_test().any(Instance::is_busy);
@@ -178,6 +200,10 @@ impl QuietDetector {
         }
         let is_brief = !self.limits.has_virtual_time && patience != Patience::Short;
         stalled.map_or(Activity::Finished, |work| Activity::Stalled(Stall { work: work.clone(), waited, is_brief }))
+    }
+
+    fn patience(&self) -> Patience {
+        self.unfinished.as_ref().map_or(Patience::Short, |work| work.patience)
     }
 
     /// A longer recording is searched less often, so that the cost of waiting does not grow with it.

@@ -42,6 +42,11 @@ struct Allowance {
 }
 
 impl UnseenWork {
+    /// Returns when the current wait ends.
+    pub fn deadline(&self) -> Option<Time> {
+        self.current.as_ref().map(|allowance| allowance.until)
+    }
+
     /// Returns whether Ferret should keep waiting.
     pub fn is_possible(&mut self, lull: &Lull<'_>) -> bool {
         let is_outdated = |it: &mut Allowance| it.since != lull.since || it.is_stalled != lull.is_stalled;

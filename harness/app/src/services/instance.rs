@@ -103,6 +103,16 @@ impl Instance {
         keeps_failing && is_young
     }
 
+    /// Returns when the passing of time alone can change the result of [`Self::poll`] or [`Self::is_looping`].
+    pub(super) fn next_deadline(&self, now: Time) -> Option<Time> {
+        let stayed_up = self.lives.last().map(|life| life.from_ns + BACKOFF_MAX).filter(|at| *at > now);
+        let due = match self.state {
+            State::Due(at) | State::Stopping(at) => Some(at),
+            State::Waiting | State::Running | State::Finished | State::Down => None,
+        };
+        stayed_up.into_iter().chain(due).min()
+    }
+
     pub fn sleeps(&self) -> Vec<Sleep> {
         self.owner.child.borrow().as_ref().map_or_else(Vec::new, |child| child.sleeps())
     }

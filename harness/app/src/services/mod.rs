@@ -160,6 +160,14 @@ impl Services {
         self.instances.iter_mut().for_each(|instance| instance.poll(host, &self.launcher, is_calm));
     }
 
+    /// Returns when the passing of time alone can change the state of a process. A start is polled at every tick.
+    pub fn next_deadline(&self, now: Time) -> Option<Time> {
+        if self.start_failure.is_none() && !self.are_ready() {
+            return Some(now);
+        }
+        self.instances.iter().filter_map(|instance| instance.next_deadline(now)).min()
+    }
+
     /// Kills the setup commands and probes, and starts no further group.
     pub fn cancel_start(&mut self) {
         self.groups.iter_mut().for_each(|group| group.stage = Stage::Ready);

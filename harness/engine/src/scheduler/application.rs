@@ -104,6 +104,13 @@ impl Scheduler {
         !self.pending.is_empty() || !self.due_for_processes.is_empty() || self.active.values().any(|ends| *ends)
     }
 
+    /// Returns the time until the earliest step that has a time is due.
+    #[doc(hidden)]
+    pub fn time_to_next_step(&self) -> Option<Duration> {
+        let (_, step) = self.due_for_processes.first().or(self.pending.first())?;
+        Some(step.at.saturating_sub(self.elapsed()?))
+    }
+
     /// Describes the step's trigger, as the end of the step's description.
     pub(super) fn trigger_clause(&self, step: &DrawnStep) -> String {
         let written = &self.scenario.steps[step.step];
