@@ -109,7 +109,12 @@ impl Contacts {
 
     /// The peers that were lost, regained or restarted since the last call.
     pub(super) fn take_changes(&mut self) -> BTreeSet<NodeId> {
-        let now: BTreeMap<NodeId, u64> = self.reached().map(|(peer, heartbeat)| (peer, heartbeat.process)).collect();
+        let processes = || self.reached().map(|(peer, heartbeat)| (peer, heartbeat.process));
+        let is_unchanged = processes().eq(self.reported.iter().map(|(peer, process)| (*peer, *process)));
+        if is_unchanged {
+            return BTreeSet::new();
+        }
+        let now: BTreeMap<NodeId, u64> = processes().collect();
         let before = std::mem::replace(&mut self.reported, now);
         let peers = before.keys().chain(self.reported.keys());
         peers.filter(|peer| before.get(peer) != self.reported.get(peer)).copied().collect()

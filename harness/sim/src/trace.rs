@@ -11,6 +11,12 @@ use std::{
 pub use ferret_events::simulation::{TraceEvent, TraceKind};
 use xxhash_rust::xxh3::Xxh3Default;
 
+/// The size of one event in the hash input.
+const RECORD_BYTES: usize = 32;
+
+/// The number of records that are hashed together. The hasher copies short inputs twice, and reads long ones in place.
+const BATCH_RECORDS: usize = 128;
+
 /// Whether trace events are stored as well as hashed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TraceMode {
@@ -47,6 +53,8 @@ pub fn first_difference(first: &[TraceEvent], second: &[TraceEvent]) -> Option<D
 /// The rolling trace hash of one simulation and, optionally, its events.
 pub(super) struct Trace {
     hash: RefCell<Xxh3Default>,
+    /// The latest records, which `hash` does not include yet.
+    batch: RefCell<Vec<[u8; RECORD_BYTES]>>,
     events: Cell<u64>,
     recorded: RefCell<Option<Vec<TraceEvent>>>,
 }
@@ -55,28 +63,39 @@ impl Trace {
     pub(super) fn new(mode: TraceMode) -> Self {
         Self {
             hash: RefCell::new(Xxh3Default::new()),
+            batch: RefCell::default(),
             events: Cell::new(0),
             recorded: RefCell::new((mode == TraceMode::Record).then(Vec::new)),
         }
     }
 
     pub(super) fn add(&self, event: TraceEvent) {
-        let mut record = [0; 32];
+        let mut record = [0; RECORD_BYTES];
         record[..8].copy_from_slice(&event.at.0.to_le_bytes());
         let machine = event.machine.map_or(u32::MAX, |machine| machine.0);
         record[8..12].copy_from_slice(&machine.to_le_bytes());
         record[12..14].copy_from_slice(&(event.kind as u16).to_le_bytes());
         record[16..24].copy_from_slice(&event.a.to_le_bytes());
         record[24..].copy_from_slice(&event.b.to_le_bytes());
-        self.hash.borrow_mut().update(&record);
+        self.batch.borrow_mut().push(record);
+        if self.batch.borrow().len() == BATCH_RECORDS {
+            self.hash_batch();
+        }
         self.events.set(self.events.get() + 1);
         if let Some(recorded) = &mut *self.recorded.borrow_mut() {
             recorded.push(event);
         }
     }
 
+    fn hash_batch(&self) {
+        let mut batch = self.batch.borrow_mut();
+        self.hash.borrow_mut().update(batch.as_flattened());
+        batch.clear();
+    }
+
     /// Returns the trace hash and the number of events so far.
     pub(super) fn hash(&self) -> (u64, u64) {
+        self.hash_batch();
         (self.hash.borrow().digest(), self.events.get())
     }
 
