@@ -15,7 +15,7 @@ pub(crate) mod cli {
     pub use crate::cli::register_builtin_scenarios as bring_scenarios;
     use crate::{
         cli::{Interrupt, Simulation, Streams},
-        internal::{self, RunRequest},
+        internal::{self, RunRequest, Simulator},
     };
 
     /// Exit codes that do not come from a run's verdict. For verdicts, see [`ferret_reports::Verdict::exit_code`].
@@ -46,7 +46,7 @@ pub(crate) mod cli {
 
     /// Runs the command line like [`main`], with the real simulator.
     pub fn program(args: Vec<OsString>, interrupt: &Interrupt, streams: &mut Streams<'_>) -> u8 {
-        internal::execute(args, &Simulation, interrupt, streams).code()
+        internal::execute(args, &Simulator::default(), interrupt, streams).code()
     }
 
     /// A finished run.
@@ -137,8 +137,9 @@ pub(crate) mod cli {
             stop: &AtomicBool,
             progress: &Progress,
         ) -> (Simulated<TraceEvent>, Option<Observations>) {
-            let request = RunRequest { scenario: &scenario.to_model(), seed, options: *options };
-            to_released(internal::Simulate::simulate(self, request, stop, progress))
+            let scenario = scenario.to_model();
+            let request = RunRequest::new(&scenario, seed).with_options(*options);
+            to_released(internal::Simulate::simulate(&Simulator::without_snapshots(), request, stop, progress))
         }
 
         fn bare(&self, scenario: &Scenario, simulated: &Simulated<TraceEvent>) -> Option<Bare> {

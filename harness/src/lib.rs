@@ -57,7 +57,10 @@ pub mod internal {
     pub use crate::cli::{
         dispatch::execute,
         exit_status::Exit,
-        runner::simulate::{RunRequest, Simulate, Simulated},
+        runner::{
+            simulate::{RunRequest, Simulate, Simulated},
+            simulation::Simulator,
+        },
     };
 }
 

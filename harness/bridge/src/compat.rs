@@ -10,7 +10,7 @@ use crate::internal;
 
 /// Like [`ferret_run::run`], for a scenario with processes. All events stay in memory.
 pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> Judged {
-    internal::run(&scenario.to_model(), seed, options, stop, progress).into()
+    internal::run(&scenario.to_model(), seed, options, &internal::Sharing::nothing(), stop, progress).into()
 }
 
 /// Checks that this machine can run the scenario's processes in virtual time.

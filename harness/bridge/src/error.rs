@@ -24,6 +24,9 @@ pub(crate) enum Error {
     /// The supervisor could not start, or has stopped.
     #[error("{reason}")]
     Supervisor { reason: String },
+    /// The run is repeated from its start.
+    #[error("the processes did not continue as in an earlier run")]
+    Diverged,
     /// `reason` contains none of the file's secrets.
     #[error("cannot load `[cluster] definitions`: {reason}")]
     Definitions { reason: String },

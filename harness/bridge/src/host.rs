@@ -5,10 +5,7 @@ use std::{
     io,
     path::{Path, PathBuf},
     rc::Rc,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
@@ -23,7 +20,7 @@ use ferret_model::Scenario;
 use ferret_record::FaultRecord;
 use ferret_run::internal::{Management, ManagementError, SimBackend};
 use ferret_sim::SimPlatform;
-use ferret_supervisor::{Config, Supervisor};
+use ferret_supervisor::internal::{Session, Setup};
 use serde_json::Value;
 use warren_platform::{Listener, NodeId, Platform};
 
@@ -45,16 +42,20 @@ pub(crate) struct SimHost<'a> {
     /// The machine of the supervisor and of Ferret's own clients.
     admin: Rc<Machine>,
     data: PathBuf,
-    stop: Arc<AtomicBool>,
+    setup: Setup,
     /// When the cluster became ready.
     zero: Nanos,
 }
 
 impl<'a> SimHost<'a> {
-    pub fn new(mut backend: SimBackend<'a>, scenario: &'a Scenario, config: Config) -> Result<Self, Error> {
-        let stop = Arc::clone(&config.stop);
-        let supervisor = Supervisor::new(config).map_err(|error| Error::Supervisor { reason: error.to_string() })?;
-        let data = supervisor.data_folder().to_owned();
+    /// `setup` is that of `supervisor`.
+    pub fn new(
+        mut backend: SimBackend<'a>,
+        scenario: &'a Scenario,
+        mut supervisor: Session,
+        setup: Setup,
+    ) -> Result<Self, Error> {
+        let data = supervisor.data_folder().map_err(|error| Error::Supervisor { reason: error.to_string() })?;
         let programs = Programs::new(supervisor, backend.clock());
         let admin = Machine::add(&mut backend, "the harness");
         let ports = Ports::default();
@@ -64,7 +65,7 @@ impl<'a> SimHost<'a> {
             let ports = Rc::clone(&ports);
             Box::pin(async move { programs.run(admin.platform(), ports).await })
         });
-        Ok(Self { backend, programs, notes: Vec::new(), scenario, ports, admin, data, stop, zero: Nanos(0) })
+        Ok(Self { backend, programs, notes: Vec::new(), scenario, ports, admin, data, setup, zero: Nanos(0) })
     }
 
     /// Waits for the nodes, and loads `[cluster] definitions`. The run's clock starts after that.
@@ -125,13 +126,13 @@ impl Host for SimHost<'_> {
 
     fn has_virtual_time(&self) -> bool {
         // While a process waits for a server outside the supervisor, virtual time follows the real clock.
-        self.programs.supervisor.borrow().outside().is_empty()
+        !self.programs.call(|supervisor| supervisor.has_outside_contacts())
     }
 
     async fn advance_up_to(&mut self, faults: Faults, limit: Duration) -> PhaseResult<Error> {
         self.backend.advance_up_to(faults, limit).map_err(simulation_error)?;
         match &*self.programs.failure.borrow() {
-            _ if self.stop.load(Ordering::Relaxed) => Err(Halt::Interrupted),
+            _ if self.setup.stop.load(Ordering::Relaxed) => Err(Halt::Interrupted),
             Some(reason) => Err(Error::Supervisor { reason: reason.clone() }.into()),
             None => Ok(()),
         }
@@ -150,7 +151,7 @@ impl Host for SimHost<'_> {
         let machine = Machine::add(&mut self.backend, &format!("{}.app", proxy.name()));
         let mut ports = Vec::new();
         for node in self.all_nodes() {
-            let port = self.programs.supervisor.borrow_mut().listen_delayed().map_err(Error::Port)?;
+            let port = self.programs.call(Session::listen_delayed).map_err(Error::Port)?;
             self.ports.borrow_mut().insert(port, Route { proxy: proxy.clone(), machine: Rc::clone(&machine), node });
             ports.push(port);
         }
@@ -158,7 +159,7 @@ impl Host for SimHost<'_> {
     }
 
     async fn free_ports(&mut self, count: usize) -> Result<Vec<u16>, Error> {
-        (0..count).map(|_| self.programs.supervisor.borrow_mut().free_port().map_err(Error::Port)).collect()
+        (0..count).map(|_| self.programs.call(Session::free_port).map_err(Error::Port)).collect()
     }
 
     fn data_folder(&self) -> &Path {
@@ -183,7 +184,8 @@ impl Host for SimHost<'_> {
     }
 
     fn spawn(&mut self, launch: Launch) -> io::Result<Rc<dyn Child>> {
-        self.programs.spawn(launch)
+        let is_check = self.scenario.application.checks.iter().any(|check| check.name == launch.name);
+        self.programs.spawn(launch, is_check)
     }
 
     async fn wait_for_nodes(&mut self) -> PhaseResult<Error> {
@@ -225,6 +227,9 @@ impl Backend for SimHost<'_> {
     }
 
     fn begin_timeline(&mut self) {
+        let seed = self.setup.run_seed;
+        self.backend.reseed(seed);
+        self.programs.call(|supervisor| supervisor.reseed(seed));
         self.backend.begin_timeline();
     }
 

@@ -11,6 +11,7 @@ mod machine;
 mod probe;
 mod programs;
 mod run;
+mod start_seed;
 mod support;
 mod upstream;
 
@@ -19,9 +20,11 @@ pub use self::{compat::*, run::mark_unreplayable};
 /// Items for Ferret's own crates. This module is not a stable interface.
 #[doc(hidden)]
 pub mod internal {
+    pub use ferret_supervisor::internal::{Counts, Reuse, Snapshots};
+
     pub use crate::{
         probe::{ProbeError, probe},
-        run::run,
+        run::{Sharing, run},
         support::{SupportError, check_support},
     };
 }

@@ -5,7 +5,7 @@
 
 use std::{
     cell::RefCell,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::poll_fn,
     io, mem,
     os::unix::process::ExitStatusExt,
@@ -20,7 +20,10 @@ use ferret_app::{Child, Launch, Network, Signal, internal::Sleep, proxy::Proxy};
 use ferret_events::Nanos;
 use ferret_run::client_address;
 use ferret_sim::{SimPlatform, internal::Socket, without_watchdog};
-use ferret_supervisor::{ConnectionId, Event, ProcessId, Supervisor};
+use ferret_supervisor::{
+    ConnectionId, Event, ProcessId,
+    internal::{Program, Session, Summary},
+};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
     sync::Notify,
@@ -34,7 +37,7 @@ use crate::{
 };
 
 pub struct Programs {
-    pub supervisor: RefCell<Supervisor>,
+    supervisor: RefCell<Session>,
     /// Why the supervisor has stopped.
     pub failure: RefCell<Option<String>>,
     state: RefCell<State>,
@@ -46,6 +49,8 @@ pub struct Programs {
 #[derive(Default)]
 struct State {
     processes: BTreeMap<ProcessId, Spawned>,
+    /// The programs that have been started.
+    started: BTreeSet<Program>,
     fsyncs: Vec<(u64, String)>,
     readers: BTreeMap<ConnectionId, Waker>,
     writers: BTreeMap<ConnectionId, Waker>,
@@ -70,17 +75,8 @@ pub struct Route {
     pub node: NodeId,
 }
 
-pub struct Summary {
-    pub cpu: Duration,
-    pub outside: Vec<String>,
-    pub caveats: Vec<String>,
-    pub late_wakeups: Vec<String>,
-    /// The time of the simulation and the command's name.
-    pub fsyncs: Vec<(u64, String)>,
-}
-
 impl Programs {
-    pub fn new(supervisor: Supervisor, clock: impl Fn() -> Nanos + 'static) -> Rc<Self> {
+    pub fn new(supervisor: Session, clock: impl Fn() -> Nanos + 'static) -> Rc<Self> {
         Rc::new(Self {
             supervisor: supervisor.into(),
             failure: RefCell::default(),
@@ -90,20 +86,26 @@ impl Programs {
         })
     }
 
-    pub fn summary(&self) -> Summary {
-        let supervisor = self.supervisor.borrow();
-        Summary {
-            cpu: supervisor.cpu_time(),
-            outside: supervisor.outside(),
-            caveats: supervisor.caveats(),
-            late_wakeups: supervisor.late_wakeups(),
-            fsyncs: self.state.borrow().fsyncs.clone(),
-        }
+    /// Kills the programs.
+    pub fn finish(&self) -> Summary {
+        self.call(Session::finish)
     }
 
-    pub fn spawn(self: &Rc<Self>, launch: Launch) -> io::Result<Rc<dyn Child>> {
-        let id =
-            self.change(|supervisor| supervisor.spawn(&launch.name, &launch.words, &launch.env, &launch.folder))?;
+    /// Returns the time of the simulation and the command's name for each fsync.
+    pub fn fsyncs(&self) -> Vec<(u64, String)> {
+        self.state.borrow().fsyncs.clone()
+    }
+
+    /// A check and a restart come at another time in each run, so they get a prelude, which runs can share.
+    pub fn spawn(self: &Rc<Self>, launch: Launch, is_check: bool) -> io::Result<Rc<dyn Child>> {
+        let Launch { name, words, env, folder, .. } = &launch;
+        let program = Program { name: name.clone(), words: words.clone(), env: env.clone(), folder: folder.clone() };
+        let is_restart = !self.state.borrow_mut().started.insert(program.clone());
+        let now = Duration::from_nanos((self.clock)().0);
+        let id = self.change(|supervisor| match is_check || is_restart {
+            true => supervisor.spawn_with_prelude(program, now),
+            false => supervisor.spawn(program),
+        })?;
         self.state.borrow_mut().processes.insert(id, Spawned { launch, exit: None });
         Ok(Rc::new(Process { programs: Rc::clone(self), id }))
     }
@@ -111,12 +113,11 @@ impl Programs {
     pub async fn run(self: Rc<Self>, platform: SimPlatform, ports: Ports) {
         loop {
             let now = Duration::from_nanos(platform.nanos().0);
-            let step = match without_watchdog(|| self.supervisor.borrow_mut().step(now)) {
+            let (step, reconfigured) = match self.call(|supervisor| supervisor.step(now)) {
                 Ok(step) => step,
                 Err(error) => return drop(self.failure.replace(Some(error.to_string()))),
             };
             step.events.into_iter().for_each(|event| self.dispatch(event, &platform, &ports));
-            let reconfigured = self.supervisor.borrow_mut().take_reconfigured();
             reconfigured.into_iter().for_each(|id| self.copy_timeouts(id));
             mem::take(&mut self.state.borrow_mut().writers).into_values().for_each(Waker::wake);
             // The proxy must see a frame before its process goes on, so that a crash can come right after the frame.
@@ -185,17 +186,25 @@ impl Programs {
     }
 
     fn copy_timeouts(&self, id: ConnectionId) {
-        if let Some(socket) = self.state.borrow().sockets.get(&id) {
-            socket.set_timeouts(simulated_timeouts(self.supervisor.borrow().timeouts(id)));
+        if let Some(socket) = self.state.borrow().sockets.get(&id)
+            && let Some(timeouts) = self.call(|supervisor| supervisor.timeouts(id))
+        {
+            socket.set_timeouts(simulated_timeouts(timeouts));
         }
     }
 
+    /// Calls the supervisor. Any call can take long, because it may be the first that the programs must execute.
+    pub fn call<T>(&self, act: impl FnOnce(&mut Session) -> T) -> T {
+        without_watchdog(|| act(&mut self.supervisor.borrow_mut()))
+    }
+
     /// Calls `act`, and makes the task step the supervisor.
-    fn change<T>(&self, act: impl FnOnce(&mut Supervisor) -> T) -> T {
+    fn change<T>(&self, act: impl FnOnce(&mut Session) -> T) -> T {
         self.changed.notify_one();
-        let supervisor = &mut *self.supervisor.borrow_mut();
-        supervisor.set_log_time(Duration::from_nanos((self.clock)().0));
-        act(supervisor)
+        self.call(|supervisor| {
+            supervisor.set_log_time(Duration::from_nanos((self.clock)().0));
+            act(supervisor)
+        })
     }
 }
 
@@ -233,7 +242,7 @@ impl Child for Process {
     }
 
     fn sleeps(&self) -> Vec<Sleep> {
-        let waits = self.programs.supervisor.borrow().timed_waits(self.id).into_iter();
+        let waits = self.programs.call(|supervisor| supervisor.timed_waits(self.id)).into_iter();
         waits.map(|wait| Sleep { remaining: wait.remaining, waits_for_io: wait.waits_for_io }).collect()
     }
 }
@@ -266,7 +275,7 @@ impl AsyncRead for Connection {
         // While a waker is registered, the supervisor has not reported new data.
         if !readers.contains_key(&self.id) {
             let space = buffer.initialize_unfilled();
-            match self.programs.supervisor.borrow_mut().read(self.id, space) {
+            match self.programs.call(|supervisor| supervisor.read(self.id, space)) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 read => {
                     return Poll::Ready(
@@ -282,7 +291,7 @@ impl AsyncRead for Connection {
 
 impl AsyncWrite for Connection {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.programs.supervisor.borrow_mut().write(self.id, bytes) {
+        match self.programs.call(|supervisor| supervisor.write(self.id, bytes)) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 self.programs.state.borrow_mut().writers.insert(self.id, cx.waker().clone());
                 Poll::Pending

@@ -19,15 +19,36 @@ use ferret_engine::{
 use ferret_events::{EventKind, Victim};
 use ferret_model::Scenario;
 use ferret_record::{InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, RunRecord, Verdict};
-use ferret_run::internal::{SimBackend, release_of};
-use ferret_supervisor::Config;
+use ferret_run::internal::{RunSeeds, SimBackend, release_of};
+use ferret_supervisor::internal::{Reuse, Session, Setup, Snapshots};
 
-use crate::{error::Error, host::SimHost, support::check_support};
+use crate::{error::Error, host::SimHost, start_seed::start_seed, support::check_support};
+
+/// What a run may take over from other runs.
+#[derive(Clone)]
+pub struct Sharing {
+    pub snapshots: Arc<Snapshots>,
+    pub reuse: Reuse,
+}
+
+impl Sharing {
+    /// Returns the value for a run that stands alone.
+    pub fn nothing() -> Self {
+        Self { snapshots: Arc::default(), reuse: Reuse::Nothing }
+    }
+}
 
 /// Runs a scenario with processes on a dedicated thread, until it finishes or `stop` is set.
 ///
-/// All events stay in memory.
-pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> Judged {
+/// All events stay in memory. `sharing` changes only the cost of the run.
+pub fn run(
+    scenario: &Scenario,
+    seed: u64,
+    options: &RunOptions,
+    sharing: &Sharing,
+    stop: &AtomicBool,
+    progress: &Progress,
+) -> Judged {
     #[expect(clippy::disallowed_methods, reason = "wall time is only reported")]
     let began = Instant::now();
     let scenario = options.scenario_for_seed(scenario, seed);
@@ -35,15 +56,20 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
         release_of(&scenario)?;
         check_support(&scenario)?;
         // The name must be drawn on this thread, whose randomness is real.
-        let data = tempfile::Builder::new().prefix("ferret-").tempdir().map_err(Error::DataFolder)?;
-        let trial = Trial { scenario: scenario.clone(), seed, options: *options };
-        let data_folder = data.path().to_owned();
-        let work = move |stop: &_, progress: &_| execute(&trial, data_folder, stop, progress);
-        let mut judged = ferret_run::on_simulation_thread(seed, stop, progress, work).map_err(Error::Simulation)??;
-        if scenario.application.keeps_data {
-            judged.observations.application.notes.push(format!("FERRET_DATA is kept in {}", data.keep().display()));
+        let create_folder = || tempfile::Builder::new().prefix("ferret-").tempdir().map(tempfile::TempDir::keep);
+        let kept_data = scenario.application.keeps_data.then(create_folder).transpose().map_err(Error::DataFolder)?;
+        let seeds = RunSeeds { start: start_seed(seed), run: seed };
+        let attempt = |reuse| {
+            let sharing = Sharing { reuse, ..sharing.clone() };
+            let trial =
+                Trial { scenario: scenario.clone(), seeds, options: *options, sharing, kept_data: kept_data.clone() };
+            let work = move |stop: &_, progress: &_| execute(&trial, stop, progress);
+            ferret_run::on_simulation_thread(seeds.start, stop, progress, work).map_err(Error::Simulation)?
+        };
+        match attempt(if kept_data.is_some() { Reuse::Nothing } else { sharing.reuse }) {
+            Err(Error::Diverged) => attempt(Reuse::Nothing),
+            result => result,
         }
-        Ok(judged)
     };
     let mut judged = simulate().unwrap_or_else(|error| {
         let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };
@@ -78,14 +104,21 @@ pub fn mark_unreplayable(record: &mut RunRecord, observations: &mut Observations
 /// The inputs that determine a run. The simulation's thread owns them, because it may be abandoned.
 struct Trial {
     scenario: Scenario,
-    seed: u64,
+    seeds: RunSeeds,
     options: RunOptions,
+    sharing: Sharing,
+    /// The folder that gets a copy of `FERRET_DATA` at the end.
+    kept_data: Option<PathBuf>,
 }
 
-fn execute(trial: &Trial, data: PathBuf, stop: &Arc<AtomicBool>, progress: &Progress) -> Result<Judged, Error> {
-    let Trial { ref scenario, seed, ref options } = *trial;
-    let config = Config { seed, epoch: ferret_sim::entropy::EPOCH, data, stop: Arc::clone(stop) };
-    let mut host = SimHost::new(SimBackend::build(scenario, seed, options, progress), scenario, config)?;
+fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result<Judged, Error> {
+    let Trial { ref scenario, seeds, ref options, ref sharing, ref kept_data } = *trial;
+    let seed = seeds.run;
+    let setup =
+        Setup { start_seed: seeds.start, run_seed: seed, epoch: ferret_sim::entropy::EPOCH, stop: Arc::clone(stop) };
+    let supervisor = Session::new(setup.clone(), &sharing.snapshots, &application_key(scenario), sharing.reuse);
+    let backend = SimBackend::build_with_start_seed(scenario, seeds, options, progress);
+    let mut host = SimHost::new(backend, scenario, supervisor, setup)?;
     let (outcome, log) = ferret_run::drive(options, async {
         if let Err(Halt::Failed(error)) = host.start_cluster().await {
             return Err(error);
@@ -94,10 +127,20 @@ fn execute(trial: &Trial, data: PathBuf, stop: &Arc<AtomicBool>, progress: &Prog
         let result = run_phases(&mut host, &mut run, progress).await;
         Ok((run, result))
     });
+    if let Some(folder) = kept_data {
+        host.notes.push(match host.programs.call(|supervisor| supervisor.copy_data_to(folder)) {
+            Ok(()) => format!("FERRET_DATA is kept in {}", folder.display()),
+            Err(error) => format!("FERRET_DATA could not be kept in {}: {error}", folder.display()),
+        });
+    }
+    let programs = host.programs.finish();
+    if programs.must_repeat {
+        return Err(Error::Diverged);
+    }
     let (mut run, result) = outcome?;
     run.is_complete &= !matches!(result, Ok(false));
     progress.enter(Phase::Judging);
-    let programs = host.programs.summary();
+    let fsyncs = host.programs.fsyncs();
     let notes = std::mem::take(&mut host.notes);
     let mut raw = RawRun { stopped: !matches!(result, Ok(true)), ..host.backend.into_raw_run().with_log(log) };
     if let Err(Error::Simulation(error)) = &result {
@@ -121,10 +164,10 @@ fn execute(trial: &Trial, data: PathBuf, stop: &Arc<AtomicBool>, progress: &Prog
         });
         run.evaluate(raw, seed, options, None)
     });
-    let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu), ..output };
+    let mut output = RunOutput { cpu: ferret_run::thread_cpu().map(|own| own + programs.cpu_time), ..output };
     observations.application.notes.extend(notes);
     observations.caveats = programs.caveats;
-    observations.fsyncs = programs.fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
+    observations.fsyncs = fsyncs.into_iter().map(|(at, name)| (at.saturating_sub(zero), name)).collect();
     if !programs.outside.is_empty() {
         let why =
             format!("{}. Start that server in `[[processes]]`, with `role = \"helper\"`", programs.outside.join(", "));
@@ -138,6 +181,13 @@ fn execute(trial: &Trial, data: PathBuf, stop: &Arc<AtomicBool>, progress: &Prog
     }
     report_late_wakeups(&mut output.record, &mut observations, programs.late_wakeups);
     Ok(Judged { output, observations })
+}
+
+/// Names the processes of a scenario, whatever its timeline.
+fn application_key(scenario: &Scenario) -> String {
+    let application = &scenario.application;
+    let commands: Vec<_> = application.processes.iter().map(|process| &process.command).collect();
+    format!("{:?} {:?} {commands:?}", scenario.working_directory(), application.setup)
 }
 
 /// A late wake-up may be what made the application fail, so such a failure is Ferret's. A pass stays valid.

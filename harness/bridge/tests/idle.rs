@@ -2,6 +2,7 @@
 
 use std::{fs, sync::atomic::AtomicBool};
 
+use ferret_bridge::internal::Sharing;
 use ferret_engine::{RunOptions, progress::Progress};
 use ferret_model::Scenario;
 use ferret_record::Verdict;
@@ -12,7 +13,14 @@ fn a_retry_after_an_hour_comes_on_time_and_takes_few_ticks() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scenarios/services/demo/retry.toml");
     let scenario = Scenario::parse(path, &fs::read_to_string(path).unwrap()).unwrap();
     let progress = Progress::default();
-    let judged = ferret_bridge::internal::run(&scenario, 1, &RunOptions::default(), &AtomicBool::new(false), &progress);
+    let judged = ferret_bridge::internal::run(
+        &scenario,
+        1,
+        &RunOptions::default(),
+        &Sharing::nothing(),
+        &AtomicBool::new(false),
+        &progress,
+    );
 
     let record = judged.output.record;
     assert_eq!(record.verdict, Verdict::Pass, "{:?}", record.reasons);

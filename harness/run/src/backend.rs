@@ -67,6 +67,15 @@ pub fn drive<T>(options: &RunOptions, phases: impl Future<Output = T>) -> (T, Ve
     if options.log { ferret_sim::capture_logs(complete) } else { (complete(), Vec::new()) }
 }
 
+/// The seeds of a run that shares its start with other runs.
+#[derive(Clone, Copy, Debug)]
+pub struct RunSeeds {
+    /// Decides the world's draws until [`SimBackend::reseed`].
+    pub start: u64,
+    /// Decides the timeline.
+    pub run: u64,
+}
+
 /// The simulated cluster of a scenario, with its built-in clients unless the scenario has processes.
 pub struct SimBackend<'a> {
     progress: &'a Progress,
@@ -99,6 +108,17 @@ impl<'a> SimBackend<'a> {
     /// Builds the world of `scenario`: its nodes, its clients and its timeline.
     #[doc(hidden)]
     pub fn build(scenario: &Scenario, seed: u64, options: &RunOptions, progress: &'a Progress) -> Self {
+        Self::build_with_start_seed(scenario, RunSeeds { start: seed, run: seed }, options, progress)
+    }
+
+    /// Like [`Self::build`], for a run whose start has a seed of its own.
+    #[doc(hidden)]
+    pub fn build_with_start_seed(
+        scenario: &Scenario,
+        seeds: RunSeeds,
+        options: &RunOptions,
+        progress: &'a Progress,
+    ) -> Self {
         let scenario = Rc::new(scenario.clone());
         let mut history = empty_history(&scenario);
         let roles = client_roles(&scenario);
@@ -134,7 +154,7 @@ impl<'a> SimBackend<'a> {
                 }
             }
         };
-        let world = World::new(world_config(&scenario, seed, options), Rc::new(sink));
+        let world = World::new(world_config(&scenario, seeds.start, options), Rc::new(sink));
         let trace = {
             let world = world.clone();
             let disturbances = disturbances.clone();
@@ -166,7 +186,7 @@ impl<'a> SimBackend<'a> {
             tenants::add(&world, &scenario, &workload_state);
         }
         let sampler = Sampler::new(&nodes, clients.values().flatten().copied());
-        let drawn = scenario.draw(seed);
+        let drawn = scenario.draw(seeds.run);
         let machines = Machines { world: world.clone(), nodes: nodes.clone(), clients, controls, operator };
         let nemesis = Nemesis::with_steps(machines, scenario.clone(), recorder.clone(), view.clone(), drawn);
         Self {

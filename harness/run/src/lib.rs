@@ -42,7 +42,7 @@ pub use crate::compat::root::*;
 pub mod internal {
     pub use crate::{
         backend::{
-            SimBackend,
+            RunSeeds, SimBackend,
             management::{Management, ManagementError},
         },
         bare::bare,

@@ -21,7 +21,7 @@ const RNG_STREAM: u64 = u64::MAX - 1;
 
 pub(super) struct ChaosPoints {
     rate: Cell<f64>,
-    rng: RefCell<SimRng>,
+    pub(super) rng: RefCell<SimRng>,
     counts: [Cell<ChaosCount>; Chaos::ALL.len()],
 }
 

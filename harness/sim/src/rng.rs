@@ -7,17 +7,25 @@ use rand::{Rng, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 /// One stream of random numbers.
-pub(super) struct SimRng(Pcg64Mcg);
+pub(super) struct SimRng {
+    stream: u64,
+    generator: Pcg64Mcg,
+}
 
 impl SimRng {
     /// Creates the random stream with id `stream` for the run with `seed`.
     pub(super) fn new(seed: u64, stream: u64) -> Self {
         let mixed = xxhash_rust::xxh3::xxh3_128_with_seed(&stream.to_le_bytes(), seed);
-        Self(Pcg64Mcg::from_seed(mixed.to_le_bytes()))
+        Self { stream, generator: Pcg64Mcg::from_seed(mixed.to_le_bytes()) }
+    }
+
+    /// Continues with the stream of the same id for `seed`.
+    pub(super) fn reseed(&mut self, seed: u64) {
+        *self = Self::new(seed, self.stream);
     }
 
     pub(super) fn next(&mut self) -> u64 {
-        self.0.next_u64()
+        self.generator.next_u64()
     }
 
     /// Returns `true` with the given probability. Consumes no random number if the probability is 0 or 1.

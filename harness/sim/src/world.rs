@@ -169,6 +169,7 @@ pub struct World(Rc<Inner>);
 
 struct Inner {
     config: WorldConfig,
+    seed: Cell<u64>,
     shared: Rc<Shared>,
     sim: RefCell<turmoil::Sim<'static>>,
     host: Rc<SharedHost>,
@@ -222,7 +223,7 @@ impl World {
         let software = Rc::clone(&host);
         let world = Rc::downgrade(&shared);
         sim.host(HOST, move || Rc::clone(&software).run(world.clone()));
-        Self(Rc::new(Inner { config, shared, sim: RefCell::new(sim), host }))
+        Self(Rc::new(Inner { seed: Cell::new(config.seed), config, shared, sim: RefCell::new(sim), host }))
     }
 
     /// Adds a machine with host name `name`, which starts at the next step. `boot` creates its process on each start.
@@ -258,7 +259,7 @@ impl World {
         let shared = &self.0.shared;
         assert!(shared.resolve(name).is_none(), "two machines cannot both be called {name}");
         let id = MachineId(shared.machines.borrow().len() as u32);
-        let seed = self.0.config.seed;
+        let seed = self.seed();
         let stream = u64::from(id.0) * 2;
         let disk = DiskState::new(id, Rc::clone(shared), SimRng::new(seed, stream + 1), &self.0.config);
         let machine = Rc::new(Machine::new(
@@ -272,6 +273,28 @@ impl World {
         shared.wire.borrow_mut().add_machine();
         shared.machines.borrow_mut().push(Rc::clone(&machine));
         machine
+    }
+
+    /// Makes `seed` decide all further draws. Worlds that began with one seed share their history up to here.
+    #[doc(hidden)]
+    pub fn reseed(&self, seed: u64) {
+        if self.0.seed.replace(seed) == seed {
+            return;
+        }
+        let shared = &self.0.shared;
+        shared.wire.borrow_mut().rng.reseed(seed);
+        shared.transit.borrow_mut().rng.reseed(seed);
+        shared.chaos.rng.borrow_mut().reseed(seed);
+        for machine in shared.machines.borrow().iter() {
+            machine.rng.borrow_mut().reseed(seed);
+            machine.disk.rng.borrow_mut().reseed(seed);
+        }
+    }
+
+    /// Returns the seed that decides the draws now.
+    #[doc(hidden)]
+    pub fn seed(&self) -> u64 {
+        self.0.seed.get()
     }
 
     /// Returns the configuration that the world was created with.

@@ -22,6 +22,7 @@ use exit_status::Exit;
 /// The old name of `RunOptions`, kept for compatibility.
 pub use ferret_engine::RunOptions as Request;
 pub use files::builtin::register_builtin_scenarios;
+use runner::simulation::Simulator;
 pub use runner::{interrupt::Interrupt, simulation::Simulation};
 pub use terminal::{
     closed_pipe::UntilClosed, escape::Printable, problem::render_problem, streams::Streams, style::Style,
@@ -51,7 +52,7 @@ pub fn run_program(scenarios: Vec<(&'static str, &'static str)>) -> ExitCode {
         progress: stderr().is_terminal(),
     };
     register_builtin_scenarios(scenarios);
-    execute(std::env::args_os(), &Simulation, &interrupt, &mut streams).into()
+    execute(std::env::args_os(), &Simulator::default(), &interrupt, &mut streams).into()
 }
 
 /// Returns the names of the subcommands, in the order of `ferret --help`.

@@ -20,15 +20,28 @@
 //! | `log` | the log of calls and scheduling decisions |
 //!
 //! All of them reach the programs through `guest`, which has ptrace, typed pointers and all `unsafe` code.
+//!
+//! Three modules keep runs from repeating work. `docs/design/snapshots.md` has their design.
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `kernel` | saves and rebuilds processes |
+//! | `image` | starts a program from a snapshot of an earlier start |
+//! | `reuse` | replays the beginning that a run shares with earlier runs, and continues from a snapshot |
 
 mod clock;
 mod compat;
+mod data;
 mod files;
 mod guest;
+mod image;
+mod kernel;
 mod log;
 mod nonblocking;
 mod programs;
+mod readiness;
 mod report;
+mod reuse;
 mod scheduler;
 mod sockets;
 mod supervisor;
@@ -40,8 +53,11 @@ mod wait;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        kernel::PageStore,
+        programs::Program,
+        reuse::{Counts, Reuse, Session, Snapshots, Summary},
         sockets::{KeepAlive, TcpTimeouts},
-        supervisor::TimedWait,
+        supervisor::{Setup, Snapshot, SnapshotError, TimedWait},
         support::{Unsupported, check_support},
     };
 }

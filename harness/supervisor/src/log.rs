@@ -6,13 +6,12 @@
 use std::{
     collections::BTreeMap,
     env,
-    ffi::OsString,
     fmt::{self, Display},
     fs::File,
     io::{self, BufWriter, Write},
     path::{Path, PathBuf},
     process::ExitStatus,
-    rc::Rc,
+    sync::Arc,
 };
 
 use crate::{
@@ -21,7 +20,7 @@ use crate::{
 };
 
 /// The environment variable that names the folder for logs.
-const VARIABLE: &str = "FERRET_SUPERVISOR_LOG";
+pub(crate) const VARIABLE: &str = "FERRET_SUPERVISOR_LOG";
 /// A result from `-ERRNO_MAX` to -1 is an error.
 const ERRNO_MAX: i64 = 4095;
 
@@ -41,7 +40,7 @@ struct Writer {
 /// Names a thread, such as `billing#3`. Unlike a thread id, the number does not depend on a pid namespace.
 #[derive(Clone)]
 pub(crate) struct ThreadName {
-    pub command: Rc<str>,
+    pub command: Arc<str>,
     /// Counts the threads of all commands, in order of creation.
     pub number: u64,
 }
@@ -66,16 +65,18 @@ pub(crate) struct UnusableFolder {
     source: io::Error,
 }
 
-/// Returns the environment that programs inherit. It lacks the log's variable, which would move their stacks.
-pub(crate) fn environment_without_log() -> impl Iterator<Item = (OsString, OsString)> {
-    env::vars_os().filter(|(name, _)| name != VARIABLE)
+/// Returns the folder for logs, if the environment names one.
+pub(crate) fn log_folder() -> Option<PathBuf> {
+    env::var_os(VARIABLE).filter(|folder| !folder.is_empty()).map(PathBuf::from)
 }
 
 impl Log {
     /// Creates a log if the environment asks for one.
     pub fn from_environment(seed: u64) -> Result<Self, UnusableFolder> {
-        let Some(folder) = env::var_os(VARIABLE).filter(|folder| !folder.is_empty()) else { return Ok(Self(None)) };
-        let folder = PathBuf::from(folder);
+        log_folder().map_or(Ok(Self(None)), |folder| Self::create(folder, seed))
+    }
+
+    pub fn create(folder: PathBuf, seed: u64) -> Result<Self, UnusableFolder> {
         match Writer::create(&folder, seed) {
             Ok(writer) => Ok(Self(Some(writer))),
             Err(source) => Err(UnusableFolder { folder, source }),
@@ -148,6 +149,12 @@ impl Log {
     /// Writes the buffered records to the file.
     pub fn flush(&mut self) {
         self.write(|writer| writer.file.flush());
+    }
+
+    /// Writes the buffered records, and ignores any further ones.
+    pub fn close(&mut self) {
+        self.flush();
+        self.0 = None;
     }
 
     /// An error ends the log and not the run, whose result must not depend on the log.

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    ffi::OsString,
     fs::File,
     io::{self, Read},
     path::{Path, PathBuf},
@@ -15,35 +16,58 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::{
     ProcessId,
     clock::{Clock, Nanos},
-    guest::{Caller, GuestPtr, PAGE, Pid, Tracee, memory::GuestType, sys},
+    guest::{Caller, FileId, GuestPtr, PAGE, Pid, Tracee, file_id, memory::GuestType, sys},
+    kernel::{Handle, Obstacle, Restored, Saver},
     report::Report,
 };
 
 /// A longer request for random bytes gets a short result.
 const RANDOM_BYTES_MAX: u64 = 32 << 20;
+/// The size of a command's range of inode numbers, and the number of such ranges. JavaScript can represent all of them.
+const INODES_PER_COMMAND: u64 = 1 << 26;
 
-pub(crate) struct Programs {
+/// A command to start.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Program {
+    pub name: String,
+    pub words: Vec<OsString>,
+    /// The variables that are added to this process's environment.
+    pub env: BTreeMap<String, String>,
+    pub folder: PathBuf,
+}
+
+pub(crate) type SavedPrograms = Programs<Handle>;
+
+/// `O` is the pipe with a command's output.
+#[derive(Clone)]
+pub(crate) struct Programs<O = File> {
     seed: u64,
     /// Indexed by [`ProcessId`].
-    commands: Vec<Command>,
+    commands: Vec<Command<O>>,
     processes: BTreeMap<Pid, Process>,
     /// The real CPU time of the processes that have ended.
     exited_cpu_time: Duration,
 }
 
 /// A spawned program with its descendants.
-pub(crate) struct Command {
+#[derive(Clone)]
+pub(crate) struct Command<O = File> {
     id: ProcessId,
     name: String,
+    /// The number of earlier commands with this name.
+    ordinal: usize,
     folder: PathBuf,
     main: Pid,
-    output: Option<File>,
+    output: Option<O>,
     random: Pcg64Mcg,
+    /// The last inode number that it has given to a file.
+    last_inode: u64,
     shares_descriptors: bool,
     watches_files: bool,
     gets_kernel_signals: bool,
 }
 
+#[derive(Clone)]
 pub(crate) struct Process {
     command: ProcessId,
     /// A page for the arguments of injected calls.
@@ -68,25 +92,74 @@ impl Programs {
         Self { seed, commands: Vec::new(), processes: BTreeMap::new(), exited_cpu_time: Duration::ZERO }
     }
 
-    /// Adds a command that was started in `folder`. `main` is its process, and `output` the pipe with its output.
-    pub fn add_command(&mut self, name: &str, folder: &Path, main: Pid, output: File) -> ProcessId {
-        // Each start of each command has its own random bytes, whatever the other commands draw.
-        let starts = self.commands.iter().filter(|command| command.name == name).count();
-        let seed = xxh3_64_with_seed(format!("{starts} {name}").as_bytes(), self.seed);
+    /// Returns the number of commands so far with this name.
+    pub fn starts(&self, name: &str) -> usize {
+        self.commands.iter().filter(|command| command.name == name).count()
+    }
+
+    /// Adds a command that has been started. `ordinal` is the number of earlier ones with its name.
+    pub fn add_command(&mut self, program: &Program, ordinal: usize, main: Pid, output: File) -> ProcessId {
+        let Program { name, folder, .. } = program;
         let id = ProcessId(self.commands.len());
         self.commands.push(Command {
             id,
-            name: name.into(),
-            folder: Path::new(".").join(folder).canonicalize().unwrap_or_else(|_| folder.to_owned()),
+            name: name.clone(),
+            ordinal,
+            folder: Path::new(".").join(folder).canonicalize().unwrap_or_else(|_| folder.clone()),
             main,
             output: Some(output),
-            random: Pcg64Mcg::seed_from_u64(seed),
+            random: random_of_start(name, ordinal, self.seed),
+            last_inode: (hash_of_start(name, ordinal, 0) % INODES_PER_COMMAND) * INODES_PER_COMMAND,
             shares_descriptors: false,
             watches_files: false,
             gets_kernel_signals: false,
         });
         self.add_process(main, id);
         id
+    }
+
+    /// Makes `seed` decide all further random bytes. It must differ from the previous seeds, or those bytes repeat.
+    pub fn reseed(&mut self, seed: u64) {
+        self.seed = seed;
+        self.commands.iter_mut().for_each(|command| command.reseed(seed));
+    }
+
+    /// Gives a command the random bytes with which it would start now.
+    pub fn end_prelude(&mut self, id: ProcessId) {
+        self.commands[id.0].reseed(self.seed);
+    }
+
+    pub fn save(&self, saver: &mut Saver) -> Result<SavedPrograms, Obstacle> {
+        let commands = self.commands.iter().map(|command| command.map_output(|output| saver.keep(output)));
+        let commands = commands.collect::<Result<_, _>>()?;
+        Ok(Programs { seed: self.seed, commands, processes: self.processes.clone(), exited_cpu_time: Duration::ZERO })
+    }
+
+    pub fn restore(saved: &SavedPrograms, restored: &Restored) -> io::Result<Self> {
+        let mut programs = Self::new(saved.seed);
+        programs.adopt(saved, restored).map(|_| programs)
+    }
+
+    /// Adds the saved commands after the present ones. Returns the id of the first.
+    pub fn adopt(&mut self, saved: &SavedPrograms, restored: &Restored) -> io::Result<ProcessId> {
+        let first = self.commands.len();
+        for command in &saved.commands {
+            let command = command.map_output(|output| restored.descriptor(output))?;
+            // No process has the id 0.
+            let main = restored.id(command.main).unwrap_or(0);
+            self.commands.push(Command { id: ProcessId(self.commands.len()), main, ..command });
+        }
+        for (pid, process) in &saved.processes {
+            let command = ProcessId(first + process.command.0);
+            let process = Process { command, real_cpu_time: Duration::ZERO, ..process.clone() };
+            self.processes.insert(restored.thread(*pid).pid, process);
+        }
+        Ok(ProcessId(first))
+    }
+
+    /// Returns a process's page for the arguments of injected calls, if it has one.
+    pub fn scratch(&self, pid: Pid) -> Option<GuestPtr<u8>> {
+        self.processes[&pid].scratch
     }
 
     /// Adds a process, unless it is known.
@@ -129,7 +202,39 @@ impl Programs {
     }
 }
 
+impl<O> Command<O> {
+    fn map_output<T, E>(&self, map: impl FnOnce(&O) -> Result<T, E>) -> Result<Command<T>, E> {
+        Ok(Command {
+            id: self.id,
+            name: self.name.clone(),
+            ordinal: self.ordinal,
+            folder: self.folder.clone(),
+            main: self.main,
+            output: self.output.as_ref().map(map).transpose()?,
+            random: self.random.clone(),
+            last_inode: self.last_inode,
+            shares_descriptors: self.shares_descriptors,
+            watches_files: self.watches_files,
+            gets_kernel_signals: self.gets_kernel_signals,
+        })
+    }
+}
+
 impl Command {
+    pub fn reseed(&mut self, seed: u64) {
+        self.random = random_of_start(&self.name, self.ordinal, seed);
+    }
+
+    /// Returns an inode number that does not depend on the other commands.
+    pub fn next_inode(&mut self) -> u64 {
+        self.last_inode += 1;
+        self.last_inode
+    }
+
+    pub fn is_output(&self, file: FileId) -> bool {
+        self.output.as_ref().and_then(|pipe| pipe.metadata().ok()).is_some_and(|metadata| file_id(&metadata) == file)
+    }
+
     pub fn id(&self) -> ProcessId {
         self.id
     }
@@ -240,4 +345,14 @@ impl Context<'_> {
         let page = self.scratch()?;
         self.caller.write_bytes(page, bytes).map(|()| page)
     }
+}
+
+/// Returns a number that depends only on one start of one command.
+pub(crate) fn hash_of_start(name: &str, ordinal: usize, seed: u64) -> u64 {
+    xxh3_64_with_seed(format!("{ordinal} {name}").as_bytes(), seed)
+}
+
+/// Each start of each command has its own random bytes, whatever the other commands draw.
+fn random_of_start(name: &str, ordinal: usize, seed: u64) -> Pcg64Mcg {
+    Pcg64Mcg::seed_from_u64(hash_of_start(name, ordinal, seed))
 }

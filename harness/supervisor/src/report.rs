@@ -9,7 +9,7 @@ pub(crate) const NOTES_MAX: usize = 32;
 /// A step returns once it has collected this many bytes of output.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Report {
     events: Vec<Event>,
     /// The size of the output in `events`.

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use crate::guest::{launch::Init, tracee::Tracer, x86_64};
+use crate::guest::{launch::InitProcess, tracee::Tracer, x86_64};
 
 /// Why this system cannot run programs in virtual time.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -27,7 +27,7 @@ pub fn check_support() -> Result<(), Unsupported> {
     if !x86_64::IS_NATIVE {
         return Err(Unsupported::Architecture);
     }
-    let probe = || Init::fork(&Tracer::new(Arc::default())?, 0).map(drop);
+    let probe = || InitProcess::fork(&Tracer::new(Arc::default())?, 0).map(drop);
     // On a thread of its own, the probe cannot reap the caller's children.
     let isolated = || std::thread::scope(|scope| scope.spawn(probe).join().expect("the probe does not panic"));
     SUPPORT.get_or_init(|| isolated().map_err(|error| Unsupported::Tracing(Arc::new(error)))).clone()

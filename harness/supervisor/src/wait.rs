@@ -6,13 +6,14 @@ use crate::{
     clock::{Clock, Deadline, MILLISECOND},
     files::PipeOpen,
     guest::{
-        Caller, FileId, GuestPtr, Sysno,
+        Caller, FileId, GuestPtr, Sysno, Tracee,
         abi::Time,
         call::{Timeout, Transfer, Unit, WaitKind},
         failure,
         tracee::proc_field,
         x86_64::Registers,
     },
+    kernel::Restored,
 };
 
 /// A blocking call in progress.
@@ -27,6 +28,17 @@ pub(crate) struct Wait {
     pub pipe: Option<PipeOpen>,
     /// Whether it waits for a socket that leads outside the supervisor.
     pub outside: bool,
+}
+
+/// A [`Wait`] without its thread.
+#[derive(Clone)]
+pub(crate) struct SavedWait {
+    registers: Registers,
+    kind: WaitKind,
+    attempt: Registers,
+    deadline: Option<Deadline>,
+    remainder: Option<Remainder>,
+    progress: Option<Progress>,
 }
 
 /// How far a handler has taken its call.
@@ -72,7 +84,30 @@ impl Outcome {
     }
 }
 
+impl SavedWait {
+    pub fn restore(&self, tracee: &Tracee, restored: &Restored) -> Box<Wait> {
+        let Self { registers, kind, attempt, deadline, remainder, progress } = *self;
+        let caller = Caller { tracee: tracee.clone(), registers, args: registers.args() };
+        // Another thread may have closed the file. The next attempt then fails.
+        let progress = progress.map(|it| Progress { file: restored.file(it.file).unwrap_or_default(), ..it });
+        Box::new(Wait { caller, kind, attempt, deadline, remainder, progress, pipe: None, outside: false })
+    }
+
+    /// Returns the numbers that can depend on the time.
+    pub fn numbers_mut(&mut self) -> impl Iterator<Item = &mut u64> {
+        let registers = self.registers.words_mut().iter_mut().chain(self.attempt.words_mut());
+        registers.chain(self.deadline.iter_mut().flat_map(Deadline::times_mut))
+    }
+}
+
 impl Wait {
+    /// Returns `None` for the `open` of a named pipe.
+    pub fn save(&self) -> Option<SavedWait> {
+        let Self { kind, attempt, deadline, remainder, progress, .. } = *self;
+        let registers = self.caller.registers;
+        self.pipe.is_none().then_some(SavedWait { registers, kind, attempt, deadline, remainder, progress })
+    }
+
     pub fn new(caller: &Caller, kind: WaitKind, deadline: Option<Deadline>) -> Box<Self> {
         Box::new(Self {
             caller: caller.clone(),

@@ -86,7 +86,7 @@ impl Simulate for FakeSimulator {
     type Event = String;
 
     fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, _: &Progress) -> Simulated<String> {
-        let RunRequest { scenario, seed, options } = request;
+        let RunRequest { scenario, seed, options, .. } = request;
         assert!(!self.panics, "the script panics");
         self.ran.lock().expect("the mutex is not poisoned").push(seed);
         let mut record = passing_record(scenario, seed);

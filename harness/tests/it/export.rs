@@ -12,8 +12,8 @@ use std::{
 };
 
 use ferret::{
-    cli::{Interrupt, Simulation, Streams, Style, exit},
-    internal::execute,
+    cli::{Interrupt, Streams, Style, exit},
+    internal::{Simulator, execute},
 };
 use ferret_reports::RunRecord;
 use tempfile::TempDir;
@@ -55,7 +55,7 @@ fn ferret(args: &[&str]) -> (u8, Vec<u8>, String) {
         let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let args = ["ferret"].iter().chain(args).map(OsString::from);
-        execute(args, &Simulation, &Interrupt::default(), &mut streams).code()
+        execute(args, &Simulator::default(), &Interrupt::default(), &mut streams).code()
     };
     (code, out, String::from_utf8_lossy(&err).into_owned())
 }

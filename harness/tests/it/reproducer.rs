@@ -8,8 +8,8 @@ use std::{
 };
 
 use ferret::{
-    cli::{Interrupt, Simulation, Streams, Style, exit},
-    internal::execute,
+    cli::{Interrupt, Streams, Style, exit},
+    internal::{Simulator, execute},
 };
 use ferret_engine::{RunOptions, RunOutput, progress::Progress};
 use ferret_model::Scenario;
@@ -57,7 +57,7 @@ pub fn ferret(args: &[&str]) -> (u8, String) {
         let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let args = ["ferret"].iter().chain(args).map(OsString::from);
-        execute(args, &Simulation, &Interrupt::default(), &mut streams).code()
+        execute(args, &Simulator::default(), &Interrupt::default(), &mut streams).code()
     };
     (code, String::from_utf8_lossy(&out).into_owned() + &String::from_utf8_lossy(&err))
 }

@@ -9,8 +9,8 @@ use std::{
 
 use ferret::{
     cli,
-    cli::{Interrupt, Simulation, Streams, Style},
-    internal::execute,
+    cli::{Interrupt, Streams, Style},
+    internal::{Simulator, execute},
 };
 
 /// Runs `ferret ARGS` in-process, asserts success and returns stdout.
@@ -22,7 +22,7 @@ fn ferret(args: &[&str]) -> String {
         let err = &mut err;
         let mut streams = Streams { out, err, out_style: Style::PLAIN, err_style: Style::PLAIN, progress: false };
         let args = ["ferret"].iter().chain(args).map(OsString::from);
-        execute(args, &Simulation, &Interrupt::default(), &mut streams).code()
+        execute(args, &Simulator::default(), &Interrupt::default(), &mut streams).code()
     };
     assert_eq!((code, String::from_utf8_lossy(&err).as_ref()), (0, ""));
     String::from_utf8(out).expect("it is text")

@@ -33,6 +33,12 @@ impl SimBackend<'_> {
         self.world.now()
     }
 
+    /// Makes `seed` decide the world's further draws.
+    #[doc(hidden)]
+    pub fn reseed(&self, seed: u64) {
+        self.world.reseed(seed);
+    }
+
     /// Adds a machine that the faults of the network reach.
     pub fn add_client(&mut self, name: &str, boot: impl Fn(SimPlatform) -> LocalBoxFuture<'static, ()> + 'static) {
         // No step can name this group.

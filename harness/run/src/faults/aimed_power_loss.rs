@@ -52,7 +52,7 @@ impl WatchedDisk {
         let disk = world.disk(self.machine);
         let now = world.now().0;
         let syncs = disk.counters().syncs;
-        let draw = |bound| stable_hash(&(world.config().seed, now, self.node, bound)) % bound;
+        let draw = |bound| stable_hash(&(world.seed(), now, self.node, bound)) % bound;
         let has_changed = std::mem::replace(&mut self.changes, disk.file_changes()) < self.changes;
         // While the node starts, only some changes cause a cut.
         let is_aimed_at = || now >= self.starting_until_ns || draw(CHANGES_PER_CUT_AT_START) == 0;

@@ -74,7 +74,7 @@ impl NameChange {
 pub(super) struct DiskState {
     machine: MachineId,
     world: Rc<Shared>,
-    rng: RefCell<SimRng>,
+    pub(super) rng: RefCell<SimRng>,
     sync: Range<Duration>,
     /// The physical sector size in bytes. A write torn by a power loss corrupts a whole sector.
     sector: usize,

@@ -13,7 +13,7 @@ const RATE: f64 = 5.0;
 
 /// The segments that have been sent and have not arrived yet.
 pub(crate) struct TransitQueue {
-    rng: SimRng,
+    pub(crate) rng: SimRng,
     latency: Range<Duration>,
     /// A min-heap of (arrival time, send order, token, receiver).
     in_flight: BinaryHeap<Reverse<(u64, u64, u64, MachineId)>>,

@@ -44,7 +44,7 @@ pub(crate) enum Departure {
 
 /// All links, and the packets in flight on them.
 pub(crate) struct Wire {
-    rng: SimRng,
+    pub(crate) rng: SimRng,
     loss: f64,
     duplicate: f64,
     /// Indexed by sender, then by receiver.

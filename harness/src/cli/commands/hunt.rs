@@ -251,7 +251,11 @@ impl<S: Simulate> HuntState<'_, S> {
         }
         let scenario = ferret_search::internal::scenario_of(self.scenarios, seed);
         let options = RunOptions { sabotage, ..RunOptions::default() };
-        Some(determinism::simulate_with_bug(self.simulate, RunRequest { scenario, seed, options }, self.interrupt))
+        Some(determinism::simulate_with_bug(
+            self.simulate,
+            RunRequest::new(scenario, seed).with_options(options),
+            self.interrupt,
+        ))
     }
 }
 

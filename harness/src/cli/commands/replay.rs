@@ -92,7 +92,7 @@ pub(crate) fn replay<S: Simulate>(
         return Err(UsageError::UnknownNode { node: node.clone(), last }.into());
     }
     let options = RunOptions { until: args.until, log: args.log, ..RunOptions::default() };
-    let request = RunRequest { scenario, seed: scenario.run.seeds.from, options };
+    let request = RunRequest::new(scenario, scenario.run.seeds.from).with_options(options);
     let progress = Progress::default();
     let simulated = simulate_and_time(simulate, request, interrupt, &progress).simulated;
     print_events(args, &simulated, streams)?;

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use ferret_bridge::mark_unreplayable;
+use ferret_bridge::{internal::Reuse, mark_unreplayable};
 use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::{Event, History};
 use ferret_reports::Verdict;
@@ -25,10 +25,10 @@ pub(crate) fn simulate_with_bug<S: Simulate>(
 ) -> hunt::Run {
     let twice = request.options.sabotage.is_some_and(hunt::needs_two_runs);
     request.options.record_trace = twice;
-    let run = || simulate_and_time(simulate, request, interrupt, &Progress::default());
-    let Timed { simulated: mut first, mut cpu } = run();
+    let run = |request| simulate_and_time(simulate, request, interrupt, &Progress::default());
+    let Timed { simulated: mut first, mut cpu } = run(request);
     if twice && !interrupt.asked() {
-        let second = run();
+        let second = run(RunRequest { reuse: Reuse::Nothing, ..request });
         cpu += second.cpu;
         // An interrupted run cannot be compared with a complete run.
         if !interrupt.asked() {
@@ -58,15 +58,20 @@ pub(crate) fn simulate_and_verify<S: Simulate>(
     progress: &Progress,
 ) -> Simulated<S::Event> {
     let options = RunOptions { record_trace: verify != Verify::Failures, ..request.options };
-    let run = |options| simulate_and_time(simulate, RunRequest { options, ..request }, interrupt, progress).simulated;
-    let mut first = run(options);
+    let run = |request| simulate_and_time(simulate, request, interrupt, progress).simulated;
+    let mut first = run(request.with_options(options));
     let is_repeated = match &first.observations {
         _ if verify == Verify::Strictly => true,
         Some(it) if it.application.replayable == Some(false) => false,
         Some(_) if matches!(first.record.verdict, Verdict::Violated | Verdict::Threshold) => true,
         _ => verify == Verify::Sample,
     };
-    let second = (is_repeated && !interrupt.asked()).then(|| run(RunOptions { spool: None, ..options }));
+    // A copy of the start-up would repeat whatever the start-up has read.
+    let doubts_start_up =
+        verify != Verify::Failures || first.observations.as_ref().is_some_and(|it| !it.caveats.is_empty());
+    let reuse = if doubts_start_up { Reuse::Nothing } else { Reuse::StartUp };
+    let again = RunRequest { reuse, ..request.with_options(RunOptions { spool: None, ..options }) };
+    let second = (is_repeated && !interrupt.asked()).then(|| run(again));
     // An interrupted run cannot be compared with a complete run.
     let Some(second) = second.filter(|_| !interrupt.asked()) else { return first };
     if verify == Verify::Strictly || first.observations.is_none() {

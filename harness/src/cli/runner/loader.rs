@@ -110,8 +110,11 @@ impl<S: Simulate> Loader<'_, S> {
     fn run(&self, scenario: &Scenario, seed: u64, options: RunOptions) -> Result<LoadedRun, CommandError> {
         simulation::check_support(scenario)?;
         let options = RunOptions { packets: self.packets, ..options };
-        let Simulated { record, history, packets, machines, observations, .. } =
-            simulate_on_new_thread(self.simulate, RunRequest { scenario, seed, options }, self.interrupt);
+        let Simulated { record, history, packets, machines, observations, .. } = simulate_on_new_thread(
+            self.simulate,
+            RunRequest::new(scenario, seed).with_options(options),
+            self.interrupt,
+        );
         if self.interrupt.asked() {
             return Err(CommandError::Interrupted);
         }

@@ -174,7 +174,7 @@ impl<S: Simulate> Pool<'_, S> {
         let sabotage = job.sabotage.or(self.request.sabotage);
         let spool = Some(self.artifacts.folder());
         let options = RunOptions { sabotage, spool, ..self.request };
-        let request = RunRequest { scenario: job.scenario, seed: job.seed, options };
+        let request = RunRequest::new(job.scenario, job.seed).with_options(options);
         let mut first = simulate_and_verify(self.simulate, request, job.verify, self.interrupt, progress);
         self.expected_detection.judge_run(&mut first.record);
         let run = RunFiles {

@@ -70,7 +70,7 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
 
 /// Builds the record of a run that failed because of an error in the harness.
 fn internal_error_record(request: RunRequest<'_>, error: &ThreadError) -> RunRecord {
-    let RunRequest { scenario, seed, options } = request;
+    let RunRequest { scenario, seed, options, .. } = request;
     let scenario = Scenario { sabotage: options.sabotage.or(scenario.sabotage), ..scenario.clone() };
     RunRecord {
         trace_hash: "0".repeat(16),

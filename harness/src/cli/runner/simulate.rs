@@ -3,6 +3,7 @@
 use std::{sync::atomic::AtomicBool, time::Duration};
 
 use ferret_app::Observations;
+use ferret_bridge::internal::Reuse;
 use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::{History, Spool};
 use ferret_model::Scenario;
@@ -16,12 +17,18 @@ pub struct RunRequest<'a> {
     pub scenario: &'a Scenario,
     pub seed: u64,
     pub options: RunOptions,
+    /// What a run with processes may take over from earlier runs.
+    pub reuse: Reuse,
 }
 
 impl<'a> RunRequest<'a> {
     /// Creates a request with the default options.
     pub fn new(scenario: &'a Scenario, seed: u64) -> Self {
-        Self { scenario, seed, options: RunOptions::default() }
+        Self { scenario, seed, options: RunOptions::default(), reuse: Reuse::Everything }
+    }
+
+    pub fn with_options(self, options: RunOptions) -> Self {
+        Self { options, ..self }
     }
 }
 
@@ -71,6 +78,11 @@ pub trait Simulate: Sync {
     /// Simulates the run on the calling thread, which must be new. If `stop` becomes true, returns promptly with
     /// partial results and the verdict `incomplete`.
     fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<Self::Event>;
+
+    /// Returns what the user should know about the runs so far, apart from their results. Each note comes once.
+    fn take_notes(&self) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Measures the engine's own cost by replaying the packets of a traced run without brokers or clients. Returns
     /// `None` if it cannot be measured.

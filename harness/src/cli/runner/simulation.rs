@@ -1,9 +1,9 @@
 //! Implements [`Simulate`] with the real simulator.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, atomic::AtomicBool};
 
 use ferret_app::internal::Judged;
-use ferret_bridge::internal::SupportError;
+use ferret_bridge::internal::{Sharing, Snapshots, SupportError};
 use ferret_engine::{RunOutput, progress::Progress};
 use ferret_model::Scenario;
 use ferret_run::{Bare, internal::ReleaseError};
@@ -14,20 +14,47 @@ use crate::cli::runner::simulate::{RunRequest, Simulate, Simulated};
 /// Simulates complete Warren clusters. Most command-line tests use a scripted fake instead.
 pub struct Simulation;
 
-impl Simulate for Simulation {
+/// Simulates the runs of one command. Those of an application share their start-up.
+pub struct Simulator {
+    /// `None` if each run stands alone.
+    snapshots: Option<Arc<Snapshots>>,
+}
+
+impl Default for Simulator {
+    fn default() -> Self {
+        Self { snapshots: Some(Arc::default()) }
+    }
+}
+
+impl Simulator {
+    pub fn without_snapshots() -> Self {
+        Self { snapshots: None }
+    }
+}
+
+impl Simulate for Simulator {
     type Event = TraceEvent;
 
     fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<TraceEvent> {
-        let RunRequest { scenario, seed, options } = request;
+        let RunRequest { scenario, seed, options, reuse } = request;
         let (output, observations) = if scenario.has_processes() {
+            let sharing =
+                self.snapshots.clone().map_or_else(Sharing::nothing, |snapshots| Sharing { snapshots, reuse });
             let Judged { output, observations } =
-                ferret_bridge::internal::run(scenario, seed, &options, stop, progress);
+                ferret_bridge::internal::run(scenario, seed, &options, &sharing, stop, progress);
             (output, Some(observations))
         } else {
             (ferret_run::internal::run(scenario, seed, &options, stop, progress), None)
         };
         let RunOutput { record, trace, packets, machines, history, spool, log, cpu } = output;
         Simulated { record, trace, packets, machines, history, spool, log, cpu, observations }
+    }
+
+    fn take_notes(&self) -> Vec<String> {
+        let reasons = self.snapshots.iter().flat_map(|snapshots| snapshots.take_reasons());
+        reasons
+            .map(|reason| format!("runs started the application again, without a snapshot, because {reason}"))
+            .collect()
     }
 
     fn bare(&self, scenario: &Scenario, simulated: Simulated<TraceEvent>) -> Option<Bare> {

@@ -8,8 +8,8 @@ mod timers;
 
 use std::{io, time::Duration};
 
-pub(crate) use self::timers::{Expiry, Timers};
-use crate::guest::{GuestPtr, Tracee, abi::Time, call::Unit, invalid};
+pub(crate) use self::timers::{Expiry, SavedTimers, Timers};
+use crate::guest::{GuestPtr, Tracee, abi::Time, call::Unit, invalid, vdso::ClockState};
 
 /// A virtual duration, or a time since the start of the run.
 pub(crate) type Nanos = u64;
@@ -22,6 +22,10 @@ const UPTIME: Nanos = 1_000_000 * SECOND;
 /// Times are capped at about 146 years, so that sums of them do not overflow.
 const TIME_MAX: Nanos = 1 << 62;
 
+/// A prelude begins at most this long after a full second. It cannot then read the clock often enough to reach the next.
+pub(crate) const PRELUDE_FRACTION_MAX: Nanos = 899 * MILLISECOND;
+
+#[derive(Clone)]
 pub(crate) struct Clock {
     /// The time of the current step.
     now: Nanos,
@@ -42,6 +46,10 @@ pub(crate) struct Deadline {
 impl Deadline {
     pub fn due(self) -> Nanos {
         self.due
+    }
+
+    pub fn times_mut(&mut self) -> [&mut Nanos; 2] {
+        [&mut self.exact, &mut self.due]
     }
 }
 
@@ -65,6 +73,32 @@ impl Clock {
     pub fn read(&mut self, clock: i32) -> Nanos {
         self.visible += READ_COST;
         self.origin(clock) + self.visible
+    }
+
+    /// Returns what the vDSO needs to read the clocks as [`Self::read`] does.
+    pub fn state(&self, traps_wall_clocks: bool) -> ClockState {
+        ClockState { time: self.visible, epoch: self.epoch, uptime: UPTIME, read_cost: READ_COST, traps_wall_clocks }
+    }
+
+    /// Lets the time of reads through the vDSO pass.
+    pub fn note_reads(&mut self, reads: u64) {
+        self.visible += reads * READ_COST;
+    }
+
+    /// Returns the latest time that a program has seen.
+    pub fn visible(&self) -> Nanos {
+        self.visible
+    }
+
+    /// Returns the private clock of a prelude that begins at `now`, or soon after at a full millisecond.
+    pub fn for_prelude(&self, now: Duration) -> Self {
+        let start = self.visible.max(capped(now)).next_multiple_of(MILLISECOND);
+        let start = if start % SECOND > PRELUDE_FRACTION_MAX { start.next_multiple_of(SECOND) } else { start };
+        Self { now: start, visible: start, epoch: self.epoch }
+    }
+
+    pub fn times_mut(&mut self) -> [&mut Nanos; 2] {
+        [&mut self.now, &mut self.visible]
     }
 
     /// Returns the time since the Unix epoch, without advancing it.

@@ -20,8 +20,9 @@ use crate::{
         file_id, invalid,
         memory::field,
         sys,
-        tracee::{proc_field, proc_file},
+        tracee::{pending_signals, proc_file},
     },
+    kernel::{Handle, Obstacle, Restored, Saver},
     programs::Context,
 };
 
@@ -31,6 +32,9 @@ pub(crate) struct Timers {
     timers: Vec<Timer>,
 }
 
+#[derive(Clone)]
+pub(crate) struct SavedTimers(Vec<Timer<Handle>>);
+
 /// The effect of a timer that has expired.
 pub(crate) enum Expiry {
     /// A `timerfd` of this command has become readable.
@@ -39,9 +43,11 @@ pub(crate) enum Expiry {
     Signalled(Pid),
 }
 
-struct Timer {
+/// `P` is the pipe of a `timerfd`.
+#[derive(Clone)]
+struct Timer<P = File> {
     key: Key,
-    action: Action,
+    action: Action<P>,
     clock: i32,
     deadline: Option<Deadline>,
     interval: Nanos,
@@ -57,10 +63,11 @@ enum Key {
     Descriptor(FileId),
 }
 
-enum Action {
+#[derive(Clone)]
+enum Action<P = File> {
     Nothing,
     Signal { pid: Pid, tid: Option<Pid>, signal: i32, id: u32, value: u64 },
-    Write { pipe: File, command: ProcessId },
+    Write { pipe: P, command: ProcessId },
 }
 
 /// The arguments of a call that sets a timer.
@@ -71,7 +78,35 @@ struct Change {
     unit: Unit,
 }
 
+impl<P> Timer<P> {
+    fn map_pipe<T, E>(&self, map: impl FnOnce(&P) -> Result<T, E>) -> Result<Timer<T>, E> {
+        let action = match self.action {
+            Action::Nothing => Action::Nothing,
+            Action::Signal { pid, tid, signal, id, value } => Action::Signal { pid, tid, signal, id, value },
+            Action::Write { ref pipe, command } => Action::Write { pipe: map(pipe)?, command },
+        };
+        let Self { key, clock, deadline, interval, expirations, .. } = *self;
+        Ok(Timer { key, action, clock, deadline, interval, expirations })
+    }
+}
+
 impl Timer {
+    /// Replaces the ids of the original's processes and files with those of the copy.
+    fn translate(&mut self, restored: &Restored) {
+        match &mut self.key {
+            Key::Interval(pid, _) | Key::Posix(pid, _) => *pid = restored.thread(*pid).pid,
+            Key::Descriptor(file) => *file = restored.file(*file).expect("the timer's pipe was saved"),
+        }
+        if let Action::Signal { pid, tid, .. } = &mut self.action {
+            *pid = restored.thread(*pid).pid;
+            match tid.map(|tid| restored.id(tid)) {
+                // The thread has ended.
+                Some(None) => self.action = Action::Nothing,
+                copy => *tid = copy.flatten(),
+            }
+        }
+    }
+
     fn new(key: Key, action: Action, clock: i32) -> Self {
         Self { key, action, clock, deadline: None, interval: 0, expirations: 0 }
     }
@@ -214,6 +249,18 @@ impl Timers {
         self.find(Key::Descriptor(file)).map(|index| mem::take(&mut self.timers[index].expirations))
     }
 
+    pub fn save(&self, saver: &mut Saver) -> Result<SavedTimers, Obstacle> {
+        let timers = self.timers.iter().map(|timer| timer.map_pipe(|pipe| saver.keep(pipe)));
+        timers.collect::<Result<_, _>>().map(SavedTimers)
+    }
+
+    pub fn restore(SavedTimers(saved): &SavedTimers, restored: &Restored) -> io::Result<Self> {
+        let timers = saved.iter().map(|timer| timer.map_pipe(|pipe| restored.descriptor(pipe)));
+        let mut timers: Vec<Timer> = timers.collect::<io::Result<_>>()?;
+        timers.iter_mut().for_each(|timer| timer.translate(restored));
+        Ok(Self { timers })
+    }
+
     pub fn after_exec(&mut self, pid: Pid) {
         self.timers.retain(|timer| !timer.ends_with(pid, true));
     }
@@ -277,6 +324,5 @@ impl Timers {
 }
 
 fn is_pending(tid: Pid, signal: i32) -> bool {
-    let status = proc_file(tid, "status");
-    (proc_field(&status, "SigPnd:", 16) | proc_field(&status, "ShdPnd:", 16)) >> (signal - 1) & 1 == 1
+    pending_signals(&proc_file(tid, "status")) >> (signal - 1) & 1 == 1
 }

@@ -9,13 +9,16 @@
 use std::{collections::BTreeSet, fs, io, os::unix::ffi::OsStrExt, path::Path};
 
 use super::reach;
-use crate::guest::{
-    Caller, FileId, Sysno, Tracee,
-    call::{Call, FileCall, PathAt},
-    failure, file_id,
-    sys::Request,
-    tracee::Stop,
-    x86_64::decode,
+use crate::{
+    guest::{
+        Caller, FileId, Sysno, Tracee,
+        call::{Call, FileCall, PathAt},
+        failure, file_id,
+        sys::Request,
+        tracee::Stop,
+        x86_64::decode,
+    },
+    kernel::Restored,
 };
 
 /// The importer calls `stat` in each of two path hooks, and in the finder.
@@ -33,6 +36,8 @@ pub(super) enum Search {
 /// The observations of one process.
 #[derive(Clone, Default)]
 pub(super) struct Importer {
+    /// The program's arguments, each followed by a zero byte.
+    command_line: String,
     is_python: bool,
     skips_caches: bool,
     /// The application's likely part of `sys.path`: the working directory, the script's folder and `PYTHONPATH`.
@@ -50,12 +55,12 @@ pub(super) struct Importer {
 impl Importer {
     /// Returns the state of a process that has just executed a program.
     pub fn of(tracee: &Tracee) -> Self {
+        let command_line = tracee.proc_file("cmdline");
         let program = fs::read_link(format!("/proc/{}/exe", tracee.tid)).unwrap_or_default();
         if !program.file_name().is_some_and(|name| name.as_bytes().starts_with(b"python")) {
-            return Self::default();
+            return Self { command_line, ..Self::default() };
         }
         let locate = |path: &str| reach(tracee, libc::AT_FDCWD, Path::new(path));
-        let command_line = tracee.proc_file("cmdline");
         let arguments = command_line.split('\0').skip(1);
         let skips_caches = !arguments.clone().any(|word| matches!(word, "compileall" | "py_compile"));
         let script = arguments.map(locate).find(|path| path.is_file());
@@ -66,7 +71,24 @@ impl Importer {
         roots.extend(script.map(|script| script.with_file_name(".")));
         roots.extend(python_path.unwrap_or_default().split(':').map(locate));
         let roots = roots.into_iter().flat_map(fs::metadata).map(|metadata| file_id(&metadata)).collect();
-        Self { is_python: true, skips_caches, roots, ..Self::default() }
+        Self { command_line, is_python: true, skips_caches, roots, ..Self::default() }
+    }
+
+    /// Returns the state of a saved process's copy.
+    pub fn restore(&self, restored: &Restored) -> Self {
+        let copies = |files: &BTreeSet<FileId>| files.iter().filter_map(|file| restored.file(*file)).collect();
+        Self {
+            roots: copies(&self.roots),
+            imported_from: copies(&self.imported_from),
+            last_stat: self.last_stat.and_then(|file| restored.file(file)),
+            search: self.search.and_then(|(folder, search)| Some((restored.file(folder)?, search))),
+            ..self.clone()
+        }
+    }
+
+    /// Returns whether the program was started with a file of this name among its arguments.
+    pub fn is_argument(&self, path: &Path) -> bool {
+        self.command_line.split('\0').any(|word| Path::new(word).file_name() == path.file_name())
     }
 
     /// Returns false for other programs, and for a Python that was started to write the caches.

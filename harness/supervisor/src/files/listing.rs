@@ -20,6 +20,7 @@ use std::{
 
 use super::{
     importer::{Importer, Search, is_library},
+    inodes::Inodes,
     reach,
 };
 use crate::{
@@ -30,13 +31,14 @@ use crate::{
 const PYTHON_CACHE: &str = "__pycache__";
 
 /// Handles `getdents64`.
-pub(super) fn list_folder(context: &Context, importer: &Importer) -> io::Result<()> {
+pub(super) fn list_folder(context: &mut Context, importer: &Importer, inodes: &mut Inodes) -> io::Result<()> {
     let caller = context.caller;
     let fd = caller.args[0];
     let buffer = caller.pointer(1);
     let folder = PathBuf::from(caller.fd_path(fd));
     let search = importer.search_in(caller, fd);
-    let is_hidden = |name: &Path| {
+    let (device, _) = caller.fd_id(fd).unwrap_or_default();
+    let is_hidden = |context: &Context, name: &Path| {
         let is_irrelevant = || search.is_some_and(|search| !is_relevant(search, &folder, name));
         let is_cache = || name == Path::new(PYTHON_CACHE) && is_hidden_cache(context, importer, fd as i32, name);
         is_ferrets(&folder, name) || is_irrelevant() || is_cache()
@@ -46,10 +48,14 @@ pub(super) fn list_folder(context: &Context, importer: &Importer) -> io::Result<
         let mut shown = Vec::new();
         let mut rest = &entries[..];
         while rest.len() >= size_of::<FolderEntry>() {
-            let (entry, following) = rest.split_at(FolderEntry::decode(rest).length.into());
+            let header = FolderEntry::decode(rest);
+            let (entry, following) = rest.split_at(header.length.into());
             let name = entry[size_of::<FolderEntry>()..].split(|byte| *byte == 0).next().unwrap_or_default();
-            if !is_hidden(Path::new(OsStr::from_bytes(name))) {
+            if !is_hidden(context, Path::new(OsStr::from_bytes(name))) {
+                let start = shown.len();
                 shown.extend_from_slice(entry);
+                let (_, inode) = inodes.shown((device, header.inode), context.command);
+                FolderEntry { inode, ..header }.encode(&mut shown[start..]);
             }
             rest = following;
         }

@@ -1,44 +1,54 @@
 //! The calls that change files, and the detection of files that can make two runs differ. File contents are real.
 //!
-//! - [`times`] decides the times that `stat` shows.
+//! - [`times`] and [`inodes`] decide the times and numbers that `stat` shows.
+//! - [`fixed`] replaces files of `/proc`.
 //! - [`listing`] and [`importer`] hide folder entries that a program does not use.
 //! - [`named_pipe`] opens named pipes without sleeping in the kernel.
 
+mod fixed;
 mod importer;
+mod inodes;
 mod listing;
 mod named_pipe;
 mod times;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     fs, io,
-    os::unix::{ffi::OsStringExt, fs::FileTypeExt},
+    os::unix::{
+        ffi::{OsStrExt, OsStringExt},
+        fs::FileTypeExt,
+    },
     path::{Path, PathBuf},
 };
 
 pub(crate) use self::named_pipe::PipeOpen;
 use self::{
+    fixed::FixedFiles,
     importer::Importer,
-    times::{FileTimes, NewTimes, Shown},
+    inodes::Inodes,
+    times::{FileTimes, NewTimes, Shown, Status, is_cached_source},
 };
 use crate::{
     clock::{Clock, Nanos},
     guest::{
         Caller, FileId, GuestPtr, Pid, Tracee,
-        abi::Time,
-        call::{FileCall, PathAt, Unit},
+        abi::{Statx, Time},
+        call::{FileCall, PathAt, StatLayout, Unit},
+        exports::EXPORTS,
         failure, file_id,
-        launch::PRIVATE,
+        launch::{Init, PRIVATE},
+        x86_64::Stat,
     },
+    kernel::{PrivateDevices, Restored},
     programs::Context,
     terminal::Terminal,
     wait::Outcome,
 };
 
 /// Files whose contents differ between runs.
-const VOLATILE: [&str; 5] =
-    ["/proc/sys/kernel/random/uuid", "/proc/uptime", "/proc/loadavg", "/proc/stat", "/proc/self/stat"];
+const VOLATILE: [&str; 3] = ["/proc/sys/kernel/random/uuid", "/proc/uptime", "/proc/self/stat"];
 /// The JVM keeps a file here for each process id, which runs in different pid namespaces would share. It works without.
 const JVM_COUNTERS: &str = "/tmp/hsperfdata_";
 
@@ -46,29 +56,95 @@ const JVM_COUNTERS: &str = "/tmp/hsperfdata_";
 pub(crate) struct Files {
     /// The folders that are empty at the start of each run.
     fresh_folders: Vec<PathBuf>,
+    fixed: FixedFiles,
     times: FileTimes,
+    inodes: Inodes,
     /// The named pipes that programs have created or written. Any command may have them open.
     named_pipes: BTreeSet<FileId>,
+    /// Whether any named pipe has ever existed.
+    has_named_pipes: bool,
     /// By process.
+    importers: BTreeMap<Pid, Importer>,
+    /// The first file outside the fresh folders that a program has changed.
+    outside_change: Option<PathBuf>,
+}
+
+#[derive(Clone)]
+pub(crate) struct SavedFiles {
+    times: FileTimes,
+    inodes: BTreeMap<FileId, u64>,
+    named_pipes: BTreeSet<FileId>,
+    has_named_pipes: bool,
     importers: BTreeMap<Pid, Importer>,
 }
 
 impl Files {
-    /// `data` is the data folder. With `has_namespaces`, the programs also have a private file system.
-    pub fn new(data: &Path, has_namespaces: bool, clock: &Clock) -> io::Result<Self> {
+    /// `data` is the data folder, as the programs see it.
+    pub fn new(init: &Init, data: &Path, clock: &Clock) -> io::Result<Self> {
         let mut times = FileTimes::new(clock.wall());
-        times.note_creation(file_id(&data.metadata()?), clock.wall());
-        let mut fresh_folders = vec![data.to_owned()];
-        fresh_folders.extend(has_namespaces.then(|| PRIVATE.into()));
-        Ok(Self { fresh_folders, times, named_pipes: BTreeSet::new(), importers: BTreeMap::new() })
+        times.note_creation(file_id(&init.reach(data).metadata()?), clock.wall());
+        let fresh_folder = if init.has_namespaces { Path::new(PRIVATE) } else { data };
+        Ok(Self {
+            fresh_folders: vec![fresh_folder.to_owned()],
+            fixed: FixedFiles::new(&init.exports, clock)?,
+            times,
+            inodes: Inodes::new(PrivateDevices::of(init)?),
+            named_pipes: BTreeSet::new(),
+            has_named_pipes: false,
+            importers: BTreeMap::new(),
+            outside_change: None,
+        })
+    }
+
+    /// Counts another path of the data folder as fresh.
+    pub fn add_fresh_folder(&mut self, folder: PathBuf) {
+        self.fresh_folders.push(folder);
+    }
+
+    pub fn outside_change(&self) -> Option<&Path> {
+        self.outside_change.as_deref()
+    }
+
+    pub fn save(&self) -> SavedFiles {
+        SavedFiles {
+            times: self.times.clone(),
+            inodes: self.inodes.numbers.clone(),
+            named_pipes: self.named_pipes.clone(),
+            has_named_pipes: self.has_named_pipes,
+            importers: self.importers.clone(),
+        }
+    }
+
+    /// Adds the knowledge of saved programs.
+    pub fn adopt(&mut self, saved: &SavedFiles, restored: &Restored) {
+        self.times.adopt(&saved.times, restored);
+        self.inodes.adopt(&saved.inodes, restored);
+        self.named_pipes.extend(saved.named_pipes.iter().filter_map(|file| restored.file(*file)));
+        self.has_named_pipes |= saved.has_named_pipes;
+        for (pid, importer) in &saved.importers {
+            self.importers.insert(restored.thread(*pid).pid, importer.restore(restored));
+        }
+    }
+
+    /// Returns whether reading the path `at` shows nothing that another process of the run can have changed.
+    pub fn is_constant(&self, caller: &Caller, at: PathAt) -> bool {
+        let path = if at.path.is_null() { Ok(PathBuf::new()) } else { read_path(caller, at) };
+        let Ok(path) = path else { return false };
+        let path = absolute(caller, at.base, &path);
+        let is_process = |name: &OsStr| name.as_bytes().iter().all(u8::is_ascii_digit);
+        let shows_processes = path.strip_prefix("/proc").is_ok_and(|rest| rest.iter().next().is_none_or(is_process));
+        // An open replacement of a file in `/proc` is below the private file system.
+        !shows_processes && (!self.is_fresh(&path) || path.starts_with(EXPORTS))
     }
 
     pub fn handle(&mut self, context: &mut Context, call: FileCall) -> io::Result<Outcome> {
         let caller = context.caller;
         let now = context.clock.wall();
+        let is_socket = |at| reach_argument(caller, at)?.symlink_metadata().map(|it| it.file_type().is_socket());
+        let removes_socket = matches!(call, FileCall::ChangeEntry(at) if is_socket(at).unwrap_or(false));
         match call {
             FileCall::Open(at, flags) => return self.open(context, at, flags),
-            FileCall::List => listing::list_folder(context, self.importer(caller))?,
+            FileCall::List => listing::list_folder(context, &self.importers[&caller.pid], &mut self.inodes)?,
             FileCall::Create(at) if self.names_hidden_cache(context, at) => caller.answer(failure(libc::EACCES))?,
             FileCall::Stat(at, _) if self.names_hidden_cache(context, at) => caller.answer(failure(libc::ENOENT))?,
             _ if caller.execute()? != 0 => {}
@@ -79,6 +155,8 @@ impl Files {
                 }
                 self.note_change(context, at.base, &read_path(caller, at)?, true);
             }
+            // A socket's file has no contents, and its server replaces it at each start.
+            FileCall::ChangeEntry(at) if removes_socket => self.note_entry(context, at.base, &read_path(caller, at)?),
             FileCall::ChangeEntry(at) => self.note_change(context, at.base, &read_path(caller, at)?, true),
             FileCall::Resize(at) => {
                 if let Ok(metadata) = reach_argument(caller, at)?.metadata() {
@@ -96,7 +174,7 @@ impl Files {
                 }
             }
             FileCall::Stat(at, layout) => {
-                let file = self.times.patch(caller, at, layout)?;
+                let file = self.patch_status(context, at, layout)?;
                 self.importer(caller).note_stat(file);
             }
         }
@@ -110,7 +188,7 @@ impl Files {
 
     /// Returns whether any command may be connected to any other by a named pipe.
     pub fn has_named_pipes(&self) -> bool {
-        !self.named_pipes.is_empty()
+        self.has_named_pipes
     }
 
     /// Records a new thread or process.
@@ -129,6 +207,33 @@ impl Files {
 
     fn importer(&mut self, tracee: &Tracee) -> &mut Importer {
         self.importers.get_mut(&tracee.pid).expect("every process has executed a program or was cloned")
+    }
+
+    /// Replaces the times and numbers in the result of a successful `stat` of `at`, and returns the real file.
+    fn patch_status(&mut self, context: &mut Context, at: PathAt, layout: StatLayout) -> io::Result<FileId> {
+        let caller = context.caller;
+        let is_cached_source = || is_cached_source(caller, at, &self.importers[&caller.pid]);
+        match layout {
+            StatLayout::Stat(output) => {
+                let mut stat = caller.read(output)?;
+                let file = (stat.device, stat.inode);
+                let Stat { mode, ref mut accessed, ref mut modified, ref mut changed, .. } = stat;
+                self.times.patch(Status { file, mode, accessed, modified, changed, born: None }, is_cached_source);
+                (stat.device, stat.inode) = self.inodes.shown(file, context.command);
+                caller.write(output, stat).map(|()| file)
+            }
+            StatLayout::Statx(output) => {
+                let mut stat = caller.read(output)?;
+                let file = (libc::makedev(stat.device_major, stat.device_minor), stat.inode);
+                let Statx { mode, ref mut accessed, ref mut modified, ref mut changed, ref mut born, .. } = stat;
+                let status = Status { file, mode: mode.into(), accessed, modified, changed, born: Some(born) };
+                self.times.patch(status, is_cached_source);
+                let (device, inode) = self.inodes.shown(file, context.command);
+                let stat =
+                    Statx { inode, device_major: libc::major(device), device_minor: libc::minor(device), ..stat };
+                caller.write(output, stat).map(|()| file)
+            }
+        }
     }
 
     fn names_hidden_cache(&mut self, context: &Context, at: PathAt) -> bool {
@@ -150,6 +255,9 @@ impl Files {
         }
         if flags & libc::O_DIRECTORY != 0 {
             self.importer(caller).note_open(caller, at, &path)?;
+        }
+        if let Some(outcome) = self.fixed.open(context, &path, flags)? {
+            return Ok(outcome);
         }
         if VOLATILE.contains(&&*text) {
             context.add_caveat(&format!("read {text}"));
@@ -187,21 +295,41 @@ impl Files {
     fn note_pipe(&mut self, metadata: &fs::Metadata) {
         if metadata.file_type().is_fifo() {
             self.named_pipes.insert(file_id(metadata));
+            self.has_named_pipes = true;
         }
     }
 
     /// Records that a program can change `path`. With `entry`, it has created, replaced or removed it.
     fn note_change(&mut self, context: &mut Context, base: i32, path: &Path, entry: bool) {
-        let caller = context.caller;
-        if entry && let Some(Ok(folder)) = reach(caller, base, path).parent().map(fs::metadata) {
-            self.times.note_write(file_id(&folder), context.clock.wall());
+        if entry {
+            self.note_entry(context, base, path);
         }
-        let path = fs::read_link(base_link(caller, base)).unwrap_or_default().join(path);
-        let is_fresh = self.fresh_folders.iter().any(|folder| path.starts_with(folder));
-        if !is_fresh && !path.starts_with("/proc") {
+        let path = absolute(context.caller, base, path);
+        if !self.is_fresh(&path) && !path.starts_with("/proc") {
             let folder = path.parent().unwrap_or(&path).display();
             context.add_caveat(&format!("changed files outside the data folder, in {folder}"));
+            self.outside_change.get_or_insert(path);
         }
+    }
+
+    /// Records the change of the folder that has the entry `path`.
+    fn note_entry(&mut self, context: &Context, base: i32, path: &Path) {
+        if let Some(Ok(folder)) = reach(context.caller, base, path).parent().map(fs::metadata) {
+            self.times.note_write(file_id(&folder), context.clock.wall());
+        }
+    }
+
+    fn is_fresh(&self, path: &Path) -> bool {
+        self.fresh_folders.iter().any(|folder| path.starts_with(folder))
+    }
+}
+
+/// Returns a program's path, relative to its descriptor `base`, as an absolute path of that program.
+fn absolute(caller: &Tracee, base: i32, path: &Path) -> PathBuf {
+    if path.is_absolute() {
+        path.to_owned()
+    } else {
+        fs::read_link(base_link(caller, base)).unwrap_or_default().join(path)
     }
 }
 

@@ -10,21 +10,16 @@
 use std::{
     collections::BTreeMap,
     ffi::OsStr,
-    fs, io,
+    fs,
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
 };
 
-use super::reach_argument;
+use super::{importer::Importer, reach_argument};
 use crate::{
     clock::{Nanos, SECOND},
-    guest::{
-        Caller, FileId, GuestPtr,
-        abi::{Statx, Time},
-        call::{PathAt, StatLayout, Unit},
-        memory::field,
-        x86_64::Stat,
-    },
+    guest::{Caller, FileId, abi::Time, call::PathAt},
+    kernel::Restored,
 };
 
 /// Later real times are moved into this period before the start.
@@ -33,6 +28,7 @@ const WINDOW: Nanos = 60 * SECOND;
 const COMPRESSION: u64 = 1 << 25;
 const CACHED_SOURCES: [&str; 7] = ["py", "rb", "php", "js", "mjs", "cjs", "ts"];
 
+#[derive(Clone)]
 pub(super) struct FileTimes {
     /// The wall clock at virtual time zero.
     start: Nanos,
@@ -64,13 +60,13 @@ pub(super) struct NewTimes {
 }
 
 /// The parts of a `stat` or `statx` result that decide its times.
-struct Status {
-    file: FileId,
-    is_regular: bool,
-    accessed: GuestPtr<Time>,
-    modified: GuestPtr<Time>,
-    changed: GuestPtr<Time>,
-    born: Option<GuestPtr<Time>>,
+pub(super) struct Status<'a> {
+    pub file: FileId,
+    pub mode: u32,
+    pub accessed: &'a mut Time,
+    pub modified: &'a mut Time,
+    pub changed: &'a mut Time,
+    pub born: Option<&'a mut Time>,
 }
 
 impl FileTimes {
@@ -94,76 +90,54 @@ impl FileTimes {
         times.changed = Shown::Virtual(now);
     }
 
-    /// Replaces the times in the result of a successful `stat` of `at`, and returns the file.
-    pub fn patch(&self, caller: &Caller, at: PathAt, layout: StatLayout) -> io::Result<FileId> {
-        let status = Status::read(caller, layout)?;
+    /// Adds the times of saved files to those of their copies.
+    pub fn adopt(&mut self, saved: &Self, restored: &Restored) {
+        self.changed.extend(restored.files(&saved.changed));
+    }
+
+    /// Replaces the times in the result of a successful `stat`.
+    pub fn patch(&self, status: Status, is_cached_source: impl FnOnce() -> bool) {
         let times = self.changed.get(&status.file).copied().unwrap_or_default();
         let window_start = self.start.saturating_sub(WINDOW);
-        let real = |pointer| caller.read_time(pointer, Unit::Nanos).unwrap_or(0);
-        let modified = real(status.modified);
+        let is_regular = status.mode & libc::S_IFMT == libc::S_IFREG;
+        let modified = to_nanos(*status.modified);
         let is_moved = modified > window_start && matches!(times.modified, Shown::Earlier);
-        let keeps_real_times = is_moved && status.is_regular && is_cached_source(caller, at);
+        let keeps_real_times = is_moved && is_regular && is_cached_source();
         if keeps_real_times {
-            return Ok(status.file);
+            return;
         }
         // Reads change the access time, so all three times derive from the modification time.
-        let offset = if status.is_regular { modified.saturating_sub(window_start) / COMPRESSION } else { 0 };
+        let offset = if is_regular { modified.saturating_sub(window_start) / COMPRESSION } else { 0 };
         let moved = self.start.min(window_start + offset);
-        let born = status.born.map(|pointer| (pointer, times.accessed));
+        // No program can set the time of birth.
+        let of_birth = if matches!(times.accessed, Shown::Real) { Shown::Earlier } else { times.accessed };
         let fields =
             [(status.accessed, times.accessed), (status.modified, times.modified), (status.changed, times.changed)];
-        for (pointer, shown) in fields.into_iter().chain(born) {
-            match shown {
-                Shown::Virtual(time) => caller.write_time(pointer, time, Unit::Nanos)?,
-                Shown::Real if Some(pointer) != status.born => {}
-                _ if real(pointer) > window_start => caller.write_time(pointer, moved, Unit::Nanos)?,
-                _ => {}
-            }
+        for (field, shown) in fields.into_iter().chain(status.born.map(|born| (born, of_birth))) {
+            let time = match shown {
+                Shown::Virtual(time) => time,
+                Shown::Earlier if to_nanos(*field) > window_start => moved,
+                Shown::Earlier | Shown::Real => continue,
+            };
+            *field = Time { seconds: time / SECOND, fraction: time % SECOND };
         }
-        Ok(status.file)
     }
 }
 
-impl Status {
-    fn read(caller: &Caller, layout: StatLayout) -> io::Result<Self> {
-        let is_regular = |mode: u32| mode & libc::S_IFMT == libc::S_IFREG;
-        Ok(match layout {
-            StatLayout::Stat(output) => {
-                let stat = caller.read(output)?;
-                Self {
-                    file: (stat.device, stat.inode),
-                    is_regular: is_regular(stat.mode),
-                    accessed: field!(output, Stat.accessed),
-                    modified: field!(output, Stat.modified),
-                    changed: field!(output, Stat.changed),
-                    born: None,
-                }
-            }
-            StatLayout::Statx(output) => {
-                let stat = caller.read(output)?;
-                Self {
-                    file: (libc::makedev(stat.device_major, stat.device_minor), stat.inode),
-                    is_regular: is_regular(stat.mode.into()),
-                    accessed: field!(output, Statx.accessed),
-                    modified: field!(output, Statx.modified),
-                    changed: field!(output, Statx.changed),
-                    born: Some(field!(output, Statx.born)),
-                }
-            }
-        })
-    }
+/// Returns 0 for a time before the Unix epoch. In `statx`, the upper half of the fraction is reserved.
+fn to_nanos(time: Time) -> Nanos {
+    let seconds = u64::try_from(time.seconds as i64).unwrap_or(0);
+    seconds.saturating_mul(SECOND).saturating_add(u64::from(time.fraction as u32))
 }
 
 /// Returns whether an interpreter may compare the file's time with that in a compiled cache.
-fn is_cached_source(caller: &Caller, at: PathAt) -> bool {
+pub(super) fn is_cached_source(caller: &Caller, at: PathAt, importer: &Importer) -> bool {
     let Ok(path) = reach_argument(caller, at) else { return false };
     let path: PathBuf = if path.extension().is_some() { path } else { fs::read_link(&path).unwrap_or(path) };
     if !CACHED_SOURCES.iter().any(|extension| path.extension() == Some(extension.as_ref())) {
         return false;
     }
-    let command_line = caller.proc_file("cmdline");
-    let is_script = command_line.split('\0').any(|word| Path::new(word).file_name() == path.file_name());
-    !is_script || has_python_cache(&path)
+    !importer.is_argument(&path) || has_python_cache(&path)
 }
 
 /// A script can also be imported as a module.

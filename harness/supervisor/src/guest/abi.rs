@@ -6,6 +6,55 @@
 use super::memory::{GuestPtr, guest_structs};
 
 guest_structs! {
+    /// `struct __user_cap_header_struct`.
+    struct CapabilityHeader {
+        version: u32,
+        pid: i32,
+    }
+
+    /// `struct __user_cap_data_struct`, for 32 capabilities.
+    struct Capabilities {
+        effective: u32,
+        permitted: u32,
+        inheritable: u32,
+    }
+
+    /// `struct flock`.
+    struct FileLock {
+        kind: i16,
+        whence: i16,
+        start: u64,
+        length: u64,
+        pid: i32,
+    }
+
+    /// `stack_t`.
+    struct SignalStack {
+        start: u64,
+        flags: i32,
+        size: u64,
+    }
+
+    /// `struct sembuf`.
+    struct SemaphoreOperation {
+        number: u16,
+        change: i16,
+        flags: i16,
+    }
+
+    /// `struct prctl_mm_map`.
+    struct MemoryLayout {
+        code: [u64; 2],
+        data: [u64; 2],
+        heap: [u64; 2],
+        stack: u64,
+        arguments: [u64; 2],
+        environment: [u64; 2],
+        auxiliary_vector: GuestPtr<u8>,
+        auxiliary_bytes: u32,
+        executable_fd: i32,
+    }
+
     /// `struct timespec` or `struct timeval`. The call decides the [`Unit`](super::call::Unit) of the fraction.
     struct Time {
         seconds: u64,

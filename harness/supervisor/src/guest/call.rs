@@ -45,6 +45,25 @@ pub(crate) enum Call {
     Watch,
     /// Asks for `SIGIO`.
     SetOwner,
+    /// Creates or finds a System V object.
+    SystemV(SystemVCall),
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum SystemVCall {
+    Memory,
+    Semaphores,
+    Queue,
+}
+
+/// What a call can observe or change.
+#[derive(Clone, Copy)]
+pub(crate) enum Reach {
+    /// Only the caller's process, and facts that are constant on one machine.
+    Itself,
+    /// It also reads this file.
+    Path(PathAt),
+    Others,
 }
 
 #[derive(Clone, Copy)]

@@ -18,25 +18,41 @@ use std::{
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{
-    Caller, GuestPtr, PAGE, Tracee,
-    abi::AuxiliaryEntry,
-    memory::{GuestType, to_bytes},
+    Batch, Caller, GuestPtr, PAGE, Pid, Tracee,
+    abi::{AuxiliaryEntry, Capabilities, CapabilityHeader},
+    exports::{Exports, through_root_of},
+    filter::filter,
+    memory::{GuestType, field, to_bytes},
     sys::{self, Request},
     tracee::{Stop, Tracer, proc_field},
-    x86_64::{Registers, Sysno, TRAP_COUNTER, UNTRACED},
+    vdso::Vdso,
+    x86_64::{Registers, Sysno, TRAP_COUNTER},
 };
 
 /// A file system that is private to one supervisor's mount namespace.
 pub(crate) const PRIVATE: &str = "/dev/shm";
 pub(crate) const DATA: &str = "/dev/shm/data";
 /// The programs' `TMPDIR`. Runs with the same seed draw the same file names, so they cannot share one.
-const TEMPORARY: &str = "/dev/shm/tmp";
-const CURRENT_FOLDER: u64 = libc::AT_FDCWD as u64;
+pub(crate) const TEMPORARY: &str = "/dev/shm/tmp";
+pub(crate) const CURRENT_FOLDER: u64 = libc::AT_FDCWD as u64;
+/// The last id that the pid namespace has given out. Writing it needs [`CAP_SYS_ADMIN`] in the user namespace.
+const LAST_ID: &str = "/proc/sys/kernel/ns_last_pid";
+const CAP_SYS_ADMIN: u32 = 21;
 
 pub(crate) struct Init {
-    caller: Caller,
+    process: InitProcess,
+    pub exports: Exports,
+    pub vdso: Vdso,
     pub has_namespaces: bool,
     pub has_fixed_addresses: bool,
+    /// Whether the process has the shared memory, and so can execute a batch.
+    has_vdso: bool,
+}
+
+/// A traced process with the seccomp filter. Dropping it kills it, and all processes of its pid namespace.
+pub(crate) struct InitProcess {
+    caller: Caller,
+    namespaces: i32,
 }
 
 /// A command that has just been executed.
@@ -48,22 +64,104 @@ pub(crate) struct Launched {
 }
 
 impl Init {
-    /// Starts the init process, with as much isolation as the system allows.
-    pub fn start(tracer: &Rc<Tracer>, data: &Path) -> io::Result<Self> {
+    /// Starts the init process, with as much isolation as the system allows. In a private file system, the data folder
+    /// is `data` if that is given, and otherwise a folder in memory.
+    pub fn start(tracer: &Rc<Tracer>, data: Option<&Path>) -> io::Result<Self> {
         let namespaces = libc::CLONE_NEWPID | libc::CLONE_NEWNS | libc::CLONE_NEWIPC;
         let isolated = |namespaces| {
-            let init = Self::fork(tracer, namespaces)?;
-            if namespaces & libc::CLONE_NEWUSER != 0 {
-                init.map_user()?;
+            let process = InitProcess::fork(tracer, namespaces)?;
+            if process.has_user_namespace() {
+                process.map_user()?;
             }
-            init.mount(data).map(|()| init)
+            process.mount(data).map(|()| process)
         };
-        let mut init = isolated(namespaces)
+        let mut process = isolated(namespaces)
             .or_else(|_| isolated(namespaces | libc::CLONE_NEWUSER))
-            .or_else(|_| Self::fork(tracer, 0))?;
-        init.reset().map(|()| init)
+            .or_else(|_| InitProcess::fork(tracer, 0))?;
+        process.reset()?;
+        let init = &process.caller;
+        let has_fixed_addresses = init.inject(Sysno::personality, &[libc::ADDR_NO_RANDOMIZE as u64])? >= 0;
+        let has_namespaces = process.namespaces != 0;
+        let exports = Exports::new(has_namespaces.then_some(init.pid))?;
+        let vdso = Vdso::new(&exports)?;
+        let has_vdso = vdso.map(init)?;
+        Ok(Self { process, exports, vdso, has_namespaces, has_fixed_addresses, has_vdso })
     }
 
+    pub fn caller(&self) -> &Caller {
+        &self.process.caller
+    }
+
+    /// Translates an absolute path of the programs into a path for the supervisor.
+    pub fn reach(&self, path: impl AsRef<Path>) -> PathBuf {
+        through_root_of(self.caller().pid, path.as_ref())
+    }
+
+    /// Makes `id` the id of the next process or thread, if it is free. Returns the id that would have been next.
+    pub fn replace_next_id(&self, id: Pid) -> io::Result<Pid> {
+        self.access_last_id(Some(id - 1)).map(|last| last + 1)
+    }
+
+    /// Returns the id of the next process or thread, if it is free.
+    pub fn next_id(&self) -> io::Result<Pid> {
+        self.access_last_id(None).map(|last| last + 1)
+    }
+
+    fn access_last_id(&self, new: Option<Pid>) -> io::Result<Pid> {
+        if !self.has_namespaces || !self.has_vdso {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        let mut batch = Batch::default();
+        let path = batch.put_text(LAST_ID);
+        let buffer = batch.reserve::<u8>(16);
+        // No descriptor is open, so the file gets 0.
+        batch.require(Sysno::openat, &[CURRENT_FOLDER, path, libc::O_RDWR as u64]);
+        let length = batch.require(Sysno::pread64, &[0, buffer.address(), 16]);
+        if let Some(text) = new.map(|id| id.to_string()) {
+            let address = batch.put_text(&text);
+            batch.require(Sysno::pwrite64, &[0, address, text.len() as u64]);
+        }
+        batch.require(Sysno::close, &[0]);
+        let results = batch.run(self.caller())?;
+        let text = String::from_utf8_lossy(results.read_bytes(buffer, results.of(length)? as usize));
+        text.trim().parse().map_err(io::Error::other)
+    }
+
+    /// Creates a child that has no capability after its next `execve`.
+    pub fn fork(&self) -> io::Result<Caller> {
+        let child = self.caller().inject_clone(libc::SIGCHLD)?;
+        if self.process.has_user_namespace() {
+            set_inheritable_capabilities(&child, 0).inspect_err(|_| child.destroy())?;
+        }
+        Ok(child)
+    }
+
+    /// Starts a command. Its environment is `inherited`, then a private `TMPDIR`, and then `added`.
+    pub fn spawn(
+        &self,
+        words: &[OsString],
+        inherited: impl Iterator<Item = (OsString, OsString)>,
+        added: &BTreeMap<String, String>,
+        folder: &Path,
+    ) -> io::Result<Launched> {
+        let mut variables: BTreeMap<_, _> = inherited.collect();
+        if self.has_namespaces {
+            variables.insert("TMPDIR".into(), TEMPORARY.into());
+        }
+        variables.extend(added.iter().map(|(name, value)| (name.into(), value.into())));
+
+        let child = self.fork()?;
+        let start = || {
+            let output = prepare(&child, folder)?;
+            exec_command(&child, words, &variables)?;
+            child.block_signals(0).map(|_| output)
+        };
+        let output = start().inspect_err(|_| child.destroy())?;
+        Ok(Launched { tracee: child.tracee, output })
+    }
+}
+
+impl InitProcess {
     /// Forks and traces a process with the seccomp filter.
     pub fn fork(tracer: &Rc<Tracer>, namespaces: i32) -> io::Result<Self> {
         let options = libc::PTRACE_O_TRACESYSGOOD
@@ -88,7 +186,11 @@ impl Init {
             caller.read(caller.registers.stack()).map_err(refused).map(|_| caller)
         };
         let caller = attach().inspect_err(|_| tracee.destroy())?;
-        Ok(Self { caller, has_namespaces: namespaces != 0, has_fixed_addresses: false })
+        Ok(Self { caller, namespaces })
+    }
+
+    fn has_user_namespace(&self) -> bool {
+        self.namespaces & libc::CLONE_NEWUSER != 0
     }
 
     fn map_user(&self) -> io::Result<()> {
@@ -100,7 +202,7 @@ impl Init {
         write("gid_map", &format!("{group} {group} 1"))
     }
 
-    fn mount(&self, data: &Path) -> io::Result<()> {
+    fn mount(&self, data: Option<&Path>) -> io::Result<()> {
         let init = &self.caller;
         let mount = |source: &str, target: &str, flags: libc::c_ulong| {
             let strings = put_strings(init, &[source, target])?;
@@ -108,27 +210,37 @@ impl Init {
         };
         mount("none", "/", libc::MS_REC | libc::MS_SLAVE)?;
         mount("proc", "/proc", libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC)?;
-        // The data folder may itself be below the next mount point.
-        init.require(Sysno::chdir, &put_strings(init, &[data])?)?;
-        mount("tmpfs", PRIVATE, 0)?;
+        if let Some(data) = data {
+            // The data folder may itself be below the next mount point.
+            init.require(Sysno::chdir, &put_strings(init, &[data])?)?;
+        }
+        // A snapshot reads every file, and that must not change its access time.
+        mount("tmpfs", PRIVATE, libc::MS_NOATIME)?;
         for folder in put_strings(init, &[DATA, TEMPORARY])? {
             init.require(Sysno::mkdirat, &[CURRENT_FOLDER, folder])?;
             init.require(Sysno::fchmodat, &[CURRENT_FOLDER, folder, 0o1777])?;
         }
-        mount(".", DATA, libc::MS_BIND).map(drop)
+        if data.is_some() {
+            mount(".", DATA, libc::MS_BIND)?;
+        }
+        Ok(())
     }
 
     /// Discards what the process inherited from Ferret: memory, descriptors, the terminal and ignored signals.
     fn reset(&mut self) -> io::Result<()> {
+        if self.has_user_namespace() {
+            // An ambient capability survives `execve`. Without it, only snapshots are impossible.
+            set_inheritable_capabilities(&self.caller, 1 << CAP_SYS_ADMIN)?;
+            let args = [libc::PR_CAP_AMBIENT as u64, libc::PR_CAP_AMBIENT_RAISE as u64, CAP_SYS_ADMIN.into()];
+            self.caller.inject(Sysno::prctl, &args)?;
+        }
         let program = put_strings(&self.caller, &["/proc/self/exe", "ferret-init"])?;
-        exec(&self.caller, [program[0], put_array(&self.caller, &program[1..])?, 0])?;
+        self.caller.inject_exec([program[0], put_array(&self.caller, &program[1..])?, 0])?;
         self.caller.run_to(Request::Continue, Stop::CallEntry)?;
         self.caller = Caller::new(self.caller.tracee.clone())?;
         let init = &self.caller;
-        for entry in fs::read_dir(format!("/proc/{}/fd", init.pid))? {
-            if let Ok(fd) = entry?.file_name().to_string_lossy().parse() {
-                init.inject(Sysno::close, &[fd])?;
-            }
+        for fd in init.descriptors()? {
+            init.inject(Sysno::close, &[fd])?;
         }
         init.require(Sysno::setsid, &[])?;
         let limit = raise_descriptor_limit();
@@ -141,59 +253,45 @@ impl Init {
         // Orphans become children of this process, and the kernel reaps them.
         set_disposition(init, libc::SIGCHLD, libc::SIG_IGN)?;
         init.require(Sysno::prctl, &[libc::PR_SET_CHILD_SUBREAPER as u64, 1])?;
-        init.require(Sysno::prctl, &TRAP_COUNTER)?;
-        self.has_fixed_addresses = init.inject(Sysno::personality, &[libc::ADDR_NO_RANDOMIZE as u64])? >= 0;
-        Ok(())
-    }
-
-    /// Starts a command. Its environment is `inherited`, then a private `TMPDIR`, and then `added`.
-    pub fn spawn(
-        &self,
-        words: &[OsString],
-        inherited: impl Iterator<Item = (OsString, OsString)>,
-        added: &BTreeMap<String, String>,
-        folder: &Path,
-    ) -> io::Result<Launched> {
-        let mut variables: BTreeMap<_, _> = inherited.collect();
-        if self.has_namespaces {
-            variables.insert("TMPDIR".into(), TEMPORARY.into());
-        }
-        variables.extend(added.iter().map(|(name, value)| (name.into(), value.into())));
-
-        let init = &self.caller;
-        init.registers.with_call(Sysno::clone, &[libc::SIGCHLD as u64]).store(init.tid)?;
-        if init.resume(Request::UntilCallExit, 0)? == Stop::CallExit {
-            return Err(recover(init)?);
-        }
-        let child = Caller { tracee: init.child()?, ..init.clone() };
-        let start = || {
-            init.execute()?;
-            init.reenter()?;
-            child.reenter()?;
-            let output = prepare(&child, folder)?;
-            exec_command(&child, words, &variables)?;
-            child.block_signals(0).map(|_| output)
-        };
-        let output = start().inspect_err(|_| child.destroy())?;
-        Ok(Launched { tracee: child.tracee, output })
+        init.require(Sysno::prctl, &TRAP_COUNTER).map(drop)
     }
 }
 
-impl Drop for Init {
+impl Drop for InitProcess {
     fn drop(&mut self) {
         self.caller.destroy();
     }
 }
 
-/// Returns the first entry of the auxiliary vector of a program that has not run yet.
-pub(crate) fn auxiliary_vector(tracee: &Tracee) -> io::Result<GuestPtr<AuxiliaryEntry>> {
+/// Finds an entry in the auxiliary vector of a program that has not run yet.
+pub(crate) fn find_auxiliary_entry(
+    tracee: &Tracee,
+    key: libc::c_ulong,
+) -> io::Result<Option<GuestPtr<AuxiliaryEntry>>> {
     // The stack has the number of arguments, the arguments and a null, the variables and a null, and the vector.
     let stack = Registers::load(tracee.tid)?.stack();
     let mut variable = stack.element(tracee.read(stack)? + 2);
     while tracee.read(variable)? != 0 {
         variable = variable.element(1);
     }
-    Ok(variable.element(1).cast())
+    let mut entry = variable.element(1).cast();
+    loop {
+        match tracee.read(field!(entry, AuxiliaryEntry.key))? as libc::c_ulong {
+            libc::AT_NULL => return Ok(None),
+            found if found == key => return Ok(Some(entry)),
+            _ => entry = entry.element(1),
+        }
+    }
+}
+
+/// Sets the first 32 inheritable capabilities, and clears the rest. The ambient ones are a subset of these.
+fn set_inheritable_capabilities(caller: &Caller, inheritable: u32) -> io::Result<()> {
+    let header = put_array(caller, &[CapabilityHeader { version: 0x2008_0522, pid: 0 }])?;
+    let sets = caller.allocate(PAGE)?.cast::<[Capabilities; 2]>();
+    caller.require(Sysno::capget, &[header, sets.address()])?;
+    let [low, high] = caller.read(sets)?;
+    caller.write(sets, [Capabilities { inheritable, ..low }, Capabilities { inheritable: 0, ..high }])?;
+    caller.inject(Sysno::capset, &[header, sets.address()]).map(drop)
 }
 
 /// The supervisor has a descriptor for each TCP socket of each program. Returns the original limit, for the programs.
@@ -204,18 +302,6 @@ fn raise_descriptor_limit() -> Rlimit {
         let _ = setrlimit(Resource::Nofile, Rlimit { current: original.maximum, ..original });
         original
     })
-}
-
-/// Builds a seccomp filter that stops at every call except the [`UNTRACED`] ones.
-fn filter() -> Vec<libc::sock_filter> {
-    let instruction = |code: u32, k, jf| libc::sock_filter { code: code as u16, jt: 0, jf, k };
-    let mut filter = vec![instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
-    for call in UNTRACED {
-        filter.push(instruction(libc::BPF_JMP | libc::BPF_JEQ, call as u32, 1));
-        filter.push(instruction(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0));
-    }
-    filter.push(instruction(libc::BPF_RET, libc::SECCOMP_RET_TRACE, 0));
-    filter
 }
 
 /// Gives a new process its session, folder and standard descriptors. Returns the pipe with its output.
@@ -252,24 +338,13 @@ fn exec_command(child: &Caller, words: &[OsString], variables: &BTreeMap<OsStrin
     let pairs = put_array(child, &put_strings(child, &pairs)?)?;
     let mut failure = io::Error::from_raw_os_error(libc::ENOENT);
     for candidate in put_strings(child, &candidates)? {
-        match exec(child, [candidate, words, pairs]) {
+        match child.inject_exec([candidate, words, pairs]) {
             Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR)) => {}
             Err(error) if error.raw_os_error() == Some(libc::EACCES) => failure = error,
             result => return result.and_then(|()| Registers::load(child.tid)).map(drop),
         }
     }
     Err(failure)
-}
-
-fn exec(caller: &Caller, args: [u64; 3]) -> io::Result<()> {
-    caller.registers.with_call(Sysno::execve, &args).store(caller.tid)?;
-    if caller.resume(Request::UntilCallExit, 0)? == Stop::Exec { Ok(()) } else { Err(recover(caller)?) }
-}
-
-/// At the exit of a failed call, returns its error and takes the thread back to the entry.
-fn recover(caller: &Caller) -> io::Result<io::Error> {
-    let result = Registers::load(caller.tid)?.result();
-    caller.reenter().map(|()| io::Error::from_raw_os_error(-result as i32))
 }
 
 /// Copies C strings into the process, and returns their addresses.

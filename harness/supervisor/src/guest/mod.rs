@@ -4,15 +4,20 @@
 
 pub(crate) mod abi;
 pub(crate) mod affinity;
+pub(crate) mod batch;
 pub(crate) mod call;
+pub(crate) mod exports;
+mod filter;
 pub(crate) mod launch;
 pub(crate) mod memory;
 pub(crate) mod sys;
 pub(crate) mod tracee;
+pub(crate) mod vdso;
 pub(crate) mod watchdog;
 pub(crate) mod x86_64;
 
 pub(crate) use self::{
+    batch::Batch,
     call::{failure, invalid},
     memory::{GuestPtr, PAGE},
     sys::Pid,

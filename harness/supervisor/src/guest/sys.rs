@@ -1,11 +1,12 @@
-//! Safe wrappers for the system calls that rustix lacks. All `unsafe` code of the crate is here.
+//! Safe wrappers for the system calls that rustix lacks. The only other `unsafe` code is in `vdso`.
 //!
 //! nix is not used, because its ptrace and wait functions cannot represent real-time signals.
 #![expect(unsafe_code, reason = "ptrace, clone and seccomp have no safe interface")]
 
 use std::{
-    io,
-    os::fd::{AsRawFd, BorrowedFd},
+    io::{self, IoSlice},
+    ops::Range,
+    os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd},
     ptr,
     time::Duration,
 };
@@ -34,11 +35,26 @@ pub(crate) enum WordRequest {
     SetSignalMask = 0x420b,
 }
 
-/// The ptrace requests for the general registers.
+/// The ptrace requests for registers.
 #[derive(Clone, Copy)]
 pub(crate) enum RegisterRequest {
     Get = 0x4204,
     Set = 0x4205,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum RegisterSet {
+    /// `NT_PRSTATUS`.
+    General = 1,
+    /// `NT_X86_XSTATE`.
+    Vector = 0x202,
+}
+
+/// A descriptor of a process.
+#[derive(Clone, Copy)]
+pub(crate) struct Descriptor {
+    pub pid: Pid,
+    pub fd: u64,
 }
 
 fn check(result: c_long) -> io::Result<c_long> {
@@ -56,11 +72,16 @@ pub(crate) fn ptrace_word(request: WordRequest, tid: Pid, mut word: u64) -> io::
     Ok(word)
 }
 
-/// Transfers the general registers, and returns their size in bytes.
-pub(crate) fn ptrace_registers(request: RegisterRequest, tid: Pid, words: &mut [u64]) -> io::Result<usize> {
+/// Transfers registers, and returns their size in bytes.
+pub(crate) fn ptrace_registers(
+    request: RegisterRequest,
+    set: RegisterSet,
+    tid: Pid,
+    words: &mut [u64],
+) -> io::Result<usize> {
     let mut buffer = iovec { iov_base: words.as_mut_ptr().cast(), iov_len: size_of_val(words) };
     // SAFETY: the kernel accesses only `buffer` and the slice that it describes.
-    check(unsafe { libc::ptrace(request as _, tid, libc::NT_PRSTATUS as usize, &raw mut buffer) })?;
+    check(unsafe { libc::ptrace(request as _, tid, set as usize, &raw mut buffer) })?;
     Ok(buffer.iov_len)
 }
 
@@ -76,6 +97,18 @@ pub(crate) fn write_memory(tid: Pid, address: u64, bytes: &[u8]) -> io::Result<(
     let remote = iovec { iov_base: address as _, iov_len: bytes.len() };
     // SAFETY: the kernel only reads `bytes`. `tid` is a tracee, which shares no memory with this process.
     complete(unsafe { libc::process_vm_writev(tid, &local, 1, &remote, 1, 0) }, bytes.len())
+}
+
+/// Writes the concatenation of `parts` to the addresses in `targets`. Each list has at most `UIO_MAXIOV` elements.
+pub(crate) fn write_scattered(tid: Pid, targets: &[Range<u64>], parts: &[IoSlice]) -> io::Result<()> {
+    let to_vector = |range: &Range<u64>| iovec { iov_base: range.start as _, iov_len: (range.end - range.start) as _ };
+    let remote: Vec<_> = targets.iter().map(to_vector).collect();
+    let local = parts.as_ptr().cast::<iovec>();
+    // SAFETY: `IoSlice` has the layout of `iovec`, and the kernel only reads its bytes. `tid` is a tracee, which shares
+    // no such memory with this process.
+    let result =
+        unsafe { libc::process_vm_writev(tid, local, parts.len() as _, remote.as_ptr(), remote.len() as _, 0) };
+    complete(result, parts.iter().map(|part| part.len()).sum())
 }
 
 fn complete(result: isize, length: usize) -> io::Result<()> {
@@ -119,6 +152,47 @@ pub(crate) fn queue_signal(pid: Pid, tid: Option<Pid>, details: &TimerSignalInfo
             None => libc::syscall(libc::SYS_rt_sigqueueinfo, pid, signal, info.as_ptr()),
         }
     };
+}
+
+/// Returns whether two descriptors refer to one open file description.
+pub(crate) fn is_same_description(one: Descriptor, other: Descriptor) -> io::Result<bool> {
+    const KCMP_FILE: usize = 0;
+    // SAFETY: the call accesses no memory.
+    let order = unsafe { libc::syscall(libc::SYS_kcmp, one.pid, other.pid, KCMP_FILE, one.fd, other.fd) };
+    check(order).map(|order| order == 0)
+}
+
+/// Creates a `signalfd` for the signals in `mask`.
+pub(crate) fn signal_descriptor(mask: u64) -> io::Result<OwnedFd> {
+    // SAFETY: the kernel reads the 8 bytes of `mask`.
+    let fd = check(unsafe { libc::syscall(libc::SYS_signalfd4, -1, &raw const mask, 8usize, libc::SFD_CLOEXEC) })?;
+    // SAFETY: the descriptor is new, so nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+}
+
+/// Reads a `SOL_SOCKET` option of at most 16 bytes.
+pub(crate) fn socket_option(socket: BorrowedFd, option: i32) -> io::Result<Vec<u8>> {
+    let mut value = vec![0; 16];
+    let mut length = value.len() as libc::socklen_t;
+    let buffer = value.as_mut_ptr().cast();
+    // SAFETY: the kernel writes only to `length`, and to that many bytes of `value`.
+    check(unsafe { libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, option, buffer, &raw mut length) }.into())?;
+    value.truncate(length as usize);
+    Ok(value)
+}
+
+/// Sets a `SOL_SOCKET` option whose value has no pointer.
+pub(crate) fn set_socket_option(socket: BorrowedFd, option: i32, value: &[u8]) -> io::Result<()> {
+    let length = value.len() as libc::socklen_t;
+    // SAFETY: the kernel only reads memory.
+    let result =
+        unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, option, value.as_ptr().cast(), length) };
+    check(result.into()).map(drop)
+}
+
+/// Returns the real CPU time of the calling thread.
+pub(crate) fn thread_cpu_time() -> Duration {
+    read_clock(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
 /// Returns the real monotonic time. The C library's clock may be virtual on this thread.

@@ -8,10 +8,15 @@ use std::{
     fs::{self, File, Metadata},
     io,
     ops::Deref,
-    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    os::{
+        fd::OwnedFd,
+        unix::fs::{MetadataExt, OpenOptionsExt},
+    },
     rc::Rc,
     sync::{Arc, atomic::AtomicBool},
 };
+
+use rustix::process::{PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
 use super::{
     GuestPtr,
@@ -72,6 +77,15 @@ impl Tracee {
 
     pub fn is_main_thread(&self) -> bool {
         self.tid == self.pid
+    }
+
+    pub fn last_stop(&self) -> Stop {
+        self.last_stop.get()
+    }
+
+    /// Returns the thread's id as programs see it.
+    pub fn inner_id(&self) -> Pid {
+        proc_field(&self.proc_file("status"), "NSpid:", 10) as Pid
     }
 
     /// Returns whether the thread has stopped after the entry of a call and before its exit.
@@ -200,6 +214,22 @@ impl Tracee {
         self.fd_flags(fd) & libc::O_NONBLOCK == 0
     }
 
+    /// Returns the open descriptors of the thread's process, in ascending order.
+    pub fn descriptors(&self) -> io::Result<Vec<u64>> {
+        let mut descriptors = Vec::new();
+        for entry in fs::read_dir(format!("/proc/{}/fd", self.tid))? {
+            descriptors.extend(entry?.file_name().to_string_lossy().parse::<u64>());
+        }
+        descriptors.sort_unstable();
+        Ok(descriptors)
+    }
+
+    /// Duplicates one of the process's descriptors into this process. Some containers refuse that.
+    pub fn duplicate(&self, fd: u64) -> io::Result<OwnedFd> {
+        let pid = rustix::process::Pid::from_raw(self.pid).expect("a process id is positive");
+        Ok(pidfd_getfd(pidfd_open(pid, PidfdFlags::empty())?, fd as i32, PidfdGetfdFlags::empty())?)
+    }
+
     /// Opens a non-blocking end of one of the thread's pipes.
     pub fn open_pipe(&self, fd: u64, write: bool) -> io::Result<File> {
         File::options().read(!write).write(write).custom_flags(libc::O_NONBLOCK).open(self.fd_path(fd))
@@ -215,6 +245,11 @@ pub(crate) fn proc_file(tid: Pid, name: &str) -> String {
 pub(crate) fn proc_field(text: &str, key: &str, radix: u32) -> u64 {
     let word = text.lines().find_map(|line| line.strip_prefix(key)?.split_whitespace().next_back());
     word.and_then(|word| u64::from_str_radix(word, radix).ok()).unwrap_or(0)
+}
+
+/// Returns the signals that are pending for a thread or its process, given its `/proc/TID/status`.
+pub(crate) fn pending_signals(status: &str) -> u64 {
+    proc_field(status, "SigPnd:", 16) | proc_field(status, "ShdPnd:", 16)
 }
 
 /// A thread that has stopped at the entry of a system call.
@@ -296,6 +331,30 @@ impl Caller {
     pub fn require(&self, call: Sysno, args: &[u64]) -> io::Result<u64> {
         let result = self.inject(call, args)?;
         u64::try_from(result).map_err(|_| io::Error::from_raw_os_error(-result as i32))
+    }
+
+    /// Makes the thread create a process or thread. That is then at the entry of the same call as this thread.
+    pub fn inject_clone(&self, flags: i32) -> io::Result<Self> {
+        self.registers.with_call(Sysno::clone, &[flags as u64]).store(self.tid)?;
+        if self.resume(Request::UntilCallExit, 0)? == Stop::CallExit {
+            return Err(self.recover()?);
+        }
+        let child = Self { tracee: self.child()?, ..self.clone() };
+        let finished = self.execute().and_then(|_| self.reenter()).and_then(|()| child.reenter());
+        finished.inspect_err(|_| child.destroy())?;
+        Ok(child)
+    }
+
+    /// Makes the thread execute a program. It then stops in that call.
+    pub fn inject_exec(&self, args: [u64; 3]) -> io::Result<()> {
+        self.registers.with_call(Sysno::execve, &args).store(self.tid)?;
+        if self.resume(Request::UntilCallExit, 0)? == Stop::Exec { Ok(()) } else { Err(self.recover()?) }
+    }
+
+    /// At the exit of a failed call, returns its error and takes the thread back to the entry.
+    fn recover(&self) -> io::Result<io::Error> {
+        let result = Registers::load(self.tid)?.result();
+        self.reenter().map(|()| io::Error::from_raw_os_error(-result as i32))
     }
 
     /// Maps zeroed memory into the thread's process.

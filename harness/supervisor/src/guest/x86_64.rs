@@ -3,19 +3,19 @@
 //! The module compiles on every architecture. Other modules assume a 64-bit little-endian Linux, and name only calls
 //! that all of those have.
 
-use std::io;
+use std::{io, ops::Range};
 
 pub(crate) use syscalls::x86_64::Sysno;
 
 use super::{
-    GuestPtr,
+    Caller, GuestPtr,
     abi::Time,
     call::{
-        Args, Buffers, Call, ClockCall, FileCall, PathAt, SocketCall, StatLayout, Timeout, TimerCall, Transfer, Unit,
-        WaitKind, failure,
+        Args, Buffers, Call, ClockCall, FileCall, PathAt, Reach, SocketCall, StatLayout, SystemVCall, Timeout,
+        TimerCall, Transfer, Unit, WaitKind, failure,
     },
     memory::guest_structs,
-    sys::{self, Pid, RegisterRequest},
+    sys::{self, Pid, RegisterRequest, RegisterSet},
 };
 
 pub(crate) const IS_NATIVE: bool = cfg!(target_arch = "x86_64");
@@ -54,13 +54,51 @@ const SIOCSPGRP: u32 = 0x8902;
 /// The arguments of the `prctl` call that makes reads of the cycle counter fault.
 pub(crate) const TRAP_COUNTER: [u64; 2] = [libc::PR_SET_TSC as u64, libc::PR_TSC_SIGSEGV as u64];
 
+pub(super) const CALL_INSTRUCTION: [u8; 2] = [0x0f, 0x05];
+
 /// Frequent calls that neither block nor depend on time. They do not stop.
-pub(crate) const UNTRACED: [Sysno; 11] = {
+pub(super) const UNTRACED: [Sysno; 24] = {
     use Sysno::*;
-    [brk, mmap, munmap, mprotect, madvise, mremap, rt_sigprocmask, rt_sigreturn, sigaltstack, lseek, close]
+    [
+        brk,
+        mmap,
+        munmap,
+        mprotect,
+        madvise,
+        mremap,
+        rt_sigaction,
+        rt_sigprocmask,
+        rt_sigreturn,
+        sigaltstack,
+        lseek,
+        close,
+        dup,
+        fadvise64,
+        epoll_ctl,
+        getcwd,
+        getpid,
+        gettid,
+        getuid,
+        geteuid,
+        getgid,
+        getegid,
+        set_robust_list,
+        set_tid_address,
+    ]
 };
 
+/// Further calls that do not stop, with their second argument.
+pub(super) const UNTRACED_REQUESTS: [(Sysno, u32); 5] = [
+    (Sysno::ioctl, libc::TCGETS as u32),
+    (Sysno::ioctl, libc::FIOCLEX as u32),
+    (Sysno::fcntl, libc::F_GETFD as u32),
+    (Sysno::fcntl, libc::F_SETFD as u32),
+    (Sysno::fcntl, libc::F_GETFL as u32),
+];
+
 // Indices into `user_regs_struct`.
+const RBP: usize = 4;
+const RBX: usize = 5;
 const RAX: usize = 10;
 const RCX: usize = 11;
 const RDX: usize = 12;
@@ -70,20 +108,20 @@ const RSP: usize = 19;
 const ARGUMENTS: [usize; 6] = [14, 13, RDX, 7, 9, 8];
 
 /// The general registers of a stopped thread.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub(crate) struct Registers([u64; 27]);
 
 impl Registers {
     pub fn load(tid: Pid) -> io::Result<Self> {
         let mut words = [0; 27];
-        if sys::ptrace_registers(RegisterRequest::Get, tid, &mut words)? != size_of_val(&words) {
+        if sys::ptrace_registers(RegisterRequest::Get, RegisterSet::General, tid, &mut words)? != size_of_val(&words) {
             return Err(io::Error::other("32-bit programs are not supported"));
         }
         Ok(Self(words))
     }
 
     pub fn store(mut self, tid: Pid) -> io::Result<()> {
-        sys::ptrace_registers(RegisterRequest::Set, tid, &mut self.0).map(drop)
+        sys::ptrace_registers(RegisterRequest::Set, RegisterSet::General, tid, &mut self.0).map(drop)
     }
 
     pub fn number(&self) -> u64 {
@@ -100,6 +138,23 @@ impl Registers {
 
     pub fn stack(&self) -> GuestPtr<u64> {
         GuestPtr::new(self.0[RSP])
+    }
+
+    pub fn words_mut(&mut self) -> &mut [u64] {
+        &mut self.0
+    }
+
+    /// Makes the thread continue at `address`.
+    pub fn at(mut self, address: u64) -> Self {
+        self.0[RIP] = address;
+        self
+    }
+
+    /// Sets the addresses of the entries that the batch loop executes.
+    pub fn with_batch(mut self, entries: Range<u64>) -> Self {
+        self.0[RBX] = entries.start;
+        self.0[RBP] = entries.end;
+        self
     }
 
     /// Replaces the call. Missing arguments are zero.
@@ -128,6 +183,29 @@ impl Registers {
     pub fn rewound(mut self) -> Self {
         self.0[RIP] -= 2;
         self.with_result(self.number() as i64).without_call()
+    }
+}
+
+/// The floating-point and vector registers of a stopped thread, in the format of `xsave`.
+#[derive(Clone)]
+pub(crate) struct VectorRegisters(Vec<u64>);
+
+impl VectorRegisters {
+    const WORDS_MAX: usize = 2048;
+
+    pub fn load(tid: Pid) -> io::Result<Self> {
+        let mut words = vec![0; Self::WORDS_MAX];
+        let bytes = sys::ptrace_registers(RegisterRequest::Get, RegisterSet::Vector, tid, &mut words)?;
+        words.truncate(bytes / size_of::<u64>());
+        Ok(Self(words))
+    }
+
+    pub fn store(mut self, tid: Pid) -> io::Result<()> {
+        sys::ptrace_registers(RegisterRequest::Set, RegisterSet::Vector, tid, &mut self.0).map(drop)
+    }
+
+    pub fn words_mut(&mut self) -> &mut [u64] {
+        &mut self.0
     }
 }
 
@@ -181,7 +259,14 @@ pub(crate) fn decode(number: u64, args: &Args) -> Call {
         inotify_add_watch => Call::Watch,
         fcntl if matches!(args[1] as i32, libc::F_SETOWN | F_SETOWN_EX) => Call::SetOwner,
         ioctl if matches!(args[1] as u32, FIOSETOWN | SIOCSPGRP) => Call::SetOwner,
+        shmget => Call::SystemV(SystemVCall::Memory),
+        semget => Call::SystemV(SystemVCall::Semaphores),
+        msgget => Call::SystemV(SystemVCall::Queue),
         sched_setaffinity | sync_file_range => Call::Skip(0),
+        // One thread runs at a time, so a barrier has no effect. A snapshot could not save its registration.
+        membarrier if args[0] != 0 => Call::Skip(0),
+        // A snapshot could not save protection keys. Programs also run on CPUs that have none.
+        pkey_alloc => Call::Skip(failure(libc::ENOSPC)),
         // The supervisor could not read the memory of a process that is not dumpable.
         prctl if args[0] as i32 == libc::PR_SET_DUMPABLE => Call::Skip(0),
         clock_settime | settimeofday => Call::Skip(failure(libc::EPERM)),
@@ -194,6 +279,27 @@ pub(crate) fn decode(number: u64, args: &Args) -> Call {
             .or_else(|| decode_socket(call))
             .unwrap_or(Call::Plain),
     }
+}
+
+/// Classifies a [`Call::Plain`] for a prelude.
+pub(crate) fn reach_of_plain_call(caller: &Caller) -> io::Result<Reach> {
+    use Sysno::*;
+    let args = caller.args;
+    let path = |base: i32, index: usize| Reach::Path(PathAt { base, path: GuestPtr::new(args[index]) });
+    let clones = |flags: u64| if flags & libc::CLONE_THREAD as u64 == 0 { Reach::Others } else { Reach::Itself };
+    let Some(call) = Sysno::new(caller.registers.number() as usize) else { return Ok(Reach::Others) };
+    Ok(match call {
+        access | readlink | execve => path(libc::AT_FDCWD, 0),
+        faccessat | faccessat2 | readlinkat => path(args[0] as i32, 1),
+        clone => clones(args[0]),
+        clone3 => clones(caller.read(caller.pointer(0))?),
+        fcntl if matches!(args[1] as i32, libc::F_SETFL | libc::F_DUPFD | libc::F_DUPFD_CLOEXEC) => Reach::Itself,
+        ioctl if matches!(args[1] as _, libc::FIONBIO | libc::TIOCGWINSZ | libc::TCGETS2) => Reach::Itself,
+        arch_prctl | prctl | prlimit64 | getrlimit | setrlimit | capget | uname | umask | getppid | getpgrp
+        | getgroups | getresuid | getresgid | clock_getres | membarrier | sched_getparam | sched_getscheduler
+        | dup2 | dup3 | pipe | pipe2 | eventfd2 | epoll_create | epoll_create1 => Reach::Itself,
+        _ => Reach::Others,
+    })
 }
 
 fn decode_time(call: Sysno) -> Option<Call> {

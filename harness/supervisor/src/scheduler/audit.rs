@@ -9,13 +9,18 @@ use std::mem;
 use super::{Scheduler, threads::State};
 use crate::{
     clock::{Nanos, SECOND},
-    guest::{Pid, Tracee, call::WaitKind, tracee::proc_field},
+    guest::{
+        Pid, Tracee,
+        call::WaitKind,
+        tracee::{pending_signals, proc_field},
+    },
     log::Log,
     programs::Programs,
     report::NOTES_MAX,
+    wait::Wait,
 };
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Audit {
     /// The second of the last audit.
     second: u64,
@@ -60,9 +65,9 @@ impl Scheduler {
             if is_scheduled {
                 continue;
             }
-            // The attempt of a futex wait could also end because its waker has not made its call yet.
-            let has_missed_signal = || threads_have_run && has_deliverable_signal(&thread.tracee);
-            parked.retry = wait.is_polled() || has_missed_signal();
+            // A futex wait is attempted only for a signal. It could also end because its waker has not made its call yet.
+            thread.signalled = threads_have_run && may_receive_signal(&thread.tracee, wait);
+            parked.retry = wait.is_polled() || thread.signalled;
             // Processes outside the supervisor can end these waits at any time.
             let is_open =
                 has_outside || wait.kind == WaitKind::Lock || programs.command(thread.command).watches_files();
@@ -71,6 +76,11 @@ impl Scheduler {
             }
         }
         true
+    }
+
+    /// Notes that threads have run outside their turns.
+    pub(super) fn require_audit(&mut self) {
+        self.audit.is_needed = true;
     }
 
     /// Notes that the current thread makes progress.
@@ -93,8 +103,9 @@ impl Scheduler {
     }
 }
 
-fn has_deliverable_signal(tracee: &Tracee) -> bool {
+/// A call that polls can also unblock a signal, or watch a `signalfd`.
+fn may_receive_signal(tracee: &Tracee, wait: &Wait) -> bool {
     let status = tracee.proc_file("status");
-    let pending = proc_field(&status, "SigPnd:", 16) | proc_field(&status, "ShdPnd:", 16);
-    pending & !proc_field(&status, "SigBlk:", 16) != 0
+    let blocked = if wait.is_polled() { 0 } else { proc_field(&status, "SigBlk:", 16) };
+    pending_signals(&status) & !blocked != 0
 }

@@ -10,16 +10,33 @@ const BURST: u64 = 2_000;
 const BURST_QUIET: u64 = 50_000;
 
 /// A command's two token buckets, each stored as the time at which it is full again.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Budget {
     counted: Nanos,
     quiet: Nanos,
+    /// The command makes no call before this time, whatever is in the buckets.
+    held_until: Nanos,
 }
 
 impl Budget {
     /// Returns the time from which the command may make another call.
     pub fn available_at(&self) -> Nanos {
-        self.counted.saturating_sub(BURST * CALL_COST).max(self.quiet.saturating_sub(BURST_QUIET * CALL_COST))
+        let counted = self.counted.saturating_sub(BURST * CALL_COST);
+        let quiet = self.quiet.saturating_sub(BURST_QUIET * CALL_COST);
+        counted.max(quiet).max(self.held_until)
+    }
+
+    pub fn hold_until(&mut self, time: Nanos) {
+        self.held_until = time;
+    }
+
+    /// Returns the number of calls, if all of them were charged at `now`.
+    pub fn calls_at(&self, now: Nanos) -> u64 {
+        (self.counted.saturating_sub(now) + self.quiet.saturating_sub(now)) / CALL_COST
+    }
+
+    pub fn times_mut(&mut self) -> [&mut Nanos; 2] {
+        [&mut self.counted, &mut self.quiet]
     }
 
     /// Returns the cost of the calls.

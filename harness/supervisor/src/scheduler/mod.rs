@@ -9,9 +9,13 @@
 //! - [`threads`] adds and removes threads.
 //! - [`wakeups`] parks threads, and decides when their calls are attempted again.
 //! - [`audit`] checks those decisions.
+//! - [`prelude`] runs the threads of one command alone.
+//! - [`saving`] copies all of this for a snapshot.
 
 mod audit;
 mod budget;
+mod prelude;
+mod saving;
 mod threads;
 mod wakeups;
 
@@ -21,7 +25,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use self::{audit::Audit, budget::Budget, threads::State};
-pub(crate) use self::{threads::Thread, wakeups::Wakeup};
+pub(crate) use self::{saving::SavedScheduler, threads::Thread, wakeups::Wakeup};
 use crate::{
     ProcessId,
     clock::{MILLISECOND, Nanos},
@@ -47,7 +51,7 @@ pub(crate) struct Scheduler {
 }
 
 /// The state that the threads of one command share.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Group {
     budget: Budget,
     paused: bool,
@@ -63,6 +67,11 @@ impl Scheduler {
             groups: Vec::new(),
             audit: Audit::default(),
         }
+    }
+
+    /// Replaces the source of all draws, and returns the previous one.
+    pub fn replace_random(&mut self, random: Pcg64Mcg) -> Pcg64Mcg {
+        mem::replace(&mut self.random, random)
     }
 
     /// Returns the thread whose turn it is.
@@ -106,8 +115,12 @@ impl Scheduler {
 
     /// Returns whether the current thread is neither suspended nor out of budget.
     pub fn can_continue(&self, now: Nanos) -> bool {
-        let thread = self.current();
-        matches!(thread.state, State::Ready) && self.group(thread).budget.available_at() <= now
+        self.is_current_ready() && self.group(self.current()).budget.available_at() <= now
+    }
+
+    /// Returns whether the current thread is not suspended.
+    pub fn is_current_ready(&self) -> bool {
+        matches!(self.current().state, State::Ready)
     }
 
     /// Charges calls to the current thread's command, and returns their virtual CPU time.
@@ -167,14 +180,7 @@ impl Scheduler {
 
     fn runnable_at(&self, thread: &Thread) -> Option<Nanos> {
         let group = self.group(thread);
-        let time = match &thread.state {
-            _ if group.paused => return None,
-            State::Ready => 0,
-            State::Parked(parked) if parked.retry || thread.signalled => 0,
-            State::Parked(parked) => parked.wait.deadline?.due(),
-            State::Delayed(end) => *end,
-            State::Vforked(_) | State::Zombie => return None,
-        };
+        let time = thread.ready_at().filter(|_| !group.paused)?;
         Some(time.max(group.budget.available_at()))
     }
 

@@ -5,16 +5,16 @@ use std::time::Duration;
 use super::{Group, Scheduler, wakeups::Parked};
 use crate::{
     ProcessId,
-    clock::Nanos,
-    guest::{Pid, Sysno, Tracee, tracee::proc_field, watchdog::BUSY_MAX, x86_64::call_name},
+    clock::{Deadline, Nanos},
+    guest::{Pid, Sysno, Tracee, watchdog::BUSY_MAX, x86_64::call_name},
     log::{Log, ThreadName},
     wait::Wait,
 };
 
 pub(crate) struct Thread {
     pub(super) tracee: Tracee,
-    name: ThreadName,
-    inner_id: Pid,
+    pub(super) name: ThreadName,
+    pub(super) inner_id: Pid,
     pub(super) command: ProcessId,
     pub(super) state: State,
     /// Whether a signal may be pending.
@@ -64,6 +64,17 @@ impl Thread {
     pub fn wait(&self) -> Option<&Wait> {
         let State::Parked(parked) = &self.state else { return None };
         Some(&parked.wait)
+    }
+
+    /// Returns the time from which the thread can run, if its command can.
+    pub(super) fn ready_at(&self) -> Option<Nanos> {
+        match &self.state {
+            State::Ready => Some(0),
+            State::Parked(parked) if parked.retry || self.signalled => Some(0),
+            State::Parked(parked) => parked.wait.deadline.map(Deadline::due),
+            State::Delayed(end) => Some(*end),
+            State::Vforked(_) | State::Zombie => None,
+        }
     }
 
     /// Returns whether the thread has used more CPU time since its last call than is allowed.
@@ -162,7 +173,7 @@ impl Scheduler {
     }
 
     fn push(&mut self, tracee: Tracee, name: ThreadName, command: ProcessId, log: &mut Log) {
-        let inner_id = proc_field(&tracee.proc_file("status"), "NSpid:", 10) as Pid;
+        let inner_id = tracee.inner_id();
         let kind = if tracee.is_main_thread() { "process" } else { "thread" };
         log.note(&name, format_args!("starts as {kind} {inner_id}"));
         self.threads.push(Thread {

@@ -21,11 +21,11 @@ pub(super) struct Parked {
     /// Whether the call may be able to finish.
     pub retry: bool,
     /// Whether a futex wake-up has chosen the thread.
-    woken: bool,
+    pub woken: bool,
 }
 
 /// The reasons why a parked thread runs again. If none is set, its deadline has come.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 pub(crate) struct Wakeup {
     /// A signal may be pending.
     pub signalled: bool,

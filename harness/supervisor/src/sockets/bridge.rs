@@ -4,10 +4,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, Read},
     mem,
-    os::{
-        linux::net::SocketAddrExt,
-        unix::net::{SocketAddr, UnixListener, UnixStream},
-    },
 };
 
 use super::{
@@ -16,9 +12,8 @@ use super::{
 };
 use crate::{ConnectionId, Event, guest::FileId, report::Report};
 
+#[derive(Clone, Default)]
 pub(super) struct Bridge {
-    /// Every TCP socket of a program connects to this.
-    listener: UnixListener,
     ports: BTreeMap<u16, Handshake>,
     /// For each connection, whether [`Event::Readable`] has been reported since the last transfer.
     announced: BTreeMap<ConnectionId, bool>,
@@ -35,24 +30,12 @@ pub(crate) enum Handshake {
 }
 
 impl Bridge {
-    pub fn new(name: &str) -> io::Result<Self> {
-        let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(name)?)?;
-        listener.set_nonblocking(true)?;
-        Ok(Self { listener, ports: BTreeMap::new(), announced: BTreeMap::new(), reconfigured: BTreeSet::new() })
-    }
-
     pub fn has_port(&self, port: u16) -> bool {
         self.ports.contains_key(&port)
     }
 
     pub fn handshake(&self, port: u16) -> Option<Handshake> {
         self.ports.get(&port).copied()
-    }
-
-    /// Returns the supervisor's end of the Unix connection that a program has just made.
-    pub fn accept(&self) -> io::Result<UnixStream> {
-        let (stream, _) = self.listener.accept()?;
-        stream.set_nonblocking(true).map(|()| stream)
     }
 
     pub fn add(&mut self, id: ConnectionId) {

@@ -116,7 +116,8 @@ impl Sockets {
         let address = unix_address(&self.names.of_bridge());
         let args = [caller.args[0], context.put_bytes(&address)?.address(), address.len() as u64];
         caller.require(Sysno::connect, &args)?;
-        let stream = self.bridge.accept()?;
+        let (stream, _) = self.listener.accept()?;
+        stream.set_nonblocking(true)?;
         let is_delayed = handshake == Some(Handshake::Delayed);
         let padding = if is_delayed { fill_send_buffer(context)? } else { 0 };
         let peer = match incoming {

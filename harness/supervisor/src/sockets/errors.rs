@@ -4,10 +4,11 @@
 
 use std::io;
 
-use super::{Phase, Sockets, descriptors::epoll_registrations};
+use super::{Phase, Sockets};
 use crate::{
     ConnectionId,
     guest::{Caller, FileId, abi::PollEntry, failure, memory::field, x86_64::EpollEvent},
+    readiness::epoll_registrations,
 };
 
 impl Sockets {

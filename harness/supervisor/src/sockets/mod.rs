@@ -9,7 +9,8 @@
 //! - [`bridge`] is the caller's end of a connection.
 //! - [`errors`] reports a socket's pending error to its program.
 //! - [`options`] and [`address`] emulate options and addresses.
-//! - [`outside`] tracks real sockets, and [`descriptors`] inspects and replaces a program's descriptors.
+//! - [`outside`] tracks real sockets, and [`descriptors`] replaces a program's descriptor.
+//! - [`saving`] copies all of this for a snapshot.
 //!
 //! Not modelled: `TIME_WAIT` and a full listen backlog.
 
@@ -22,15 +23,19 @@ mod options;
 mod outside;
 mod ports;
 mod relay;
+mod saving;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     io, mem,
     net::SocketAddr,
     ops::{Index, IndexMut},
+    os::{
+        linux::net::SocketAddrExt,
+        unix::net::{self as unix, UnixListener},
+    },
 };
 
-pub(crate) use self::bridge::Handshake;
 pub use self::options::{KeepAlive, TcpTimeouts};
 use self::{
     address::{read_address, wildcard, write_address},
@@ -40,11 +45,12 @@ use self::{
     ports::Ports,
     relay::Relay,
 };
+pub(crate) use self::{bridge::Handshake, relay::BRIDGE_BUFFER_BYTES, saving::SavedSockets};
 use crate::{
     ConnectionId, ProcessId,
     clock::{Clock, Deadline, Nanos},
     guest::{
-        FileId,
+        Caller, FileId,
         call::{SocketCall, WaitKind},
         failure, invalid, sys,
     },
@@ -55,6 +61,8 @@ use crate::{
 /// The state of all sockets. It does not know threads: it collects [`Wakeups`], and returns calls that must wait.
 pub(crate) struct Sockets {
     names: Names,
+    /// Every TCP socket of a program connects to this.
+    listener: UnixListener,
     /// Every TCP socket so far. A [`ConnectionId`] is an index into this.
     sockets: Vec<TcpSocket>,
     files: BTreeMap<FileId, ConnectionId>,
@@ -162,8 +170,11 @@ impl Sockets {
     pub fn new() -> io::Result<Self> {
         let prefix = format!("ferret/{}.{}", rustix::thread::gettid().as_raw_pid(), sys::real_time().as_nanos());
         let names = Names { prefix };
+        let listener = UnixListener::bind_addr(&unix::SocketAddr::from_abstract_name(names.of_bridge())?)?;
+        listener.set_nonblocking(true)?;
         Ok(Self {
-            bridge: Bridge::new(&names.of_bridge())?,
+            listener,
+            bridge: Bridge::default(),
             names,
             sockets: Vec::new(),
             files: BTreeMap::new(),
@@ -208,6 +219,19 @@ impl Sockets {
         Outcome::answer(caller, result)
     }
 
+    /// Returns whether a call creates a TCP socket, or binds one to any free port. Libraries do that to detect IPv6.
+    pub fn is_probe(&self, caller: &Caller, call: SocketCall) -> bool {
+        let [first, second, ..] = caller.args;
+        match call {
+            SocketCall::Create => matches!(first as i32, libc::AF_INET | libc::AF_INET6) && is_stream(second as i32),
+            SocketCall::Bind => {
+                let address = read_address(caller, caller.pointer(1), caller.args[2]).ok().flatten();
+                caller.fd_id(first).is_some_and(|file| self.is_tcp(file)) && address.is_some_and(|it| it.port() == 0)
+            }
+            _ => false,
+        }
+    }
+
     /// Returns the changes since the last call.
     pub fn take_wakeups(&mut self) -> Wakeups {
         mem::take(&mut self.wakeups)
@@ -237,7 +261,7 @@ impl Sockets {
         if !matches!(family, libc::AF_INET | libc::AF_INET6) {
             return Ok(Outcome::Done);
         }
-        let is_tcp = kind & !(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC) == libc::SOCK_STREAM;
+        let is_tcp = is_stream(kind);
         if is_tcp {
             if !matches!(protocol, 0 | libc::IPPROTO_TCP) {
                 return Outcome::answer(caller, failure(libc::EPROTONOSUPPORT));
@@ -278,6 +302,10 @@ impl Sockets {
     fn wake(&mut self, id: ConnectionId) {
         self.wakeups.commands.insert(self[id].command);
     }
+}
+
+fn is_stream(kind: i32) -> bool {
+    kind & !(libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC) == libc::SOCK_STREAM
 }
 
 impl Index<ConnectionId> for Sockets {

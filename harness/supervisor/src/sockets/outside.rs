@@ -9,7 +9,7 @@ use std::{
     fs, io,
     net::SocketAddr,
     os::unix::ffi::OsStrExt,
-    path::Path,
+    path::{Path, PathBuf},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
@@ -17,7 +17,7 @@ use std::{
 use super::{
     Direction, Sockets,
     address::{is_local, read_address},
-    descriptors::{replace_descriptor, watched_descriptors},
+    descriptors::replace_descriptor,
 };
 use crate::{
     ConnectionId,
@@ -28,16 +28,18 @@ use crate::{
         abi::{MessageHeader, PollEntry, Time},
         call::{Buffers, Transfer, WaitKind},
         failure, file_id,
+        launch::Init,
         memory::{field, guest_structs},
         sys,
     },
     programs::Context,
+    readiness::{Interest, epoll_registrations},
     report::NOTES_MAX,
     wait::{Outcome, Wait},
 };
 
 /// The real sockets of the programs, and their contacts with servers outside.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Outside {
     notes: BTreeSet<String>,
     sockets: BTreeSet<FileId>,
@@ -45,13 +47,15 @@ pub(crate) struct Outside {
     datagrams: BTreeMap<FileId, Option<SocketAddr>>,
     /// The real addresses that programs have bound.
     bound: BTreeSet<Endpoint>,
+    /// The absolute paths among them.
+    bound_paths: BTreeSet<PathBuf>,
     /// Until this time, a program is assumed to be polling an outside socket between sleeps.
     polling_until: Nanos,
     /// The real time at which virtual time last advanced.
     advanced_at: Duration,
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Endpoint {
     File(Option<FileId>),
     Abstract(Vec<u8>),
@@ -93,6 +97,15 @@ impl Outside {
         self.notes.iter().cloned().collect()
     }
 
+    /// Returns the state for a copy of programs that have no contacts, once the copy has bound its sockets.
+    pub(super) fn restore(&self, init: &Init) -> Self {
+        let mut bound = self.bound.clone();
+        bound.retain(|endpoint| !matches!(endpoint, Endpoint::File(_)));
+        let files = self.bound_paths.iter().flat_map(|path| init.reach(path).metadata());
+        bound.extend(files.map(|metadata| Endpoint::File(Some(file_id(&metadata)))));
+        Self { bound, bound_paths: self.bound_paths.clone(), ..Self::default() }
+    }
+
     pub fn has_contacts(&self) -> bool {
         !self.sockets.is_empty()
     }
@@ -104,7 +117,11 @@ impl Outside {
     /// Returns whether a call waits for a socket that leads outside.
     pub fn is_watched_by(&self, wait: &Wait) -> bool {
         let is_outside = |fd| wait.caller.fd_id(fd).is_some_and(|file| self.sockets.contains(&file));
-        self.has_contacts() && watched_descriptors(wait).into_iter().any(is_outside)
+        let leads_outside = |Interest { fd, .. }| match wait.kind {
+            WaitKind::Epoll => epoll_registrations(&wait.caller, fd).iter().any(|it| is_outside(it.fd)),
+            _ => is_outside(fd),
+        };
+        self.has_contacts() && wait.interests().into_iter().any(leads_outside)
     }
 
     /// Records that a call returns without having found its descriptors ready.
@@ -196,7 +213,11 @@ impl Outside {
             context.add_caveat("bound a UDP port, which is a real port of this machine");
             read_local_address(context, caller.args[0])?.map(|local| Endpoint::UdpPort(local.port()))
         } else {
-            read_unix_address(caller, address, length)?.map(|local| local.endpoint)
+            let local = read_unix_address(caller, address, length)?;
+            if let Some(UnixAddress { endpoint: Endpoint::File(_), name }) = &local {
+                self.bound_paths.insert(fs::read_link(format!("/proc/{}/cwd", caller.tid))?.join(name));
+            }
+            local.map(|local| local.endpoint)
         };
         if let Some(endpoint) = endpoint {
             context.command.note_shared_descriptor();

@@ -25,13 +25,20 @@ use crate::{
 const SERVER_PORTS: Range<u16> = 61_000..65_535;
 const CLIENT_PORTS: Range<u16> = 32_768..61_000;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Ports {
     /// Ports that have been reserved or listened on. A connection to one of them never goes outside.
     reserved: BTreeSet<u16>,
     /// The sockets that were bound to each port. Some may have been closed.
     bound: BTreeMap<u16, Vec<ConnectionId>>,
-    drawn: usize,
+    pub drawn: usize,
+}
+
+impl Ports {
+    /// Returns the sockets that were bound. Some may have been closed.
+    pub fn bound_sockets(&self) -> impl Iterator<Item = ConnectionId> {
+        self.bound.values().flatten().copied()
+    }
 }
 
 impl TcpSocket {

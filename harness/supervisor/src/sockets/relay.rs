@@ -14,23 +14,22 @@ use std::{
 use rustix::{
     buffer::spare_capacity,
     event::{
-        PollFd, PollFlags, Timespec,
+        PollFlags, Timespec,
         epoll::{self, EventData, EventFlags},
-        poll,
     },
     io::{Errno, retry_on_intr},
     net::{RecvFlags, SendFlags, recv, send},
 };
 
 use super::{Phase, Sockets};
-use crate::{ConnectionId, guest::FileId};
+use crate::{ConnectionId, guest::FileId, readiness::ready_events};
 
 /// The buffers of a connection between programs, unless they set `SO_SNDBUF` or `SO_RCVBUF`. Linux's loopback
 /// connections grow to about this size.
 const SEND_BUFFER_BYTES: usize = 2560 << 10;
 const RECEIVE_BUFFER_BYTES: usize = 128 << 10;
 /// Each buffer of a bridged connection. The simulated network behind it has further buffers.
-pub(super) const BRIDGE_BUFFER_BYTES: usize = 128 << 10;
+pub(crate) const BRIDGE_BUFFER_BYTES: usize = 128 << 10;
 
 pub(super) struct Relay {
     /// Reports, edge-triggered, the streams whose program has written, read or closed.
@@ -39,11 +38,12 @@ pub(super) struct Relay {
 }
 
 /// The supervisor's side of one connected socket of a program.
-pub(super) struct End {
-    stream: UnixStream,
+#[derive(Clone)]
+pub(super) struct End<S = UnixStream> {
+    pub stream: S,
     pub peer: Peer,
     /// The bytes at the start of the stream that keep the socket from being writable during its handshake.
-    padding: usize,
+    pub padding: usize,
     /// Bytes from the program that the peer has not taken.
     pub sent: VecDeque<u8>,
     /// Whether the program sends nothing after `sent`.
@@ -79,8 +79,6 @@ impl Relay {
 
     /// Takes over the non-blocking `stream`, whose peer is the program's socket `id`.
     pub fn add(&mut self, id: ConnectionId, stream: UnixStream, peer: Peer, padding: usize) -> io::Result<()> {
-        let events = EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP | EventFlags::ET;
-        epoll::add(&self.epoll, &stream, EventData::new_u64(id.0), events)?;
         let end = End {
             stream,
             peer,
@@ -91,6 +89,12 @@ impl Relay {
             receiving: Receiving::Open,
             is_closed: false,
         };
+        self.insert(id, end)
+    }
+
+    pub fn insert(&mut self, id: ConnectionId, end: End) -> io::Result<()> {
+        let events = EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP | EventFlags::ET;
+        epoll::add(&self.epoll, &end.stream, EventData::new_u64(id.0), events)?;
         self.ends.insert(id, end);
         Ok(())
     }
@@ -115,12 +119,25 @@ impl Relay {
     }
 }
 
+impl<S> End<S> {
+    pub fn with_stream<T>(&self, stream: T) -> End<T> {
+        End {
+            stream,
+            peer: self.peer,
+            padding: self.padding,
+            sent: self.sent.clone(),
+            has_sent_all: self.has_sent_all,
+            received: self.received.clone(),
+            receiving: self.receiving,
+            is_closed: self.is_closed,
+        }
+    }
+}
+
 impl End {
     /// Returns `HUP` if both directions are shut down, and `ERR` if the program closed the socket with unread data.
     fn state(&self) -> PollFlags {
-        let mut fds = [PollFd::new(&self.stream, PollFlags::empty())];
-        retry_on_intr(|| poll(&mut fds, Some(&Timespec::default()))).expect("the stream is valid");
-        fds[0].revents()
+        ready_events(&self.stream, PollFlags::empty()).expect("the stream is valid")
     }
 
     /// Moves up to `limit` bytes from the program's socket into `sent`. Returns their number.

@@ -9,12 +9,14 @@ use std::io;
 use super::{Flow, Supervisor};
 use crate::{
     guest::{
-        Caller,
-        abi::Usage,
+        Caller, Sysno,
+        abi::{SemaphoreOperation, Usage},
         call::{RESTART, RESTART_WITHOUT_HANDLER, Timeout, Unit, WaitKind, would_sleep},
         failure,
+        memory::to_bytes,
         sys::Request,
         tracee::Stop,
+        x86_64::EpollEvent,
     },
     scheduler::Wakeup,
     wait::Wait,
@@ -22,6 +24,9 @@ use crate::{
 
 impl Supervisor {
     pub(super) fn wait_call(&mut self, caller: &Caller, kind: WaitKind, timeout: Timeout) -> io::Result<Flow> {
+        if has_semaphore_undo(caller) {
+            self.system_v.note_undo();
+        }
         let wait = Wait::with_timeout(caller, kind, timeout, &self.clock)?;
         // Other threads get a chance after an unlock, and after a sleep of no length.
         let flow = if kind == WaitKind::Lock || wait.is_emulated() { Flow::Yield } else { Flow::Counted };
@@ -30,11 +35,12 @@ impl Supervisor {
 
     /// Finishes the current thread's new call, or parks the thread.
     pub(super) fn begin_wait(&mut self, wait: Box<Wait>) -> io::Result<()> {
-        self.continue_wait(wait, Wakeup::default()).map(drop)
+        self.continue_wait(wait, None).map(drop)
     }
 
     /// Finishes the current thread's call, or parks the thread. Returns whether the call made any progress.
-    pub(super) fn continue_wait(&mut self, mut wait: Box<Wait>, wakeup: Wakeup) -> io::Result<bool> {
+    /// A new call has no `wakeup`.
+    pub(super) fn continue_wait(&mut self, mut wait: Box<Wait>, wakeup: Option<Wakeup>) -> io::Result<bool> {
         let before = wait.transferred();
         let ended = self.try_wait(&mut wait, wakeup);
         if ended.or_else(|error| wait.caller.answer_bad_argument(error).map(|()| true))? {
@@ -48,8 +54,8 @@ impl Supervisor {
     }
 
     /// Returns whether the call has ended. If not, the thread is at its entry.
-    fn try_wait(&mut self, wait: &mut Wait, wakeup: Wakeup) -> io::Result<bool> {
-        if wakeup.woken {
+    fn try_wait(&mut self, wait: &mut Wait, wakeup: Option<Wakeup>) -> io::Result<bool> {
+        if wakeup.is_some_and(|wakeup| wakeup.woken) {
             return wait.caller.answer(0).map(|()| true);
         }
         if let WaitKind::Handshake(id) = wait.kind
@@ -58,7 +64,12 @@ impl Supervisor {
             return wait.caller.answer(result).map(|()| true);
         }
         let expired = wait.deadline.is_some_and(|deadline| self.clock.reach(deadline));
-        let needs_attempt = wakeup.signalled || wakeup.retry || !wait.is_emulated();
+        let needs_attempt = match wakeup {
+            None => !wait.is_emulated(),
+            Some(Wakeup { signalled: true, .. }) => true,
+            Some(Wakeup { retry, .. }) if wait.is_emulated() => retry,
+            Some(_) => !wait.would_still_sleep(),
+        };
         if needs_attempt {
             let result = loop {
                 let result = self.attempt(wait)?;
@@ -108,7 +119,10 @@ impl Supervisor {
                 self.sockets.outside_mut().after_connect(&context)?;
             }
             WaitKind::Poll if result > 0 => self.sockets.add_poll_errors(caller)?,
-            WaitKind::Epoll if result > 0 => self.sockets.add_epoll_errors(caller, result as usize)?,
+            WaitKind::Epoll if result > 0 => {
+                sort_events(caller, result as usize)?;
+                self.sockets.add_epoll_errors(caller, result as usize)?;
+            }
             WaitKind::Child { usage } if result >= 0 => caller.write(usage, Usage::default())?,
             _ => {}
         }
@@ -165,4 +179,26 @@ impl Supervisor {
         };
         caller.answer(result).map(|()| Flow::Counted)
     }
+}
+
+/// Sorts the results of `epoll_wait`. The kernel's order depends on earlier events, which a snapshot does not save.
+fn sort_events(caller: &Caller, count: usize) -> io::Result<()> {
+    if count < 2 {
+        return Ok(());
+    }
+    let mut events = caller.read_array::<EpollEvent>(caller.pointer(1), count)?;
+    events.sort_by_key(|event| (event.data, event.events));
+    caller.write_bytes(caller.pointer(1), &to_bytes(&events))
+}
+
+fn has_semaphore_undo(caller: &Caller) -> bool {
+    /// The kernel refuses more operations in one call.
+    const OPERATIONS_MAX: u64 = 500;
+    const SEM_UNDO: i16 = 0x1000;
+    if ![Sysno::semop, Sysno::semtimedop].iter().any(|call| *call as u64 == caller.registers.number()) {
+        return false;
+    }
+    let operations =
+        caller.read_array::<SemaphoreOperation>(caller.pointer(1), caller.args[2].min(OPERATIONS_MAX) as _);
+    operations.unwrap_or_default().iter().any(|operation| operation.flags & SEM_UNDO != 0)
 }

@@ -75,6 +75,9 @@ impl Supervisor {
             }
             Call::ExitThread => self.exit_thread(caller)?,
             Call::ExitProcess => self.programs.sample_cpu_time(caller.pid),
+            Call::SystemV(call) => {
+                u64::try_from(caller.execute()?).into_iter().for_each(|id| self.system_v.note(call, id))
+            }
             Call::Share => context.command.note_shared_descriptor(),
             Call::Watch => context.command.note_file_watch(),
             Call::SetOwner => context.command.note_kernel_signals(),

@@ -11,9 +11,9 @@ use crate::{
     guest::{
         Caller, GuestPtr, Tracee,
         abi::AuxiliaryEntry,
-        launch::auxiliary_vector,
-        memory::field,
+        launch::find_auxiliary_entry,
         sys::{self, Request},
+        vdso,
     },
     scheduler::Thread,
 };
@@ -41,20 +41,19 @@ impl Supervisor {
         self.patch_auxiliary_vector(&tracee)
     }
 
-    /// Hides the vDSO, so that the program reads clocks by system calls, and seeds `AT_RANDOM`.
+    /// Seeds `AT_RANDOM`, and replaces the vDSO. A program that cannot map the new one reads clocks by system calls.
     fn patch_auxiliary_vector(&mut self, tracee: &Tracee) -> io::Result<()> {
         let command = self.programs.command_mut(self.scheduler.current().command());
-        let mut entry = auxiliary_vector(tracee)?;
-        loop {
-            let AuxiliaryEntry { key, value } = tracee.read(entry)?;
-            match key as libc::c_ulong {
-                libc::AT_NULL => return Ok(()),
-                libc::AT_RANDOM => drop(command.write_random(tracee, GuestPtr::new(value), AT_RANDOM_BYTES)?),
-                libc::AT_SYSINFO_EHDR => tracee.write(field!(entry, AuxiliaryEntry.key), libc::AT_IGNORE as _)?,
-                _ => {}
-            }
-            entry = entry.element(1);
+        if let Some(entry) = find_auxiliary_entry(tracee, libc::AT_RANDOM)? {
+            command.write_random(tracee, GuestPtr::new(tracee.read(entry)?.value), AT_RANDOM_BYTES)?;
         }
+        let Some(entry) = find_auxiliary_entry(tracee, libc::AT_SYSINFO_EHDR)? else { return Ok(()) };
+        let kernels = tracee.read(entry)?;
+        let replacement = match self.init.vdso.map_after_exec(tracee, kernels.value)? {
+            true => AuxiliaryEntry { value: vdso::IMAGE, ..kernels },
+            false => AuxiliaryEntry { key: libc::AT_IGNORE as _, ..kernels },
+        };
+        tracee.write(entry, replacement)
     }
 
     /// Handles `exit`. The kernel does not report the exit of a main thread while other threads exist.

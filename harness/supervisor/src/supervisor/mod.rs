@@ -5,16 +5,21 @@
 //! - [`blocking`] and [`transfer`] attempt the calls that can block.
 //! - [`lifecycle`] informs the parts of new programs and of deaths.
 //! - [`connections`] is the interface for ports and connections.
+//! - [`prelude`] runs the beginning of a restarted program alone.
+//! - [`saving`] takes snapshots, and continues from them.
 
 mod blocking;
 mod connections;
 mod dispatch;
 mod lifecycle;
+pub(crate) mod prelude;
+mod saving;
 mod step;
 mod transfer;
 
 use std::{
     collections::BTreeMap,
+    env,
     ffi::OsString,
     io,
     path::{Path, PathBuf},
@@ -22,22 +27,46 @@ use std::{
     time::Duration,
 };
 
+use rand::SeedableRng;
+use rand_pcg::Pcg64Mcg;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+pub use self::saving::{Snapshot, SnapshotError};
 use crate::{
     Config, Error, ProcessId, Signal,
     clock::{Clock, Timers},
+    data::DataFolder,
     files::Files,
     guest::{
         affinity::Pinned,
-        launch::{self, Init, Launched},
+        launch::{Init, Launched},
         tracee::Tracer,
     },
-    log::{Log, environment_without_log},
-    programs::Programs,
+    kernel::{SystemVUse, Tree},
+    log::{self, Log},
+    programs::{Program, Programs},
     report::Report,
+    reuse,
     scheduler::Scheduler,
     sockets::Sockets,
     support::check_support,
 };
+
+/// Programs do not inherit the supervisor's own variables, which would move their stacks.
+const OWN_VARIABLES: [&str; 2] = [log::VARIABLE, reuse::VARIABLE];
+
+/// The settings of a supervisor that creates its own data folder.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    /// Decides the random bytes and the order of threads until [`Supervisor::reseed`], and those of each prelude.
+    pub start_seed: u64,
+    /// The seed in the name of the log.
+    pub run_seed: u64,
+    /// The wall clock at virtual time zero, since the Unix epoch.
+    pub epoch: Duration,
+    /// Once this is set, [`Supervisor::step`] returns [`Error::Stopped`] promptly.
+    pub stop: Arc<AtomicBool>,
+}
 
 /// Runs programs in virtual time. Dropping it kills them.
 ///
@@ -55,8 +84,9 @@ pub struct Supervisor {
     programs: Programs,
     report: Report,
     log: Log,
-    data_folder: PathBuf,
-    stop: Arc<AtomicBool>,
+    system_v: SystemVUse,
+    data: DataFolder,
+    setup: Setup,
     failure: Option<Error>,
     _pinned: Option<Pinned>,
 }
@@ -90,17 +120,30 @@ impl Supervisor {
     /// [`Error::Unavailable`] if [`check_support`](crate::check_support) fails, the data folder is missing, the log
     /// cannot be created, or resources run out.
     pub fn new(config: Config) -> Result<Self, Error> {
-        check_support().map_err(|error| Error::Unavailable(error.to_string()))?;
-        let data = config.data.canonicalize();
-        let data = data.map_err(|error| Error::Unavailable(format!("{}: {error}", config.data.display())))?;
-        let log = Log::from_environment(config.seed).map_err(|error| Error::Unavailable(error.to_string()))?;
-        Self::start(Config { data, ..config }, log).map_err(|error| Error::Unavailable(error.to_string()))
+        let Config { seed, epoch, data, stop } = config;
+        let data = data.canonicalize().map_err(|error| Error::Unavailable(format!("{}: {error}", data.display())));
+        Self::open(&Setup { start_seed: seed, run_seed: seed, epoch, stop }, Some(data?))
     }
 
-    fn start(config: Config, log: Log) -> io::Result<Self> {
-        let tracer = Tracer::new(Arc::clone(&config.stop))?;
+    /// Like [`Self::new`], with a data folder that is in memory if the system allows namespaces.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    #[doc(hidden)]
+    pub fn with_own_data(setup: &Setup) -> Result<Self, Error> {
+        Self::open(setup, None)
+    }
+
+    fn open(setup: &Setup, data: Option<PathBuf>) -> Result<Self, Error> {
+        check_support().map_err(|error| Error::Unavailable(error.to_string()))?;
+        let log = Log::from_environment(setup.run_seed).map_err(|error| Error::Unavailable(error.to_string()))?;
+        Self::start(setup, data, log).map_err(|error| Error::Unavailable(error.to_string()))
+    }
+
+    fn start(setup: &Setup, given_data: Option<PathBuf>, log: Log) -> io::Result<Self> {
+        let tracer = Tracer::new(Arc::clone(&setup.stop))?;
         let pinned = Pinned::new();
-        let init = Init::start(&tracer, &config.data)?;
+        let init = Init::start(&tracer, given_data.as_deref())?;
         let mut report = Report::default();
         if !init.has_namespaces {
             report
@@ -109,15 +152,19 @@ impl Supervisor {
         if !init.has_fixed_addresses {
             report.add_caveat("address randomisation cannot be switched off here, so memory addresses vary".into());
         }
-        let clock = Clock::new(config.epoch);
+        let clock = Clock::new(setup.epoch);
+        let data = DataFolder::new(&init, given_data.as_deref())?;
+        let mut files = Files::new(&init, data.path(), &clock)?;
+        given_data.into_iter().for_each(|folder| files.add_fresh_folder(folder));
         Ok(Self {
-            scheduler: Scheduler::new(config.seed),
+            scheduler: Scheduler::new(setup.start_seed),
             timers: Timers::default(),
-            files: Files::new(&config.data, init.has_namespaces, &clock)?,
+            files,
             sockets: Sockets::new()?,
-            programs: Programs::new(config.seed),
-            data_folder: if init.has_namespaces { launch::DATA.into() } else { config.data },
-            stop: config.stop,
+            programs: Programs::new(setup.start_seed),
+            system_v: SystemVUse::default(),
+            data,
+            setup: setup.clone(),
             failure: None,
             _pinned: pinned,
             init,
@@ -129,7 +176,25 @@ impl Supervisor {
 
     /// Returns the path of [`Config::data`] as programs see it.
     pub fn data_folder(&self) -> &Path {
-        &self.data_folder
+        self.data.path()
+    }
+
+    /// Copies the data folder into an existing folder.
+    ///
+    /// # Errors
+    /// If a file cannot be read or written.
+    #[doc(hidden)]
+    pub fn copy_data_to(&self, folder: &Path) -> Result<(), SnapshotError> {
+        Ok(Tree::copy(&self.init.reach(self.data.path()), folder)?)
+    }
+
+    /// Makes `seed` decide the further random bytes and the order of threads. Call it at most once.
+    #[doc(hidden)]
+    pub fn reseed(&mut self, seed: u64) {
+        // The seed may be the first one, whose bytes must not repeat.
+        let seed = xxh3_64_with_seed(b"after the start", seed);
+        self.scheduler.replace_random(Pcg64Mcg::seed_from_u64(seed));
+        self.programs.reseed(seed);
     }
 
     /// Starts a command in `folder`, with `env` added to this process's environment. It runs from the next step on.
@@ -143,10 +208,29 @@ impl Supervisor {
         env: &BTreeMap<String, String>,
         folder: &Path,
     ) -> io::Result<ProcessId> {
-        let Launched { tracee, output } = self.init.spawn(words, environment_without_log(), env, folder)?;
-        let command = self.programs.add_command(name, folder, tracee.pid, output);
-        self.scheduler.add_command(command, name, tracee, &mut self.log);
+        let program = Program { name: name.into(), words: words.into(), env: env.clone(), folder: folder.into() };
+        self.launch(&program, self.programs.starts(name), None)
+    }
+
+    /// `ordinal` is the number of earlier starts. With `seed`, that decides the command's random bytes.
+    fn launch(&mut self, program: &Program, ordinal: usize, seed: Option<u64>) -> io::Result<ProcessId> {
+        let inherited = env::vars_os().filter(|(name, _)| !OWN_VARIABLES.iter().any(|own| name == own));
+        let Launched { tracee, output } = self.init.spawn(&program.words, inherited, &program.env, &program.folder)?;
+        let command = self.programs.add_command(program, ordinal, tracee.pid, output);
+        seed.into_iter().for_each(|seed| self.programs.command_mut(command).reseed(seed));
+        self.scheduler.add_command(command, &program.name, tracee, &mut self.log);
         self.after_exec().map(|()| command)
+    }
+
+    /// Writes the log of the rest of the run to an existing folder.
+    ///
+    /// # Errors
+    /// If the file cannot be created.
+    #[doc(hidden)]
+    pub fn begin_log(&mut self, folder: &Path) -> Result<(), Error> {
+        let log = Log::create(folder.to_owned(), self.setup.run_seed);
+        self.log = log.map_err(|error| Error::Unavailable(error.to_string()))?;
+        Ok(())
     }
 
     /// Sets the time of the log's next lines, for a signal or a start between two steps. The clock does not change.
@@ -183,6 +267,18 @@ impl Supervisor {
     /// Returns the real CPU time that the programs have used.
     pub fn cpu_time(&self) -> Duration {
         self.programs.cpu_time()
+    }
+
+    /// Kills the programs, and returns the real CPU time that they have used.
+    pub(crate) fn end(mut self) -> Duration {
+        self.log.note("supervisor", "ends");
+        self.kill_all();
+        self.log.close();
+        self.cpu_time()
+    }
+
+    pub(crate) fn has_outside_contacts(&self) -> bool {
+        self.sockets.outside().has_contacts()
     }
 
     /// Lists the threads that stayed parked for up to a second although they could run. Each is an error of Ferret.

@@ -18,6 +18,13 @@ use crate::{
 /// The cost of a new program, in calls.
 const EXEC_CALLS: u64 = 100;
 
+/// The end of a thread's run between two stops.
+pub(super) struct Arrival {
+    pub stop: Stop,
+    /// The number of reads through the vDSO. Each counts as a call.
+    clock_reads: u64,
+}
+
 impl Supervisor {
     /// Sets the clock, fires due timers, and runs threads until all of them sleep.
     ///
@@ -49,7 +56,7 @@ impl Supervisor {
         self.follow_real_clock(now - previous);
         self.scheduler.clear_suspects();
         self.fire_timers();
-        while !self.stop.load(Relaxed) {
+        while !self.setup.stop.load(Relaxed) {
             if self.report.ends_step() {
                 return Ok(());
             }
@@ -61,12 +68,18 @@ impl Supervisor {
                 return Ok(());
             }
             if let Err(error) = self.turn() {
-                self.explain(&error)?;
-                self.scheduler.clear_suspects();
-                self.reap_dead();
+                self.recover(&error)?;
             }
         }
         Err(Error::Stopped)
+    }
+
+    /// Handles the error that ended a turn. Returns `Ok` if the thread has simply died.
+    pub(super) fn recover(&mut self, error: &io::Error) -> Result<(), Error> {
+        self.explain(error)?;
+        self.scheduler.clear_suspects();
+        self.reap_dead();
+        Ok(())
     }
 
     fn fire_timers(&mut self) {
@@ -86,7 +99,7 @@ impl Supervisor {
             return;
         }
         if self.waits_for_outside() {
-            self.sockets.outside().wait_for_real_clock(elapsed, &self.stop);
+            self.sockets.outside().wait_for_real_clock(elapsed, &self.setup.stop);
             self.scheduler.retry_waits(|_, wait| wait.outside);
         }
         self.sockets.outside_mut().note_advance();
@@ -99,23 +112,20 @@ impl Supervisor {
 
     fn turn(&mut self) -> io::Result<()> {
         if let Some((wait, wakeup)) = self.scheduler.unpark()
-            && !self.continue_wait(wait, wakeup)?
+            && !self.continue_wait(wait, Some(wakeup))?
         {
             return Ok(());
         }
-        let mut calls_left = self.scheduler.begin_turn(&mut self.log);
+        let mut calls_left = u64::from(self.scheduler.begin_turn(&mut self.log));
         let mut flow = Flow::Counted;
         while calls_left > 0 && self.can_continue() {
-            flow = self.advance()?;
-            match flow {
-                Flow::Quiet => {
-                    self.scheduler.charge_quiet(self.clock.now());
-                    continue;
-                }
-                Flow::Counted => calls_left -= 1,
-                Flow::Yield | Flow::Killed => calls_left = 0,
-            }
-            self.charge(1);
+            let Arrival { stop, clock_reads } = self.run_to_stop(false)?;
+            flow = self.handle_stop(stop)?;
+            calls_left = match flow {
+                Flow::Quiet => calls_left.saturating_sub(clock_reads),
+                Flow::Counted => calls_left.saturating_sub(clock_reads + 1),
+                Flow::Yield | Flow::Killed => 0,
+            };
         }
         self.update_sockets();
         self.scheduler.retry_after_turn(&self.programs, self.files.has_named_pipes());
@@ -126,7 +136,7 @@ impl Supervisor {
     }
 
     fn can_continue(&self) -> bool {
-        let step_continues = !self.report.ends_step() && !self.stop.load(Relaxed);
+        let step_continues = !self.report.ends_step() && !self.setup.stop.load(Relaxed);
         step_continues && self.scheduler.can_continue(self.clock.now())
     }
 
@@ -135,10 +145,33 @@ impl Supervisor {
         self.programs.process(self.scheduler.current().tracee().pid).add_virtual_cpu_time(time);
     }
 
-    /// Runs the current thread to its next stop, and handles that stop.
-    fn advance(&mut self) -> io::Result<Flow> {
+    /// Runs the current thread to its next stop, and charges its reads of the clocks on the way.
+    pub(super) fn run_to_stop(&mut self, traps_wall_clocks: bool) -> io::Result<Arrival> {
         let tracee = self.scheduler.current().tracee().clone();
-        match self.resume(&tracee)? {
+        self.init.vdso.publish(&self.clock.state(traps_wall_clocks));
+        let stop = self.resume(&tracee);
+        let clock_reads = self.init.vdso.reads();
+        if clock_reads > 0 {
+            self.clock.note_reads(clock_reads);
+            self.charge(clock_reads);
+            self.log.note(self.scheduler.current().name(), format_args!("reads a clock {clock_reads}x"));
+        }
+        Ok(Arrival { stop: stop?, clock_reads })
+    }
+
+    /// Handles the current thread's stop, and charges it.
+    pub(super) fn handle_stop(&mut self, stop: Stop) -> io::Result<Flow> {
+        let flow = self.pass_on(stop)?;
+        match flow {
+            Flow::Quiet => self.scheduler.charge_quiet(self.clock.now()),
+            Flow::Counted | Flow::Yield | Flow::Killed => self.charge(1),
+        }
+        Ok(flow)
+    }
+
+    fn pass_on(&mut self, stop: Stop) -> io::Result<Flow> {
+        let tracee = self.scheduler.current().tracee().clone();
+        match stop {
             Stop::CallEntry => self.dispatch(&Caller::new(tracee)?),
             Stop::Signal(libc::SIGSEGV) if emulate_counter(tracee.tid, || self.clock.read(libc::CLOCK_MONOTONIC))? => {
                 self.log.note(self.scheduler.current().name(), "reads the cycle counter");

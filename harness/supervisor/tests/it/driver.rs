@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use ferret_supervisor::{Config, ConnectionId, Error, Event, ProcessId, Supervisor};
+use ferret_supervisor::{
+    Config, ConnectionId, Error, Event, ProcessId, Supervisor,
+    internal::{Setup, Snapshot},
+};
 
 /// Set when a test runs itself in a child process.
 pub const CHILD: &str = "SUPERVISOR_TEST_CHILD";
@@ -20,7 +23,7 @@ pub static PYTHON: LazyLock<String> = LazyLock::new(|| {
     String::from_utf8(output.stdout).unwrap().trim().into()
 });
 
-const PRELUDE: &str = "
+pub const IMPORTS: &str = "
 import ctypes, errno, fcntl, os, select, signal, socket, struct, sys, threading, time
 libc = ctypes.CDLL(None, use_errno=True)
 start = time.monotonic()
@@ -33,6 +36,10 @@ def fails(kind, call, *args):
     except kind: return
     assert False
 ";
+
+pub fn setup(seed: u64) -> Setup {
+    Setup { start_seed: seed, run_seed: seed, epoch: Duration::from_secs(1_767_225_600), stop: Arc::default() }
+}
 
 pub struct Driver {
     pub supervisor: Supervisor,
@@ -50,10 +57,42 @@ pub struct Driver {
 impl Driver {
     pub fn new(seed: u64) -> Self {
         let data = tempfile::tempdir().unwrap();
-        let stop = Arc::<AtomicBool>::default();
-        let epoch = Duration::from_secs(1_767_225_600);
+        let Setup { epoch, stop, .. } = setup(seed);
         let config = Config { seed, epoch, data: data.path().into(), stop: Arc::clone(&stop) };
-        let mut supervisor = Supervisor::new(config).unwrap();
+        Self::of(Supervisor::new(config).unwrap(), data, stop)
+    }
+
+    /// Returns a driver whose programs have their files in memory, and do not see `data`.
+    pub fn with_own_data(seed: u64) -> Self {
+        let setup = setup(seed);
+        Self::of(Supervisor::with_own_data(&setup).unwrap(), tempfile::tempdir().unwrap(), setup.stop)
+    }
+
+    /// Returns a function that continues from a snapshot of this driver's supervisor, on any thread.
+    pub fn copier(&self, snapshot: Snapshot) -> impl Fn() -> Self + Sync + use<> {
+        let env = self.env.clone();
+        let now = self.now;
+        let output = self.output.clone();
+        let trace = self.trace.clone();
+        let exits = self.exits.clone();
+        let echoes = self.echoes.clone();
+        move || {
+            let setup = setup(1);
+            Self {
+                supervisor: Supervisor::from_snapshot(&setup, &snapshot).unwrap(),
+                data: tempfile::tempdir().unwrap(),
+                stop: setup.stop,
+                env: env.clone(),
+                now,
+                output: output.clone(),
+                trace: trace.clone(),
+                exits: exits.clone(),
+                echoes: echoes.clone(),
+            }
+        }
+    }
+
+    fn of(mut supervisor: Supervisor, data: tempfile::TempDir, stop: Arc<AtomicBool>) -> Self {
         let ports = [("ECHO", supervisor.listen()), ("PORT", supervisor.free_port())];
         let env = ports.map(|(name, port)| (name.to_string(), port.unwrap().to_string())).into();
         Self {
@@ -76,7 +115,7 @@ impl Driver {
     }
 
     pub fn python(&mut self, script: &str) -> ProcessId {
-        self.spawn(&[&PYTHON, "-SBuc", &format!("{PRELUDE}{script}")])
+        self.spawn(&[&PYTHON, "-SBuc", &format!("{IMPORTS}{script}")])
     }
 
     /// Runs until `seconds`, or until nothing is left to do.

@@ -18,6 +18,8 @@ mod limits;
 mod log;
 mod network;
 mod processes;
+mod reuse;
+mod snapshots;
 mod tcp;
 mod time;
 mod transfers;

@@ -78,7 +78,7 @@ impl Benchmark {
         interrupt: &Interrupt,
     ) -> Simulated<S::Event> {
         let options = RunOptions { client: Some(self.client), record_trace, ..RunOptions::default() };
-        simulate_on_new_thread(simulate, RunRequest { scenario: &self.scenario, seed, options }, interrupt)
+        simulate_on_new_thread(simulate, RunRequest::new(&self.scenario, seed).with_options(options), interrupt)
     }
 }
 

@@ -114,9 +114,12 @@ fn hunt_bug<S: Simulate>(bug: &HuntTarget<'_>, simulate: &S, context: &HuntConte
                 return result;
             }
             let options = RunOptions { sabotage: Some(bug.planted.bug), ..RunOptions::default() };
-            let record =
-                determinism::simulate_with_bug(simulate, RunRequest { scenario, seed, options }, context.interrupt)
-                    .record;
+            let record = determinism::simulate_with_bug(
+                simulate,
+                RunRequest::new(scenario, seed).with_options(options),
+                context.interrupt,
+            )
+            .record;
             result.runs += 1;
             context.runs.fetch_add(1, Ordering::Relaxed);
             let Some(catch) = hunt::catch(&record) else { continue };

@@ -68,7 +68,7 @@ mod tests {
         type Event = ();
 
         fn simulate(&self, request: RunRequest<'_>, _: &AtomicBool, _: &Progress) -> Simulated<()> {
-            let RunRequest { scenario, seed, options } = request;
+            let RunRequest { scenario, seed, options, .. } = request;
             let lost = seed.is_multiple_of(3);
             let record =
                 if lost { violating(scenario, "no-confirmed-loss") } else { blank_record(scenario, seed, &options) };

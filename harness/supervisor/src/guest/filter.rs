@@ -1,0 +1,53 @@
+//! The seccomp filter, which decides the calls that stop for the supervisor.
+
+use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W, SECCOMP_RET_ALLOW, SECCOMP_RET_TRACE, sock_filter};
+
+use super::{
+    vdso::UNTRACED_RETURN,
+    x86_64::{UNTRACED, UNTRACED_REQUESTS},
+};
+
+// Offsets of 32-bit words in `struct seccomp_data`.
+const NUMBER: u32 = 0;
+const ADDRESS_LOW: u32 = 8;
+const ADDRESS_HIGH: u32 = 12;
+const SECOND_ARGUMENT: u32 = 24;
+
+/// The word of `struct seccomp_data` at `offset` has this `value`.
+struct Condition {
+    offset: u32,
+    value: u32,
+}
+
+/// Builds a filter that stops at every call except the [`UNTRACED`] ones, and those of a [batch](super::batch).
+pub(super) fn filter() -> Vec<sock_filter> {
+    let mut filter = Vec::new();
+    for call in UNTRACED {
+        filter.extend(allow(&[Condition { offset: NUMBER, value: call as u32 }]));
+    }
+    for (call, request) in UNTRACED_REQUESTS {
+        let is_call = Condition { offset: NUMBER, value: call as u32 };
+        filter.extend(allow(&[is_call, Condition { offset: SECOND_ARGUMENT, value: request }]));
+    }
+    let is_batch = Condition { offset: ADDRESS_LOW, value: UNTRACED_RETURN as u32 };
+    filter.extend(allow(&[is_batch, Condition { offset: ADDRESS_HIGH, value: 0 }]));
+    filter.push(instruction(BPF_RET, SECCOMP_RET_TRACE));
+    filter
+}
+
+/// Returns the instructions that let a call pass if all `conditions` hold.
+fn allow(conditions: &[Condition]) -> Vec<sock_filter> {
+    let mut instructions = Vec::new();
+    for (index, condition) in conditions.iter().enumerate() {
+        let remaining_instructions = 2 * (conditions.len() - index) as u8 - 1;
+        instructions.push(instruction(BPF_LD | BPF_W | BPF_ABS, condition.offset));
+        instructions
+            .push(sock_filter { jf: remaining_instructions, ..instruction(BPF_JMP | BPF_JEQ, condition.value) });
+    }
+    instructions.push(instruction(BPF_RET, SECCOMP_RET_ALLOW));
+    instructions
+}
+
+fn instruction(code: u32, k: u32) -> sock_filter {
+    sock_filter { code: code as u16, jt: 0, jf: 0, k }
+}

@@ -1,0 +1,194 @@
+//! The memory that the supervisor shares with every program, at a fixed address.
+//!
+//! | Pages | Contents |
+//! |---|---|
+//! | code | `vdso.s`: a replacement for the kernel's vDSO, and the loop that executes a [batch](super::batch) |
+//! | clock | the virtual time, which the vDSO reads without a stop |
+//! | work area | the calls and arguments of a batch |
+#![expect(unsafe_code, reason = "the code page is written in assembly, and the clock page is shared memory")]
+
+use std::{
+    io,
+    mem::offset_of,
+    ops::Range,
+    os::unix::fs::FileExt,
+    ptr::{self, NonNull},
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use rustix::mm::{MapFlags, ProtFlags, mmap, munmap};
+
+use super::{
+    Caller, GuestPtr, PAGE, Sysno, Tracee,
+    exports::{Export, Exports},
+    sys::Request,
+    tracee::Stop,
+    x86_64::{CALL_INSTRUCTION, Registers},
+};
+
+/// The addresses of the shared memory. They lie below those of any executable.
+pub(crate) const SHARED: Range<u64> = 0x1_0000..0x1f_0000;
+pub(crate) const IMAGE: u64 = SHARED.start;
+const CLOCK: u64 = IMAGE + PAGE;
+pub(super) const WORK_AREA: Range<u64> = CLOCK + PAGE..SHARED.end;
+pub(super) const BATCH_LOOP: u64 = IMAGE + 0x800;
+/// The address that follows the one `syscall` instruction whose calls do not stop.
+pub(super) const UNTRACED_RETURN: u64 = IMAGE + 0x880;
+/// The address that follows the `syscall` instruction at the end of a batch.
+const TRACED_RETURN: u64 = IMAGE + 0x900;
+
+/// The clocks that the vDSO can read, with one bit for each id.
+const WALL_CLOCKS: u64 = 1 << libc::CLOCK_REALTIME | 1 << libc::CLOCK_REALTIME_COARSE;
+const MONOTONIC_CLOCKS: u64 = 1 << libc::CLOCK_MONOTONIC
+    | 1 << libc::CLOCK_MONOTONIC_RAW
+    | 1 << libc::CLOCK_MONOTONIC_COARSE
+    | 1 << libc::CLOCK_BOOTTIME;
+/// After this many reads without a stop, a read is a system call. So a loop of reads still ends its turn.
+const READS_MAX: u64 = 64;
+
+/// The fields of the clock page. A program can overwrite them, so the supervisor trusts none.
+#[repr(C)]
+struct ClockPage {
+    time: AtomicU64,
+    epoch: AtomicU64,
+    uptime: AtomicU64,
+    read_cost: AtomicU64,
+    fast_clocks: AtomicU64,
+    reads_left: AtomicU64,
+}
+
+/// The state of the virtual clocks, in nanoseconds.
+pub(crate) struct ClockState {
+    pub time: u64,
+    /// The origin of the wall clocks.
+    pub epoch: u64,
+    /// The origin of the monotonic clocks.
+    pub uptime: u64,
+    /// The time that each read adds.
+    pub read_cost: u64,
+    /// Whether each read of a wall clock is a system call.
+    pub traps_wall_clocks: bool,
+}
+
+#[cfg(target_arch = "x86_64")]
+std::arch::global_asm!(
+    include_str!("vdso.s"),
+    TIME = const CLOCK as usize + offset_of!(ClockPage, time),
+    EPOCH = const CLOCK as usize + offset_of!(ClockPage, epoch),
+    UPTIME = const CLOCK as usize + offset_of!(ClockPage, uptime),
+    READ_COST = const CLOCK as usize + offset_of!(ClockPage, read_cost),
+    FAST_CLOCKS = const CLOCK as usize + offset_of!(ClockPage, fast_clocks),
+    READS_LEFT = const CLOCK as usize + offset_of!(ClockPage, reads_left),
+    WALL_CLOCKS = const WALL_CLOCKS,
+    BATCH_OFFSET = const BATCH_LOOP - IMAGE,
+    UNTRACED_RETURN_OFFSET = const UNTRACED_RETURN - IMAGE,
+    TRACED_RETURN_OFFSET = const TRACED_RETURN - IMAGE,
+);
+
+#[cfg(target_arch = "x86_64")]
+// SAFETY: `vdso.s` defines this symbol as one page of constant bytes.
+unsafe extern "C" {
+    #[link_name = "ferret_vdso"]
+    safe static CODE: [u8; PAGE as usize];
+}
+
+/// No program is started on another architecture.
+#[cfg(not(target_arch = "x86_64"))]
+static CODE: [u8; 0] = [];
+
+/// The supervisor's side of the shared memory.
+pub(crate) struct Vdso {
+    export: Export,
+    clock: NonNull<ClockPage>,
+}
+
+impl Vdso {
+    pub fn new(exports: &Exports) -> io::Result<Self> {
+        let export = exports.create("vdso")?;
+        export.file.write_all_at(&CODE, 0)?;
+        // Writing the clock page allocates it, so an access to the mapping cannot fail.
+        export.file.write_all_at(&[0; PAGE as usize], CLOCK - IMAGE)?;
+        export.file.set_len(SHARED.end - SHARED.start)?;
+        let access = ProtFlags::READ | ProtFlags::WRITE;
+        // SAFETY: the kernel chooses an unused address, so no existing memory changes.
+        let page = unsafe { mmap(ptr::null_mut(), PAGE as usize, access, MapFlags::SHARED, &export.file, PAGE) }?;
+        Ok(Self { export, clock: NonNull::new(page.cast()).expect("a mapping is not at address zero") })
+    }
+
+    /// Shows the clocks to the thread that is about to run.
+    pub fn publish(&self, state: &ClockState) {
+        let page = self.page();
+        let wall_clocks = if state.traps_wall_clocks { 0 } else { WALL_CLOCKS };
+        page.time.store(state.time, Relaxed);
+        page.epoch.store(state.epoch, Relaxed);
+        page.uptime.store(state.uptime, Relaxed);
+        page.read_cost.store(state.read_cost, Relaxed);
+        page.fast_clocks.store(MONOTONIC_CLOCKS | wall_clocks, Relaxed);
+        page.reads_left.store(READS_MAX, Relaxed);
+    }
+
+    /// Returns how often the clocks have been read since [`Self::publish`].
+    pub fn reads(&self) -> u64 {
+        READS_MAX.saturating_sub(self.page().reads_left.load(Relaxed))
+    }
+
+    /// Maps the shared memory into a process that has stopped in `execve`. `kernel_vdso` is the address of its own
+    /// vDSO. Returns false if the process may not map it.
+    ///
+    /// The thread is then at a call that is skipped, before its program's first instruction.
+    pub fn map_after_exec(&self, tracee: &Tracee, kernel_vdso: u64) -> io::Result<bool> {
+        // The new program has made no call yet, so the injected calls use an instruction of the kernel's vDSO.
+        let code = tracee.read_bytes(GuestPtr::new(kernel_vdso), PAGE as usize)?;
+        let Some(offset) = code.windows(2).position(|bytes| bytes == CALL_INSTRUCTION) else { return Ok(false) };
+        let mask = tracee.block_signals(u64::MAX)?;
+        tracee.run_to(Request::UntilCallExit, Stop::CallExit)?;
+        let start = Registers::load(tracee.tid)?;
+        let registers = start.with_call(Sysno::getppid, &[]).at(kernel_vdso + offset as u64 + 2);
+        let caller = Caller { tracee: tracee.clone(), registers, args: registers.args() };
+        caller.reenter()?;
+        let is_mapped = self.map(&caller)?;
+        start.without_call().store(tracee.tid)?;
+        tracee.block_signals(mask).map(|_| is_mapped)
+    }
+
+    /// Maps the shared memory into the process of a thread whose stack is nearly empty.
+    pub fn map(&self, caller: &Caller) -> io::Result<bool> {
+        let path = self.export.path.as_bytes_with_nul();
+        let buffer = GuestPtr::new(caller.registers.stack().address() - PAGE);
+        caller.write_bytes(buffer, path)?;
+        let opened = caller.inject(Sysno::openat, &[libc::AT_FDCWD as u64, buffer.address(), libc::O_RDWR as u64])?;
+        caller.write_bytes(buffer, &vec![0; path.len()])?;
+        let Ok(fd) = u64::try_from(opened) else { return Ok(false) };
+        let map = |range: Range<u64>, access: i32| {
+            let flags = (libc::MAP_SHARED | libc::MAP_FIXED_NOREPLACE) as u64;
+            let args = [range.start, range.end - range.start, access as u64, flags, fd, range.start - IMAGE];
+            caller.inject(Sysno::mmap, &args).map(|address| address as u64 == range.start)
+        };
+        let is_mapped = map(CLOCK..SHARED.end, libc::PROT_READ | libc::PROT_WRITE)?
+            && map(IMAGE..CLOCK, libc::PROT_READ | libc::PROT_EXEC)?;
+        caller.inject(Sysno::close, &[fd]).map(|_| is_mapped)
+    }
+
+    fn page(&self) -> &ClockPage {
+        // SAFETY: the page stays mapped until the drop. It is aligned, and any bytes are valid atomics.
+        unsafe { self.clock.as_ref() }
+    }
+}
+
+/// Returns whether the process of `tracee` has the shared memory.
+pub(crate) fn is_mapped_in(tracee: &Tracee) -> bool {
+    [IMAGE, CLOCK].into_iter().all(|address| tracee.read(GuestPtr::<u8>::new(address)).is_ok())
+}
+
+/// Moves a thread to the entry of a call in the code page, so that it needs none of its program's memory.
+pub(crate) fn detach_from_program(tracee: Tracee) -> io::Result<Caller> {
+    Registers::load(tracee.tid)?.with_call(Sysno::getppid, &[]).at(TRACED_RETURN).store(tracee.tid)?;
+    Caller::new(tracee)
+}
+
+impl Drop for Vdso {
+    fn drop(&mut self) {
+        // SAFETY: `new` has mapped this page, and no reference to it outlives `self`.
+        let _ = unsafe { munmap(self.clock.as_ptr().cast(), PAGE as usize) };
+    }
+}

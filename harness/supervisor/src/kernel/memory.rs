@@ -1,0 +1,372 @@
+//! The mappings of a process, and the pages that are its own.
+
+use std::{
+    fs::File,
+    io,
+    ops::Range,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+};
+
+use super::{
+    Obstacle, Page, PageStore, Saver,
+    files::SharedMapping,
+    pages::{Pages, Zeros, chosen_ranges},
+};
+use crate::guest::{
+    Batch, FileId, GuestPtr, PAGE, Sysno, Tracee, abi::MemoryLayout, launch::CURRENT_FOLDER, sys, tracee::proc_field,
+    vdso::SHARED,
+};
+
+/// The end of the addresses that a program gets without asking for more.
+const ADDRESS_END: u64 = 0x7fff_ffff_f000;
+/// The number of pages in one query of `pagemap` or `mincore`.
+const QUERY_PAGES: u64 = 1 << 16;
+const PAGE_PRESENT_OR_SWAPPED: u64 = 3 << 62;
+const PAGE_OF_FILE: u64 = 1 << 61;
+/// The `VmFlags` that `mmap` sets, and those that `madvise` sets.
+const MAP_FLAGS: [(&str, i32); 2] = [("gd", libc::MAP_GROWSDOWN), ("nr", libc::MAP_NORESERVE)];
+const ADVICE: [(&str, i32); 2] = [("dc", libc::MADV_DONTFORK), ("wf", libc::MADV_WIPEONFORK)];
+
+#[derive(Clone)]
+pub(super) struct Memory {
+    areas: Vec<Area>,
+    /// The kernel's vDSO and its data. A copy gets them at the same addresses by executing the same program.
+    kernel_areas: Vec<Range<u64>>,
+    pages: Pages,
+    layout: MemoryLayout,
+    auxiliary_vector: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq)]
+struct Area {
+    addresses: Range<u64>,
+    access: i32,
+    flags: i32,
+    advice: Vec<i32>,
+    backing: Backing,
+    /// Whether [`Memory::pages`] has any of its pages.
+    has_pages: bool,
+}
+
+#[derive(Clone, PartialEq)]
+enum Backing {
+    Anonymous,
+    File { path: PathBuf, offset: u64, is_writable: bool },
+    SystemV { id: u64 },
+}
+
+/// An entry of `/proc/PID/maps` or `smaps`.
+struct Mapping<'a> {
+    addresses: Range<u64>,
+    permissions: &'a str,
+    offset: u64,
+    file: FileId,
+    name: &'a str,
+    /// The following lines of `smaps`.
+    details: &'a str,
+}
+
+impl Memory {
+    /// `program_break` is the end of the heap. The page `scratch` is saved as zeros.
+    pub fn save(
+        saver: &mut Saver,
+        tracee: &Tracee,
+        program_break: u64,
+        scratch: Option<GuestPtr<u8>>,
+    ) -> Result<Self, Obstacle> {
+        let text = tracee.proc_file("smaps");
+        let mappings = parse_mappings(&text)?;
+        let reader = Reader::open(tracee)?;
+        let mut memory = Self {
+            areas: Vec::new(),
+            kernel_areas: kernel_areas(&mappings),
+            pages: Pages::default(),
+            layout: read_layout(tracee, program_break)?,
+            auxiliary_vector: std::fs::read(format!("/proc/{}/auxv", tracee.pid))?,
+        };
+        let is_programs = |mapping: &&Mapping| !mapping.is_kernels() && !SHARED.contains(&mapping.addresses.start);
+        for mapping in mappings.iter().filter(is_programs) {
+            memory.add_area(saver, &reader, mapping)?;
+        }
+        scratch.into_iter().for_each(|page| memory.pages.remove(page.address()));
+        Ok(memory)
+    }
+
+    fn add_area(&mut self, saver: &mut Saver, reader: &Reader, mapping: &Mapping) -> Result<(), Obstacle> {
+        let addresses = mapping.addresses.clone();
+        let is_shared = mapping.permissions.ends_with('s');
+        let is_ordinary = !mapping.has_flag("io") && !mapping.name.starts_with("anon_inode:");
+        if !is_ordinary || addresses.start < SHARED.end || addresses.end > ADDRESS_END {
+            return Err(Obstacle::Mapping(mapping.name.to_owned()));
+        }
+        let backing = save_backing(saver, reader.tracee, mapping, is_shared)?;
+        let is_deleted_file = backing == Backing::Anonymous && mapping.name.starts_with('/');
+        let has_own_pages = !is_shared && mapping.kibibytes("Anonymous:") + mapping.kibibytes("Swap:") > 0;
+        let ranges = match has_own_pages {
+            _ if is_deleted_file => vec![addresses.clone()],
+            true => reader.own_pages(&addresses)?,
+            false => Vec::new(),
+        };
+        let zeros = if backing == Backing::Anonymous { Zeros::Omit } else { Zeros::Keep };
+        for range in &ranges {
+            self.pages.add(saver.store, range.clone(), zeros, |address, buffer| reader.read(address, buffer))?;
+        }
+        let sharing = if is_shared { libc::MAP_SHARED } else { libc::MAP_PRIVATE };
+        let values = |table: [(&str, i32); 2]| table.map(|(name, value)| mapping.has_flag(name).then_some(value));
+        self.areas.push(Area {
+            addresses,
+            access: mapping.access(),
+            flags: sharing | values(MAP_FLAGS).into_iter().flatten().sum::<i32>(),
+            advice: values(ADVICE).into_iter().flatten().collect(),
+            backing,
+            has_pages: !ranges.is_empty(),
+        });
+        Ok(())
+    }
+
+    /// Replaces the memory of a process that has no descriptor.
+    pub fn restore(&self, tracee: &Tracee) -> io::Result<()> {
+        if kernel_areas(&parse_mappings(&tracee.proc_file("maps"))?) != self.kernel_areas {
+            return Err(io::Error::other("the kernel has put its vDSO at another address"));
+        }
+        let mut batch = Batch::default();
+        let mut free = SHARED.end;
+        for kept in self.kernel_areas.iter().chain([&(ADDRESS_END..ADDRESS_END)]) {
+            if free < kept.start {
+                batch.require(Sysno::munmap, &[free, kept.start - free]);
+            }
+            free = kept.end;
+        }
+        for areas in self.areas.chunk_by(|one, next| one.file() == next.file()) {
+            map_areas(&mut batch, areas);
+        }
+        let layout = MemoryLayout {
+            auxiliary_vector: batch.put_bytes(&self.auxiliary_vector),
+            auxiliary_bytes: self.auxiliary_vector.len() as u32,
+            ..self.layout
+        };
+        let layout = batch.put(layout).address();
+        let args = [libc::PR_SET_MM as u64, libc::PR_SET_MM_MAP as u64, layout, size_of::<MemoryLayout>() as u64];
+        batch.require(Sysno::prctl, &args);
+        batch.run(tracee)?;
+
+        self.pages.write_to_process(tracee.pid, 0)?;
+        let mut batch = Batch::default();
+        for area in &self.areas {
+            if area.access != area.first_access() {
+                batch.require(Sysno::mprotect, &[area.addresses.start, area.length(), area.access as u64]);
+            }
+            for advice in &area.advice {
+                batch.require(Sysno::madvise, &[area.addresses.start, area.length(), *advice as u64]);
+            }
+        }
+        batch.run(tracee).map(drop)
+    }
+
+    pub fn pages_mut(&mut self) -> impl Iterator<Item = &mut Page> {
+        self.pages.pages_mut()
+    }
+
+    pub fn has_same_layout(&self, other: &Self) -> bool {
+        self.areas == other.areas && self.pages.positions().eq(other.pages.positions())
+    }
+}
+
+impl Area {
+    fn length(&self) -> u64 {
+        self.addresses.end - self.addresses.start
+    }
+
+    /// Returns the access while the pages are written.
+    fn first_access(&self) -> i32 {
+        if self.has_pages { self.access | libc::PROT_READ | libc::PROT_WRITE } else { self.access }
+    }
+
+    /// Returns the file to map, and the mode in which to open it.
+    fn file(&self) -> Option<(&Path, i32)> {
+        let Backing::File { path, is_writable, .. } = &self.backing else { return None };
+        Some((path, if *is_writable { libc::O_RDWR } else { libc::O_RDONLY }))
+    }
+}
+
+/// Maps areas that have the same file, or none.
+fn map_areas(batch: &mut Batch, areas: &[Area]) {
+    let file = areas[0].file();
+    if let Some((path, mode)) = file {
+        let path = batch.put_text(path);
+        // No descriptor is open, so the file gets 0.
+        batch.require(Sysno::openat, &[CURRENT_FOLDER, path, mode as u64]);
+    }
+    for area in areas {
+        let start = area.addresses.start;
+        let access = area.first_access() as u64;
+        let flags = (area.flags | libc::MAP_FIXED) as u64;
+        match area.backing {
+            Backing::Anonymous => {
+                let flags = flags | libc::MAP_ANONYMOUS as u64;
+                batch.require(Sysno::mmap, &[start, area.length(), access, flags, u64::MAX])
+            }
+            Backing::File { offset, .. } => {
+                batch.require(Sysno::mmap, &[start, area.length(), access, flags, 0, offset])
+            }
+            Backing::SystemV { id } => {
+                let flags = if area.access & libc::PROT_WRITE == 0 { libc::SHM_RDONLY } else { 0 };
+                batch.require(Sysno::shmat, &[id, start, flags as u64])
+            }
+        };
+    }
+    if file.is_some() {
+        batch.require(Sysno::close, &[0]);
+    }
+}
+
+fn save_backing(saver: &mut Saver, tracee: &Tracee, mapping: &Mapping, is_shared: bool) -> Result<Backing, Obstacle> {
+    let offset = mapping.offset;
+    if !is_shared && (!mapping.name.starts_with('/') || mapping.name == "/dev/zero") {
+        return Ok(Backing::Anonymous);
+    }
+    if mapping.name.starts_with("/SYSV") {
+        let is_whole = offset == 0;
+        let (_, id) = mapping.file;
+        return is_whole.then_some(Backing::SystemV { id }).ok_or_else(|| Obstacle::Mapping(mapping.name.to_owned()));
+    }
+    // Shared anonymous memory is a deleted file, unless the program has given it a name in brackets.
+    let named = mapping.name.starts_with('/').then(|| saver.locate(mapping.file, Path::new(mapping.name)));
+    let path = match named.transpose()?.flatten() {
+        Some(path) => path,
+        None if is_shared => {
+            let addresses = mapping.addresses.clone();
+            let has_swapped_pages = mapping.kibibytes("Swap:") > 0;
+            saver.save_unnamed_mapping(mapping.file, &SharedMapping { tracee, addresses, offset, has_swapped_pages })?
+        }
+        None => return Ok(Backing::Anonymous),
+    };
+    Ok(Backing::File { path, offset, is_writable: is_shared && mapping.has_flag("mw") })
+}
+
+/// Adds the pages of a shared mapping, at their offsets in the file. Reading one that does not exist would allocate it.
+pub(super) fn save_resident_pages(
+    pages: &mut Pages,
+    store: &PageStore,
+    mapping: &SharedMapping,
+) -> Result<(), Obstacle> {
+    let SharedMapping { tracee, ref addresses, offset, has_swapped_pages } = *mapping;
+    let reader = Reader::open(tracee)?;
+    let read = |position: u64, buffer: &mut [u8]| reader.read(addresses.start + position - offset, buffer);
+    for part in query_parts(addresses) {
+        let count = ((part.end - part.start) / PAGE) as usize;
+        let mut batch = Batch::default();
+        let residency = batch.reserve::<u8>(count);
+        batch.require(Sysno::mincore, &[part.start, part.end - part.start, residency.address()]);
+        let results = batch.run(tracee)?;
+        let may_exist = |flags: &u8| has_swapped_pages || flags & 1 == 1;
+        let exists: Vec<_> = results.read_bytes(residency, count).iter().map(may_exist).collect();
+        for range in chosen_ranges(offset + part.start - addresses.start, &exists) {
+            pages.add(store, range, Zeros::Omit, read)?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads the memory of a process, whatever its protection.
+struct Reader<'a> {
+    tracee: &'a Tracee,
+    memory: File,
+}
+
+impl<'a> Reader<'a> {
+    fn open(tracee: &'a Tracee) -> io::Result<Self> {
+        Ok(Self { tracee, memory: File::open(format!("/proc/{}/mem", tracee.pid))? })
+    }
+
+    fn read(&self, address: u64, buffer: &mut [u8]) -> io::Result<()> {
+        sys::read_memory(self.tracee.pid, address, buffer).or_else(|_| self.memory.read_exact_at(buffer, address))
+    }
+
+    /// Returns the pages that the process has written.
+    fn own_pages(&self, addresses: &Range<u64>) -> io::Result<Vec<Range<u64>>> {
+        let map = File::open(format!("/proc/{}/pagemap", self.tracee.pid))?;
+        let mut ranges = Vec::new();
+        for part in query_parts(addresses) {
+            let mut entries = vec![0; ((part.end - part.start) / PAGE * 8) as usize];
+            map.read_exact_at(&mut entries, part.start / PAGE * 8)?;
+            let is_own = |entry: u64| entry & PAGE_PRESENT_OR_SWAPPED != 0 && entry & PAGE_OF_FILE == 0;
+            let own: Vec<_> = entries.as_chunks().0.iter().map(|entry| is_own(u64::from_ne_bytes(*entry))).collect();
+            ranges.extend(chosen_ranges(part.start, &own));
+        }
+        Ok(ranges)
+    }
+}
+
+fn query_parts(addresses: &Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let starts = addresses.clone().step_by((QUERY_PAGES * PAGE) as usize);
+    starts.map(|start| start..addresses.end.min(start + QUERY_PAGES * PAGE))
+}
+
+impl<'a> Mapping<'a> {
+    fn parse(line: &'a str, details: &'a str) -> Option<Self> {
+        let hex = |text| u64::from_str_radix(text, 16).ok();
+        let mut words = line.splitn(6, ' ');
+        let (start, end) = words.next()?.split_once('-')?;
+        let permissions = words.next()?;
+        let offset = hex(words.next()?)?;
+        let (major, minor) = words.next()?.split_once(':')?;
+        let file = (libc::makedev(hex(major)? as u32, hex(minor)? as u32), words.next()?.parse().ok()?);
+        let name = words.next().unwrap_or_default().trim_start();
+        Some(Self { addresses: hex(start)?..hex(end)?, permissions, offset, file, name, details })
+    }
+
+    fn is_kernels(&self) -> bool {
+        self.name.starts_with("[v")
+    }
+
+    fn access(&self) -> i32 {
+        let bits = [('r', libc::PROT_READ), ('w', libc::PROT_WRITE), ('x', libc::PROT_EXEC)];
+        bits.into_iter().filter(|(letter, _)| self.permissions.contains(*letter)).map(|(_, bit)| bit).sum()
+    }
+
+    fn has_flag(&self, flag: &str) -> bool {
+        let flags = self.details.rsplit_once("VmFlags:").map_or("", |(_, flags)| flags);
+        flags.split_whitespace().any(|word| word == flag)
+    }
+
+    fn kibibytes(&self, key: &str) -> u64 {
+        let line = self.details.lines().find(|line| line.starts_with(key)).unwrap_or_default();
+        proc_field(line.trim_end_matches("kB"), key, 10)
+    }
+}
+
+fn parse_mappings(mut text: &str) -> io::Result<Vec<Mapping<'_>>> {
+    let mut mappings = Vec::new();
+    while let Some((line, rest)) = text.split_once('\n') {
+        let is_detail = |line: &&str| line.starts_with(|first: char| first.is_ascii_uppercase());
+        let (details, following) = rest.split_at(rest.split_inclusive('\n').take_while(is_detail).map(str::len).sum());
+        mappings.push(Mapping::parse(line, details).ok_or(io::ErrorKind::InvalidData)?);
+        text = following;
+    }
+    Ok(mappings)
+}
+
+fn kernel_areas(mappings: &[Mapping]) -> Vec<Range<u64>> {
+    let areas = mappings.iter().filter(|mapping| mapping.is_kernels()).map(|mapping| mapping.addresses.clone());
+    areas.filter(|addresses| addresses.end <= ADDRESS_END).collect()
+}
+
+fn read_layout(tracee: &Tracee, program_break: u64) -> io::Result<MemoryLayout> {
+    let text = tracee.proc_file("stat");
+    let (_, after_name) = text.rsplit_once(") ").ok_or(io::ErrorKind::InvalidData)?;
+    let fields: Vec<_> = after_name.split_whitespace().collect();
+    // proc_pid_stat(5) numbers the fields from 1, and the name is the second.
+    let field = |number: usize| fields.get(number - 3).and_then(|text| text.parse().ok()).unwrap_or(0);
+    Ok(MemoryLayout {
+        code: [field(26), field(27)],
+        data: [field(45), field(46)],
+        heap: [field(47), program_break],
+        stack: field(28),
+        arguments: [field(48), field(49)],
+        environment: [field(50), field(51)],
+        executable_fd: -1,
+        ..MemoryLayout::default()
+    })
+}

@@ -1,0 +1,201 @@
+//! Saves the state that the kernel keeps for stopped programs, and rebuilds it in other namespaces.
+//!
+//! Saving has no effect that a program can observe. If the programs hold anything that is not saved here, the result is
+//! an [`Obstacle`], and never an incomplete copy.
+//!
+//! | Module | State |
+//! |---|---|
+//! | [`process`] | the tree of processes, their signal handlers, limits and descriptor tables |
+//! | [`thread`] | registers, signal masks and credentials |
+//! | [`memory`] | mappings |
+//! | [`files`] | the private file system, and files without a name |
+//! | [`descriptions`] | open files, pipes, and descriptors for events |
+//! | [`unix_sockets`] | sockets, including those that stand for TCP |
+//! | [`system_v`] | System V shared memory and semaphores |
+//! | [`pages`] | the contents of memory and files |
+
+mod descriptions;
+mod files;
+mod memory;
+mod obstacle;
+mod pages;
+mod process;
+mod system_v;
+mod table;
+mod thread;
+mod unix_sockets;
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    os::fd::{AsFd, OwnedFd},
+};
+
+pub use self::pages::PageStore;
+pub(crate) use self::{
+    descriptions::Handle,
+    files::{PrivateDevices, Tree},
+    obstacle::Obstacle,
+    pages::Page,
+    system_v::SystemVUse,
+    unix_sockets::SocketNames,
+};
+use self::{
+    descriptions::{Descriptions, Opened},
+    files::Files,
+    process::Process,
+    system_v::SystemVObjects,
+};
+use crate::guest::{FileId, GuestPtr, Pid, Tracee, launch::Init};
+
+#[derive(Clone)]
+pub(crate) struct KernelState {
+    /// Parents come before their children.
+    processes: Vec<Process>,
+    files: Files,
+    descriptions: Descriptions,
+    system_v: SystemVObjects,
+    next_id: Pid,
+}
+
+/// Builds a [`KernelState`].
+pub(crate) struct Saver<'a> {
+    init: &'a Init,
+    store: &'a PageStore,
+    socket_names: &'a SocketNames,
+    state: KernelState,
+}
+
+/// A process to save.
+pub(crate) struct LiveProcess<'a> {
+    /// The main thread comes first.
+    pub threads: Vec<&'a Tracee>,
+    /// A page whose contents do not matter.
+    pub scratch: Option<GuestPtr<u8>>,
+}
+
+/// Maps the threads, files and descriptors of a saved state to those of its copy.
+pub(crate) struct Restored {
+    threads: BTreeMap<Pid, Tracee>,
+    files: BTreeMap<FileId, FileId>,
+    /// The private devices of the original.
+    devices: PrivateDevices,
+    opened: Opened,
+}
+
+impl<'a> Saver<'a> {
+    /// Saves the files and the System V objects.
+    pub fn new(
+        init: &'a Init,
+        store: &'a PageStore,
+        socket_names: &'a SocketNames,
+        system_v: SystemVUse,
+    ) -> Result<Self, Obstacle> {
+        let state = KernelState {
+            next_id: init.next_id().map_err(Obstacle::NoIds)?,
+            processes: Vec::new(),
+            files: Files::save(init, store)?,
+            descriptions: Descriptions::default(),
+            system_v: SystemVObjects::save(init, store, system_v)?,
+        };
+        Ok(Self { init, store, socket_names, state })
+    }
+
+    /// Saves a process, after its parent.
+    pub fn add_process(&mut self, process: &LiveProcess) -> Result<(), Obstacle> {
+        let saved = Process::save(self, process)?;
+        self.state.processes.push(saved);
+        Ok(())
+    }
+
+    /// Saves one of the supervisor's own pipes or sockets.
+    pub fn keep(&mut self, descriptor: impl AsFd) -> Result<Handle, Obstacle> {
+        self.save_own_description(descriptor.as_fd())
+    }
+
+    pub fn finish(self) -> Result<KernelState, Obstacle> {
+        let names = fs::read_dir(self.init.reach("/proc"))?.flatten().map(|entry| entry.file_name());
+        let processes = names.filter(|name| name.to_string_lossy().parse::<Pid>().is_ok()).count();
+        // The supervisor forgets a process when it ends, and does not count init.
+        if processes != self.state.processes.len() + 1 {
+            return Err(Obstacle::Zombie);
+        }
+        self.state.descriptions.check_complete()?;
+        Ok(self.state)
+    }
+}
+
+impl KernelState {
+    /// Rebuilds the state below `init`. The names of emulated sockets get `socket_prefix`.
+    ///
+    /// After an error, the processes that were created so far stay stopped until `init` ends.
+    pub fn restore(&self, init: &Init, socket_prefix: &str) -> io::Result<Restored> {
+        self.files.restore_contents(init)?;
+        self.system_v.restore(init)?;
+        let opened = self.descriptions.open(init, socket_prefix)?;
+        let threads = process::restore_all(init, self, &opened)?;
+        self.system_v.restore_removals(init)?;
+        init.replace_next_id(self.next_id)?;
+        let mut files = self.files.restore_attributes(init)?;
+        files.extend(self.descriptions.new_ids(&opened)?);
+        Ok(Restored { threads, files, devices: self.files.devices.clone(), opened })
+    }
+
+    /// Drops the private file system, so that the processes can be added to other programs.
+    pub fn forget_tree(&mut self) {
+        self.files.forget_tree();
+    }
+
+    pub fn has_sockets(&self) -> bool {
+        self.descriptions.has_sockets()
+    }
+
+    pub fn next_id(&self) -> Pid {
+        self.next_id
+    }
+
+    /// Returns the registers of all threads.
+    pub fn registers_mut(&mut self) -> impl Iterator<Item = &mut u64> {
+        self.processes.iter_mut().flat_map(Process::registers_mut)
+    }
+
+    /// Returns the saved pages of all processes.
+    pub fn pages_mut(&mut self) -> impl Iterator<Item = &mut Page> {
+        self.processes.iter_mut().flat_map(|process| process.memory.pages_mut())
+    }
+
+    /// Returns whether both states have the same mappings, with saved pages at the same addresses.
+    pub fn has_same_layout(&self, other: &Self) -> bool {
+        let mut pairs = self.processes.iter().zip(&other.processes);
+        self.processes.len() == other.processes.len()
+            && pairs.all(|(one, other)| one.memory.has_same_layout(&other.memory))
+    }
+}
+
+impl Restored {
+    /// Returns the copy of a thread that was saved.
+    pub fn thread(&self, original: Pid) -> &Tracee {
+        &self.threads[&original]
+    }
+
+    /// Returns the id of a thread's copy, or `None` if the thread had ended.
+    pub fn id(&self, original: Pid) -> Option<Pid> {
+        self.threads.get(&original).map(|tracee| tracee.tid)
+    }
+
+    /// Returns the copy of a file, or `None` if the file had ceased to exist. A file of the machine is not copied.
+    pub fn file(&self, original: FileId) -> Option<FileId> {
+        let is_shared = !self.devices.contains(original);
+        self.files.get(&original).copied().or(is_shared.then_some(original))
+    }
+
+    /// Returns a map with the keys of `original` replaced, and without the files that had ceased to exist.
+    pub fn files<T: Clone>(&self, original: &BTreeMap<FileId, T>) -> BTreeMap<FileId, T> {
+        original.iter().filter_map(|(file, value)| Some((self.file(*file)?, value.clone()))).collect()
+    }
+
+    /// Returns a descriptor that the supervisor has kept.
+    pub fn descriptor<T: From<OwnedFd>>(&self, handle: &Handle) -> io::Result<T> {
+        self.opened.get(*handle).try_clone_to_owned().map(T::from)
+    }
+}

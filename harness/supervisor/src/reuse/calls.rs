@@ -1,0 +1,173 @@
+//! The methods of a [`Session`]. [`Supervisor`](crate::Supervisor) documents those of the same names.
+//!
+//! Once a session has failed, its calls have no effect, and the next step returns the error.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    path::{Path, PathBuf},
+    sync::atomic::Ordering::Relaxed,
+    time::Duration,
+};
+
+use super::{
+    Session,
+    exchange::{Reply, Request},
+};
+use crate::{
+    ConnectionId, Error, ProcessId, Signal, Step, Supervisor,
+    programs::Program,
+    sockets::TcpTimeouts,
+    supervisor::{SnapshotError, TimedWait},
+};
+
+/// What the supervisor knows about a run, besides its events.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The real CPU time of the programs that this run has executed.
+    pub cpu_time: Duration,
+    pub outside: Vec<String>,
+    pub caveats: Vec<String>,
+    pub late_wakeups: Vec<String>,
+    /// Whether the run is void, because the programs did not continue as recorded. Repeat it with
+    /// [`Reuse::Nothing`](super::Reuse::Nothing).
+    pub must_repeat: bool,
+}
+
+impl Session {
+    /// Make this call first. It fails if the supervisor cannot be created.
+    pub fn data_folder(&mut self) -> Result<PathBuf, Error> {
+        match self.call(Request::DataFolder) {
+            Reply::Path(path) => Ok(path),
+            other => Err(into_failure(other)),
+        }
+    }
+
+    pub fn free_port(&mut self) -> io::Result<u16> {
+        self.port(Request::FreePort)
+    }
+
+    pub fn listen_delayed(&mut self) -> io::Result<u16> {
+        self.port(Request::Listen)
+    }
+
+    pub fn spawn(&mut self, program: Program) -> io::Result<ProcessId> {
+        self.process(Request::Spawn(Box::new(program)))
+    }
+
+    /// Starts a program that other runs start too, but at other times. It runs alone up to its first call that involves
+    /// another process, and that work is shared. Its random bytes until then come from the seed of the start-up.
+    pub fn spawn_with_prelude(&mut self, program: Program, now: Duration) -> io::Result<ProcessId> {
+        self.process(Request::SpawnWithPrelude(Box::new(program), now))
+    }
+
+    /// Also returns the connections whose program has set an option.
+    pub fn step(&mut self, now: Duration) -> Result<(Step, BTreeSet<ConnectionId>), Error> {
+        if self.supervisor.is_none() && self.setup.stop.load(Relaxed) {
+            self.failure = Some(Error::Stopped);
+        }
+        match self.call(Request::Step(now)) {
+            Reply::Step(step, reconfigured) => Ok((step, reconfigured)),
+            other => Err(into_failure(other)),
+        }
+    }
+
+    /// Ends the start-up, which runs with different seeds can share.
+    pub fn reseed(&mut self, seed: u64) {
+        self.call(Request::Reseed(seed));
+    }
+
+    pub fn signal(&mut self, command: ProcessId, signal: Signal) {
+        self.call(Request::Signal(command, signal));
+    }
+
+    pub fn timed_waits(&mut self, command: ProcessId) -> Vec<TimedWait> {
+        let Reply::TimedWaits(waits) = self.call(Request::TimedWaits(command)) else { return Vec::new() };
+        waits
+    }
+
+    pub fn accept(&mut self, id: ConnectionId) {
+        self.call(Request::Accept(id));
+    }
+
+    pub fn fail(&mut self, id: ConnectionId, errno: i32) {
+        self.call(Request::Fail(id, errno));
+    }
+
+    pub fn close(&mut self, id: ConnectionId) {
+        self.call(Request::Close(id));
+    }
+
+    pub fn read(&mut self, id: ConnectionId, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.call(Request::Read(id, buffer.len())) {
+            Reply::Bytes(bytes) => {
+                buffer[..bytes.len()].copy_from_slice(&bytes);
+                Ok(bytes.len())
+            }
+            other => Err(other.into_error()),
+        }
+    }
+
+    pub fn write(&mut self, id: ConnectionId, bytes: &[u8]) -> io::Result<usize> {
+        let bytes = &bytes[..bytes.len().min(crate::sockets::BRIDGE_BUFFER_BYTES)];
+        match self.call(Request::Write(id, bytes.to_vec())) {
+            Reply::Count(count) => Ok(count),
+            other => Err(other.into_error()),
+        }
+    }
+
+    /// Returns `None` if the session has failed.
+    pub fn timeouts(&mut self, id: ConnectionId) -> Option<TcpTimeouts> {
+        let Reply::Timeouts(timeouts) = self.call(Request::Timeouts(id)) else { return None };
+        Some(timeouts)
+    }
+
+    pub fn set_log_time(&mut self, now: Duration) {
+        // A run that writes a log is never replayed.
+        self.supervisor.iter_mut().for_each(|supervisor| supervisor.set_log_time(now));
+    }
+
+    /// Returns whether a program has contacted a server outside. No recording goes beyond that.
+    pub fn has_outside_contacts(&self) -> bool {
+        self.supervisor.as_ref().is_some_and(Supervisor::has_outside_contacts)
+    }
+
+    /// The run must have been made with [`Reuse::Nothing`](super::Reuse::Nothing), or it may have no files.
+    pub fn copy_data_to(&self, folder: &Path) -> Result<(), SnapshotError> {
+        self.supervisor.as_ref().map_or(Ok(()), |supervisor| supervisor.copy_data_to(folder))
+    }
+
+    /// Ends the run, and kills its programs. Later calls have no effect.
+    pub fn finish(&mut self) -> Summary {
+        let mut summary = Summary::default();
+        if let Reply::Notes { caveats, late_wakeups } = self.call(Request::Notes) {
+            summary = Summary { caveats, late_wakeups, ..summary };
+        }
+        self.failure.get_or_insert(Error::Stopped);
+        if let Some(supervisor) = self.supervisor.take() {
+            summary.outside = supervisor.outside();
+            summary.cpu_time = supervisor.end() + self.image_cpu_time;
+        }
+        Summary { must_repeat: self.must_repeat, ..summary }
+    }
+
+    fn port(&mut self, request: Request) -> io::Result<u16> {
+        match self.call(request) {
+            Reply::Port(port) => Ok(port),
+            other => Err(other.into_error()),
+        }
+    }
+
+    fn process(&mut self, request: Request) -> io::Result<ProcessId> {
+        match self.call(request) {
+            Reply::Process(command) => Ok(command),
+            other => Err(other.into_error()),
+        }
+    }
+}
+
+fn into_failure(reply: Reply) -> Error {
+    let Reply::Failed(error) = reply else { unreachable!("each request has one kind of result") };
+    error
+}

@@ -1,0 +1,144 @@
+//! The calls of a supervisor's methods and their results, as values.
+
+use std::{collections::BTreeSet, io, path::PathBuf, time::Duration};
+
+use crate::{
+    ConnectionId, Error, Event, ProcessId, Signal, Step, Supervisor, programs::Program, sockets::TcpTimeouts,
+    supervisor::TimedWait,
+};
+
+/// A call and its result.
+pub(super) struct Exchange {
+    pub request: Request,
+    pub reply: Reply,
+}
+
+#[derive(Clone, PartialEq)]
+pub(super) enum Request {
+    DataFolder,
+    FreePort,
+    Listen,
+    Spawn(Box<Program>),
+    /// Starts a program at this time, and runs its prelude.
+    SpawnWithPrelude(Box<Program>, Duration),
+    Step(Duration),
+    Reseed(u64),
+    Signal(ProcessId, Signal),
+    TimedWaits(ProcessId),
+    Accept(ConnectionId),
+    Fail(ConnectionId, i32),
+    Close(ConnectionId),
+    /// With the size of the buffer.
+    Read(ConnectionId, usize),
+    Write(ConnectionId, Vec<u8>),
+    Timeouts(ConnectionId),
+    Notes,
+}
+
+#[derive(Clone, PartialEq)]
+pub(super) enum Reply {
+    Done,
+    Path(PathBuf),
+    Port(u16),
+    Process(ProcessId),
+    /// With the connections whose options have changed.
+    Step(Step, BTreeSet<ConnectionId>),
+    TimedWaits(Vec<TimedWait>),
+    Bytes(Vec<u8>),
+    Count(usize),
+    Timeouts(TcpTimeouts),
+    Notes {
+        caveats: Vec<String>,
+        late_wakeups: Vec<String>,
+    },
+    Refused(Refusal),
+    /// The supervisor cannot continue.
+    Failed(Error),
+}
+
+/// An [`io::Error`] that can be compared and copied.
+#[derive(Clone, PartialEq)]
+pub(super) enum Refusal {
+    Errno(i32),
+    Kind(io::ErrorKind),
+    Described(io::ErrorKind, String),
+}
+
+impl Request {
+    /// Makes the call. A prelude is executed, without an image.
+    pub fn apply(&self, supervisor: &mut Supervisor) -> Reply {
+        let result = match *self {
+            Self::DataFolder => Ok(Reply::Path(supervisor.data_folder().to_owned())),
+            Self::FreePort => supervisor.free_port().map(Reply::Port),
+            Self::Listen => supervisor.listen_delayed().map(Reply::Port),
+            Self::Spawn(ref it) => supervisor.spawn(&it.name, &it.words, &it.env, &it.folder).map(Reply::Process),
+            Self::SpawnWithPrelude(ref program, now) => {
+                let start = supervisor.plan_start(program);
+                supervisor.run_start(&start, now, None, &mut |_, _| {}).map(Reply::Process)
+            }
+            Self::Step(now) => Ok(match supervisor.step(now) {
+                Ok(step) => Reply::Step(step, supervisor.take_reconfigured()),
+                Err(error) => Reply::Failed(error),
+            }),
+            Self::Reseed(seed) => done(|| supervisor.reseed(seed)),
+            Self::Signal(command, signal) => done(|| supervisor.signal(command, signal)),
+            Self::TimedWaits(command) => Ok(Reply::TimedWaits(supervisor.timed_waits(command))),
+            Self::Accept(id) => done(|| supervisor.accept(id)),
+            Self::Fail(id, errno) => done(|| supervisor.fail(id, errno)),
+            Self::Close(id) => done(|| supervisor.close(id)),
+            Self::Read(id, size) => {
+                let mut buffer = vec![0; size];
+                supervisor.read(id, &mut buffer).map(|count| Reply::Bytes(buffer[..count].to_vec()))
+            }
+            Self::Write(id, ref bytes) => supervisor.write(id, bytes).map(Reply::Count),
+            Self::Timeouts(id) => Ok(Reply::Timeouts(supervisor.timeouts(id))),
+            Self::Notes => Ok(Reply::Notes { caveats: supervisor.caveats(), late_wakeups: supervisor.late_wakeups() }),
+        };
+        result.unwrap_or_else(|error| Reply::Refused(Refusal::from(error)))
+    }
+}
+
+fn done(call: impl FnOnce()) -> io::Result<Reply> {
+    call();
+    Ok(Reply::Done)
+}
+
+impl Exchange {
+    /// Estimates the memory that it takes.
+    pub fn bytes(&self) -> usize {
+        let event_bytes = |event: &Event| match event {
+            Event::Output(_, bytes) => size_of::<Event>() + bytes.len(),
+            _ => size_of::<Event>(),
+        };
+        let contents = match (&self.request, &self.reply) {
+            (Request::Write(_, bytes), _) | (_, Reply::Bytes(bytes)) => bytes.len(),
+            (_, Reply::Step(step, _)) => step.events.iter().map(event_bytes).sum(),
+            (_, Reply::TimedWaits(waits)) => size_of_val(&waits[..]),
+            _ => 0,
+        };
+        size_of::<Self>() + contents
+    }
+}
+
+impl Reply {
+    /// Returns the error of a reply that does not have the result of its call.
+    pub fn into_error(self) -> io::Error {
+        match self {
+            Self::Refused(Refusal::Errno(errno)) => io::Error::from_raw_os_error(errno),
+            Self::Refused(Refusal::Kind(kind)) => kind.into(),
+            Self::Refused(Refusal::Described(kind, text)) => io::Error::new(kind, text),
+            Self::Failed(error) => io::Error::other(error),
+            _ => unreachable!("each request has one kind of result"),
+        }
+    }
+}
+
+impl From<io::Error> for Refusal {
+    fn from(error: io::Error) -> Self {
+        match (error.raw_os_error(), error.get_ref()) {
+            (Some(errno), _) => Self::Errno(errno),
+            (None, Some(inner)) => Self::Described(error.kind(), inner.to_string()),
+            (None, None) => Self::Kind(error.kind()),
+        }
+    }
+}

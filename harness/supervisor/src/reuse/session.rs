@@ -1,0 +1,312 @@
+//! Replays the calls of a run while they are recorded ones, and then executes and records them.
+
+use std::{mem, sync::Arc, time::Duration};
+
+use super::{
+    Reuse, Snapshots,
+    cache::{ImageLookup, Position, Recording, Root},
+    exchange::{Exchange, Reply, Request},
+};
+use crate::{
+    Error, Supervisor,
+    guest::sys,
+    image::Image,
+    kernel::Obstacle,
+    programs::Program,
+    supervisor::{Setup, SnapshotError},
+};
+
+/// A longer recording ends early. The rest of the run is then never replayed.
+const RECORDING_BYTES_MAX: usize = 16 << 20;
+/// A snapshot is not taken to save less work than this.
+const SAVING_MIN: Duration = Duration::from_millis(25);
+/// If a snapshot has been refused, one is also attempted this many steps before the end of a catch-up.
+const EARLIER_ATTEMPTS: [usize; 5] = [256, 64, 16, 4, 1];
+/// After this many refusals, only a run that has found no snapshot attempts one.
+const REFUSALS_MAX: u32 = 32;
+
+/// A [`Supervisor`] that takes over the work of earlier runs. Its methods are those of the supervisor.
+pub struct Session {
+    pub(super) setup: Setup,
+    /// `None` while the run is replayed.
+    pub(super) supervisor: Option<Supervisor>,
+    /// `None` if the run neither takes over nor records anything more.
+    sharing: Option<Sharing>,
+    /// Why the session cannot continue.
+    pub(super) failure: Option<Error>,
+    pub(super) must_repeat: bool,
+    /// The real CPU time of building images.
+    pub(super) image_cpu_time: Duration,
+}
+
+struct Sharing {
+    cache: Arc<Snapshots>,
+    application: String,
+    root: Root,
+    reuse: Reuse,
+    /// The parts of recordings that the run has replayed.
+    replayed: Vec<Replayed>,
+    /// The position before the exchanges in `recorded`.
+    position: Position,
+    recorded: Vec<Exchange>,
+    recorded_bytes: usize,
+    is_recording: bool,
+    /// The real time of the calls since the last snapshot, which a new one would save.
+    unsaved_work: Duration,
+    /// Whether the run has come from a snapshot or has taken one.
+    has_snapshot: bool,
+    /// Why the last snapshot was refused.
+    refusal: Option<SnapshotError>,
+}
+
+/// The first `length` exchanges of a recording.
+#[derive(Clone)]
+struct Replayed {
+    recording: Arc<Recording>,
+    length: usize,
+}
+
+impl Session {
+    /// Begins a run. Runs with the same `application` share their work through `cache`.
+    pub fn new(setup: Setup, cache: &Arc<Snapshots>, application: &str, reuse: Reuse) -> Self {
+        let root = (reuse != Reuse::Nothing).then(|| cache.begin_run(application, setup.start_seed, setup.epoch));
+        let sharing = root.flatten().map(|root| Sharing {
+            cache: Arc::clone(cache),
+            application: application.to_owned(),
+            root,
+            reuse,
+            replayed: Vec::new(),
+            position: Position::Root(root),
+            recorded: Vec::new(),
+            recorded_bytes: 0,
+            is_recording: reuse == Reuse::Everything,
+            unsaved_work: Duration::ZERO,
+            has_snapshot: false,
+            refusal: None,
+        });
+        Self { setup, supervisor: None, sharing, failure: None, must_repeat: false, image_cpu_time: Duration::ZERO }
+    }
+
+    pub(super) fn call(&mut self, request: Request) -> Reply {
+        if self.supervisor.is_none() && self.failure.is_none() {
+            if let Some(reply) = self.sharing.as_mut().and_then(|sharing| sharing.replay(&request)) {
+                return reply;
+            }
+            self.failure = self.catch_up().err();
+        }
+        if let Some(error) = &self.failure {
+            return Reply::Failed(error.clone());
+        }
+        // Runs with other seeds branch here.
+        if matches!(request, Request::Reseed(_)) {
+            self.publish();
+            self.save_if_it_pays();
+        }
+        let reply = self.execute(&request);
+        if let Some(sharing) = self.sharing.as_mut().filter(|sharing| sharing.is_recording) {
+            sharing.record(Exchange { request, reply: reply.clone() });
+        }
+        reply
+    }
+
+    /// Creates the supervisor, in the state that follows the replayed calls.
+    fn catch_up(&mut self) -> Result<(), Error> {
+        let replayed = self.sharing.as_mut().map(|sharing| mem::take(&mut sharing.replayed)).unwrap_or_default();
+        let skipped = match self.copy_nearest_snapshot(&replayed) {
+            Some(skipped) => skipped,
+            None => {
+                self.supervisor = Some(Supervisor::with_own_data(&self.setup)?);
+                0
+            }
+        };
+        let exchanges: Vec<_> = replayed.iter().flat_map(Replayed::exchanges).skip(skipped).collect();
+        let is_step = |exchange: &Exchange| matches!(exchange.request, Request::Step(_));
+        let mut steps_left = exchanges.iter().filter(|(exchange, _)| is_step(exchange)).count();
+        for (exchange, position) in exchanges {
+            match self.execute(&exchange.request) {
+                reply if reply == exchange.reply => {}
+                Reply::Failed(Error::Stopped) => return Err(Error::Stopped),
+                _ => return Err(self.abandon("a program behaved differently in two runs with the same inputs".into())),
+            }
+            steps_left -= usize::from(is_step(exchange));
+            let Some(sharing) = &mut self.sharing else { continue };
+            sharing.position = position;
+            if is_step(exchange) && EARLIER_ATTEMPTS.contains(&steps_left) && sharing.refusals() > 0 {
+                self.save_if_it_pays();
+            }
+        }
+        self.save_if_it_pays();
+        if let Some(sharing) = self.sharing.as_mut().filter(|sharing| !sharing.has_snapshot)
+            && let Some(refusal) = sharing.refusal.take()
+        {
+            sharing.cache.note_setback(&sharing.application, refusal.to_string());
+        }
+        Ok(())
+    }
+
+    /// Returns the number of exchanges before the snapshot, or `None` if no copy was made.
+    fn copy_nearest_snapshot(&mut self, replayed: &[Replayed]) -> Option<usize> {
+        let sharing = self.sharing.as_mut()?;
+        let find = |(index, part): (usize, &Replayed)| {
+            Some((index, sharing.cache.find_snapshot(part.recording.id, part.length)?))
+        };
+        let (index, (length, snapshot)) = replayed.iter().enumerate().rev().find_map(find)?;
+        // Another run can take the path of a socket outside the data folder for a moment.
+        let copy = || Supervisor::from_snapshot(&self.setup, &snapshot);
+        match copy().or_else(|_| copy()) {
+            Ok(supervisor) => self.supervisor = Some(supervisor),
+            Err(error) => {
+                sharing.cache.discard(&sharing.application);
+                sharing.cache.note_setback(&sharing.application, format!("a snapshot could not be restored: {error}"));
+                self.sharing = None;
+                return None;
+            }
+        }
+        sharing.has_snapshot = true;
+        sharing.cache.count(|counts| &mut counts.copies);
+        Some(replayed[..index].iter().map(|part| part.length).sum::<usize>() + length)
+    }
+
+    /// Gives up a run whose programs are not in the state that the caller has seen.
+    fn abandon(&mut self, reason: String) -> Error {
+        if let Some(sharing) = self.sharing.take() {
+            sharing.cache.discard(&sharing.application);
+            sharing.cache.note_setback(&sharing.application, reason.clone());
+        }
+        self.must_repeat = true;
+        Error::Unavailable(reason)
+    }
+
+    fn execute(&mut self, request: &Request) -> Reply {
+        let began = sys::real_time();
+        let from_image = match request {
+            Request::SpawnWithPrelude(program, now) => self.start_from_image(program, *now),
+            _ => None,
+        };
+        let supervisor = self.supervisor.as_mut().expect("the session has caught up");
+        let reply = from_image.unwrap_or_else(|| request.apply(supervisor));
+        let Some(sharing) = &mut self.sharing else { return reply };
+        sharing.unsaved_work += sys::real_time() - began;
+        if let Err(obstacle) = supervisor.check_self_contained() {
+            self.stop_sharing(&obstacle);
+        }
+        reply
+    }
+
+    /// From here on, the run depends on more than its calls.
+    fn stop_sharing(&mut self, obstacle: &Obstacle) {
+        self.publish();
+        let Some(Sharing { cache, application, has_snapshot, .. }) = self.sharing.take() else { return };
+        match obstacle {
+            Obstacle::OutsideChange(path) => cache.note_outside_change(&application, path),
+            // A server outside can have state that the start-up of each run resets.
+            _ if has_snapshot => {}
+            _ => cache.note_setback(&application, obstacle.to_string()),
+        }
+    }
+
+    /// Returns `None` if the start has no image.
+    fn start_from_image(&mut self, program: &Program, now: Duration) -> Option<Reply> {
+        let Sharing { cache, root, .. } = self.sharing.as_ref()?;
+        let supervisor = self.supervisor.as_mut()?;
+        let start = supervisor.plan_start(program);
+        let image = match cache.find_image(*root, &start) {
+            ImageLookup::Found(image) => image,
+            ImageLookup::None => return None,
+            ImageLookup::Wanted => {
+                cache.make_room();
+                let built = Image::build(&self.setup, &start, &cache.store);
+                self.image_cpu_time += built.cpu_time;
+                let image = Arc::new(built.image?);
+                cache.add_image(*root, &start, Arc::clone(&image));
+                image
+            }
+        };
+        let snapshot = image.at(supervisor.prelude_time(now))?;
+        cache.count(|counts| &mut counts.image_starts);
+        Some(match supervisor.run_start(&start, now, Some(&snapshot), &mut |_, _| {}) {
+            Ok(command) => Reply::Process(command),
+            Err(error) => {
+                let error =
+                    self.abandon(format!("the saved start of `{}` could not be restored: {error}", program.name));
+                Reply::Failed(self.failure.insert(error).clone())
+            }
+        })
+    }
+
+    /// Takes a snapshot if that is cheaper than executing the calls since the last one again.
+    fn save_if_it_pays(&mut self) {
+        let Some(sharing) = self.sharing.as_mut().filter(|sharing| sharing.is_recording) else { return };
+        let Some(supervisor) = &self.supervisor else { return };
+        let Sharing { cache, application, .. } = &*sharing;
+        let cost = cache.with_application(application, |it| it.snapshot_time).max(SAVING_MIN);
+        let is_hopeless = sharing.has_snapshot && sharing.refusals() >= REFUSALS_MAX;
+        if sharing.unsaved_work < cost || is_hopeless {
+            return;
+        }
+        let began = sys::real_time();
+        match cache.save(application, sharing.position, supervisor) {
+            Ok(()) => {
+                cache.with_application(application, |it| it.snapshot_time = sys::real_time() - began);
+                sharing.unsaved_work = Duration::ZERO;
+                sharing.has_snapshot = true;
+            }
+            Err(refusal) => {
+                cache.with_application(application, |it| it.refusals += 1);
+                sharing.refusal = Some(refusal);
+            }
+        }
+    }
+
+    /// Gives the recorded exchanges to the cache.
+    fn publish(&mut self) {
+        if let Some(sharing) = self.sharing.as_mut().filter(|sharing| !sharing.recorded.is_empty()) {
+            sharing.position = sharing.cache.add_recording(sharing.position, mem::take(&mut sharing.recorded));
+            sharing.recorded_bytes = 0;
+        }
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.publish();
+    }
+}
+
+impl Sharing {
+    /// Returns the recorded result of `request`, if an earlier run has made it at this point.
+    fn replay(&mut self, request: &Request) -> Option<Reply> {
+        if self.reuse == Reuse::StartUp && matches!(request, Request::Reseed(_)) {
+            return None;
+        }
+        let next = self.replayed.last().and_then(|last| last.recording.exchanges.get(last.length));
+        if next.is_none_or(|next| next.request != *request) {
+            self.replayed.push(Replayed { recording: self.cache.find_recording(self.position, request)?, length: 0 });
+        }
+        let Replayed { recording, length } = self.replayed.last_mut()?;
+        *length += 1;
+        self.position = Position::Within { recording: recording.id, length: *length };
+        Some(recording.exchanges[*length - 1].reply.clone())
+    }
+
+    fn record(&mut self, exchange: Exchange) {
+        self.recorded_bytes += exchange.bytes();
+        // An interruption or a limit of real time can cause a failure.
+        self.is_recording = self.recorded_bytes <= RECORDING_BYTES_MAX && !matches!(exchange.reply, Reply::Failed(_));
+        if self.is_recording {
+            self.recorded.push(exchange);
+        }
+    }
+
+    fn refusals(&self) -> u32 {
+        self.cache.with_application(&self.application, |application| application.refusals)
+    }
+}
+
+impl Replayed {
+    /// Returns each exchange with the position after it.
+    fn exchanges(&self) -> impl Iterator<Item = (&Exchange, Position)> {
+        let positions = (1..).map(|length| Position::Within { recording: self.recording.id, length });
+        self.recording.exchanges[..self.length].iter().zip(positions)
+    }
+}

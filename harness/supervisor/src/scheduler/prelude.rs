@@ -1,0 +1,41 @@
+//! The schedule of a [prelude](crate::supervisor::prelude): the threads of one command take turns in a fixed order.
+
+use super::{Scheduler, threads::State};
+use crate::{ProcessId, clock::Nanos};
+
+impl Scheduler {
+    /// Retries the waits that the current thread may have ended. Those of other commands cannot have ended.
+    pub fn retry_within_command(&mut self) {
+        let command = self.current().command;
+        for (index, thread) in self.threads.iter_mut().enumerate() {
+            if let State::Parked(parked) = &mut thread.state {
+                parked.retry |= thread.command == command && parked.wait.is_polled() && Some(index) != self.current;
+            }
+        }
+    }
+
+    /// Chooses the next thread of the current command that can run, whatever its budget. Returns false if there is none.
+    pub fn choose_within_command(&mut self, now: Nanos) -> bool {
+        let command = self.current().command;
+        let next = self.current.map_or(0, |index| index + 1);
+        let can_run = |index: &usize| {
+            let thread = &self.threads[*index];
+            thread.command == command && thread.ready_at().is_some_and(|at| at <= now)
+        };
+        let chosen = (next..self.threads.len()).chain(0..next).find(can_run);
+        self.current = chosen.or(self.current);
+        chosen.is_some()
+    }
+
+    /// Returns the number of calls that a command has made in its prelude, which began at `start`.
+    pub fn prelude_calls(&self, command: ProcessId, start: Nanos) -> u64 {
+        self.groups[command.0].budget.calls_at(start)
+    }
+
+    /// Suspends a command until the other programs have reached the `time` that it has seen.
+    pub fn end_prelude(&mut self, command: ProcessId, time: Nanos) {
+        self.groups[command.0].budget.hold_until(time);
+        self.retry_waits(|owner, wait| owner == command && wait.is_polled());
+        self.require_audit();
+    }
+}

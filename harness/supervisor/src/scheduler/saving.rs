@@ -1,0 +1,145 @@
+//! Copies the state of the scheduler for a snapshot.
+
+use std::time::Duration;
+
+use rand_pcg::Pcg64Mcg;
+
+use super::{Group, Scheduler, Thread, audit::Audit, threads::State, wakeups::Parked};
+use crate::{
+    ProcessId,
+    clock::Nanos,
+    guest::{
+        Pid,
+        call::would_sleep,
+        tracee::{Stop, pending_signals},
+        x86_64::Registers,
+    },
+    kernel::{Obstacle, Restored},
+    log::ThreadName,
+    wait::SavedWait,
+};
+
+#[derive(Clone)]
+pub(crate) struct SavedScheduler {
+    random: Pcg64Mcg,
+    threads: Vec<SavedThread>,
+    threads_created: u64,
+    current: Option<usize>,
+    groups: Vec<Group>,
+    audit: Audit,
+}
+
+#[derive(Clone)]
+pub(crate) struct SavedThread {
+    original: Pid,
+    name: ThreadName,
+    inner_id: Pid,
+    command: ProcessId,
+    state: SavedState,
+    signalled: bool,
+    last_call: u64,
+    busy: Duration,
+}
+
+#[derive(Clone)]
+enum SavedState {
+    Ready,
+    Parked { wait: Box<SavedWait>, retry: bool, woken: bool },
+    Delayed(Nanos),
+}
+
+impl Thread {
+    /// Fails unless the thread's registers are all that it needs to continue.
+    pub fn save(&self) -> Result<SavedThread, Obstacle> {
+        let is_between_calls = match self.tracee.last_stop() {
+            Stop::CallEntry => true,
+            // The kernel may still restart the call, or restore its signal mask.
+            Stop::CallExit | Stop::Idle | Stop::Signal(_) => !would_sleep(Registers::load(self.tracee.tid)?.result()),
+            Stop::Spawned { .. } | Stop::Exec => false,
+        };
+        let state = match &self.state {
+            _ if !is_between_calls => return Err(Obstacle::Transition),
+            State::Ready => SavedState::Ready,
+            State::Parked(Parked { wait, retry, woken }) => {
+                let wait = Box::new(wait.save().ok_or(Obstacle::Transition)?);
+                SavedState::Parked { wait, retry: *retry, woken: *woken }
+            }
+            State::Delayed(end) => SavedState::Delayed(*end),
+            State::Vforked(_) | State::Zombie => return Err(Obstacle::Transition),
+        };
+        if self.deliver != 0 || pending_signals(&self.tracee.proc_file("status")) != 0 {
+            return Err(Obstacle::PendingSignal);
+        }
+        let Self { inner_id, command, signalled, last_call, busy, .. } = *self;
+        let name = self.name.clone();
+        Ok(SavedThread { original: self.tracee.tid, name, inner_id, command, state, signalled, last_call, busy })
+    }
+}
+
+impl Scheduler {
+    /// `threads` has the result of [`Thread::save`] for each thread.
+    pub fn save(&self, threads: Vec<SavedThread>) -> SavedScheduler {
+        SavedScheduler {
+            random: self.random.clone(),
+            threads,
+            threads_created: self.threads_created,
+            current: self.current,
+            groups: self.groups.clone(),
+            audit: self.audit.clone(),
+        }
+    }
+
+    /// Replaces the state of a scheduler that has no command.
+    pub fn restore(&mut self, saved: &SavedScheduler, restored: &Restored) {
+        self.adopt(saved, restored);
+        self.audit = saved.audit.clone();
+        self.clear_suspects();
+    }
+
+    /// Adds the saved commands after the present ones, and continues with the saved draws and current thread.
+    pub fn adopt(&mut self, saved: &SavedScheduler, restored: &Restored) {
+        self.random = saved.random.clone();
+        self.current = saved.current.map(|index| self.threads.len() + index);
+        for thread in &saved.threads {
+            let SavedThread { inner_id, signalled, last_call, busy, .. } = *thread;
+            let tracee = restored.thread(thread.original).clone();
+            let state = match thread.state {
+                SavedState::Ready => State::Ready,
+                SavedState::Parked { ref wait, retry, woken } => {
+                    State::Parked(Parked { wait: wait.restore(&tracee, restored), retry, woken })
+                }
+                SavedState::Delayed(end) => State::Delayed(end),
+            };
+            let name = ThreadName { number: self.threads_created + thread.name.number, ..thread.name.clone() };
+            let command = ProcessId(self.groups.len() + thread.command.0);
+            self.threads.push(Thread {
+                tracee,
+                name,
+                inner_id,
+                command,
+                state,
+                signalled,
+                deliver: 0,
+                last_call,
+                busy,
+            });
+        }
+        self.threads_created += saved.threads_created;
+        self.groups.extend_from_slice(&saved.groups);
+    }
+}
+
+impl SavedScheduler {
+    /// Returns the numbers that can depend on the time.
+    pub fn numbers_mut(&mut self) -> Vec<&mut u64> {
+        let mut numbers: Vec<_> = self.groups.iter_mut().flat_map(|group| group.budget.times_mut()).collect();
+        for thread in &mut self.threads {
+            match &mut thread.state {
+                SavedState::Ready => {}
+                SavedState::Parked { wait, .. } => numbers.extend(wait.numbers_mut()),
+                SavedState::Delayed(end) => numbers.push(end),
+            }
+        }
+        numbers
+    }
+}

@@ -1,0 +1,184 @@
+//! The *prelude* of a program: its start, up to the first call that could observe or affect another process.
+//!
+//! A program that is started with a prelude runs alone until then, as if the machine had preferred it. The prelude has
+//! its own clock, draws and process ids. So it depends only on the program, the number of its earlier starts and the
+//! time, and an [image](crate::image) can stand for it. With or without an image, the run is the same.
+
+use std::{io, mem, ops::Range, sync::atomic::Ordering::Relaxed, time::Duration};
+
+use rand::SeedableRng;
+use rand_pcg::Pcg64Mcg;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{Flow, Snapshot, Supervisor};
+use crate::{
+    ProcessId,
+    clock::Nanos,
+    guest::{
+        Caller, Pid,
+        call::{Call, ClockCall, FileCall, Reach, WaitKind},
+        tracee::Stop,
+        x86_64::{decode, reach_of_plain_call},
+    },
+    programs::{Program, hash_of_start},
+};
+
+/// A prelude ends after this many calls and reads of a clock.
+const CALLS_MAX: u64 = 80_000;
+/// The ids for preludes. They are below the smallest usual `pid_max`, and above those that most runs reach.
+const IDS: Range<Pid> = 10_000..32_000;
+const IDS_PER_START: Pid = 100;
+const WRITING: i32 = libc::O_ACCMODE | libc::O_CREAT | libc::O_TRUNC;
+
+/// All that a prelude depends on, besides the supervisor's setup and the time.
+#[derive(Clone, PartialEq)]
+pub(crate) struct Start {
+    program: Program,
+    /// The number of earlier commands with its name.
+    ordinal: usize,
+    /// Free ids for its threads, if there are any.
+    pub ids: Option<Range<Pid>>,
+}
+
+/// A moment of a prelude at which a snapshot can be taken.
+pub(crate) struct Pause {
+    /// The number of calls so far.
+    pub calls: u64,
+    pub is_last: bool,
+}
+
+impl Supervisor {
+    pub(crate) fn plan_start(&self, program: &Program) -> Start {
+        let ordinal = self.programs.starts(&program.name);
+        let ranges: Vec<_> = IDS.step_by(IDS_PER_START as usize).map(|first| first..first + IDS_PER_START).collect();
+        let preferred = hash_of_start(&program.name, ordinal, 0) as usize % ranges.len();
+        let is_free = |ids: &&Range<Pid>| !self.scheduler.threads().any(|thread| ids.contains(&thread.inner_id()));
+        let ids = ranges[preferred..].iter().chain(&ranges[..preferred]).find(is_free).cloned();
+        Start { program: program.clone(), ordinal, ids }
+    }
+
+    /// Returns the time at which a prelude begins if it is started at `now`.
+    pub(crate) fn prelude_time(&self, now: Duration) -> Nanos {
+        self.clock.for_prelude(now).now()
+    }
+
+    /// Starts a command at `now`, and runs its prelude. That continues from `image`, if there is one for this time.
+    ///
+    /// `observe` is called before each read of a wall clock, and at the end. If the program cannot continue, the next
+    /// step fails.
+    pub(crate) fn run_start(
+        &mut self,
+        start: &Start,
+        now: Duration,
+        image: Option<&Snapshot>,
+        observe: &mut dyn FnMut(&Self, Pause),
+    ) -> io::Result<ProcessId> {
+        let seed = xxh3_64_with_seed(b"prelude", self.setup.start_seed);
+        let clock = self.clock.for_prelude(now);
+        let shared_clock = mem::replace(&mut self.clock, clock);
+        let shared_random = self.scheduler.replace_random(Pcg64Mcg::seed_from_u64(seed));
+        // Where ids cannot be chosen, there are no images either.
+        let shared_id = start.ids.as_ref().and_then(|ids| self.init.replace_next_id(ids.start).ok());
+        let started = match image {
+            Some(image) => self.adopt(image),
+            None => self.launch(&start.program, start.ordinal, Some(seed)),
+        };
+        if let Ok(command) = started {
+            if let Err(error) = self.run_prelude(command, observe) {
+                self.failure = self.failure.take().or(self.recover(&error).err());
+            }
+            self.scheduler.end_prelude(command, self.clock.visible());
+            self.programs.end_prelude(command);
+        }
+        self.clock = shared_clock;
+        self.scheduler.replace_random(shared_random);
+        shared_id.map(|id| self.init.replace_next_id(id)).transpose()?;
+        started
+    }
+
+    fn run_prelude(&mut self, command: ProcessId, observe: &mut dyn FnMut(&Self, Pause)) -> io::Result<()> {
+        let calls = |supervisor: &Self| supervisor.scheduler.prelude_calls(command, supervisor.clock.now());
+        while calls(self) < CALLS_MAX && !self.setup.stop.load(Relaxed) {
+            if !self.scheduler.is_current_ready() && !self.switch_threads()? {
+                break;
+            }
+            let stop = self.run_to_stop(true)?.stop;
+            if stop == Stop::CallEntry {
+                let caller = Caller::new(self.scheduler.current().tracee().clone())?;
+                let call = decode(caller.registers.number(), &caller.args);
+                let is_private = self.is_private(&caller, call);
+                if !is_private || reads_wall_clock(&caller, call) {
+                    // From here, the thread makes the same call again.
+                    caller.registers.rewound().store(caller.tid)?;
+                    if !is_private {
+                        break;
+                    }
+                    observe(self, Pause { calls: calls(self), is_last: false });
+                    caller.registers.store(caller.tid)?;
+                }
+            }
+            let flow = self.handle_stop(stop)?;
+            if flow == Flow::Yield || !self.scheduler.is_current_ready() {
+                self.scheduler.retry_within_command();
+                if !self.switch_threads()? {
+                    break;
+                }
+            }
+        }
+        observe(self, Pause { calls: calls(self), is_last: true });
+        Ok(())
+    }
+
+    /// Makes the command's next thread current that can run. Returns false if all of them wait.
+    fn switch_threads(&mut self) -> io::Result<bool> {
+        while self.scheduler.choose_within_command(self.clock.now()) {
+            if let Some((wait, wakeup)) = self.scheduler.unpark() {
+                self.continue_wait(wait, Some(wakeup))?;
+            }
+            if self.scheduler.is_current_ready() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns whether a call neither observes nor affects another process. All of the caller's descriptors come from
+    /// such calls, except the one for its output.
+    fn is_private(&self, caller: &Caller, call: Call) -> bool {
+        let reach = match call {
+            Call::Plain => reach_of_plain_call(caller).unwrap_or(Reach::Others),
+            Call::File(FileCall::Open(at, flags)) if flags & WRITING == 0 => Reach::Path(at),
+            Call::File(FileCall::Stat(at, _)) => Reach::Path(at),
+            Call::Transfer(transfer) => {
+                let command = self.programs.command(self.scheduler.current().command());
+                return !transfer.writes || !caller.fd_id(transfer.fd).is_some_and(|file| command.is_output(file));
+            }
+            Call::Socket(call) => return self.sockets.is_probe(caller, call),
+            Call::Futex => return caller.args[1] as i32 & libc::FUTEX_PRIVATE_FLAG != 0,
+            Call::File(FileCall::List)
+            | Call::Wait(WaitKind::Epoll | WaitKind::Poll | WaitKind::Select | WaitKind::Sleep { .. }, _)
+            | Call::Clock(_)
+            | Call::Skip(_)
+            | Call::Random
+            | Call::Yield
+            | Call::GetAffinity
+            | Call::GetCpu => Reach::Itself,
+            _ => Reach::Others,
+        };
+        match reach {
+            Reach::Itself => true,
+            Reach::Path(at) => self.files.is_constant(caller, at),
+            Reach::Others => false,
+        }
+    }
+}
+
+fn reads_wall_clock(caller: &Caller, call: Call) -> bool {
+    match call {
+        Call::Clock(ClockCall::GetTime) => {
+            matches!(caller.args[0] as i32, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE)
+        }
+        Call::Clock(ClockCall::TimeOfDay | ClockCall::Seconds) => true,
+        _ => false,
+    }
+}

@@ -1,0 +1,150 @@
+//! Takes a snapshot of a supervisor, and continues from one.
+
+use std::io;
+
+use super::{Setup, Supervisor};
+use crate::{
+    ProcessId,
+    clock::{Clock, SavedTimers, Timers},
+    files::SavedFiles,
+    kernel::{KernelState, LiveProcess, Obstacle, Page, PageStore, Saver, SystemVUse},
+    programs::{Programs, SavedPrograms},
+    report::Report,
+    scheduler::{SavedScheduler, Thread},
+    sockets::SavedSockets,
+};
+
+/// A supervisor and its programs between two calls of its methods. Any thread can make any number of copies.
+#[derive(Clone)]
+pub struct Snapshot {
+    kernel: KernelState,
+    clock: Clock,
+    timers: SavedTimers,
+    scheduler: SavedScheduler,
+    programs: SavedPrograms,
+    sockets: SavedSockets,
+    files: SavedFiles,
+    system_v: SystemVUse,
+    report: Report,
+}
+
+/// Why programs cannot be saved or copied. It displays as a clause for the user.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct SnapshotError(Obstacle);
+
+impl<E: Into<Obstacle>> From<E> for SnapshotError {
+    fn from(error: E) -> Self {
+        Self(error.into())
+    }
+}
+
+impl Supervisor {
+    /// Checks what rules out a snapshot now and at every later time.
+    pub(crate) fn check_self_contained(&self) -> Result<(), Obstacle> {
+        if !self.init.has_namespaces {
+            return Err(Obstacle::NoNamespaces);
+        }
+        if !self.init.has_fixed_addresses {
+            return Err(Obstacle::NoFixedAddresses);
+        }
+        if let Some(path) = self.files.outside_change() {
+            return Err(Obstacle::OutsideChange(path.to_owned()));
+        }
+        self.sockets
+            .outside()
+            .notes()
+            .into_iter()
+            .next()
+            .map_or(Ok(()), |contact| Err(Obstacle::OutsideContact(contact)))
+    }
+
+    /// Saves the supervisor and its programs. They continue as if nothing had happened.
+    ///
+    /// # Errors
+    /// If the programs hold something that cannot be saved. That may be over after the next step.
+    #[doc(hidden)]
+    pub fn snapshot(&self, store: &PageStore) -> Result<Snapshot, SnapshotError> {
+        self.check_self_contained()?;
+        self.sockets.check_savable()?;
+        let name_of = |thread: &Thread| self.programs.command(thread.command()).name();
+        // This comes first, because a pending signal makes it unsafe to poll a program's descriptors.
+        let save_thread = |thread: &Thread| thread.save().map_err(|obstacle| obstacle.in_command(name_of(thread)));
+        let threads = self.scheduler.threads().map(save_thread).collect::<Result<_, _>>()?;
+
+        let socket_names = self.sockets.names();
+        let mut saver = Saver::new(&self.init, store, &socket_names, self.system_v)?;
+        for main in self.scheduler.threads().filter(|thread| thread.tracee().is_main_thread()) {
+            let pid = main.tracee().pid;
+            let threads = self.scheduler.threads().map(Thread::tracee).filter(|tracee| tracee.pid == pid).collect();
+            let process = LiveProcess { threads, scratch: self.programs.scratch(pid) };
+            saver.add_process(&process).map_err(|obstacle| obstacle.in_command(name_of(main)))?;
+        }
+        Ok(Snapshot {
+            clock: self.clock.clone(),
+            timers: self.timers.save(&mut saver)?,
+            scheduler: self.scheduler.save(threads),
+            programs: self.programs.save(&mut saver)?,
+            sockets: self.sockets.save(&mut saver)?,
+            files: self.files.save(),
+            system_v: self.system_v,
+            report: self.report.clone(),
+            kernel: saver.finish()?,
+        })
+    }
+
+    /// Creates a copy, in new namespaces. `setup` must have the seed and the epoch of the original.
+    ///
+    /// # Errors
+    /// If the system refuses a step, or a file that the programs have mapped or open has changed.
+    #[doc(hidden)]
+    pub fn from_snapshot(setup: &Setup, snapshot: &Snapshot) -> Result<Self, SnapshotError> {
+        let mut copy = Self::with_own_data(setup).map_err(io::Error::other)?;
+        copy.check_self_contained()?;
+        let restored = snapshot.kernel.restore(&copy.init, copy.sockets.name_prefix())?;
+        copy.programs = Programs::restore(&snapshot.programs, &restored)?;
+        copy.scheduler.restore(&snapshot.scheduler, &restored);
+        copy.timers = Timers::restore(&snapshot.timers, &restored)?;
+        copy.sockets.restore(&snapshot.sockets, &restored, &copy.init)?;
+        copy.files.adopt(&snapshot.files, &restored);
+        copy.clock = snapshot.clock.clone();
+        copy.system_v = snapshot.system_v;
+        copy.report = snapshot.report.clone();
+        Ok(copy)
+    }
+
+    /// Adds the one command of a snapshot that was taken in its prelude. The prelude then continues.
+    pub(super) fn adopt(&mut self, snapshot: &Snapshot) -> io::Result<ProcessId> {
+        let restored = snapshot.kernel.restore(&self.init, self.sockets.name_prefix())?;
+        let command = self.programs.adopt(&snapshot.programs, &restored)?;
+        self.scheduler.adopt(&snapshot.scheduler, &restored);
+        self.sockets.skip_closed(&snapshot.sockets, command);
+        self.files.adopt(&snapshot.files, &restored);
+        self.clock = snapshot.clock.clone();
+        snapshot.report.caveats().into_iter().for_each(|caveat| self.report.add_caveat(caveat));
+        Ok(command)
+    }
+}
+
+/// The interface for [images](crate::image).
+impl Snapshot {
+    pub(crate) fn kernel(&self) -> &KernelState {
+        &self.kernel
+    }
+
+    pub(crate) fn forget_tree(&mut self) {
+        self.kernel.forget_tree();
+    }
+
+    /// Returns the numbers outside memory that can depend on the time.
+    pub(crate) fn numbers_mut(&mut self) -> Vec<&mut u64> {
+        let mut numbers = self.scheduler.numbers_mut();
+        numbers.extend(self.clock.times_mut());
+        numbers.extend(self.kernel.registers_mut());
+        numbers
+    }
+
+    pub(crate) fn pages_mut(&mut self) -> Vec<&mut Page> {
+        self.kernel.pages_mut().collect()
+    }
+}

@@ -1,0 +1,188 @@
+//! Runs that take over the work of earlier runs give the results of runs that do not.
+
+use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
+
+use ferret_supervisor::{
+    Event, ProcessId,
+    internal::{Program, Reuse, Session, Setup, Snapshots},
+};
+
+use crate::driver::{IMPORTS, PYTHON, setup};
+
+/// Uses enough real time that a snapshot pays.
+const SERVER: &str = "
+import random
+sum(range(5_000_000)); open('/dev/shm/data/state', 'w').write('0'); drawn = random.random()
+for round in range(1, 9):
+    time.sleep(1); open('/dev/shm/data/state', 'w').write(str(round)); print(round, drawn, os.urandom(4).hex())
+";
+
+struct Run {
+    session: Session,
+    now: Duration,
+    output: String,
+}
+
+impl Run {
+    fn new(cache: &Arc<Snapshots>, seed: u64, reuse: Reuse) -> Self {
+        let mut session = Session::new(Setup { run_seed: seed, ..setup(1) }, cache, "application", reuse);
+        session.data_folder().unwrap();
+        Self { session, now: Duration::ZERO, output: String::new() }
+    }
+
+    fn start(&mut self, script: &str) -> ProcessId {
+        self.session.spawn(program(script)).unwrap()
+    }
+
+    /// Stops early if the session fails.
+    fn run_until(&mut self, millis: u64) {
+        let end = Duration::from_millis(millis);
+        while let Ok((step, _)) = self.session.step(self.now) {
+            for event in step.events {
+                if let Event::Output(_, bytes) = event {
+                    self.output += &String::from_utf8_lossy(&bytes);
+                }
+            }
+            if self.now == end && step.next != Some(end) {
+                return;
+            }
+            self.now = step
+                .next
+                .map_or(end, |next| end.min(Duration::from_millis(next.as_nanos().div_ceil(1_000_000) as u64)));
+        }
+    }
+}
+
+fn program(script: &str) -> Program {
+    let words = [PYTHON.as_str(), "-Buc", &format!("{IMPORTS}{script}")].map(Into::into).into();
+    Program { name: "app".into(), words, env: BTreeMap::new(), folder: "/".into() }
+}
+
+/// Returns the output, and whether the run must be repeated.
+fn sweep_run(cache: &Arc<Snapshots>, script: &str, seed: u64, reuse: Reuse) -> (String, bool) {
+    let mut run = Run::new(cache, seed, reuse);
+    run.start(script);
+    run.run_until(1_500);
+    run.session.reseed(seed);
+    run.run_until(9_000);
+    let summary = run.session.finish();
+    (run.output, summary.must_repeat)
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn seeds_share_the_start_up_and_then_differ() {
+    let cache = Arc::default();
+    let outputs = [1, 2, 3].map(|seed| sweep_run(&cache, SERVER, seed, Reuse::Everything));
+    assert_eq!((cache.counts().snapshots, cache.counts().copies), (1, 2));
+    assert_eq!(outputs[2], sweep_run(&cache, SERVER, 3, Reuse::Nothing));
+    assert_eq!(outputs[0].0.lines().next(), outputs[1].0.lines().next());
+    assert_ne!(outputs[0].0.lines().last(), outputs[1].0.lines().last());
+
+    // The same run again needs no program, unless it is to be compared.
+    assert_eq!(outputs[1], sweep_run(&cache, SERVER, 2, Reuse::Everything));
+    assert_eq!(cache.counts().copies, 2);
+    assert_eq!(outputs[1], sweep_run(&cache, SERVER, 2, Reuse::StartUp));
+    assert_eq!(cache.counts().copies, 3);
+    assert_eq!(cache.take_reasons(), [""; 0]);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_run_that_differs_late_takes_a_later_snapshot() {
+    let cache = Arc::<Snapshots>::default();
+    let kill_at = |millis: u64, reuse| {
+        let mut run = Run::new(&cache, 1, reuse);
+        let server = run.start("for round in range(9): sum(range(3_000_000)); print(round); time.sleep(1)");
+        (1..=millis / 1000).for_each(|second| run.run_until(second * 1000));
+        run.session.signal(server, ferret_supervisor::Signal::Terminate);
+        run.run_until(20_000);
+        run.output
+    };
+    kill_at(9_000, Reuse::Everything);
+    kill_at(5_000, Reuse::Everything);
+    assert_eq!((cache.counts().snapshots, cache.counts().copies), (1, 0));
+    assert_eq!(kill_at(6_000, Reuse::Everything), kill_at(6_000, Reuse::Nothing));
+    assert_eq!(cache.counts().copies, 1);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_start_up_that_resets_a_file_outside_is_executed_by_every_run() {
+    let folder = tempfile::tempdir().unwrap();
+    let script = format!(
+        "path = {:?}\nif os.path.exists(path): os.remove(path)\nsum(range(5_000_000)); time.sleep(2); open(path, 'x'); print('ok')",
+        folder.path().join("marker")
+    );
+    let cache = Arc::default();
+    for seed in 1..=4 {
+        assert_eq!(sweep_run(&cache, &script, seed, Reuse::Everything), ("ok\n".to_owned(), false));
+    }
+    let reasons = cache.take_reasons();
+    assert!(reasons.len() == 1 && reasons[0].contains("marker`, which is outside FERRET_DATA"), "{reasons:?}");
+    assert_eq!(cache.take_reasons(), [""; 0]);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_program_that_does_not_repeat_its_recording_voids_the_run() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("input");
+    let script = format!("libc.inotify_init(); print(open({path:?}).read()); time.sleep(2)");
+    let cache = Arc::default();
+    fs::write(&path, "one").unwrap();
+    assert_eq!(sweep_run(&cache, &script, 1, Reuse::Everything), ("one\n".to_owned(), false));
+    assert_eq!(sweep_run(&cache, &script, 2, Reuse::Everything), ("one\n".to_owned(), false));
+    fs::write(&path, "two").unwrap();
+    assert!(sweep_run(&cache, &script, 3, Reuse::Everything).1);
+    assert_eq!(sweep_run(&cache, &script, 3, Reuse::Everything), ("two\n".to_owned(), false));
+}
+
+/// Starts `script` beside the server at several times. Returns the outputs, and the number of starts from an image.
+fn start_at_several_times(script: &str) -> (Vec<String>, u64) {
+    let cache = Arc::<Snapshots>::default();
+    let start_at = |millis: u64, reuse| {
+        let mut run = Run::new(&cache, 1, reuse);
+        run.start(SERVER);
+        run.run_until(millis);
+        run.output.clear();
+        for _ in 0..2 {
+            run.session.spawn_with_prelude(program(script), run.now).unwrap();
+        }
+        run.run_until(millis + 3_000);
+        assert!(!run.session.finish().must_repeat && !run.output.contains("Traceback"), "{}", run.output);
+        run.output
+    };
+    let times = [1_100, 2_345, 4_950, 3_600_007];
+    let outputs = times.map(|millis| start_at(millis, Reuse::Everything));
+    assert_eq!(outputs, times.map(|millis| start_at(millis, Reuse::Nothing)));
+    (outputs.into(), cache.counts().image_starts)
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_start_from_an_image_sees_its_own_time_ids_random_bytes_and_files() {
+    let (outputs, image_starts) = start_at_several_times(
+        "
+early = (time.time(), time.time_ns(), int(time.time()), time.monotonic() + 5)
+import random, logging, asyncio, json
+probe = socket.socket(); probe.bind(('127.0.0.1', 0)); probe.close()
+print('started', os.getpid(), random.random(), open('/dev/shm/data/state').read(), *early, logging._startTime)
+probe = socket.socket(); probe.bind(('127.0.0.1', 0)); print(probe.getsockname())",
+    );
+    assert_eq!(image_starts, 6);
+    let starts: Vec<Vec<_>> =
+        outputs[1].lines().filter(|line| line.starts_with("started")).map(|line| line.split(' ').collect()).collect();
+    assert!(starts[0][1] != starts[1][1] && starts[0][2] != starts[1][2], "{starts:?}");
+    assert!(starts[0][3] == "2" && starts[0][4].starts_with("1767225602.34"), "{starts:?}");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn an_image_ends_before_a_time_that_is_stored_as_text() {
+    let (outputs, image_starts) = start_at_several_times(
+        "import asyncio\nstamp = time.strftime('%X', time.gmtime())\nimport decimal\nprint(stamp)",
+    );
+    assert_eq!(image_starts, 6);
+    assert!(outputs[3].contains("01:00:00"), "{}", outputs[3]);
+}
