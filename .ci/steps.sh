@@ -7,6 +7,7 @@
 export CARGO_INCREMENTAL=0 # Nothing is built twice, and the cache would take gigabytes.
 export CARGO_PROFILE_TEST_OPT_LEVEL=1 # All steps share one build, and simulations need optimization.
 export CARGO_PROFILE_DEV_DEBUG=0 # Debug information would take minutes.
+export RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/rustc-wrapper
 
 records=$(mktemp -d)
 touch "$records/table"

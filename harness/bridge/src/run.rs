@@ -56,20 +56,27 @@ pub fn run(
         release_of(&scenario)?;
         check_support(&scenario)?;
         // The name must be drawn on this thread, whose randomness is real.
-        let create_folder = || tempfile::Builder::new().prefix("ferret-").tempdir().map(tempfile::TempDir::keep);
+        let create_folder = || tempfile::Builder::new().prefix("ferret-").tempdir();
         let kept_data = scenario.application.keeps_data.then(create_folder).transpose().map_err(Error::DataFolder)?;
         let seeds = RunSeeds { start: start_seed(seed), run: seed };
         let attempt = |reuse| {
             let sharing = Sharing { reuse, ..sharing.clone() };
-            let trial =
-                Trial { scenario: scenario.clone(), seeds, options: *options, sharing, kept_data: kept_data.clone() };
+            let trial = Trial {
+                scenario: scenario.clone(),
+                seeds,
+                options: *options,
+                sharing,
+                kept_data: kept_data.as_ref().map(|folder| folder.path().to_owned()),
+            };
             let work = move |stop: &_, progress: &_| execute(&trial, stop, progress);
             ferret_run::on_simulation_thread(seeds.start, stop, progress, work).map_err(Error::Simulation)?
         };
-        match attempt(if kept_data.is_some() { Reuse::Nothing } else { sharing.reuse }) {
-            Err(Error::Diverged) => attempt(Reuse::Nothing),
-            result => result,
-        }
+        let judged = match attempt(if kept_data.is_some() { Reuse::Nothing } else { sharing.reuse }) {
+            Err(Error::Diverged) => attempt(Reuse::Nothing)?,
+            result => result?,
+        };
+        drop(kept_data.map(tempfile::TempDir::keep));
+        Ok(judged)
     };
     let mut judged = simulate().unwrap_or_else(|error| {
         let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };

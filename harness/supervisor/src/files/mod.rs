@@ -36,7 +36,6 @@ use crate::{
         Caller, FileId, GuestPtr, Pid, Tracee,
         abi::{Statx, Time},
         call::{FileCall, PathAt, StatLayout, Unit},
-        exports::EXPORTS,
         failure, file_id,
         launch::{Init, PRIVATE},
         x86_64::Stat,
@@ -130,11 +129,14 @@ impl Files {
     pub fn is_constant(&self, caller: &Caller, at: PathAt) -> bool {
         let path = if at.path.is_null() { Ok(PathBuf::new()) } else { read_path(caller, at) };
         let Ok(path) = path else { return false };
+        // The call is about a descriptor, which has passed this check when it was opened.
+        if path.as_os_str().is_empty() {
+            return true;
+        }
         let path = absolute(caller, at.base, &path);
         let is_process = |name: &OsStr| name.as_bytes().iter().all(u8::is_ascii_digit);
         let shows_processes = path.strip_prefix("/proc").is_ok_and(|rest| rest.iter().next().is_none_or(is_process));
-        // An open replacement of a file in `/proc` is below the private file system.
-        !shows_processes && (!self.is_fresh(&path) || path.starts_with(EXPORTS))
+        !shows_processes && !self.is_fresh(&path)
     }
 
     pub fn handle(&mut self, context: &mut Context, call: FileCall) -> io::Result<Outcome> {

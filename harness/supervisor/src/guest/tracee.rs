@@ -3,7 +3,7 @@
 //! An operation fails with `ESRCH` if the thread has died, and with `EFAULT` if the program passed a bad address.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     collections::BTreeMap,
     fs::{self, File, Metadata},
     io,
@@ -68,11 +68,13 @@ pub(crate) struct Tracee {
     pub tracer: Rc<Tracer>,
     /// Shared by all clones.
     last_stop: Rc<Cell<Stop>>,
+    /// The `pidfd` of its process, once that has been needed.
+    process: Rc<OnceCell<OwnedFd>>,
 }
 
 impl Tracee {
     pub fn new(pid: Pid, tid: Pid, tracer: &Rc<Tracer>) -> Self {
-        Self { tid, pid, tracer: Rc::clone(tracer), last_stop: Rc::new(Cell::new(Stop::Idle)) }
+        Self { tid, pid, tracer: Rc::clone(tracer), last_stop: Rc::new(Cell::new(Stop::Idle)), process: Rc::default() }
     }
 
     pub fn is_main_thread(&self) -> bool {
@@ -226,8 +228,15 @@ impl Tracee {
 
     /// Duplicates one of the process's descriptors into this process. Some containers refuse that.
     pub fn duplicate(&self, fd: u64) -> io::Result<OwnedFd> {
-        let pid = rustix::process::Pid::from_raw(self.pid).expect("a process id is positive");
-        Ok(pidfd_getfd(pidfd_open(pid, PidfdFlags::empty())?, fd as i32, PidfdGetfdFlags::empty())?)
+        let process = match self.process.get() {
+            Some(process) => process,
+            None => {
+                let pid = rustix::process::Pid::from_raw(self.pid).expect("a process id is positive");
+                let opened = pidfd_open(pid, PidfdFlags::empty())?;
+                self.process.get_or_init(|| opened)
+            }
+        };
+        Ok(pidfd_getfd(process, fd as i32, PidfdGetfdFlags::empty())?)
     }
 
     /// Opens a non-blocking end of one of the thread's pipes.

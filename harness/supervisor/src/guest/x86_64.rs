@@ -54,6 +54,8 @@ const SIOCSPGRP: u32 = 0x8902;
 /// The arguments of the `prctl` call that makes reads of the cycle counter fault.
 pub(crate) const TRAP_COUNTER: [u64; 2] = [libc::PR_SET_TSC as u64, libc::PR_TSC_SIGSEGV as u64];
 
+/// A function may use this many bytes below the stack pointer.
+pub(crate) const RED_ZONE: u64 = 128;
 pub(super) const CALL_INSTRUCTION: [u8; 2] = [0x0f, 0x05];
 
 /// Frequent calls that neither block nor depend on time. They do not stop.
@@ -289,7 +291,7 @@ pub(crate) fn reach_of_plain_call(caller: &Caller) -> io::Result<Reach> {
     let clones = |flags: u64| if flags & libc::CLONE_THREAD as u64 == 0 { Reach::Others } else { Reach::Itself };
     let Some(call) = Sysno::new(caller.registers.number() as usize) else { return Ok(Reach::Others) };
     Ok(match call {
-        access | readlink | execve => path(libc::AT_FDCWD, 0),
+        access | readlink | statfs | execve => path(libc::AT_FDCWD, 0),
         faccessat | faccessat2 | readlinkat => path(args[0] as i32, 1),
         clone => clones(args[0]),
         clone3 => clones(caller.read(caller.pointer(0))?),

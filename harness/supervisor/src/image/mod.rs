@@ -108,12 +108,15 @@ impl Image {
             explain(index, *one, *other, &mut numbers)?;
         }
         let mut words = Vec::new();
+        let unused_stack = first.kernel().unused_stack();
         let pages = first.pages_mut().into_iter().zip(second.pages_mut()).enumerate();
         for (page, (one, other)) in pages.filter(|(_, (one, other))| !Arc::ptr_eq(one, other)) {
             let (one, _) = one.as_chunks::<WORD_BYTES>();
             let (other, _) = other.as_chunks::<WORD_BYTES>();
             for (index, (one, other)) in (page * one.len()..).zip(one.iter().zip(other)) {
-                explain(index, u64::from_ne_bytes(*one), u64::from_ne_bytes(*other), &mut words)?;
+                if !unused_stack.contains(&index) {
+                    explain(index, u64::from_ne_bytes(*one), u64::from_ne_bytes(*other), &mut words)?;
+                }
             }
         }
         first.forget_tree();

@@ -22,6 +22,7 @@ use crate::guest::{
 const ADDRESS_END: u64 = 0x7fff_ffff_f000;
 /// The number of pages in one query of `pagemap` or `mincore`.
 const QUERY_PAGES: u64 = 1 << 16;
+const HUGE_PAGE: u64 = 2 << 20;
 const PAGE_PRESENT_OR_SWAPPED: u64 = 3 << 62;
 const PAGE_OF_FILE: u64 = 1 << 61;
 /// The `VmFlags` that `mmap` sets, and those that `madvise` sets.
@@ -47,6 +48,8 @@ struct Area {
     backing: Backing,
     /// Whether [`Memory::pages`] has any of its pages.
     has_pages: bool,
+    /// Whether so many of them are saved that huge pages make the copy cheaper.
+    is_dense: bool,
 }
 
 #[derive(Clone, PartialEq)]
@@ -109,9 +112,12 @@ impl Memory {
             false => Vec::new(),
         };
         let zeros = if backing == Backing::Anonymous { Zeros::Omit } else { Zeros::Keep };
+        let pages_before = self.pages.len();
         for range in &ranges {
             self.pages.add(saver.store, range.clone(), zeros, |address, buffer| reader.read(address, buffer))?;
         }
+        let saved_bytes = (self.pages.len() - pages_before) as u64 * PAGE;
+        let is_dense = saved_bytes >= HUGE_PAGE && 2 * saved_bytes >= addresses.end - addresses.start;
         let sharing = if is_shared { libc::MAP_SHARED } else { libc::MAP_PRIVATE };
         let values = |table: [(&str, i32); 2]| table.map(|(name, value)| mapping.has_flag(name).then_some(value));
         self.areas.push(Area {
@@ -121,6 +127,7 @@ impl Memory {
             advice: values(ADVICE).into_iter().flatten().collect(),
             backing,
             has_pages: !ranges.is_empty(),
+            is_dense,
         });
         Ok(())
     }
@@ -166,6 +173,17 @@ impl Memory {
 
     pub fn pages_mut(&mut self) -> impl Iterator<Item = &mut Page> {
         self.pages.pages_mut()
+    }
+
+    /// Returns the indices of the words in [`Self::pages_mut`] that lie on the main stack, below `lowest_in_use`.
+    pub fn unused_stack(&self, lowest_in_use: u64) -> Range<usize> {
+        let is_stack = |area: &&Area| area.flags & libc::MAP_GROWSDOWN != 0 && area.addresses.contains(&lowest_in_use);
+        let words_below = |address: u64| {
+            let bytes = self.pages.positions().map(|position| address.saturating_sub(position).min(PAGE));
+            bytes.sum::<u64>() as usize / size_of::<u64>()
+        };
+        let stack = self.areas.iter().find(is_stack);
+        stack.map_or(0..0, |stack| words_below(stack.addresses.start)..words_below(lowest_in_use))
     }
 
     pub fn has_same_layout(&self, other: &Self) -> bool {
@@ -215,6 +233,9 @@ fn map_areas(batch: &mut Batch, areas: &[Area]) {
                 batch.require(Sysno::shmat, &[id, start, flags as u64])
             }
         };
+        if area.is_dense {
+            batch.attempt(Sysno::madvise, &[start, area.length(), libc::MADV_HUGEPAGE as u64]);
+        }
     }
     if file.is_some() {
         batch.require(Sysno::close, &[0]);

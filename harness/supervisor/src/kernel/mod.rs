@@ -28,6 +28,7 @@ mod unix_sockets;
 use std::{
     collections::BTreeMap,
     fs, io,
+    ops::Range,
     os::fd::{AsFd, OwnedFd},
 };
 
@@ -162,6 +163,11 @@ impl KernelState {
     /// Returns the saved pages of all processes.
     pub fn pages_mut(&mut self) -> impl Iterator<Item = &mut Page> {
         self.processes.iter_mut().flat_map(|process| process.memory.pages_mut())
+    }
+
+    /// Returns the indices of the words in [`Self::pages_mut`] that the first process has left below its stack pointer.
+    pub fn unused_stack(&self) -> Range<usize> {
+        self.processes.first().map(Process::unused_stack).unwrap_or_default()
     }
 
     /// Returns whether both states have the same mappings, with saved pages at the same addresses.

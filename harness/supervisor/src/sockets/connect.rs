@@ -134,8 +134,6 @@ impl Sockets {
         if peer == Peer::Caller {
             self.bridge.add(id);
             context.report.push(Event::Connected { port: server.port(), connection: id });
-        } else {
-            context.command.note_shared_descriptor();
         }
         Ok(())
     }

@@ -155,7 +155,6 @@ impl Sockets {
         if result == 0 {
             self[id].phase = Phase::Listening;
             self.ports.reserved.insert(socket.local().port());
-            context.command.note_shared_descriptor();
         }
         Ok(result)
     }
