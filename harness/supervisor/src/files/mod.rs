@@ -18,7 +18,7 @@ use std::{
     fs, io,
     os::unix::{
         ffi::{OsStrExt, OsStringExt},
-        fs::FileTypeExt,
+        fs::{FileTypeExt, MetadataExt},
     },
     path::{Path, PathBuf},
 };
@@ -55,6 +55,8 @@ const JVM_COUNTERS: &str = "/tmp/hsperfdata_";
 pub(crate) struct Files {
     /// The folders that are empty at the start of each run.
     fresh_folders: Vec<PathBuf>,
+    /// Their devices.
+    fresh_devices: [u64; 2],
     fixed: FixedFiles,
     times: FileTimes,
     inodes: Inodes,
@@ -85,6 +87,7 @@ impl Files {
         let fresh_folder = if init.has_namespaces { Path::new(PRIVATE) } else { data };
         Ok(Self {
             fresh_folders: vec![fresh_folder.to_owned()],
+            fresh_devices: [init.reach(fresh_folder).metadata()?.dev(), init.reach(data).metadata()?.dev()],
             fixed: FixedFiles::new(&init.exports, clock)?,
             times,
             inodes: Inodes::new(PrivateDevices::of(init)?),
@@ -173,6 +176,9 @@ impl Files {
                 let path = reach_argument(caller, at)?;
                 if let Ok(metadata) = if follows_links { path.metadata() } else { path.symlink_metadata() } {
                     self.times.note_set_times(file_id(&metadata), new_times, now);
+                }
+                if follows_links && !at.path.is_null() {
+                    self.note_change(context, at.base, &read_path(caller, at)?, false);
                 }
             }
             FileCall::Stat(at, layout) => {
@@ -306,8 +312,13 @@ impl Files {
         if entry {
             self.note_entry(context, base, path);
         }
+        // A symbolic link or `..` can lead out of a fresh folder.
+        let reached = reach(context.caller, base, path);
+        let changed = if entry { reached.parent().unwrap_or(&reached) } else { &reached };
+        let is_elsewhere = changed.metadata().is_ok_and(|metadata| !self.fresh_devices.contains(&metadata.dev()));
         let path = absolute(context.caller, base, path);
-        if !self.is_fresh(&path) && !path.starts_with("/proc") {
+        let is_outside = is_elsewhere || !self.is_fresh(&path);
+        if is_outside && !path.starts_with("/proc") {
             let folder = path.parent().unwrap_or(&path).display();
             context.add_caveat(&format!("changed files outside the data folder, in {folder}"));
             self.outside_change.get_or_insert(path);

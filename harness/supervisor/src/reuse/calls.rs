@@ -6,7 +6,6 @@ use std::{
     collections::BTreeSet,
     io,
     path::{Path, PathBuf},
-    sync::atomic::Ordering::Relaxed,
     time::Duration,
 };
 
@@ -17,7 +16,7 @@ use super::{
 use crate::{
     ConnectionId, Error, ProcessId, Signal, Step, Supervisor,
     programs::Program,
-    sockets::TcpTimeouts,
+    sockets::{BRIDGE_BUFFER_BYTES, TcpTimeouts},
     supervisor::{SnapshotError, TimedWait},
 };
 
@@ -64,7 +63,7 @@ impl Session {
 
     /// Also returns the connections whose program has set an option.
     pub fn step(&mut self, now: Duration) -> Result<(Step, BTreeSet<ConnectionId>), Error> {
-        if self.supervisor.is_none() && self.setup.stop.load(Relaxed) {
+        if self.supervisor.is_none() && self.is_stopped() {
             self.failure = Some(Error::Stopped);
         }
         match self.call(Request::Step(now)) {
@@ -110,7 +109,7 @@ impl Session {
     }
 
     pub fn write(&mut self, id: ConnectionId, bytes: &[u8]) -> io::Result<usize> {
-        let bytes = &bytes[..bytes.len().min(crate::sockets::BRIDGE_BUFFER_BYTES)];
+        let bytes = &bytes[..bytes.len().min(BRIDGE_BUFFER_BYTES)];
         match self.call(Request::Write(id, bytes.to_vec())) {
             Reply::Count(count) => Ok(count),
             other => Err(other.into_error()),

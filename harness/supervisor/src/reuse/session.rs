@@ -1,6 +1,10 @@
 //! Replays the calls of a run while they are recorded ones, and then executes and records them.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{
+    mem,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use super::{
     Reuse, Snapshots,
@@ -27,7 +31,7 @@ const REFUSALS_MAX: u32 = 32;
 
 /// A [`Supervisor`] that takes over the work of earlier runs. Its methods are those of the supervisor.
 pub struct Session {
-    pub(super) setup: Setup,
+    setup: Setup,
     /// `None` while the run is replayed.
     pub(super) supervisor: Option<Supervisor>,
     /// `None` if the run neither takes over nor records anything more.
@@ -123,10 +127,8 @@ impl Session {
         let is_step = |exchange: &Exchange| matches!(exchange.request, Request::Step(_));
         let mut steps_left = exchanges.iter().filter(|(exchange, _)| is_step(exchange)).count();
         for (exchange, position) in exchanges {
-            match self.execute(&exchange.request) {
-                reply if reply == exchange.reply => {}
-                Reply::Failed(Error::Stopped) => return Err(Error::Stopped),
-                _ => return Err(self.abandon("a program behaved differently in two runs with the same inputs".into())),
+            if self.execute(&exchange.request) != exchange.reply {
+                return Err(self.abandon("a program behaved differently in two runs with the same inputs".into()));
             }
             steps_left -= usize::from(is_step(exchange));
             let Some(sharing) = &mut self.sharing else { continue };
@@ -136,7 +138,8 @@ impl Session {
             }
         }
         self.save_if_it_pays();
-        if let Some(sharing) = self.sharing.as_mut().filter(|sharing| !sharing.has_snapshot)
+        if let Some(sharing) =
+            self.sharing.as_mut().filter(|sharing| !sharing.has_snapshot && !self.setup.stop.load(Relaxed))
             && let Some(refusal) = sharing.refusal.take()
         {
             sharing.cache.note_setback(&sharing.application, refusal.to_string());
@@ -156,9 +159,7 @@ impl Session {
         match copy().or_else(|_| copy()) {
             Ok(supervisor) => self.supervisor = Some(supervisor),
             Err(error) => {
-                sharing.cache.discard(&sharing.application);
-                sharing.cache.note_setback(&sharing.application, format!("a snapshot could not be restored: {error}"));
-                self.sharing = None;
+                self.distrust_cache(format!("a snapshot could not be restored: {error}"));
                 return None;
             }
         }
@@ -169,12 +170,24 @@ impl Session {
 
     /// Gives up a run whose programs are not in the state that the caller has seen.
     fn abandon(&mut self, reason: String) -> Error {
-        if let Some(sharing) = self.sharing.take() {
-            sharing.cache.discard(&sharing.application);
-            sharing.cache.note_setback(&sharing.application, reason.clone());
+        if self.is_stopped() {
+            return Error::Stopped;
         }
+        self.distrust_cache(reason.clone());
         self.must_repeat = true;
         Error::Unavailable(reason)
+    }
+
+    /// Discards what the cache has of the application, unless an interruption explains the failure.
+    fn distrust_cache(&mut self, reason: String) {
+        if let Some(sharing) = self.sharing.take().filter(|_| !self.is_stopped()) {
+            sharing.cache.discard(&sharing.application);
+            sharing.cache.note_setback(&sharing.application, reason);
+        }
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.setup.stop.load(Relaxed)
     }
 
     fn execute(&mut self, request: &Request) -> Reply {
@@ -186,6 +199,8 @@ impl Session {
         let supervisor = self.supervisor.as_mut().expect("the session has caught up");
         let reply = from_image.unwrap_or_else(|| request.apply(supervisor));
         let Some(sharing) = &mut self.sharing else { return reply };
+        // An interruption or a limit of real time may have cut the call short.
+        sharing.is_recording &= !self.setup.stop.load(Relaxed) && !matches!(reply, Reply::Failed(_));
         sharing.unsaved_work += sys::real_time() - began;
         if let Err(obstacle) = supervisor.check_self_contained() {
             self.stop_sharing(&obstacle);
@@ -291,8 +306,7 @@ impl Sharing {
 
     fn record(&mut self, exchange: Exchange) {
         self.recorded_bytes += exchange.bytes();
-        // An interruption or a limit of real time can cause a failure.
-        self.is_recording = self.recorded_bytes <= RECORDING_BYTES_MAX && !matches!(exchange.reply, Reply::Failed(_));
+        self.is_recording = self.recorded_bytes <= RECORDING_BYTES_MAX;
         if self.is_recording {
             self.recorded.push(exchange);
         }

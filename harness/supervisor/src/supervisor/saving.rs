@@ -1,6 +1,6 @@
 //! Takes a snapshot of a supervisor, and continues from one.
 
-use std::io;
+use std::{io, sync::atomic::Ordering::Relaxed};
 
 use super::{Setup, Supervisor};
 use crate::{
@@ -66,6 +66,9 @@ impl Supervisor {
     #[doc(hidden)]
     pub fn snapshot(&self, store: &PageStore) -> Result<Snapshot, SnapshotError> {
         self.check_self_contained()?;
+        if self.failure.is_some() || self.setup.stop.load(Relaxed) {
+            return Err(Obstacle::Transition.into());
+        }
         self.sockets.check_savable()?;
         let name_of = |thread: &Thread| self.programs.command(thread.command()).name();
         // This comes first, because a pending signal makes it unsafe to poll a program's descriptors.

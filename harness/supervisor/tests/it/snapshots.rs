@@ -278,6 +278,7 @@ fn what_cannot_be_saved_is_named_and_the_programs_go_on() {
         ("listener = socket.create_server(address('PORT')); client = connect('PORT')", "is being established"),
         ("e = select.epoll(); e.register(os.eventfd(1), select.EPOLLIN | select.EPOLLET)", "event is pending"),
         ("open(os.environ['OUTSIDE'], 'w')", "which is outside FERRET_DATA"),
+        ("os.symlink(os.path.dirname(os.environ['OUTSIDE']), 'link'); open('link/file', 'w')", "outside FERRET_DATA"),
         ("ballast = os.urandom(30 << 20)", "more than the 20 MiB"),
     ];
     for (script, reason) in cases {
