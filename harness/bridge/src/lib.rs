@@ -23,7 +23,7 @@ pub mod internal {
     pub use ferret_supervisor::internal::{Counts, Reuse, Snapshots};
 
     pub use crate::{
-        probe::{ProbeError, probe},
+        probe::{ProbeError, probe, probe_snapshots},
         run::{Sharing, run},
         support::{SupportError, check_support},
     };

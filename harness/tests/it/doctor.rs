@@ -44,6 +44,25 @@ fn the_library_is_tried_and_needs_a_temporary_folder() {
 }
 
 #[test]
+#[cfg(target_arch = "x86_64")]
+#[ignore = "second tier: real processes"]
+fn snapshots_are_tried_and_need_namespaces() {
+    diagnose("snapshots", &[], "ok");
+    assert!(diagnose("snapshots", &[("FERRET_NO_SNAPSHOTS", Path::new("1"))], "limited").contains("switches them off"));
+
+    // The limit applies only within the new user namespace.
+    let script = "echo 0 > /proc/sys/user/max_pid_namespaces && exec \"$0\" doctor --require snapshots";
+    let mut command = Command::new("unshare");
+    command.args(["--user", "--map-root-user", "sh", "-c", script, env!("CARGO_BIN_EXE_ferret")]);
+    let output = command.output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in ["limited virtual-time", "unavailable snapshots", "does not allow pid", "the same verdict", "Docker"] {
+        assert!(text.contains(part), "{part}: {output:?}");
+    }
+    assert_eq!(output.status.code(), Some(2));
+}
+
+#[test]
 #[ignore = "second tier: real processes"]
 fn rabbitmq_is_reported_with_its_version_a_wrong_home_or_a_broken_erlang() {
     let folder = tempfile::tempdir().expect("a folder");

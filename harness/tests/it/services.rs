@@ -2,6 +2,7 @@
 //! run both live and in virtual time.
 
 mod secrets;
+mod snapshots;
 mod sockets;
 mod virtual_time;
 

@@ -37,6 +37,7 @@ use crate::cli::{
         paths::Selection,
     },
     runner::{
+        cpu_meter::CpuMeter,
         explorer::{Exploration, Explorer},
         interrupt::Interrupt,
         simulate::Simulate,
@@ -133,7 +134,8 @@ pub(crate) fn explore(
     };
     let broker = args.broker(scenario)?;
     let artifacts = &Artifacts::create_clean(args.out.as_deref(), &[Path::new(&scenario.path)], streams)?;
-    let simulator = trials::simulator(simulate, interrupt);
+    let meter = CpuMeter::new(simulate);
+    let simulator = trials::simulator(&meter, interrupt);
     let mut backend = Backend::Live(&broker);
     if !args.live && args.broker.is_none() {
         match simulation::check_support(scenario) {
@@ -170,11 +172,12 @@ pub(crate) fn explore(
         let points = pluralize(counts.tested() as u64, "point");
         writeln!(
             streams.out,
-            "{}: {} of {points} failed{}, in {:.0} s",
+            "{}: {} of {points} failed{}, in {:.0} s{}",
             outcome::verdict_name(verdict),
             counts.failed,
             record.qualifications(),
-            began.elapsed().as_secs_f64()
+            began.elapsed().as_secs_f64(),
+            meter.summary_suffix()
         )?;
     }
     artifacts.finish(verdict, format, streams)

@@ -50,6 +50,7 @@ use crate::cli::{
         build_id,
     },
     runner::{
+        cpu_meter::CpuMeter,
         detection,
         detection::ExpectedDetection,
         hold::HoldArg,
@@ -202,7 +203,8 @@ pub(crate) fn gate<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> CommandResult {
-    let simulate = &args.hold.apply_to(simulate);
+    let meter = CpuMeter::new(simulate);
+    let simulate = &args.hold.apply_to(&meter);
     let found = ["gate.toml", "scenarios/gate.toml"].map(PathBuf::from).into_iter().find(|path| path.exists());
     let format = args.message_format;
     let path = args.policy.clone().or(found).ok_or(UsageError::NoPolicy)?;
@@ -292,7 +294,7 @@ pub(crate) fn gate<S: Simulate>(
     let AllRuns { records, whole, skipped } = combine(&sweep, &sweep_result, &units, interrupt, &artifacts);
     if args.partition.is_some() {
         artifacts.write_summary(&records, &whole, &skipped, Summary::Runs);
-        output::print_partition(args, &policy, &sweep, &sweep_result, &units, streams)?;
+        output::print_partition(args, &policy, &sweep, &sweep_result, &units, meter.total(), streams)?;
         return artifacts.finish(whole.verdict, format, streams);
     }
     let mut planted = Vec::new();
@@ -340,7 +342,7 @@ pub(crate) fn gate<S: Simulate>(
     let record = ferret_search::internal::judge(&policy, evidence, &units, &records, edits.as_ref());
     let explorations: Vec<_> = units.iter().filter_map(Unit::exploration).collect();
     artifacts.write_summary(&records, &whole, &skipped, Summary::Gate(&record, &explorations));
-    output::print_verdict(args, &record, &sweep_result, &units, streams)?;
+    output::print_verdict(args, &record, &sweep_result, &units, meter.total(), streams)?;
     artifacts.finish(record.verdict, format, streams)
 }
 

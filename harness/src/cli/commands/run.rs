@@ -36,6 +36,7 @@ use crate::cli::{
         paths::{NoMatch, Selection},
     },
     runner::{
+        cpu_meter::CpuMeter,
         detection::{ExpectedDetection, MATCHING},
         hold::HoldArg,
         interrupt::Interrupt,
@@ -333,7 +334,8 @@ pub(crate) fn run<S: Simulate>(
         keep: args.keep,
         verbose: args.verbose,
     };
-    let sweep_result = sweep.run(&args.hold.apply_to(simulate), interrupt, &artifacts, args.message_format, streams)?;
+    let meter = CpuMeter::new(simulate);
+    let sweep_result = sweep.run(&args.hold.apply_to(&meter), interrupt, &artifacts, args.message_format, streams)?;
     artifacts.write_summary(&sweep_result.records, &sweep_result.record, &sweep_result.skipped_runs, Summary::Runs);
     // Save failing seeds before shrinking, which may fail. An error while saving does not change the results or the
     // exit code.
@@ -348,13 +350,14 @@ pub(crate) fn run<S: Simulate>(
     if args.message_format == MessageFormat::Human {
         writeln!(
             streams.out,
-            "\n{}",
+            "\n{}{}",
             outcome::summary(
                 &sweep_result.records,
                 sweep_result.planned,
                 sweep_result.verified_runs,
                 streams.out_style
-            )
+            ),
+            meter.summary_suffix()
         )?;
         for line in sweep.notes(&sweep_result) {
             writeln!(streams.out, "{line}")?;
@@ -447,7 +450,7 @@ fn shrink_failures<S: Simulate>(
         let stdout: &mut dyn Write = if quiet { &mut nowhere } else { *stdout };
         let mut streams =
             Streams { out: stdout, err: *err, out_style: *out_style, err_style: *err_style, progress: *progress };
-        search.run(simulate, interrupt, &mut streams, &out)?;
+        search.run(&CpuMeter::new(simulate), interrupt, &mut streams, &out)?;
     }
     Ok(())
 }

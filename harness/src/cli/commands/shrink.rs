@@ -32,6 +32,7 @@ use crate::cli::{
         writing::{ensure_writable, write_file},
     },
     runner::{
+        cpu_meter::CpuMeter,
         interrupt::Interrupt,
         pool,
         run_thread::simulate_on_new_thread,
@@ -155,6 +156,7 @@ pub(crate) fn shrink<S: Simulate>(
     if let Some(name) = &args.invariant {
         check_goal(name, scenario)?;
     }
+    let simulate = &CpuMeter::new(simulate);
     let mut changed = scenario.clone();
     changed.sabotage = args.sabotage.or(scenario.sabotage);
     changed.run.client = args.client.unwrap_or(scenario.run.client);
@@ -196,7 +198,7 @@ impl Search<'_> {
     /// Shrinks the scenario, prints the result, and writes the reproducer to `out`.
     pub(crate) fn run<S: Simulate>(
         &self,
-        simulate: &S,
+        simulate: &CpuMeter<'_, S>,
         interrupt: &Interrupt,
         streams: &mut Streams<'_>,
         out: &Path,

@@ -11,6 +11,7 @@ use ferret_search::{
     explore::Point,
     internal::{Coverage, FailedRun, Planner, causes, warnings},
 };
+use ferret_text::problem::Problem;
 use warren_types::text::quoted;
 
 use crate::cli::{
@@ -91,14 +92,13 @@ impl Explorer<'_> {
         }
     }
 
-    /// Returns the scenario of one run. The run passes if it does not reach its point, but a saved copy does not.
+    /// Returns the scenario of one run.
     fn derive(&self, name: String, point: Option<&Point>) -> Result<Scenario, LiveError> {
-        let derived = self.scenario.with_steps(point.map_or(&[], |point| &point.steps), self.seed);
-        let mut scenario = derived.map_err(|problems| LiveError::Io {
+        let derived = with_fault_steps(self.scenario, point.map_or(&[], |point| &point.steps), self.seed);
+        let scenario = derived.map_err(|problems| LiveError::Io {
             what: format!("derive the scenario {name}"),
             source: io::Error::other(problems[0].message.clone()),
         })?;
-        scenario.steps.iter_mut().for_each(|step| step.may_miss = true);
         Ok(Scenario { name, description: point.map_or("no fault".to_owned(), |it| it.condition.clone()), ..scenario })
     }
 
@@ -123,6 +123,13 @@ impl Explorer<'_> {
             ),
         )
     }
+}
+
+/// Replaces the timeline with a point's steps. A run passes if it does not reach them, but a saved copy does not.
+pub(crate) fn with_fault_steps(scenario: &Scenario, steps: &[String], seed: u64) -> Result<Scenario, Vec<Problem>> {
+    let mut scenario = scenario.with_steps(steps, seed)?;
+    scenario.steps.iter_mut().for_each(|step| step.may_miss = true);
+    Ok(scenario)
 }
 
 /// The plan of an exploration, and the evidence from its finished runs.

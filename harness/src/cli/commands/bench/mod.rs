@@ -1,10 +1,12 @@
-//! `ferret bench`: measures the speed of the simulator and of its most expensive checker.
+//! `ferret bench`: measures the speed of the simulator, of its most expensive checker, and of runs with processes.
 
+mod application;
 mod checker;
 mod memory;
 mod simulation;
 
 use clap::{Args, ValueEnum};
+use serde_json::json;
 
 use crate::cli::{
     error::CommandResult,
@@ -16,7 +18,7 @@ use crate::cli::{
 const EXAMPLES: &str = "\
 Examples:
   ferret bench
-      Runs all benchmarks in sequence. Takes about half a minute.
+      Runs all benchmarks in sequence. Takes about a minute.
   ferret bench --message-format json | jq 'select(.ratio).ratio'
       Prints one line of JSON per benchmark.
 
@@ -29,12 +31,19 @@ Benchmarks:
   two jobs    four seeds of the sample, two at a time, against one at a time
   queue-linearizable
               the checker's sweep over 10^5 and 10^6 operations on one queue
+  explore     the failure points of scenarios/services/demo/shop.toml, two Python
+              services: without snapshots, with them, and with them two at a time
+  retry       scenarios/services/demo/retry.toml: a Python worker waits for an hour
 
 A ratio of 20x is 20 virtual seconds in one second of wall time; a run's wall time includes
 checking its history, but not writing its files. The `engine` column gives the ratio of
 the engine alone: the same machines and packets, without brokers and clients. Memory is the
-peak resident size of this process. All benchmarks except `two jobs` run on one core, one at
-a time. Use an idle machine and a release build.";
+peak resident size of this process. All benchmarks except those with two jobs run on one core,
+one at a time. Use an idle machine and a release build.
+
+`explore` and `retry` need python3 and virtual time, and are skipped without them. They divide
+the CPU time of a run between Ferret (the cluster, the supervisor and the checkers) and the
+application's processes.";
 
 /// Measure the speed of the simulator on this machine
 #[derive(Debug, Args)]
@@ -105,5 +114,16 @@ pub(crate) fn bench<S: Simulate>(
         let measurement = checker::measure(operations);
         print_row(if human { measurement.row() } else { measurement.json().to_string() })?;
     }
-    Ok(exit)
+    // These come last, because their snapshots stay in memory.
+    let applications = application::measure(args.seed, simulate, interrupt);
+    if interrupt.asked() {
+        return Ok(Exit::Incomplete);
+    }
+    match &applications {
+        Ok(measured) if human => measured.rows().into_iter().try_for_each(print_row)?,
+        Ok(measured) => measured.json().iter().try_for_each(|object| print_row(object.to_string()))?,
+        Err(why) if human => print_row(format!("\nThe application benchmarks are skipped: {why}"))?,
+        Err(why) => print_row(json!({ "figure": "applications", "skipped": why.to_string() }).to_string())?,
+    }
+    Ok(if applications.is_ok_and(|measured| measured.failed()) { Exit::Internal } else { exit })
 }

@@ -40,6 +40,7 @@ pub(crate) struct DoctorArgs {
 enum Feature {
     Simulation,
     VirtualTime,
+    Snapshots,
     Live,
     Preload,
     Rabbitmq,
@@ -55,6 +56,9 @@ impl Feature {
         match self {
             Self::Simulation => "`ferret run`, `demo` and `gate`",
             Self::VirtualTime => "your own processes in `ferret run`, with exact replay",
+            Self::Snapshots => {
+                "speed only. Without snapshots, every run starts the application again, and gets the same verdict"
+            }
             Self::Live => "`ferret live`, and the helpers for pytest and Node.js",
             Self::Preload => "power loss, disk faults and clock faults in `ferret live`",
             Self::Rabbitmq => "`--broker rabbitmq`",

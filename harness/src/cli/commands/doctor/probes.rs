@@ -7,6 +7,7 @@ use std::{
     process::Command,
 };
 
+use ferret_bridge::internal::{ProbeError, probe_snapshots};
 use ferret_live::internal::{erlang_release, output_of, preload_library, rabbitmq_in, rabbitmq_version};
 
 use super::{Diagnosis, Feature};
@@ -14,6 +15,8 @@ use super::{Diagnosis, Feature};
 const INSTALL_RABBITMQ: &str = "install RabbitMQ with its Erlang. This needs no root:
 micromamba create -y -p ~/rabbitmq -c conda-forge rabbitmq-server=4.2.5
 export RABBITMQ_HOME=~/rabbitmq/lib/rabbitmq";
+const ALLOW_NAMESPACES: &str = "use a machine that allows user, pid, mount and IPC namespaces. Docker refuses them by \
+    default. Ubuntu restricts them with kernel.apparmor_restrict_unprivileged_userns";
 const CORRECT_HOME: &str = "set RABBITMQ_HOME to the folder that contains sbin/rabbitmq-server, or unset it";
 
 /// Why a feature is unavailable, and the remedy.
@@ -32,6 +35,7 @@ pub(super) fn diagnose(feature: Feature) -> Diagnosis {
     let result = match feature {
         Feature::Simulation => simulation(),
         Feature::VirtualTime => virtual_time(),
+        Feature::Snapshots => snapshots(),
         Feature::Live => loopback(),
         Feature::Preload => preload(),
         Feature::Rabbitmq => rabbitmq(),
@@ -73,6 +77,23 @@ fn virtual_time() -> Result<Diagnosis, Failure> {
         detail: format!("programs run in virtual time, but may not replay exactly: {}", caveats.join("; ")),
         remedy: "none, unless a failure gets the warning `replayable`. Then replay it outside a container, on a host \
                  that allows user namespaces. Ubuntu restricts them with kernel.apparmor_restrict_unprivileged_userns",
+    })
+}
+
+fn snapshots() -> Result<Diagnosis, Failure> {
+    probe_snapshots().map_err(|why| match why {
+        ProbeError::Snapshot(_) | ProbeError::Restore(_) | ProbeError::UnfinishedCopy => {
+            Failure::new(why, ALLOW_NAMESPACES)
+        }
+        _ => Failure::new(why, "make `virtual-time` work first"),
+    })?;
+    let is_set = |name: &&str| env::var_os(name).is_some_and(|value| !value.is_empty());
+    Ok(match ["FERRET_NO_SNAPSHOTS", "FERRET_SUPERVISOR_LOG"].into_iter().find(is_set) {
+        Some(name) => Diagnosis::Limited {
+            detail: format!("snapshots work here, but {name} switches them off"),
+            remedy: "unset that variable",
+        },
+        None => ok("a sleeping program was saved, and its copy woke up"),
     })
 }
 

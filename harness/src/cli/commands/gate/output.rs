@@ -12,7 +12,10 @@ use serde_json::json;
 
 use super::{Annotate, GateArgs, table, unit_files};
 use crate::cli::{
-    runner::sweep::{Sweep, SweepResult},
+    runner::{
+        cpu_meter::CpuTime,
+        sweep::{Sweep, SweepResult},
+    },
     terminal::{
         exploration::exploration,
         outcome,
@@ -25,11 +28,18 @@ pub(super) fn print_verdict(
     record: &GateRecord,
     simulated: &SweepResult,
     units: &[Unit],
+    cpu: Option<CpuTime>,
     streams: &mut Streams<'_>,
 ) -> io::Result<()> {
     print_for_programs(args, record, simulated, units, streams)?;
     match args.message_format {
-        MessageFormat::Json => writeln!(streams.out, "{}", json!({ "gate": record })),
+        MessageFormat::Json => {
+            let mut object = json!({ "gate": record });
+            if let Some(CpuTime(cpu)) = cpu {
+                object["cpu_seconds"] = cpu.as_secs_f64().into();
+            }
+            writeln!(streams.out, "{object}")
+        }
         MessageFormat::Human => {
             // Runs that this command made have printed their warnings already.
             if args.from.is_some() {
@@ -40,6 +50,7 @@ pub(super) fn print_verdict(
                 }
             }
             write!(streams.out, "\n{}", table::table(record, streams.out_style))?;
+            print_cpu_time(cpu, streams)?;
             writeln!(streams.out, "results: {}", record.results_hash)
         }
     }
@@ -51,6 +62,7 @@ pub(super) fn print_partition(
     sweep: &Sweep<'_>,
     simulated: &SweepResult,
     units: &[Unit],
+    cpu: Option<CpuTime>,
     streams: &mut Streams<'_>,
 ) -> io::Result<()> {
     let own: Vec<Unit> = unit_files::in_partition(&simulated.record, units).cloned().collect();
@@ -76,7 +88,12 @@ pub(super) fn print_partition(
     if !units.is_empty() {
         writeln!(streams.out, "\nthis part has {} of {} live runs and explorations", own.len(), units.len())?;
     }
-    write!(streams.out, "{}", table::format_checks(&record.checks, streams.out_style))
+    write!(streams.out, "{}", table::format_checks(&record.checks, streams.out_style))?;
+    print_cpu_time(cpu, streams)
+}
+
+fn print_cpu_time(cpu: Option<CpuTime>, streams: &mut Streams<'_>) -> io::Result<()> {
+    cpu.map_or(Ok(()), |cpu| writeln!(streams.out, "{cpu}"))
 }
 
 /// Prints the annotations or the JSON lines of the explorations, if requested.

@@ -12,6 +12,7 @@ use super::{Search, Shrunk, unshrinkable_reason};
 use crate::cli::{
     files::{build_id::build_id, writing::write_file},
     runner::{
+        cpu_meter::CpuMeter,
         interrupt::Interrupt,
         run_thread::simulate_on_new_thread,
         simulate::{RunRequest, Simulate},
@@ -25,7 +26,7 @@ impl Search<'_> {
     pub(super) fn shrink_application<S: Simulate>(
         &self,
         first: RunRecord,
-        simulate: &S,
+        simulate: &CpuMeter<'_, S>,
         interrupt: &Interrupt,
         streams: &mut Streams<'_>,
         out: &Path,
@@ -88,8 +89,9 @@ impl Search<'_> {
         let seconds = began.elapsed().as_secs_f64();
         writeln!(
             streams.out,
-            "shrunk            {name}  seed {seed}: {faults} → {} ({runs} runs in {seconds:.0} s)",
-            steps.len()
+            "shrunk            {name}  seed {seed}: {faults} → {} ({runs} runs in {seconds:.0} s{})",
+            steps.len(),
+            simulate.summary_suffix()
         )?;
         let style = streams.out_style;
         let reason = best.violated().find(|it| it.name == goal).map(|it| it.reason());
