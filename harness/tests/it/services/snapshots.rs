@@ -33,27 +33,19 @@ impl Shop {
             notes: errors.lines().filter(|line| line.starts_with("note:")).map(str::to_owned).collect(),
         }
     }
-
-    /// Runs `line` without snapshots and then with them, checks that the runs are equal, and returns the second sweep.
-    fn compare_without_snapshots(&self, line: &str, code: i32) -> Sweep {
-        let without = self.sweep(&format!("FERRET_NO_SNAPSHOTS=1 {line}"), code);
-        let with = self.sweep(line, code);
-        assert_eq!(with.runs, without.runs);
-        with
-    }
 }
 
 #[test]
 #[ignore = "second tier: many runs"]
 fn an_exploration_has_the_same_matrix_and_traces_without_snapshots() {
     let shop = Shop::with("");
-    let line = "MISTAKE=twice ferret explore shop.toml";
-    let without = shop.sweep(&format!("FERRET_NO_SNAPSHOTS=1 {line}"), 100);
+    let line = "ferret explore shop.toml";
+    let without = shop.sweep(&format!("FERRET_NO_SNAPSHOTS=1 {line}"), 0);
     let points = || serde_json::from_str::<Value>(&shop.result("exploration.json")).unwrap()["points"].take();
     let matrix = points();
     assert!(matrix.as_array().unwrap().len() > 20, "{matrix}");
 
-    let with = shop.sweep(line, 100);
+    let with = shop.sweep(line, 0);
     assert_eq!(with.notes, [""; 0]);
     assert_eq!(with.runs, without.runs);
     assert_eq!(points(), matrix);
@@ -79,7 +71,9 @@ fn an_application_that_cannot_be_saved_gets_the_same_verdicts_and_one_note() {
     ];
     for (statement, reason) in obstacles {
         let shop = Shop::with("").replace("shop.py", "main(sys", &format!("{statement}; main(sys"));
-        let notes = shop.compare_without_snapshots("ferret run shop.toml --swarm --seeds 1..4", 0).notes;
+        let line = "ferret run shop.toml --swarm --seeds 1..4";
+        let Sweep { runs, notes } = shop.sweep(line, 0);
+        assert_eq!(runs, shop.sweep(&format!("FERRET_NO_SNAPSHOTS=1 {line}"), 0).runs);
         assert!(matches!(&notes[..], [note] if note.contains(reason)), "{notes:?}");
     }
 }
