@@ -324,6 +324,10 @@ impl Context<'_> {
         self.report.add_caveat(format!("{} {action}", self.command.name));
     }
 
+    pub fn virtual_cpu_time(&self) -> Nanos {
+        self.process.virtual_cpu_time
+    }
+
     /// Returns the process's page for the arguments of injected calls. Each use overwrites the previous one.
     ///
     /// The first use maps the page, which changes the addresses of the program's later mappings.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::{Clock, MILLISECOND, Nanos, SECOND, UPTIME, is_cpu_clock};
+use super::{Clock, Nanos, SECOND, TICK, UPTIME, is_cpu_clock};
 use crate::guest::{
     Caller,
     abi::{ProcessTimes, SystemInfo, TimeZone, Usage},
@@ -10,9 +10,6 @@ use crate::guest::{
     invalid,
     memory::field,
 };
-
-/// The unit of `times`.
-const TICK: Nanos = 10 * MILLISECOND;
 
 impl Clock {
     /// Handles a call, and returns its result. `cpu_time` is the virtual CPU time of the caller's process.

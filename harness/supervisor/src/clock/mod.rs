@@ -16,6 +16,8 @@ pub(crate) type Nanos = u64;
 
 pub(crate) const MILLISECOND: Nanos = 1_000_000;
 pub(crate) const SECOND: Nanos = 1_000_000_000;
+/// The unit of CPU times in `times` and `/proc`.
+pub(crate) const TICK: Nanos = 10 * MILLISECOND;
 const READ_COST: Nanos = 1_000;
 /// The monotonic clock at the start.
 const UPTIME: Nanos = 1_000_000 * SECOND;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    clock::{Clock, SECOND},
+    clock::{Clock, SECOND, TICK},
     guest::{
         Sysno,
         exports::{Export, Exports},
@@ -24,7 +24,16 @@ const LOAD_AVERAGE: &str = "0.00 0.00 0.00 1/1 1\n";
 const PROCESS_MEMORY: &str = "100000 30000 3000 1000 0 40000 0\n";
 const CPU_TIMES: &str = "1000 0 1000 100000000 0 0 0 0 0 0";
 
+/// Fields of `/proc/self/stat`, by their numbers in proc_pid_stat(5). The others are equal in every run.
+const STATE_FIELD: usize = 3;
+const USER_TIME_FIELD: usize = 14;
+/// The sizes of virtual and resident memory, as in [`PROCESS_MEMORY`].
+const MEMORY_FIELDS: [(usize, &str); 2] = [(23, "409600000"), (24, "30000")];
+/// Page faults, other CPU times, the start time, and the details of its last stop.
+const ZERO_FIELDS: [usize; 15] = [9, 10, 11, 12, 13, 15, 16, 17, 22, 29, 30, 35, 39, 42, 52];
+
 pub(super) struct FixedFiles {
+    exports: Exports,
     memory: Export,
     load_average: Export,
     statistics: Export,
@@ -44,6 +53,7 @@ impl FixedFiles {
              procs_blocked 0\nsoftirq 0\n"
         );
         Ok(Self {
+            exports: exports.clone(),
             memory: export("meminfo", &describe_memory())?,
             load_average: export("loadavg", LOAD_AVERAGE)?,
             statistics: export("stat", &statistics)?,
@@ -53,13 +63,17 @@ impl FixedFiles {
 
     /// If `path` is one of the files, opens its replacement.
     pub fn open(&self, context: &mut Context, path: &Path, flags: i32) -> io::Result<Option<Outcome>> {
-        let Some(replacement) = self.replacement(path).filter(|_| flags & libc::O_ACCMODE == libc::O_RDONLY) else {
+        if flags & libc::O_ACCMODE != libc::O_RDONLY {
             return Ok(None);
-        };
-        let replacement = context.put_bytes(replacement.as_bytes_with_nul())?;
-        let result = context.caller.inject(Sysno::openat, &[CURRENT_FOLDER, replacement.address(), flags as u64])?;
-        // Without a private file system, a program that has changed its user cannot open the replacement.
-        (result >= 0).then(|| Outcome::answer(context.caller, result)).transpose()
+        }
+        if path == Path::new("/proc/self/stat") {
+            const NAME: &str = "self-stat";
+            let export = self.exports.create(NAME)?;
+            export.file.write_all_at(describe_process(context).as_bytes(), 0)?;
+            let outcome = open_instead(context, &export.path, flags);
+            return self.exports.remove(NAME).and(outcome);
+        }
+        self.replacement(path).map_or(Ok(None), |replacement| open_instead(context, replacement, flags))
     }
 
     fn replacement(&self, path: &Path) -> Option<&CString> {
@@ -73,6 +87,31 @@ impl FixedFiles {
         };
         Some(&export.path)
     }
+}
+
+fn open_instead(context: &mut Context, path: &CString, flags: i32) -> io::Result<Option<Outcome>> {
+    let path = context.put_bytes(path.as_bytes_with_nul())?;
+    let result = context.caller.inject(Sysno::openat, &[CURRENT_FOLDER, path.address(), flags as u64])?;
+    // Without a private file system, a program that has changed its user cannot open the replacement.
+    (result >= 0).then(|| Outcome::answer(context.caller, result)).transpose()
+}
+
+/// Returns the caller's `/proc/self/stat`, with its virtual CPU time and without the other figures that vary.
+fn describe_process(context: &Context) -> String {
+    let caller = context.caller;
+    // Its own `/proc` has the ids that it knows.
+    let id = proc_field(&caller.proc_file("status"), "NStgid:", 10);
+    let real = caller.proc_file(&format!("root/proc/{id}/stat"));
+    let Some((id_and_name, rest)) = real.rsplit_once(") ") else { return real };
+    let user_time = (context.virtual_cpu_time() / TICK).to_string();
+    let show = |(number, real)| match number {
+        STATE_FIELD => "R",
+        USER_TIME_FIELD => user_time.as_str(),
+        _ if ZERO_FIELDS.contains(&number) => "0",
+        _ => MEMORY_FIELDS.iter().find(|(field, _)| *field == number).map_or(real, |(_, fixed)| *fixed),
+    };
+    let fields: Vec<_> = (STATE_FIELD..).zip(rest.split_whitespace()).map(show).collect();
+    format!("{id_and_name}) {}\n", fields.join(" "))
 }
 
 /// Describes the machine's real memory, of which half is free, as `sysinfo` does.

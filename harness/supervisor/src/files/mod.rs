@@ -47,7 +47,7 @@ use crate::{
 };
 
 /// Files whose contents differ between runs.
-const VOLATILE: [&str; 3] = ["/proc/sys/kernel/random/uuid", "/proc/uptime", "/proc/self/stat"];
+const VOLATILE: [&str; 2] = ["/proc/sys/kernel/random/uuid", "/proc/uptime"];
 /// The JVM keeps a file here for each process id, which runs in different pid namespaces would share. It works without.
 const JVM_COUNTERS: &str = "/tmp/hsperfdata_";
 

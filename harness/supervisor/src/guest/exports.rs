@@ -16,6 +16,7 @@ use super::Pid;
 pub(crate) const EXPORTS: &str = "/dev/shm/.ferret";
 
 /// Creates the files. Without a private file system, they are in memory, and programs reach them through `/proc`.
+#[derive(Clone)]
 pub(crate) struct Exports {
     /// The path of [`EXPORTS`] for the supervisor.
     folder: Option<PathBuf>,
@@ -48,6 +49,11 @@ impl Exports {
         let file = File::create_new(folder.join(name))?;
         file.set_permissions(Permissions::from_mode(0o666))?;
         Ok(Export { file, path: CString::new(format!("{EXPORTS}/{name}"))? })
+    }
+
+    /// Removes a file's name. Programs that have it open can still read it.
+    pub fn remove(&self, name: &str) -> io::Result<()> {
+        self.folder.as_ref().map_or(Ok(()), |folder| fs::remove_file(folder.join(name)))
     }
 }
 

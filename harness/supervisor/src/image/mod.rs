@@ -29,7 +29,7 @@ const SECOND_TIME: Nanos = ((13 * 60 + 7) * 60 + 11) * SECOND + PRELUDE_FRACTION
 /// A shorter prelude is cheaper to execute than to restore.
 const CALLS_MIN: u64 = 300;
 /// A snapshot is taken only if the prelude has grown by this part since the last one.
-const GROWTH_DIVISOR: u64 = 16;
+const GROWTH_DIVISOR: u64 = 8;
 const WORD_BYTES: usize = size_of::<u64>();
 
 pub(crate) struct Image {

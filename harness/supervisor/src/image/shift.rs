@@ -141,7 +141,7 @@ mod tests {
         let representations: [fn(Nanos) -> u64; 14] = [
             |time| (-((time / MILLISECOND) as f64)).to_bits(),
             |time| {
-                let seconds = time / SECOND;
+                let seconds = time / SECOND % 100_000;
                 u64::from_le_bytes(
                     [0, 7, 234, 1, 1, seconds / 3600 % 24, seconds / 60 % 60, seconds % 60].map(|it| it as u8),
                 )

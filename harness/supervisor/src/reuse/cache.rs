@@ -31,6 +31,10 @@ const SNAPSHOTS_MAX: usize = 8;
 const IMAGES_MAX: usize = 32;
 /// After this many setbacks of an application, its runs take nothing over. A first one may have a passing cause.
 const SETBACKS_MAX: u32 = 2;
+/// From this run on, more runs are likely to follow.
+const RUNS_OF_A_SEARCH: u64 = 3;
+/// Many runs restart a process this often.
+const USUAL_RESTARTS: usize = 1;
 
 /// It must not outlive a command, because the application's files may change afterwards.
 pub struct Snapshots {
@@ -248,11 +252,14 @@ impl Snapshots {
         Ok(())
     }
 
-    pub(super) fn find_image(&self, root: Root, start: &Start) -> ImageLookup {
+    pub(super) fn find_image(&self, name: &str, root: Root, start: &Start) -> ImageLookup {
+        let runs = self.with_application(name, |application| application.runs);
+        let is_likely_to_recur = runs >= RUNS_OF_A_SEARCH && start.ordinal <= USUAL_RESTARTS;
         let mut state = self.lock();
         let Some(entry) = state.images.find(|entry| entry.root == root && entry.start == *start) else {
-            state.images.insert(ImageEntry { root, start: start.clone(), state: ImageState::Seen });
-            return ImageLookup::None;
+            let first = if is_likely_to_recur { ImageState::Unavailable } else { ImageState::Seen };
+            state.images.insert(ImageEntry { root, start: start.clone(), state: first });
+            return if is_likely_to_recur { ImageLookup::Wanted } else { ImageLookup::None };
         };
         match &entry.state {
             ImageState::Ready(image) => ImageLookup::Found(Arc::clone(image)),

@@ -222,10 +222,10 @@ impl Session {
 
     /// Returns `None` if the start has no image.
     fn start_from_image(&mut self, program: &Program, now: Duration) -> Option<Reply> {
-        let Sharing { cache, root, .. } = self.sharing.as_ref()?;
+        let Sharing { cache, application, root, .. } = self.sharing.as_ref()?;
         let supervisor = self.supervisor.as_mut()?;
         let start = supervisor.plan_start(program);
-        let image = match cache.find_image(*root, &start) {
+        let image = match cache.find_image(application, *root, &start) {
             ImageLookup::Found(image) => image,
             ImageLookup::None => return None,
             ImageLookup::Wanted => {

@@ -35,7 +35,7 @@ const WRITING: i32 = libc::O_ACCMODE | libc::O_CREAT | libc::O_TRUNC;
 pub(crate) struct Start {
     program: Program,
     /// The number of earlier commands with its name.
-    ordinal: usize,
+    pub ordinal: usize,
     /// Free ids for its threads, if there are any.
     pub ids: Option<Range<Pid>>,
 }

@@ -68,3 +68,13 @@ assert times[0] == 10**18 and times[0] < times[1] < times[2] and max(times) < ti
     }
     run_main(folder.path());
 }
+
+replays! {
+    figures_in_proc_are_fixed: "
+files = [open('/proc/' + name) for name in ('meminfo', 'stat', 'loadavg', 'self/statm', 'self/stat')]
+ballast = b'x' * 50_000_000
+texts = [file.read() for file in files]
+assert texts[3] == open(f'/proc/{os.getpid()}/statm').read() and texts[4].startswith(f'{os.getpid()} (')
+assert texts[4].split()[21:24] == open('/proc/self/stat').read().split()[21:24] == ['0', '409600000', '30000']
+print(texts, os.fstat(os.pipe()[0])[:3])";
+}

@@ -1,6 +1,16 @@
 //! Clocks, timed waits and timers.
 
 replays! {
+    reads_through_the_vdso_and_system_calls_share_one_clock: "
+def by_call(clock): value = longs(0, 0); libc.syscall(228, clock, value); return value[0] * 10**9 + value[1]
+def time_of_day(): value = longs(0, 0); libc.gettimeofday(value, None); return value[0] * 10**9 + value[1] * 1000
+assert libc.getauxval(33) != 0
+for clock in time.CLOCK_REALTIME, time.CLOCK_MONOTONIC:
+    reads = [read(clock) for read in [time.clock_gettime_ns] * 100 + [by_call] + [time.clock_gettime_ns] * 100]
+    gaps = [later - earlier for earlier, later in zip(reads, reads[1:])]
+    assert min(gaps) == 1000 and max(gaps) <= 1_000_000, gaps
+assert time.time_ns() < time_of_day() < time.time_ns()";
+
     clocks_are_virtual_and_advance_at_each_read: "
 time.sleep(3600); at(3600)
 now = longs(0, 0); libc.gettimeofday(now, None)
