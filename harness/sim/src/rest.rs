@@ -2,7 +2,8 @@
 //!
 //! An idle cluster only exchanges heartbeats, and they are most of the cost of a long wait. The timers of
 //! `Platform::sleep_periodic` run on a clock that stands still during a rest, so they keep their order, and no node
-//! misses a heartbeat. All clocks and all other timers continue, such as those of AMQP heartbeats and consumer timeouts.
+//! misses a heartbeat. All clocks and all other timers continue, such as those of AMQP heartbeats and consumer
+//! timeouts.
 //!
 //! A rest begins when no node has had work for [`SETTLE_NS`]. It ends when a node gets work, or [`LEAD_NS`] before the
 //! earliest deadline that a node has reported.

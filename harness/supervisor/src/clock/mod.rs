@@ -24,7 +24,8 @@ const UPTIME: Nanos = 1_000_000 * SECOND;
 /// Times are capped at about 146 years, so that sums of them do not overflow.
 const TIME_MAX: Nanos = 1 << 62;
 
-/// A prelude begins at most this long after a full second. It cannot then read the clock often enough to reach the next.
+/// A prelude begins at most this long after a full second. It cannot then read the clock often enough to reach the
+/// next.
 pub(crate) const PRELUDE_FRACTION_MAX: Nanos = 899 * MILLISECOND;
 
 #[derive(Clone)]

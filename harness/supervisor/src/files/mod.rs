@@ -129,7 +129,7 @@ impl Files {
     }
 
     /// Returns whether reading the path `at` shows nothing that another process of the run can have changed.
-    pub fn is_constant(&self, caller: &Caller, at: PathAt) -> bool {
+    pub fn is_constant(&self, caller: &Caller, at: PathAt, socket_paths: &BTreeSet<PathBuf>) -> bool {
         let path = if at.path.is_null() { Ok(PathBuf::new()) } else { read_path(caller, at) };
         let Ok(path) = path else { return false };
         // The call is about a descriptor, which has passed this check when it was opened.
@@ -139,14 +139,14 @@ impl Files {
         let path = absolute(caller, at.base, &path);
         let is_process = |name: &OsStr| name.as_bytes().iter().all(u8::is_ascii_digit);
         let shows_processes = path.strip_prefix("/proc").is_ok_and(|rest| rest.iter().next().is_none_or(is_process));
-        !shows_processes && !self.is_fresh(&path)
+        !shows_processes && !self.is_fresh(&path) && !socket_paths.contains(&path)
     }
 
     pub fn handle(&mut self, context: &mut Context, call: FileCall) -> io::Result<Outcome> {
         let caller = context.caller;
         let now = context.clock.wall();
         let is_socket = |at| reach_argument(caller, at)?.symlink_metadata().map(|it| it.file_type().is_socket());
-        let removes_socket = matches!(call, FileCall::ChangeEntry(at) if is_socket(at).unwrap_or(false));
+        let removes_socket = matches!(call, FileCall::Remove(at) if is_socket(at).unwrap_or(false));
         match call {
             FileCall::Open(at, flags) => return self.open(context, at, flags),
             FileCall::List => listing::list_folder(context, &self.importers[&caller.pid], &mut self.inodes)?,
@@ -161,8 +161,10 @@ impl Files {
                 self.note_change(context, at.base, &read_path(caller, at)?, true);
             }
             // A socket's file has no contents, and its server replaces it at each start.
-            FileCall::ChangeEntry(at) if removes_socket => self.note_entry(context, at.base, &read_path(caller, at)?),
-            FileCall::ChangeEntry(at) => self.note_change(context, at.base, &read_path(caller, at)?, true),
+            FileCall::Remove(at) if removes_socket => self.note_entry(context, at.base, &read_path(caller, at)?),
+            FileCall::Remove(at) | FileCall::ChangeEntry(at) => {
+                self.note_change(context, at.base, &read_path(caller, at)?, true)
+            }
             FileCall::Resize(at) => {
                 if let Ok(metadata) = reach_argument(caller, at)?.metadata() {
                     self.times.note_write(file_id(&metadata), now);

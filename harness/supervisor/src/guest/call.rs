@@ -119,7 +119,8 @@ pub(crate) enum FileCall {
     Open(PathAt, i32),
     /// Creates a folder, a symbolic link or a special file.
     Create(PathAt),
-    /// Adds, replaces or removes the folder entry of an existing file.
+    Remove(PathAt),
+    /// Adds or replaces a folder entry for an existing file.
     ChangeEntry(PathAt),
     Resize(PathAt),
     /// Sets a file's access and modification times. Only nanoseconds can be `UTIME_NOW` or `UTIME_OMIT`.

@@ -214,19 +214,25 @@ fn read_clock(clock: i32) -> Duration {
 
 /// Forks into new `namespaces`. The child waits for a byte from `gate`, installs `filter` and calls `exit_group`. The
 /// tracer takes control at that call.
+///
+/// The child gets none of this process's descriptors. Some belong to the programs of other supervisors, and a copy
+/// would delay their closing for a time that varies.
 pub(crate) fn fork_filtered(namespaces: i32, gate: BorrowedFd, filter: &[libc::sock_filter]) -> io::Result<Pid> {
     let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_ptr().cast_mut() };
     let mut gate = libc::pollfd { fd: gate.as_raw_fd(), events: libc::POLLIN, revents: 0 };
     let zero = 0usize;
     let one = 1usize;
+    let flags = namespaces | libc::CLONE_FILES | libc::SIGCHLD;
     // SAFETY: the child has a copy of the memory, in which all pointers stay valid. It makes only system calls, so it
     // needs no lock that another thread held, and it never returns.
     unsafe {
-        let pid = check(libc::syscall(libc::SYS_clone, (namespaces | libc::SIGCHLD) as usize, zero, zero, zero, zero))?;
+        let pid = check(libc::syscall(libc::SYS_clone, flags as usize, zero, zero, zero, zero))?;
         if pid == 0 {
             libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as usize);
             // The timeout ends the child if the parent died before the previous line.
             libc::poll(&mut gate, 1, 60_000);
+            // This replaces the shared table with an empty one. Before Linux 5.9, the child's `execve` makes a copy.
+            libc::syscall(libc::SYS_close_range, zero, u32::MAX as usize, libc::CLOSE_RANGE_UNSHARE as usize);
             libc::prctl(libc::PR_SET_NO_NEW_PRIVS, one, zero, zero, zero);
             let flags = libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
             libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, ptr::from_ref(&program));

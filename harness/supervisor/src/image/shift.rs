@@ -1,7 +1,8 @@
 //! The ways in which a 64-bit word can hold a time, and how it changes if the program starts later.
 //!
-//! The first prelude begins at a full second, any other at a full millisecond, and none reaches the next second. So each
-//! way has an exact rule. The exception is a floating-point number that two formulas both explain: its last bit may differ.
+//! The first prelude begins at a full second, any other at a full millisecond, and none reaches the next second. So
+//! each way has an exact rule. The exception is a floating-point number that two formulas both explain: its last bit
+//! may differ.
 
 use crate::clock::{MILLISECOND, Nanos, SECOND};
 
@@ -23,7 +24,8 @@ pub(super) enum Shift {
         low: Option<Part>,
         high: Option<Part>,
     },
-    /// Nanoseconds on the stack, of which a smaller value has overwritten this many low bytes. They are never read again.
+    /// Nanoseconds on the stack, of which a smaller value has overwritten this many low bytes. They are never read
+    /// again.
     Overwritten {
         bytes: u32,
     },

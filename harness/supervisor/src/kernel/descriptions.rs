@@ -153,6 +153,10 @@ impl Descriptions {
         self.sockets.check_peers()
     }
 
+    pub fn note_writes(&mut self, Handle(index): Handle, writes: Vec<usize>) {
+        self.sockets.note_writes(self.descriptions[index].file, writes);
+    }
+
     pub fn has_sockets(&self) -> bool {
         self.descriptions.iter().any(|description| matches!(description.kind, Kind::Socket))
     }

@@ -6,7 +6,7 @@ use std::{
     io,
     ops::Range,
     os::unix::{
-        fs::{MetadataExt, PermissionsExt, lchown, symlink},
+        fs::{MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink},
         net::UnixStream,
     },
     path::{Path, PathBuf},
@@ -227,9 +227,10 @@ impl Tree {
     /// Copies a folder into an existing one.
     pub fn copy(from: &Path, to: &Path) -> Result<(), Obstacle> {
         let tree = Self::save_in_order(from, &PageStore::new(usize::MAX), list)?;
+        let own_attributes = Attributes::of(&to.metadata()?);
         tree.restore_contents(to)?;
         tree.restore_attributes(to)?;
-        Ok(())
+        Ok(own_attributes.apply(to)?)
     }
 
     fn save_in_order(
@@ -298,7 +299,9 @@ impl Contents {
     }
 
     fn create(&self, path: &Path) -> io::Result<()> {
-        self.pages.write_to_file(&File::create_new(path)?, self.size)
+        // A process of the copy may have to execute the file before it gets its own mode.
+        let file = File::options().write(true).create_new(true).mode(0o700).open(path)?;
+        self.pages.write_to_file(&file, self.size)
     }
 }
 

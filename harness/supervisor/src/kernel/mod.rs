@@ -26,7 +26,7 @@ mod thread;
 mod unix_sockets;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     fs, io,
     ops::Range,
     os::fd::{AsFd, OwnedFd},
@@ -112,6 +112,13 @@ impl<'a> Saver<'a> {
     /// Saves one of the supervisor's own pipes or sockets.
     pub fn keep(&mut self, descriptor: impl AsFd) -> Result<Handle, Obstacle> {
         self.save_own_description(descriptor.as_fd())
+    }
+
+    /// Like [`Self::keep`], for a socket whose `writes` had these sizes, newest first.
+    pub fn keep_stream(&mut self, stream: impl AsFd, writes: &VecDeque<usize>) -> Result<Handle, Obstacle> {
+        let handle = self.keep(stream)?;
+        self.state.descriptions.note_writes(handle, writes.iter().copied().collect());
+        Ok(handle)
     }
 
     pub fn finish(self) -> Result<KernelState, Obstacle> {

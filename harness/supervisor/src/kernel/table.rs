@@ -1,9 +1,14 @@
 //! A process's descriptors, and the state that names them by number: epoll entries and file locks.
 
 use std::{
+    ffi::OsStr,
     io::{self, IoSlice},
     mem::MaybeUninit,
-    os::fd::{AsFd, BorrowedFd},
+    os::{
+        fd::{AsFd, BorrowedFd},
+        unix::{ffi::OsStrExt, fs::MetadataExt},
+    },
+    path::Path,
 };
 
 use rustix::{
@@ -17,10 +22,11 @@ use super::{
     unix_sockets::Binding,
 };
 use crate::{
+    files::reach,
     guest::{
         Batch, Sysno, Tracee,
         abi::{FileLock, IoVector, MessageHeader},
-        launch::CURRENT_FOLDER,
+        launch::{CURRENT_FOLDER, PRIVATE},
         tracee::proc_field,
         x86_64::EpollEvent,
     },
@@ -75,6 +81,9 @@ impl Table {
             let description = saver.save_description(tracee, fd, &info)?;
             let closes_on_exec = proc_field(&info, "flags:", 8) as i32 & libc::O_CLOEXEC != 0;
             table.entries.push(Entry { fd, description, closes_on_exec });
+            if saver.state.descriptions.binding(description).is_some_and(|binding| has_moved(tracee, binding)) {
+                return Err(Obstacle::Resource("a socket whose file has been moved or removed"));
+            }
             let has_epoll = |table: &Self| table.epolls.iter().any(|epoll| epoll.description == description);
             let is_new_epoll = saver.state.descriptions.is_epoll(description)
                 && !has_epoll(&table)
@@ -127,7 +136,7 @@ impl Table {
     /// Binds the sockets that have a path. `bound` has those that another process has bound.
     pub fn restore_bindings(&self, batch: &mut Batch, descriptions: &Descriptions, bound: &mut Vec<Handle>) {
         for entry in &self.entries {
-            let Some(Binding { path, is_listening }) = descriptions.binding(entry.description) else { continue };
+            let Some(Binding { path, is_listening, .. }) = descriptions.binding(entry.description) else { continue };
             if bound.contains(&entry.description) {
                 continue;
             }
@@ -180,6 +189,15 @@ impl Epoll {
         }
         Ok(Self { fd, description, registrations, has_stale_events })
     }
+}
+
+/// Returns whether a socket's path no longer leads to it. Outside the private file system, any run may replace the
+/// file.
+fn has_moved(tracee: &Tracee, binding: &Binding) -> bool {
+    let path = Path::new(OsStr::from_bytes(&binding.path));
+    let is_shared = path.is_absolute() && !path.starts_with(PRIVATE);
+    let metadata = reach(tracee, libc::AT_FDCWD, path).metadata();
+    !is_shared && !metadata.is_ok_and(|metadata| metadata.ino() as u32 == binding.inode)
 }
 
 fn has_fired(registration: &Registration) -> bool {

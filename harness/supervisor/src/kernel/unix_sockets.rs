@@ -46,11 +46,17 @@ const OPTIONS: [i32; 12] = {
 
 // From `linux/sock_diag.h` and `linux/unix_diag.h`.
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const UDIAG_SHOW_VFS: u32 = 2;
 const UDIAG_SHOW_PEER: u32 = 4;
+const UDIAG_SHOW_RQLEN: u32 = 16;
+const UNIX_DIAG_VFS: u16 = 1;
 const UNIX_DIAG_PEER: u16 = 2;
+const UNIX_DIAG_RQLEN: u16 = 4;
 const UNIX_DIAG_SHUTDOWN: u16 = 6;
 /// The size of a reply's two headers.
 const REPLY_HEADER_BYTES: usize = 32;
+/// The room that about 20 small writes take in a buffer, beyond their bytes.
+const OVERHEAD_MAX: usize = 16 << 10;
 const SHUTDOWN_BITS: [(u8, Shutdown); 2] = [(1, Shutdown::Read), (2, Shutdown::Write)];
 
 guest_structs! {
@@ -93,6 +99,10 @@ struct Socket {
     is_listening: bool,
     shutdown: u8,
     unread: Vec<u8>,
+    /// The room that its writes take in its buffer until the peer has read them.
+    used_room: usize,
+    /// The sizes of its latest writes, newest first. They are known only for the supervisor's sockets.
+    writes: Vec<usize>,
     /// The value of each of [`OPTIONS`].
     options: Vec<Vec<u8>>,
 }
@@ -117,6 +127,8 @@ enum Name {
 #[derive(Clone)]
 pub(super) struct Binding {
     pub path: Vec<u8>,
+    /// The inode of the file that it was bound to.
+    pub inode: u32,
     pub is_listening: bool,
 }
 
@@ -142,28 +154,39 @@ impl UnixSockets {
         if !unread.is_empty() && net::recv(fd, &mut unread[..], peek)?.0 != unread.len() {
             return Err(Obstacle::Resource("a socket's unread credentials"));
         }
-        let Diagnosis { peer, shutdown } = diagnose(file)?;
+        let Diagnosis { peer, shutdown, inode, used_room } = diagnose(file)?;
         let address = SocketAddrUnix::try_from(net::getsockname(fd)?)?;
         let emulated = address.abstract_name().and_then(|name| name.strip_prefix(names.prefix.as_bytes()));
         let name = match (emulated, address.abstract_name(), address.path_bytes()) {
             (Some(rest), ..) if names.bound.contains(&file) => Name::Emulated(rest.to_vec()),
             _ if peer != Peer::None => Name::None,
             (_, Some(name), _) => Name::Abstract(name.to_vec()),
-            (.., Some(path)) => Name::Path(Binding { path: path.to_vec(), is_listening }),
+            (.., Some(path)) => Name::Path(Binding { path: path.to_vec(), inode, is_listening }),
             _ => Name::None,
         };
         let options = OPTIONS.iter().map(|option| sys::socket_option(fd, *option)).collect::<io::Result<_>>()?;
-        self.0.insert(file, Socket { kind, peer, name, is_listening, shutdown, unread, options });
+        self.0.insert(
+            file,
+            Socket { kind, peer, name, is_listening, shutdown, unread, used_room, writes: Vec::new(), options },
+        );
         Ok(())
     }
 
-    /// Checks that each connected socket is one of a saved pair.
+    pub fn note_writes(&mut self, file: FileId, writes: Vec<usize>) {
+        self.0.get_mut(&file).expect("the socket has been saved").writes = writes;
+    }
+
+    /// Checks that each connected socket is one of a saved pair, and that its copy will have about as much room.
     pub fn check_peers(&self) -> Result<(), Obstacle> {
-        let is_paired = |(file, socket): (&FileId, &Socket)| match socket.peer {
-            Peer::Open(peer) => self.0.get(&peer).is_some_and(|peer| peer.peer == Peer::Open(*file)),
-            Peer::None | Peer::Closed => true,
-        };
-        if self.0.iter().all(is_paired) { Ok(()) } else { Err(Obstacle::OutsidePeer) }
+        for (file, socket) in &self.0 {
+            let Peer::Open(peer) = socket.peer else { continue };
+            let peer = self.0.get(&peer).filter(|peer| peer.peer == Peer::Open(*file)).ok_or(Obstacle::OutsidePeer)?;
+            let are_writes_known = socket.writes.iter().sum::<usize>() >= peer.unread.len();
+            if !are_writes_known && socket.used_room > peer.unread.len() * 9 / 8 + OVERHEAD_MAX {
+                return Err(Obstacle::Resource("a socket with many unread writes"));
+            }
+        }
+        Ok(())
     }
 
     pub fn binding(&self, file: FileId) -> Option<&Binding> {
@@ -189,8 +212,8 @@ impl UnixSockets {
             if let Peer::Open(peer_file) = socket.peer {
                 let peer = &self.0[&peer_file];
                 peer.configure(peer_fd.as_fd(), prefix)?;
-                send_all(fd.as_fd(), &peer.unread)?;
-                send_all(peer_fd.as_fd(), &socket.unread)?;
+                fill(fd.as_fd(), peer_fd.as_fd(), &peer.unread, &socket.writes)?;
+                fill(peer_fd.as_fd(), fd.as_fd(), &socket.unread, &peer.writes)?;
                 // This also shuts down the peer's opposite direction.
                 for (_, direction) in SHUTDOWN_BITS.iter().filter(|(bit, _)| socket.shutdown & bit != 0) {
                     net::shutdown(&fd, *direction)?;
@@ -232,6 +255,30 @@ impl Socket {
     }
 }
 
+/// Sends `unread` in the same writes as the original. `writes` has the sizes that are known, newest first.
+fn fill(sender: BorrowedFd, receiver: BorrowedFd, unread: &[u8], writes: &[usize]) -> io::Result<()> {
+    let mut oldest = unread;
+    let mut later = Vec::new();
+    let mut already_read = 0;
+    for size in writes {
+        if *size >= oldest.len() {
+            already_read = size - oldest.len();
+            break;
+        }
+        let (rest, write) = oldest.split_at(oldest.len() - size);
+        later.push(write);
+        oldest = rest;
+    }
+    if !oldest.is_empty() {
+        let mut prefix = vec![0; already_read];
+        send_all(sender, &[&prefix, oldest].concat())?;
+        if already_read > 0 {
+            net::recv(receiver, &mut prefix[..], RecvFlags::DONTWAIT)?;
+        }
+    }
+    later.iter().rev().try_for_each(|write| send_all(sender, write))
+}
+
 fn send_all(fd: BorrowedFd, bytes: &[u8]) -> io::Result<()> {
     let fits = bytes.is_empty() || net::send(fd, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)? == bytes.len();
     if fits { Ok(()) } else { Err(io::Error::other("a socket's unread bytes do not fit into its copy")) }
@@ -240,6 +287,9 @@ fn send_all(fd: BorrowedFd, bytes: &[u8]) -> io::Result<()> {
 struct Diagnosis {
     peer: Peer,
     shutdown: u8,
+    /// Of the file that it is bound to, or 0.
+    inode: u32,
+    used_room: usize,
 }
 
 /// Asks the kernel for the state that no socket option shows.
@@ -255,7 +305,7 @@ fn diagnose((device, inode): FileId) -> Result<Diagnosis, Obstacle> {
     };
     let family = libc::AF_UNIX as u8;
     let any = u32::MAX;
-    let show = UDIAG_SHOW_PEER;
+    let show = UDIAG_SHOW_VFS | UDIAG_SHOW_PEER | UDIAG_SHOW_RQLEN;
     let request = DiagnosticRequest { header, family, states: any, inode: inode as u32, show, cookie: [any; 2] };
     channel.write_all(&to_bytes(&[request]))?;
     let mut reply = [0; 256];
@@ -263,13 +313,15 @@ fn diagnose((device, inode): FileId) -> Result<Diagnosis, Obstacle> {
     if NetlinkHeader::decode(&reply).kind != SOCK_DIAG_BY_FAMILY {
         return Err(Obstacle::Resource("a socket, without the kernel's module `unix_diag`,"));
     }
-    let mut diagnosis = Diagnosis { peer: Peer::None, shutdown: 0 };
+    let mut diagnosis = Diagnosis { peer: Peer::None, shutdown: 0, inode: 0, used_room: 0 };
     let mut attributes = reply.get(REPLY_HEADER_BYTES..length).unwrap_or_default();
     while let Some((header, value)) = attributes.split_at_checked(4) {
         let [length, kind] = <[u16; 2]>::decode(header);
         match kind {
             UNIX_DIAG_PEER if u32::decode(value) == 0 => diagnosis.peer = Peer::Closed,
             UNIX_DIAG_PEER => diagnosis.peer = Peer::Open((device, u32::decode(value).into())),
+            UNIX_DIAG_VFS => diagnosis.inode = u32::decode(value),
+            UNIX_DIAG_RQLEN => diagnosis.used_room = <[u32; 2]>::decode(value)[1] as usize,
             UNIX_DIAG_SHUTDOWN => diagnosis.shutdown = value[0],
             _ => {}
         }

@@ -162,16 +162,10 @@ impl Snapshots {
         *counter(&mut self.lock().counts) += 1;
     }
 
-    /// Returns the size of the saved pages.
-    pub fn page_bytes(&self) -> usize {
-        self.store.collect()
-    }
-
     /// Counts a run. Returns `None` if it can take nothing over.
     pub(super) fn begin_run(&self, name: &str, seed: u64, epoch: Duration) -> Option<Root> {
         let mut state = self.lock();
-        let id = state.next_id();
-        let application = state.applications.entry(name.to_owned()).or_insert(Application { id, ..Default::default() });
+        let application = state.application(name);
         application.runs += 1;
         (self.is_enabled && application.setbacks < SETBACKS_MAX).then_some(Root {
             application: application.id,
@@ -181,7 +175,7 @@ impl Snapshots {
     }
 
     pub(super) fn with_application<T>(&self, name: &str, access: impl FnOnce(&mut Application) -> T) -> T {
-        access(self.lock().applications.get_mut(name).expect("the run has begun"))
+        access(self.lock().application(name))
     }
 
     /// Records why a run could not use a snapshot.
@@ -283,7 +277,7 @@ impl Snapshots {
         while self.store.collect() > PAGE_BYTES_MAX - PAGE_BYTES_FREE {
             let mut state = self.lock();
             let keeps_one_snapshot = state.snapshots.iter().count() <= 1;
-            let has_evicted = if keeps_one_snapshot { state.images.evict() } else { state.snapshots.evict() };
+            let has_evicted = if keeps_one_snapshot { state.evict_image() } else { state.snapshots.evict() };
             if !has_evicted {
                 return;
             }
@@ -296,6 +290,17 @@ impl Snapshots {
 }
 
 impl State {
+    fn application(&mut self, name: &str) -> &mut Application {
+        let id = self.next_id();
+        self.applications.entry(name.to_owned()).or_insert(Application { id, ..Application::default() })
+    }
+
+    /// Drops the image that is least likely to be needed, for good. Returns false if there is none.
+    fn evict_image(&mut self) -> bool {
+        let entry = self.images.iter_mut().find(|entry| matches!(entry.state, ImageState::Ready(_)));
+        entry.map(|entry| entry.state = ImageState::Unavailable).is_some()
+    }
+
     fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id

@@ -33,6 +33,11 @@ impl<T> Lru<T> {
         self.used.iter().chain(&self.unused)
     }
 
+    /// Begins with the value that is least likely to be needed.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.unused.iter_mut().chain(&mut self.used)
+    }
+
     /// Drops the value that is least likely to be needed. Returns false if there is none.
     pub fn evict(&mut self) -> bool {
         let list = if self.unused.is_empty() { &mut self.used } else { &mut self.unused };

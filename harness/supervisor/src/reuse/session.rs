@@ -2,6 +2,7 @@
 
 use std::{
     mem,
+    path::Path,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -36,12 +37,16 @@ pub struct Session {
     pub(super) supervisor: Option<Supervisor>,
     /// `None` if the run neither takes over nor records anything more.
     sharing: Option<Sharing>,
+    /// Reports the run's first change of a file outside, even if the run shares nothing. It is then `None`.
+    report_outside_change: Option<ReportChange>,
     /// Why the session cannot continue.
     pub(super) failure: Option<Error>,
     pub(super) must_repeat: bool,
     /// The real CPU time of building images.
     pub(super) image_cpu_time: Duration,
 }
+
+type ReportChange = Box<dyn FnOnce(&Path)>;
 
 struct Sharing {
     cache: Arc<Snapshots>,
@@ -88,7 +93,20 @@ impl Session {
             has_snapshot: false,
             refusal: None,
         });
-        Self { setup, supervisor: None, sharing, failure: None, must_repeat: false, image_cpu_time: Duration::ZERO }
+        let report_outside_change: ReportChange = {
+            let cache = Arc::clone(cache);
+            let application = application.to_owned();
+            Box::new(move |path| cache.note_outside_change(&application, path))
+        };
+        Self {
+            setup,
+            supervisor: None,
+            sharing,
+            report_outside_change: Some(report_outside_change),
+            failure: None,
+            must_repeat: false,
+            image_cpu_time: Duration::ZERO,
+        }
     }
 
     pub(super) fn call(&mut self, request: Request) -> Reply {
@@ -198,6 +216,11 @@ impl Session {
         };
         let supervisor = self.supervisor.as_mut().expect("the session has caught up");
         let reply = from_image.unwrap_or_else(|| request.apply(supervisor));
+        if let Some(path) = supervisor.outside_change()
+            && let Some(report) = self.report_outside_change.take()
+        {
+            report(path);
+        }
         let Some(sharing) = &mut self.sharing else { return reply };
         // An interruption or a limit of real time may have cut the call short.
         sharing.is_recording &= !self.setup.stop.load(Relaxed) && !matches!(reply, Reply::Failed(_));
@@ -212,17 +235,15 @@ impl Session {
     fn stop_sharing(&mut self, obstacle: &Obstacle) {
         self.publish();
         let Some(Sharing { cache, application, has_snapshot, .. }) = self.sharing.take() else { return };
-        match obstacle {
-            Obstacle::OutsideChange(path) => cache.note_outside_change(&application, path),
-            // A server outside can have state that the start-up of each run resets.
-            _ if has_snapshot => {}
-            _ => cache.note_setback(&application, obstacle.to_string()),
+        if !has_snapshot && !matches!(obstacle, Obstacle::OutsideChange(_)) {
+            cache.note_setback(&application, obstacle.to_string());
         }
     }
 
     /// Returns `None` if the start has no image.
     fn start_from_image(&mut self, program: &Program, now: Duration) -> Option<Reply> {
-        let Sharing { cache, application, root, .. } = self.sharing.as_ref()?;
+        let Sharing { cache, application, root, .. } =
+            self.sharing.as_ref().filter(|it| it.reuse == Reuse::Everything)?;
         let supervisor = self.supervisor.as_mut()?;
         let start = supervisor.plan_start(program);
         let image = match cache.find_image(application, *root, &start) {

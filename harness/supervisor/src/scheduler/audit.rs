@@ -65,7 +65,8 @@ impl Scheduler {
             if is_scheduled {
                 continue;
             }
-            // A futex wait is attempted only for a signal. It could also end because its waker has not made its call yet.
+            // A futex wait is attempted only for a signal. It could also end because its waker has not made its call
+            // yet.
             thread.signalled = threads_have_run && may_receive_signal(&thread.tracee, wait);
             parked.retry = wait.is_polled() || thread.signalled;
             // Processes outside the supervisor can end these waits at any time.

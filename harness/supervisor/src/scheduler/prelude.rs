@@ -14,7 +14,8 @@ impl Scheduler {
         }
     }
 
-    /// Chooses the next thread of the current command that can run, whatever its budget. Returns false if there is none.
+    /// Chooses the next thread of the current command that can run, whatever its budget. Returns false if there is
+    /// none.
     pub fn choose_within_command(&mut self, now: Nanos) -> bool {
         let command = self.current().command;
         let next = self.current.map_or(0, |index| index + 1);

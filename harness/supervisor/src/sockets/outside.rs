@@ -106,6 +106,10 @@ impl Outside {
         Self { bound, bound_paths: self.bound_paths.clone(), ..Self::default() }
     }
 
+    pub fn bound_paths(&self) -> &BTreeSet<PathBuf> {
+        &self.bound_paths
+    }
+
     pub fn has_contacts(&self) -> bool {
         !self.sockets.is_empty()
     }

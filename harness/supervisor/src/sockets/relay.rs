@@ -31,6 +31,9 @@ const RECEIVE_BUFFER_BYTES: usize = 128 << 10;
 /// Each buffer of a bridged connection. The simulated network behind it has further buffers.
 pub(crate) const BRIDGE_BUFFER_BYTES: usize = 128 << 10;
 
+/// More writes than a Unix socket holds with the usual size of its buffer.
+const WRITES_MAX: usize = 512;
+
 pub(super) struct Relay {
     /// Reports, edge-triggered, the streams whose program has written, read or closed.
     epoll: OwnedFd,
@@ -50,6 +53,8 @@ pub(super) struct End<S = UnixStream> {
     pub has_sent_all: bool,
     /// Bytes for the program that do not fit into its socket yet.
     pub received: VecDeque<u8>,
+    /// The sizes of the writes to `stream`, newest first. Each takes room of its own, so a snapshot must repeat them.
+    pub writes: VecDeque<usize>,
     receiving: Receiving,
     /// Whether the program has closed the socket, or both directions are shut down.
     pub is_closed: bool,
@@ -86,6 +91,7 @@ impl Relay {
             sent: VecDeque::new(),
             has_sent_all: false,
             received: VecDeque::new(),
+            writes: VecDeque::new(),
             receiving: Receiving::Open,
             is_closed: false,
         };
@@ -128,6 +134,7 @@ impl<S> End<S> {
             sent: self.sent.clone(),
             has_sent_all: self.has_sent_all,
             received: self.received.clone(),
+            writes: self.writes.clone(),
             receiving: self.receiving,
             is_closed: self.is_closed,
         }
@@ -158,7 +165,11 @@ impl End {
         let before = self.received.len();
         while !self.received.is_empty() {
             match send(&self.stream, self.received.as_slices().0, SendFlags::NOSIGNAL) {
-                Ok(count) => drop(self.received.drain(..count)),
+                Ok(count) => {
+                    self.received.drain(..count);
+                    self.writes.truncate(WRITES_MAX);
+                    self.writes.push_front(count);
+                }
                 Err(Errno::AGAIN) => break,
                 // The program has shut down its reading side.
                 Err(_) => self.received.clear(),

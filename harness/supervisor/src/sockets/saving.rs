@@ -44,7 +44,7 @@ impl Sockets {
     pub fn save(&self, saver: &mut Saver) -> Result<SavedSockets, Obstacle> {
         let mut ends = Vec::new();
         for (id, end) in &self.relay.ends {
-            ends.push((*id, end.with_stream(saver.keep(&end.stream)?)));
+            ends.push((*id, end.with_stream(saver.keep_stream(&end.stream, &end.writes)?)));
         }
         Ok(SavedSockets {
             sockets: self.sockets.clone(),

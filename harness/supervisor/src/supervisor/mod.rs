@@ -277,6 +277,11 @@ impl Supervisor {
         self.cpu_time()
     }
 
+    /// Returns the first file outside the data folder that a program has changed.
+    pub(crate) fn outside_change(&self) -> Option<&Path> {
+        self.files.outside_change()
+    }
+
     pub(crate) fn has_outside_contacts(&self) -> bool {
         self.sockets.outside().has_contacts()
     }

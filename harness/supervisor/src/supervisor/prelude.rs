@@ -4,7 +4,7 @@
 //! its own clock, draws and process ids. So it depends only on the program, the number of its earlier starts and the
 //! time, and an [image](crate::image) can stand for it. With or without an image, the run is the same.
 
-use std::{io, mem, ops::Range, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{collections::BTreeSet, io, mem, ops::Range, path::PathBuf, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use rand::SeedableRng;
 use rand_pcg::Pcg64Mcg;
@@ -38,6 +38,8 @@ pub(crate) struct Start {
     pub ordinal: usize,
     /// Free ids for its threads, if there are any.
     pub ids: Option<Range<Pid>>,
+    /// The paths to which programs have bound sockets. They come and go, also outside the data folder.
+    socket_paths: BTreeSet<PathBuf>,
 }
 
 /// A moment of a prelude at which a snapshot can be taken.
@@ -54,7 +56,7 @@ impl Supervisor {
         let preferred = hash_of_start(&program.name, ordinal, 0) as usize % ranges.len();
         let is_free = |ids: &&Range<Pid>| !self.scheduler.threads().any(|thread| ids.contains(&thread.inner_id()));
         let ids = ranges[preferred..].iter().chain(&ranges[..preferred]).find(is_free).cloned();
-        Start { program: program.clone(), ordinal, ids }
+        Start { program: program.clone(), ordinal, ids, socket_paths: self.sockets.outside().bound_paths().clone() }
     }
 
     /// Returns the time at which a prelude begins if it is started at `now`.
@@ -84,7 +86,7 @@ impl Supervisor {
             None => self.launch(&start.program, start.ordinal, Some(seed)),
         };
         if let Ok(command) = started {
-            if let Err(error) = self.run_prelude(command, observe) {
+            if let Err(error) = self.run_prelude(start, command, observe) {
                 self.failure = self.failure.take().or(self.recover(&error).err());
             }
             self.scheduler.end_prelude(command, self.clock.visible());
@@ -96,7 +98,12 @@ impl Supervisor {
         started
     }
 
-    fn run_prelude(&mut self, command: ProcessId, observe: &mut dyn FnMut(&Self, Pause)) -> io::Result<()> {
+    fn run_prelude(
+        &mut self,
+        start: &Start,
+        command: ProcessId,
+        observe: &mut dyn FnMut(&Self, Pause),
+    ) -> io::Result<()> {
         let calls = |supervisor: &Self| supervisor.scheduler.prelude_calls(command, supervisor.clock.now());
         while calls(self) < CALLS_MAX && !self.setup.stop.load(Relaxed) {
             if !self.scheduler.is_current_ready() && !self.switch_threads()? {
@@ -106,7 +113,7 @@ impl Supervisor {
             if stop == Stop::CallEntry {
                 let caller = Caller::new(self.scheduler.current().tracee().clone())?;
                 let call = decode(caller.registers.number(), &caller.args);
-                let is_private = self.is_private(&caller, call);
+                let is_private = self.is_private(start, &caller, call);
                 if !is_private || reads_wall_clock(&caller, call) {
                     // From here, the thread makes the same call again.
                     caller.registers.rewound().store(caller.tid)?;
@@ -144,7 +151,7 @@ impl Supervisor {
 
     /// Returns whether a call neither observes nor affects another process. All of the caller's descriptors come from
     /// such calls, except the one for its output.
-    fn is_private(&self, caller: &Caller, call: Call) -> bool {
+    fn is_private(&self, start: &Start, caller: &Caller, call: Call) -> bool {
         let reach = match call {
             Call::Plain => reach_of_plain_call(caller).unwrap_or(Reach::Others),
             Call::File(FileCall::Open(at, flags)) if flags & WRITING == 0 => Reach::Path(at),
@@ -167,7 +174,7 @@ impl Supervisor {
         };
         match reach {
             Reach::Itself => true,
-            Reach::Path(at) => self.files.is_constant(caller, at),
+            Reach::Path(at) => self.files.is_constant(caller, at, &start.socket_paths),
             Reach::Others => false,
         }
     }

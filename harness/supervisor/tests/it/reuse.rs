@@ -186,3 +186,37 @@ fn an_image_ends_before_a_time_that_is_stored_as_text() {
     assert_eq!(image_starts, 6);
     assert!(outputs[3].contains("01:00:00"), "{}", outputs[3]);
 }
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn an_image_ends_before_it_looks_for_a_socket_outside_and_no_repeated_run_uses_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("server.sock");
+    let server = format!("socket.socket(socket.AF_UNIX).bind({path:?}); time.sleep(2); os.remove({path:?})");
+    let check = format!("import asyncio\nprint(os.path.exists({path:?}))");
+    let cache = Arc::<Snapshots>::default();
+    let check_at = |millis: u64, reuse| {
+        let mut run = Run::new(&cache, 1, reuse);
+        run.start(&server);
+        run.session.reseed(millis);
+        run.run_until(millis);
+        run.session.spawn_with_prelude(program(&check), run.now).unwrap();
+        run.run_until(9_000);
+        run.output
+    };
+    let outputs = [1_000, 1_500, 3_000].map(|millis| check_at(millis, Reuse::Everything));
+    assert_eq!(outputs, ["True\n", "True\n", "False\n"]);
+    assert_eq!(check_at(3_000, Reuse::StartUp), "False\n");
+    assert_eq!(cache.counts().image_starts, 2);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn a_change_outside_by_a_run_that_shares_nothing_discards_the_snapshot() {
+    let folder = tempfile::tempdir().unwrap();
+    let cache = Arc::default();
+    sweep_run(&cache, SERVER, 1, Reuse::Everything);
+    sweep_run(&cache, &format!("open({:?}, 'w')", folder.path().join("state")), 1, Reuse::Nothing);
+    sweep_run(&cache, SERVER, 2, Reuse::Everything);
+    assert_eq!(cache.counts().copies, 0);
+}

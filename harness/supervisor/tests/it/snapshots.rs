@@ -199,6 +199,19 @@ assert bridged.recv(9) == b'before'; bridged.send(b'after'); assert bridged.recv
 assert bridged.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) and bridged.getsockopt(6, socket.TCP_NODELAY)
 fails(BlockingIOError, bridged.recv, 1); connect('PORT')";
 
+    a_socket_that_many_small_writes_have_filled_stays_as_full: "
+accepted, _ = socket.create_server(address('PORT')).accept()
+time.sleep(0.15); print(len(accepted.recv(5))); wait()
+print([len(chunk) for chunk in iter(lambda: accepted.recv(1 << 20), b'')])", "
+time.sleep(0.1); client = connect('PORT')
+for _ in range(200): client.send(b'x' * 10)
+wait()
+for _ in range(400): client.send(b'x' * 10)";
+
+    a_program_in_the_data_folder_keeps_running: "
+import shutil
+shutil.copy('/bin/sleep', 'sleep'); os.execv('sleep', ['sleep', '2'])";
+
     epoll_keeps_its_levels_edges_and_shots: "
 pairs = [socket.socketpair() for _ in range(4)]; level, edge, shot, armed = [pair[0] for pair in pairs]
 for pair in pairs[:3]: pair[1].send(b'x')
@@ -279,6 +292,8 @@ fn what_cannot_be_saved_is_named_and_the_programs_go_on() {
         ("e = select.epoll(); e.register(os.eventfd(1), select.EPOLLIN | select.EPOLLET)", "event is pending"),
         ("open(os.environ['OUTSIDE'], 'w')", "which is outside FERRET_DATA"),
         ("os.symlink(os.path.dirname(os.environ['OUTSIDE']), 'link'); open('link/file', 'w')", "outside FERRET_DATA"),
+        ("unix = socket.socket(socket.AF_UNIX); unix.bind('old'); os.rename('old', 'new')", "has been moved"),
+        ("pair = socket.socketpair(); [pair[0].send(b'x') for _ in range(100)]", "many unread writes"),
         ("ballast = os.urandom(30 << 20)", "more than the 20 MiB"),
     ];
     for (script, reason) in cases {
