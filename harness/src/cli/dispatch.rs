@@ -206,7 +206,7 @@ pub fn execute<S: Simulate>(
         CliCommand::Man(args) => man::man(&args, Cli::command(), streams),
         CliCommand::Bench(args) => bench::bench(&args, simulate, interrupt, streams),
     };
-    for note in simulate.take_notes() {
+    for note in simulate.end_command() {
         // Ignore errors: if the stream is closed, they cannot be reported.
         let _ = writeln!(streams.err, "note: {note}");
     }

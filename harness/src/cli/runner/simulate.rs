@@ -79,8 +79,8 @@ pub trait Simulate: Sync {
     /// partial results and the verdict `incomplete`.
     fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<Self::Event>;
 
-    /// Returns what the user should know about the runs so far, apart from their results. Each note comes once.
-    fn take_notes(&self) -> Vec<String> {
+    /// Forgets the runs of a command. Returns what the user should know about them, apart from their results.
+    fn end_command(&self) -> Vec<String> {
         Vec::new()
     }
 

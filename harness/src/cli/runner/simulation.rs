@@ -1,6 +1,9 @@
 //! Implements [`Simulate`] with the real simulator.
 
-use std::sync::{Arc, atomic::AtomicBool};
+use std::{
+    mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicBool},
+};
 
 use ferret_app::internal::Judged;
 use ferret_bridge::internal::{Sharing, Snapshots, SupportError};
@@ -17,18 +20,22 @@ pub struct Simulation;
 /// Simulates the runs of one command. Those of an application share their start-up.
 pub struct Simulator {
     /// `None` if each run stands alone.
-    snapshots: Option<Arc<Snapshots>>,
+    snapshots: Option<Mutex<Arc<Snapshots>>>,
 }
 
 impl Default for Simulator {
     fn default() -> Self {
-        Self { snapshots: Some(Arc::default()) }
+        Self { snapshots: Some(Mutex::default()) }
     }
 }
 
 impl Simulator {
     pub fn without_snapshots() -> Self {
         Self { snapshots: None }
+    }
+
+    fn snapshots(&self) -> Option<MutexGuard<'_, Arc<Snapshots>>> {
+        self.snapshots.as_ref().map(|snapshots| snapshots.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -39,7 +46,7 @@ impl Simulate for Simulator {
         let RunRequest { scenario, seed, options, reuse } = request;
         let (output, observations) = if scenario.has_processes() {
             let sharing =
-                self.snapshots.clone().map_or_else(Sharing::nothing, |snapshots| Sharing { snapshots, reuse });
+                self.snapshots().map_or_else(Sharing::nothing, |it| Sharing { snapshots: Arc::clone(&it), reuse });
             let Judged { output, observations } =
                 ferret_bridge::internal::run(scenario, seed, &options, &sharing, stop, progress);
             (output, Some(observations))
@@ -50,8 +57,10 @@ impl Simulate for Simulator {
         Simulated { record, trace, packets, machines, history, spool, log, cpu, observations }
     }
 
-    fn take_notes(&self) -> Vec<String> {
-        let reasons = self.snapshots.iter().flat_map(|snapshots| snapshots.take_reasons());
+    fn end_command(&self) -> Vec<String> {
+        // The application's files may change before the next command, as they do in the demo.
+        let ended = self.snapshots().map(|mut snapshots| mem::take(&mut *snapshots));
+        let reasons = ended.iter().flat_map(|snapshots| snapshots.take_reasons());
         reasons
             .map(|reason| format!("runs started the application again, without a snapshot, because {reason}"))
             .collect()
