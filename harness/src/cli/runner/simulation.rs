@@ -61,9 +61,7 @@ impl Simulate for Simulator {
         // The application's files may change before the next command, as they do in the demo.
         let ended = self.snapshots().map(|mut snapshots| mem::take(&mut *snapshots));
         let reasons = ended.iter().flat_map(|snapshots| snapshots.take_reasons());
-        reasons
-            .map(|reason| format!("runs started the application again, without a snapshot, because {reason}"))
-            .collect()
+        reasons.map(|reason| format!("each run repeated the start-up, without a snapshot, because {reason}")).collect()
     }
 
     fn bare(&self, scenario: &Scenario, simulated: Simulated<TraceEvent>) -> Option<Bare> {
