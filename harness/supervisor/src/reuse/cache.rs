@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    VARIABLE,
+    IMAGES_VARIABLE, VARIABLE,
     exchange::{Exchange, Request},
     lru::Lru,
 };
@@ -40,6 +40,7 @@ const USUAL_RESTARTS: usize = 1;
 pub struct Snapshots {
     pub(super) store: PageStore,
     is_enabled: bool,
+    uses_images: bool,
     state: Mutex<State>,
 }
 
@@ -141,11 +142,17 @@ impl Default for Snapshots {
             last_id: 0,
         };
         let is_enabled = env::var_os(VARIABLE).is_none_or(|value| value.is_empty()) && log_folder().is_none();
-        Self { store: PageStore::new(PAGE_BYTES_MAX), is_enabled, state: Mutex::new(state) }
+        let uses_images = env::var_os(IMAGES_VARIABLE).is_some_and(|value| !value.is_empty());
+        Self { store: PageStore::new(PAGE_BYTES_MAX), is_enabled, uses_images, state: Mutex::new(state) }
     }
 }
 
 impl Snapshots {
+    /// Returns an empty cache that uses images, as with `FERRET_SKIP_IMPORTS`.
+    pub fn with_images() -> Self {
+        Self { uses_images: true, ..Self::default() }
+    }
+
     /// Returns the reasons why applications with several runs were started again for each one. Each comes once.
     pub fn take_reasons(&self) -> Vec<String> {
         let State { applications, reported, .. } = &mut *self.lock();
@@ -247,6 +254,9 @@ impl Snapshots {
     }
 
     pub(super) fn find_image(&self, name: &str, root: Root, start: &Start) -> ImageLookup {
+        if !self.uses_images {
+            return ImageLookup::None;
+        }
         let runs = self.with_application(name, |application| application.runs);
         let is_likely_to_recur = runs >= RUNS_OF_A_SEARCH && start.ordinal <= USUAL_RESTARTS;
         let mut state = self.lock();

@@ -140,7 +140,7 @@ fn a_program_that_does_not_repeat_its_recording_voids_the_run() {
 
 /// Starts `script` beside the server at several times. Returns the outputs, and the number of starts from an image.
 fn start_at_several_times(script: &str) -> (Vec<String>, u64) {
-    let cache = Arc::<Snapshots>::default();
+    let cache = Arc::new(Snapshots::with_images());
     let start_at = |millis: u64, reuse| {
         let mut run = Run::new(&cache, 1, reuse);
         run.start(SERVER);
@@ -194,7 +194,7 @@ fn an_image_ends_before_it_looks_for_a_socket_outside_and_no_repeated_run_uses_i
     let path = folder.path().join("server.sock");
     let server = format!("socket.socket(socket.AF_UNIX).bind({path:?}); time.sleep(2); os.remove({path:?})");
     let check = format!("import asyncio\nprint(os.path.exists({path:?}))");
-    let cache = Arc::<Snapshots>::default();
+    let cache = Arc::new(Snapshots::with_images());
     let check_at = |millis: u64, reuse| {
         let mut run = Run::new(&cache, 1, reuse);
         run.start(&server);
@@ -219,4 +219,25 @@ fn a_change_outside_by_a_run_that_shares_nothing_discards_the_snapshot() {
     sweep_run(&cache, &format!("open({:?}, 'w')", folder.path().join("state")), 1, Reuse::Nothing);
     sweep_run(&cache, SERVER, 2, Reuse::Everything);
     assert_eq!(cache.counts().copies, 0);
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn by_default_a_decision_among_the_imports_follows_the_time_of_each_start() {
+    let script = "
+import asyncio
+def is_in_window(): return abs(time.time() - 1767225606) < 5
+decision = is_in_window()
+floats = [float(number) for number in range(5000)]
+import decimal, json
+print(decision)";
+    let cache = Arc::<Snapshots>::default();
+    for millis in [4_000, 5_000, 6_000] {
+        let mut run = Run::new(&cache, 1, Reuse::Everything);
+        run.run_until(millis);
+        run.session.spawn_with_prelude(program(script), run.now).unwrap();
+        run.run_until(9_000);
+        assert_eq!(run.output, "True\n");
+    }
+    assert_eq!(cache.counts().image_starts, 0);
 }
