@@ -25,13 +25,14 @@ mod title;
 pub use annotations::{FileError, render_annotations, render_file_errors};
 pub use exploration::{ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, SkippedPoint};
 pub use ferret_record::{
-    ApplicationRecord, Attempt, Availability, AvailabilityByQueue, AvailabilityTracker, Channel, ChaosRecord,
-    CheckRecord, ClientLane, ConnectionSpan, DiskSample, DownSpan, EventLog, Fate, FaultRecord, Growth,
-    InvariantResult, InvariantVerdict, Latency, LatencyBucket, LeaderSpan, LinkSample, LinkedMessage, MessageCounts,
-    MessageFate, MessageIncident, MessageLedger, OperationBucket, OutageSpan, Outcome, OutputLine, PANIC, ProcessLife,
-    ProcessRecord, PrunedSummary, Publish, Quantiles, RECORD_VERSION, REPLICATION_INVARIANTS, Receipt, Recovery,
-    ReplicaEvent, ReplicaKind, RunFile, RunRecord, ScenarioInfo, ScenarioWarning, Settled, SometimesResult, Standstill,
-    ThresholdResult, Timeline, Verdict, WitnessEvent, WitnessKind, grouped, is_reason, size, took, violated,
+    ApplicationRecord, Arrow, ArrowKind, Attempt, Availability, AvailabilityByQueue, AvailabilityTracker, Channel,
+    ChaosRecord, CheckRecord, ClientLane, ConnectionSpan, DiskSample, DownSpan, EventLog, Fate, FaultRecord, Growth,
+    InvariantResult, InvariantVerdict, Latency, LatencyBucket, LeaderSpan, LinkSample, LinkedId, LinkedMessage,
+    MessageCounts, MessageFate, MessageIncident, MessageLedger, OperationBucket, OutageSpan, Outcome, OutputLine,
+    PANIC, ProcessLife, ProcessRecord, PrunedSummary, Publish, Quantiles, RECORD_VERSION, REPLICATION_INVARIANTS,
+    Receipt, Recovery, ReplicaEvent, ReplicaKind, RunFile, RunRecord, ScenarioInfo, ScenarioWarning, Settled,
+    SometimesResult, Standstill, ThresholdResult, Timeline, Verdict, WitnessEvent, WitnessKind, WorkStory, grouped,
+    is_reason, size, took, violated,
 };
 pub use finding::{lock_overlaps, remarks};
 pub use gate::*;

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::WitnessEvent;
+use crate::{WitnessEvent, WorkStory};
 
 /// The output has no control characters and no known passwords. Long output keeps only its first and last lines.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -17,6 +17,9 @@ pub struct ApplicationRecord {
     /// Whether a second simulation gave the same run. Absent for a live run, and if the run was not repeated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replayable: Option<bool>,
+    /// The piece of work that a failed check or a fault concerns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub story: Option<WorkStory>,
     /// Not stored. An exploration reads it when the run ends.
     #[doc(hidden)]
     #[serde(skip)]

@@ -10,6 +10,7 @@ mod explanation;
 mod ledger;
 mod quantity;
 mod record;
+mod story;
 mod timeline;
 pub mod traffic;
 mod warning;
@@ -32,6 +33,7 @@ pub use record::{
     REPLICATION_INVARIANTS, RunRecord, ScenarioInfo, SometimesResult, ThresholdResult, Verdict, WitnessEvent,
     WitnessKind, is_reason, violated,
 };
+pub use story::{Arrow, ArrowKind, LinkedId, WorkStory};
 pub use timeline::{
     ClientLane, ConnectionSpan, DownSpan, Latency, LatencyBucket, LeaderSpan, OperationBucket, Quantiles, Standstill,
     Timeline,
