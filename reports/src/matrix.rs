@@ -76,8 +76,26 @@ pub fn describe_fault(fault: &str) -> Option<&'static str> {
         "cancel" => "the broker cancels the consumer",
         "stop" => "the process gets SIGTERM during the work",
         "node" => "the node of the connection is killed for a second",
+        "lose request" => "the connection breaks before the request arrives",
+        "lose reply" => "the connection breaks after the request took effect, before its reply",
+        "late reply" => "the reply comes after the client's timeout, or after 35 s",
+        "error" => "the server answers with an error such as 503, a deadlock or LOADING",
+        "hold" => "the request waits while other work goes on",
+        "restart" => "the server is killed and restarts at once",
+        "down" => "the server is down for 5 s",
         _ => return None,
     })
+}
+
+/// A row with one of these faults is a request to a server other than the broker.
+const REQUEST_FAULTS: [&str; 4] = ["lose request", "lose reply", "late reply", "error"];
+
+/// Some rows of the matrix, and the columns that apply to them.
+pub(crate) struct MatrixTable<'a> {
+    /// The heading of the first column.
+    pub(crate) heading: &'static str,
+    pub(crate) events: Vec<&'a str>,
+    pub(crate) faults: Vec<&'a str>,
 }
 
 /// The number of points with each outcome.
@@ -157,6 +175,22 @@ impl ExplorationRecord {
             runs.iter().rev().max_by_key(|(outcome, point)| (*outcome, point.map(|point| point.verdict)))?;
         let matching = runs.iter().filter(|(other, _)| *other == outcome).count();
         Some(MatrixCell { outcome, point, matching, planned: runs.len() })
+    }
+
+    /// Splits the matrix into requests and other events. They share few faults, so one table would be twice as wide.
+    pub(crate) fn tables(&self) -> Vec<MatrixTable<'_>> {
+        let applies = |event: &str, fault: &str| self.summarize_cell(event, fault).is_some();
+        let is_request = |event: &&str| REQUEST_FAULTS.iter().any(|fault| applies(event, fault));
+        let (requests, others): (Vec<_>, Vec<_>) = self.rows().into_iter().partition(is_request);
+        let mut tables = Vec::new();
+        for (heading, events) in [("Event", others), ("Request", requests)] {
+            let mut faults = self.columns();
+            faults.retain(|fault| events.iter().any(|event| applies(event, fault)));
+            if !events.is_empty() {
+                tables.push(MatrixTable { heading, events, faults });
+            }
+        }
+        tables
     }
 
     /// Returns the outcomes that the cells show, for a legend. The worst comes first.

@@ -2,6 +2,7 @@
 //!
 //! A failure has five parts: the consequence, the failure point, the evidence, the remedy and the command that repeats
 //! the run. In the record, a reason repeats an explanation, which repeats a witness event. The page shows each once.
+//! The story of an application's run, if it has one, comes directly after the consequence.
 //!
 //! With the built-in clients, the broker is under test, and the witness already has the faults that matter.
 
@@ -16,7 +17,7 @@ use crate::{
     html::{
         badge, fault_id, output_block, overview, paragraph, result_icon, result_tone,
         run::{NUMBER, parameters, sentence, sentence_case},
-        time_link, tone, witness,
+        story, time_link, tone, witness,
     },
     quantity::plural,
     quoted,
@@ -50,6 +51,7 @@ pub(super) fn first_screen(run: &RunRecord, application: Option<&Application>) -
             }
             @for reason in &reasons { (paragraph(reason)) }
         }
+        (story::section(run, record))
         @if let Some(main) = &main {
             section.witness.bad #diagnosis {
                 h3 id=(witness::anchor(main.result, NUMBER)) { (main.title()) }
@@ -231,6 +233,8 @@ impl<'a> Finding<'a> {
     fn application_facts(&self, run: &RunRecord, application: &Application) -> Markup {
         let point = FailurePoint::new(run, self.incidents);
         let remedies = self.remedy.or(application.remedy.as_deref()).map_or_else(|| self.remedies(), |it| vec![it]);
+        let has_no_trace =
+            application.record.story.is_none() && self.check.is_some_and(|check| check.record.messages.is_empty());
         html! {
             dt { "Failure point" } dd { (point.render(run)) }
             (self.evidence(run, &point.abridge(self.events), true))
@@ -239,7 +243,7 @@ impl<'a> Finding<'a> {
                 dt { "Next step" }
                 dd {
                     "Read the " a href="#log" { "log" } " of the processes."
-                    @if self.check.is_some_and(|check| check.record.messages.is_empty()) {
+                    @if has_no_trace {
                         " The check printed no " code { "message_id" } " that Ferret saw in a publish."
                         @if point.effective > 0 { " Verify that it passes without faults." }
                     }

@@ -7,12 +7,14 @@ use crate::{
     ExplorationRecord, ExplorationWarning, FailureCause, FailurePoint, RunRecord, Verdict,
     escape::url_component,
     finding,
-    matrix::{CELL_NOTE, MatrixCell, PointOutcome, describe_fault},
+    matrix::{CELL_NOTE, MatrixCell, MatrixTable, PointOutcome, describe_fault},
     quantity::plural,
 };
 
-const CAUSES_SHOWN: usize = 5;
+const CAUSES_SHOWN: usize = 10;
 const WARNINGS_SHOWN: usize = 3;
+/// A long table repeats its header, so that one is always on the screen.
+const ROWS_PER_HEADER: usize = 15;
 
 /// Renders the page of an exploration.
 ///
@@ -178,28 +180,35 @@ fn point_list(points: &[&FailurePoint], root: &str) -> Markup {
     }
 }
 
-/// On a narrow screen each row becomes a list, in which `data-fault` labels the cells.
 fn matrix(record: &ExplorationRecord, root: &str) -> Markup {
-    let faults = record.columns();
     html! {
-        div.matrix {
-            div.scroll { table {
-                thead { tr { (column("Event")) @for fault in &faults { (column(fault)) } } }
-                tbody {
-                    @for event in record.rows() {
-                        tr {
-                            th scope="row" { (event) }
-                            @for fault in &faults {
-                                td data-fault=(fault) {
-                                    @if let Some(it) = record.summarize_cell(event, fault) { (cell(&it, root)) }
-                                }
+        div.matrix.long[record.rows().len() > ROWS_PER_HEADER] {
+            @for it in record.tables() { (table(record, &it, root)) }
+            (legend(record))
+        }
+    }
+}
+
+/// On a narrow screen each row becomes a list, in which `data-fault` labels the cells.
+fn table(record: &ExplorationRecord, table: &MatrixTable<'_>, root: &str) -> Markup {
+    let header = html! { (column(table.heading)) @for fault in &table.faults { (column(fault)) } };
+    html! {
+        div.scroll { table {
+            thead { tr { (header) } }
+            tbody {
+                @for (index, event) in table.events.iter().enumerate() {
+                    @if index > 0 && index % ROWS_PER_HEADER == 0 { tr.again aria-hidden="true" { (header) } }
+                    tr {
+                        th scope="row" { (event) }
+                        @for fault in &table.faults {
+                            td data-fault=(fault) {
+                                @if let Some(it) = record.summarize_cell(event, fault) { (cell(&it, root)) }
                             }
                         }
                     }
                 }
-            } }
-            (legend(record))
-        }
+            }
+        } }
     }
 }
 

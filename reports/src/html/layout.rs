@@ -38,6 +38,7 @@ const RUN_SCRIPT: &str = concat!(
 
 /// The style of the pages that can show an application.
 const APPLICATION_STYLE: &str = include_str!("page/application.css");
+const RUN_STYLE: &str = concat!(include_str!("page/application.css"), include_str!("page/story.css"));
 
 /// The additional style and script of the `ferret serve` pages.
 const STORE_STYLE: &str = include_str!("page/store.css");
@@ -70,7 +71,7 @@ pub(super) fn bar(home: &str, title: Markup, search: Markup, buttons: Markup) ->
 /// Renders a complete document. Maud escapes only markup, so control characters are made visible here, for all pages.
 pub(super) fn page(title: &str, kind: Kind, body: Markup) -> String {
     let (style, script) = match kind {
-        Kind::Run => (APPLICATION_STYLE, RUN_SCRIPT),
+        Kind::Run => (RUN_STYLE, RUN_SCRIPT),
         Kind::Store => (STORE_STYLE, STORE_SCRIPT),
         Kind::Overview => (APPLICATION_STYLE, ""),
         Kind::History => ("", ""),

@@ -21,6 +21,7 @@ mod regions;
 mod run;
 mod stalls;
 mod store;
+mod story;
 mod sweep;
 mod tables;
 mod witness;

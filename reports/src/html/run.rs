@@ -7,7 +7,9 @@ use super::{
     application::{self, Application},
     diagnosis, join, layout, losses, outcomes, recovery,
     regions::region,
-    result_icon, result_tone, stalls, tables, witness,
+    result_icon, result_tone, stalls,
+    story::Ids,
+    tables, witness,
 };
 use crate::{
     EventLog, InvariantResult, InvariantVerdict, PrunedSummary, Quantiles, RunRecord,
@@ -89,6 +91,7 @@ pub(super) fn body(run: &RunRecord, events: &Events, application: Option<&Applic
             @if let Some(Application { record, .. }) = application {
                 (application::log(run, record))
                 (application::checks(run, record))
+                (Ids::of(record).section())
             }
             (tables::faults(run, NUMBER))
             (tables::chaos(run))

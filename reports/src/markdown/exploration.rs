@@ -9,7 +9,7 @@ use super::{
 use crate::{
     ExplorationRecord, ExplorationWarning, FailureCause, GateRecord, RunRecord, SkippedRuns, Verdict,
     escape::{clip, markdown_code_block},
-    matrix::{CELL_NOTE, PointOutcome, describe_fault},
+    matrix::{CELL_NOTE, MatrixTable, PointOutcome, describe_fault},
     quantity::plural,
     title::Titles,
 };
@@ -69,11 +69,7 @@ pub fn render_exploration_markdown(record: &ExplorationRecord) -> String {
         push_part(&mut out, record.warnings_under_faults().map(warning), "more warning");
     }
     if !record.points.is_empty() {
-        let faults = record.columns();
-        let names: Vec<String> = faults.iter().map(|fault| cell(fault)).collect();
-        let head = format!("\n| Event | {} |\n|---|{}\n", names.join(" | "), "---|".repeat(faults.len()));
-        let rows = record.rows().into_iter().map(|event| row(record, event, &faults));
-        push_part(&mut out, [head].into_iter().chain(rows), "more row");
+        push_part(&mut out, record.tables().iter().flat_map(|table| lines(record, table)), "more row");
         out.push_str(&legend(record));
     }
     if !record.untested.is_empty() {
@@ -110,6 +106,14 @@ fn warning(warning: &ExplorationWarning) -> String {
     }
     let _ = writeln!(out, "Seen at {}. Reproduce:\n", plural(warning.points.len(), "point"));
     out + &markdown_code_block(&clip(&warning.reproduce, TEXT_CHARACTERS_MAX))
+}
+
+/// Returns a string for each row of `table`. The first includes the header.
+fn lines(record: &ExplorationRecord, table: &MatrixTable<'_>) -> Vec<String> {
+    let MatrixTable { heading, events, faults } = table;
+    let names: Vec<String> = faults.iter().map(|fault| cell(fault)).collect();
+    let mut head = format!("\n| {heading} | {} |\n|---|{}\n", names.join(" | "), "---|".repeat(faults.len()));
+    events.iter().map(|event| std::mem::take(&mut head) + &row(record, event, faults)).collect()
 }
 
 fn row(record: &ExplorationRecord, event: &str, faults: &[&str]) -> String {

@@ -97,6 +97,16 @@ def test_a_live_run_has_leaders_and_depths_and_names_their_source(browser: Brows
     assert re.search("ready[1-9]", browser.js(readout, "panel-queue-1"))
 
 
+def test_the_charts_of_the_broker_are_folded_only_for_an_application(browser: Browser, reports: Reports) -> None:
+    is_shown = "return document.getElementById(arguments[0]).checkVisibility()"
+    browser.open(reports.builtin)
+    assert browser.js(is_shown, "panel-confirm")
+    browser.open(reports.run)
+    assert browser.js(is_shown, "panel-processes") and not browser.js(is_shown, "panel-confirm")
+    click(browser, "#panels > .fold > summary")
+    assert browser.js(is_shown, "panel-confirm")
+
+
 def test_the_depth_counts_only_what_the_traffic_shows(browser: Browser, _: Reports) -> None:
     # Message 1 is redelivered, 2 is acked automatically, and 3 is dead-lettered without a delivery.
     publishes = {"rows": 3, "at": [0, 0, 0], "queue": [0, 0, 0]}

@@ -50,12 +50,12 @@ pub(crate) fn failed(output: &[&str]) -> (RunRecord, ApplicationRecord) {
     (run, application)
 }
 
-fn page(run: &RunRecord, application: &ApplicationRecord) -> String {
+pub(crate) fn page(run: &RunRecord, application: &ApplicationRecord) -> String {
     render_application_html(run, &sample::events(), &MessageLedger::default(), application)
 }
 
 /// The text between two parts of a page, without tags.
-fn text_between(page: &str, from: &str, to: &str) -> String {
+pub(crate) fn text_between(page: &str, from: &str, to: &str) -> String {
     let part = page.split_once(from).and_then(|(_, rest)| rest.split_once(to)).expect("the page has both parts").0;
     part.split('<').filter_map(|piece| Some(piece.split_once('>')?.1)).collect()
 }

@@ -169,3 +169,17 @@ fn a_large_summary_says_how_much_it_omits() {
     let summary = render_exploration_markdown(&record);
     assert!(summary.len() < 130_000 && summary.contains("more causes._") && summary.contains("were not killed"));
 }
+
+#[test]
+fn requests_have_their_own_table_with_only_their_faults() {
+    let mut record =
+        explored(&[("crash after", Pass), ("nack", Pass), ("crash after", Pass), ("lose reply", Violated)], &[3]);
+    for point in &mut record.points[2..] {
+        point.event = "billing commits".into();
+    }
+    let [page, summary, _] = render(&record, sample::passing(1), Violated);
+    let events = "| Event | crash after | nack |\n|---|---|---|\n| billing acks | ok | ok |\n\n";
+    let requests = "| Request | crash after | lose reply |\n|---|---|---|\n| billing commits | ok | ❌ failed |\n";
+    assert_once_in_order(&summary, &["an order is lost", events, requests, "after the request took effect"]);
+    assert_once_in_order(&page, &["an order is lost", ">Event<", ">nack</th>", ">Request<", "after the request took"]);
+}

@@ -9,6 +9,7 @@ mod markdown;
 mod overview;
 mod sample;
 mod schema;
+mod story;
 mod warnings;
 
 /// A violated run with markup and control characters in every untrusted text.

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use crate::{
     ApplicationRecord, CheckRecord, LinkedMessage, RunRecord,
     escape::url_component,
-    html::{join, output_block, result_icon, result_tone, run::NUMBER, witness},
+    html::{join, output_block, result_icon, result_tone, run::NUMBER, story::Ids, witness},
 };
 
 /// The characters, other than white space, at which the harness splits a line when it looks for ids.
@@ -16,6 +16,7 @@ const SEPARATORS: &str = "\"'`,;=()[]{}<>";
 pub(in crate::html) struct Check<'a> {
     number: usize,
     pub(in crate::html) record: &'a CheckRecord,
+    ids: Ids<'a>,
 }
 
 pub(in crate::html) fn checks(run: &RunRecord, application: &ApplicationRecord) -> Markup {
@@ -28,23 +29,25 @@ pub(in crate::html) fn checks(run: &RunRecord, application: &ApplicationRecord) 
 
 impl<'a> Check<'a> {
     pub(in crate::html) fn all(application: &'a ApplicationRecord) -> impl Iterator<Item = Self> {
-        (1..).zip(&application.checks).map(|(number, record)| Self { number, record })
+        (1..).zip(&application.checks).map(|(number, record)| Self { number, record, ids: Ids::of(application) })
     }
 
     pub(in crate::html) fn anchor(self) -> String {
         format!("check-{}", self.number)
     }
 
-    /// Renders a line of output. Each word that is the id of a message links to that message's events.
+    /// Renders a line of output. An id of the story links to its occurrences, and any other id of a message links to
+    /// that message's events.
     pub(in crate::html) fn linked(self, line: &str) -> Markup {
         let is_separator = |c: char| c.is_whitespace() || SEPARATORS.contains(c);
-        let find = |id: &str| self.record.messages.iter().enumerate().find(|(_, it)| it.id == id && !id.is_empty());
+        let is_candidate = |id: &str| !id.is_empty() && !self.ids.contains(id);
+        let find = |id: &str| self.record.messages.iter().enumerate().find(|(_, it)| it.id == id && is_candidate(id));
         html! {
             @for part in line.split_inclusive(is_separator) {
                 @let word = part.trim_end_matches(is_separator);
                 @if let Some((index, message)) = find(word).or_else(|| find(word.trim_end_matches(['.', ':', '!']))) {
                     a href={ "#" (self.message_anchor(index)) } { (message.id) } (&part[message.id.len()..])
-                } @else { (part) }
+                } @else { (self.ids.linked(part)) }
             }
         }
     }

@@ -2,7 +2,11 @@
 
 use maud::{Markup, html};
 
-use crate::{ApplicationRecord, ProcessRecord, RunRecord, html::time_link, quantity::plural};
+use crate::{
+    ApplicationRecord, ProcessRecord, RunRecord,
+    html::{story::Ids, time_link},
+    quantity::plural,
+};
 
 /// Entries with the same time are listed in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +35,7 @@ pub(in crate::html) fn log(run: &RunRecord, application: &ApplicationRecord) -> 
         .processes
         .iter()
         .enumerate()
-        .flat_map(|(number, process)| process_entries(number, process))
+        .flat_map(|(number, process)| process_entries(number, process, Ids::of(application)))
         .collect();
     entries.extend(fault_entries(run));
     entries.sort_by_key(|entry| (entry.at_ns, entry.kind));
@@ -50,7 +54,7 @@ pub(in crate::html) fn log(run: &RunRecord, application: &ApplicationRecord) -> 
     }
 }
 
-fn process_entries(number: usize, process: &ProcessRecord) -> Vec<Entry<'_>> {
+fn process_entries<'a>(number: usize, process: &'a ProcessRecord, ids: Ids<'_>) -> Vec<Entry<'a>> {
     let entry = |at_ns, kind, text| Entry { at_ns, kind, who: &process.name, text, id: None };
     let mut entries = Vec::new();
     for (index, life) in process.lives.iter().enumerate() {
@@ -59,7 +63,7 @@ fn process_entries(number: usize, process: &ProcessRecord) -> Vec<Entry<'_>> {
     }
     entries.extend(process.output.iter().enumerate().map(|(index, line)| Entry {
         id: Some(format!("output-{number}-{index}")),
-        ..entry(line.at_ns, Kind::Output, html! { samp { (line.text) } })
+        ..entry(line.at_ns, Kind::Output, html! { samp { (ids.linked(&line.text)) } })
     }));
     entries
 }

@@ -1,8 +1,10 @@
-// Folds the details of a run's page on a narrow screen. This file uses no name from the other scripts.
+// Folds the details of a run's page on a narrow screen, and the broker's charts in the run of an application.
+// This file uses no name from the other scripts.
 
 const NARROW_SCREEN = matchMedia("(max-width: 720px)");
 /** The panels of the timeline that stay open. */
 const MAIN_PANELS = "#panel-cluster, #panel-processes, #panel-nodes";
+const APPLICATION_PANELS = "#panel-cluster, #panel-processes";
 
 /**
  * @param {Node | string} title
@@ -29,16 +31,19 @@ function foldSections() {
 }
 
 /**
- * Leaves the main panels and the chart of the first queue.
+ * Leaves the faults and the processes of an application. Otherwise, on a narrow screen, it leaves the main panels and
+ * the chart of the first queue.
  * @param {HTMLElement} host
  * @param {() => void} redraw
  */
 // oxlint-disable-next-line no-unused-vars -- run.js calls it
 function foldPanels(host, redraw) {
-  if (!NARROW_SCREEN.matches) return;
-  const queue = host.querySelector("[id^=panel-queue-]");
-  const others = [...host.querySelectorAll(`figure:not(${MAIN_PANELS})`)].filter((figure) => figure !== queue);
-  const details = folded(`${others.length} more charts`, others);
+  const isApplication = document.getElementById("application") !== null;
+  if (!isApplication && !NARROW_SCREEN.matches) return;
+  const queue = isApplication ? null : host.querySelector("[id^=panel-queue-]");
+  const open = isApplication ? APPLICATION_PANELS : MAIN_PANELS;
+  const others = [...host.querySelectorAll(`figure:not(${open})`)].filter((figure) => figure !== queue);
+  const details = folded(`${others.length} ${isApplication ? "charts of the broker" : "more charts"}`, others);
   details.addEventListener("toggle", redraw);
   host.append(details);
 }

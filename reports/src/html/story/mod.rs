@@ -1,0 +1,31 @@
+//! One piece of work, followed through an application: its sequence diagram, the output near the fault, and the ids
+//! that a check printed.
+
+mod align;
+mod diagram;
+mod ids;
+mod output;
+
+use maud::{Markup, html};
+
+pub(super) use self::ids::Ids;
+use super::run::sentence;
+use crate::{ApplicationRecord, RunRecord};
+
+/// The part of the first screen that shows the story. Empty without one.
+pub(super) fn section(run: &RunRecord, application: &ApplicationRecord) -> Markup {
+    let Some(story) = application.story.as_ref().filter(|story| !story.arrows.is_empty()) else {
+        return Markup::default();
+    };
+    let ids = Ids::of(application);
+    html! {
+        section.story.alone[story.without_faults.is_empty()] #story {
+            header {
+                h3 { "What happened to " (ids.linked(&story.subject)) }
+                @if !story.summary.is_empty() { " " p { (ids.linked(&sentence(&story.summary))) } }
+            }
+            (diagram::sides(run, story, ids))
+            (output::near_fault(run, story, &application.processes, ids))
+        }
+    }
+}
