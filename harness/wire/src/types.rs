@@ -1,4 +1,4 @@
-//! What an [`Observer`](crate::Observer) reports.
+//! The results of an [`Observer`](crate::Observer).
 
 use crate::Word;
 

@@ -41,6 +41,17 @@ impl Values {
         self.end_value();
     }
 
+    /// Adds a value of unknown type, as a UUID if it has 16 bytes, and as text if it is text.
+    pub fn add_binary(&mut self, value: &[u8]) {
+        if let Ok(bytes) = <[u8; 16]>::try_from(value) {
+            let hex = format!("{:032x}", u128::from_be_bytes(bytes));
+            self.insert(Word::of(&[&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")));
+        }
+        if !value.contains(&0) && str::from_utf8(value).is_ok() {
+            self.add(value);
+        }
+    }
+
     pub fn add_piece(&mut self, piece: &[u8]) {
         for &byte in piece {
             if self.words.len() == WORDS_MAX {
@@ -62,7 +73,7 @@ impl Values {
         }
     }
 
-    pub fn insert(&mut self, word: Word) {
+    fn insert(&mut self, word: Word) {
         if self.words.len() < WORDS_MAX && !self.words.contains(&word) {
             self.words.push(word);
         }

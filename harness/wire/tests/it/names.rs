@@ -1,0 +1,128 @@
+//! The names, kinds and shapes of statements, keys and paths.
+
+use ferret_wire::{Request, RequestKind::*, Word, words};
+
+use crate::conversation::{Chunk, client, observe, recording, server};
+
+pub fn postgres_message(tag: u8, body: &[u8]) -> Vec<u8> {
+    [&[tag][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat()
+}
+
+pub fn postgres_session() -> Vec<Chunk> {
+    vec![client(b"\0\0\0\x09\0\x03\0\0\0"), server(postgres_message(b'Z', b"I"))]
+}
+
+pub fn mysql_packet(sequence: u8, body: &[u8]) -> Vec<u8> {
+    [&body.len().to_le_bytes()[..3], &[sequence], body].concat()
+}
+
+pub fn mysql_session() -> Vec<Chunk> {
+    recording("mysql2-mariadb")[..3].to_vec()
+}
+
+pub fn postgres_query(text: &str) -> Request {
+    last_request(postgres_session(), postgres_message(b'Q', format!("{text}\0").as_bytes()))
+}
+
+pub fn mysql_query(text: &str) -> Request {
+    last_request(mysql_session(), mysql_packet(0, format!("\x03{text}").as_bytes()))
+}
+
+fn last_request(mut chunks: Vec<Chunk>, bytes: impl AsRef<[u8]>) -> Request {
+    chunks.push(client(bytes));
+    observe(&chunks).requests.pop().unwrap()
+}
+
+#[test]
+fn words_keep_inner_punctuation() {
+    assert_eq!(words("\"order-3\": a@b.org, -zoë_ ...").collect::<Vec<_>>(), ["order-3", "a@b.org", "zoë"]);
+}
+
+#[test]
+fn statements_are_named_and_classified() {
+    let postgres = [
+        (r#"UPDATE "account" SET "points" = ("account"."points" + 5) WHERE id = 1"#, "UPDATE account", Accumulate),
+        ("UPDATE public.account SET a = 1, points = points - $1", "UPDATE account", Accumulate),
+        ("UPDATE account SET points = 5 WHERE points = points + 1", "UPDATE account", Write),
+        ("UPDATE account SET name = COALESCE($1, name), b = a + 1", "UPDATE account", Write),
+        ("INSERT INTO t VALUES (1) ON CONFLICT (id) DO NOTHING", "INSERT t", Accumulate),
+        ("INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET n = EXCLUDED.n + 1", "INSERT t", Write),
+        ("INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET n = t.n + EXCLUDED.n", "INSERT t", Accumulate),
+        ("WITH a AS (SELECT 1 FROM x FOR UPDATE) UPDATE t SET n = 1 FROM a", "UPDATE t", Write),
+        ("WITH a AS (DELETE FROM x RETURNING *) INSERT INTO t SELECT * FROM a", "INSERT t", Accumulate),
+        ("BEGIN; SELECT * FROM x; DELETE FROM t; COMMIT", "DELETE t", Write),
+        ("SELECT extract(year FROM day) FROM orders", "SELECT orders", Read),
+        ("SELECT count(*) FROM (SELECT 1 FROM orders) AS x", "SELECT orders", Read),
+        ("SELECT oid FROM pg_catalog.pg_type", "SELECT pg_type", Session),
+        ("select pg_catalog.version()", "SELECT version", Session),
+        ("SELECT charge(1)", "SELECT charge", Unknown),
+        ("/* ping */ SELECT 1 AS one;", "SELECT 1", Health),
+        (";", "empty query", Health),
+        ("end", "COMMIT", Commit),
+    ];
+    let mysql = [
+        ("INSERT INTO `t` (n) VALUES (1) ON DUPLICATE KEY UPDATE n = VALUES(n)", "INSERT t", Write),
+        ("INSERT INTO t (n) VALUES (1) ON DUPLICATE KEY UPDATE n = n + VALUES(n)", "INSERT t", Accumulate),
+        ("CREATE PROCEDURE p() BEGIN INSERT INTO t VALUES (1); COMMIT; END", "CREATE PROCEDURE", Write),
+        ("SELECT @@version_comment LIMIT 1", "SELECT @@version_comment", Session),
+    ];
+    let requests = postgres.map(|case| postgres_query(case.0)).into_iter().chain(mysql.map(|case| mysql_query(case.0)));
+    for (request, (text, name, kind)) in requests.zip(postgres.into_iter().chain(mysql)) {
+        assert_eq!((request.name.as_str(), request.kind), (name, kind), "{text}");
+    }
+}
+
+#[test]
+fn one_code_path_has_one_shape() {
+    let cases = [
+        [
+            "SELECT * FROM t WHERE a IN (1, 2) -- x",
+            "SELECT * FROM t\n WHERE a IN ($1)",
+            "SELECT * FROM t WHERE a IN (?)",
+        ],
+        [
+            "INSERT INTO t VALUES (-1, 'a'::uuid), (2, NULL)",
+            "INSERT INTO t VALUES (3, NULL)",
+            "INSERT INTO t VALUES (?, ?)",
+        ],
+        [r"SELECT E'a\'b', ARRAY[1, 2]", "SELECT $x$ ' $x$, ARRAY[3] /* /* */ */", "SELECT ?, ARRAY[?]"],
+        ["RELEASE SAVEPOINT \"s14_x1\"", "RELEASE SAVEPOINT sa_2", "RELEASE SAVEPOINT ?"],
+    ];
+    for [first, second, shape] in cases {
+        assert_eq!([postgres_query(first).shape, postgres_query(second).shape], [shape, shape]);
+    }
+    assert_eq!(mysql_query(r#"SELECT "a\"b", `c` FROM t # d"#).shape, "SELECT ?, c FROM t");
+}
+
+#[test]
+fn new_passwords_are_not_hashed() {
+    assert_eq!(postgres_query("ALTER ROLE shop PASSWORD 'secret'").values, []);
+    assert_eq!(mysql_query("CREATE USER shop IDENTIFIED BY 'secret'").values, []);
+}
+
+#[test]
+fn keys_and_paths_lose_their_ids() {
+    let cases = [
+        ("GET account:alice", "GET account:*"),
+        ("get order-3", "GET order-*"),
+        ("GET :1:session:abc", "GET :1:session:*"),
+        ("GET deadbeef-cafe", "GET *"),
+        ("GET alice@example.org", "GET *"),
+        ("LLEN celery", "LLEN celery"),
+        ("GET /accounts/alice/points?key=k HTTP/1.1\r\n", "GET /accounts/*/points"),
+        ("GET /v1/payment_intents/pi_3MtwBw HTTP/1.1\r\n", "GET /v1/payment_intents/*"),
+        ("GET /hook/xKqTbZpW/ HTTP/1.1\r\n", "GET /hook/*/"),
+        ("GET http://user:secret@shop/orders HTTP/1.1\r\n", "GET /orders"),
+    ];
+    for (text, name) in cases {
+        assert_eq!(last_request(Vec::new(), format!("{text}\r\n")).name, name);
+    }
+}
+
+#[test]
+fn forms_and_query_strings_are_decoded() {
+    let head =
+        "POST /mail?to=a%40b.org HTTP/1.1\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: 12";
+    let request = last_request(vec![client(format!("{head}\r\n\r\ncc=c%4"))], "0d.org");
+    assert_eq!(request.values, ["mail", "a@b.org", "cc", "c@d.org"].map(Word::of));
+}
