@@ -4,7 +4,7 @@
 //! and every exit enters the trace. Output does not.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
     future::poll_fn,
     io, mem,
@@ -36,6 +36,9 @@ use crate::{
     upstream::{Dialled, Failure, errno, simulated_timeouts},
 };
 
+/// A restart or a check counts as started at the last multiple of this, so that more runs make the same start.
+const START_INTERVAL: u64 = 100_000_000;
+
 pub struct Programs {
     supervisor: RefCell<Session>,
     /// Why the supervisor has stopped.
@@ -44,6 +47,8 @@ pub struct Programs {
     /// The time of the simulation.
     clock: Box<dyn Fn() -> Nanos>,
     changed: Notify,
+    /// When bytes last passed a connection.
+    last_traffic: Cell<Nanos>,
 }
 
 #[derive(Default)]
@@ -52,6 +57,8 @@ struct State {
     /// The programs that have been started.
     started: BTreeSet<Program>,
     fsyncs: Vec<(u64, String)>,
+    /// When a process last exited.
+    last_exit: Nanos,
     readers: BTreeMap<ConnectionId, Waker>,
     writers: BTreeMap<ConnectionId, Waker>,
     /// The simulated socket of each connection.
@@ -83,6 +90,7 @@ impl Programs {
             state: RefCell::default(),
             clock: Box::new(clock),
             changed: Notify::new(),
+            last_traffic: Cell::default(),
         })
     }
 
@@ -96,18 +104,28 @@ impl Programs {
         self.state.borrow().fsyncs.clone()
     }
 
-    /// A check and a restart come at another time in each run, so they get a prelude, which runs can share.
+    /// A check and a restart come after runs have diverged, so they get a prelude, which runs can share.
     pub fn spawn(self: &Rc<Self>, launch: Launch, is_check: bool) -> io::Result<Rc<dyn Child>> {
         let Launch { name, words, env, folder, .. } = &launch;
         let program = Program { name: name.clone(), words: words.clone(), env: env.clone(), folder: folder.clone() };
         let is_restart = !self.state.borrow_mut().started.insert(program.clone());
-        let now = Duration::from_nanos((self.clock)().0);
+        let time = self.start_time(is_check);
         let id = self.change(|supervisor| match is_check || is_restart {
-            true => supervisor.spawn_with_prelude(program, now),
+            true => supervisor.spawn_with_prelude(program, time),
             false => supervisor.spawn(program),
         })?;
         self.state.borrow_mut().processes.insert(id, Spawned { launch, exit: None });
         Ok(Rc::new(Process { programs: Rc::clone(self), id }))
+    }
+
+    /// Returns the time from which a program has been loading its code. That is after the end of its predecessor, and
+    /// for a check also after the application's last traffic.
+    fn start_time(&self, is_check: bool) -> Duration {
+        let Nanos(now) = (self.clock)();
+        let last_exit = self.state.borrow().last_exit;
+        let Nanos(earliest) = if is_check { last_exit.max(self.last_traffic.get()) } else { last_exit };
+        let rounded = now - now % START_INTERVAL;
+        Duration::from_nanos(if rounded > earliest { rounded } else { now })
     }
 
     pub async fn run(self: Rc<Self>, platform: SimPlatform, ports: Ports) {
@@ -135,7 +153,7 @@ impl Programs {
     }
 
     fn dispatch(self: &Rc<Self>, event: Event, platform: &SimPlatform, ports: &Ports) {
-        let State { processes, readers, fsyncs, .. } = &mut *self.state.borrow_mut();
+        let State { processes, readers, fsyncs, last_exit, .. } = &mut *self.state.borrow_mut();
         match event {
             Event::Connected { port, connection: id } => {
                 let route = ports.borrow()[&port].clone();
@@ -149,6 +167,7 @@ impl Programs {
             }
             Event::Exited(id, status) => {
                 platform.trace(0, status.into_raw().cast_unsigned().into());
+                *last_exit = platform.nanos();
                 processes.entry(id).and_modify(|process| process.exit = Some(status));
             }
         }
@@ -265,6 +284,7 @@ struct Connection {
 impl Connection {
     fn passed(&self, bytes: &[u8]) {
         self.platform.trace(bytes.len() as u64, xxh3_64(bytes));
+        self.programs.last_traffic.set(self.platform.nanos());
         self.programs.changed.notify_one();
     }
 }

@@ -92,12 +92,6 @@ impl SavedWait {
         let progress = progress.map(|it| Progress { file: restored.file(it.file).unwrap_or_default(), ..it });
         Box::new(Wait { caller, kind, attempt, deadline, remainder, progress, pipe: None, outside: false })
     }
-
-    /// Returns the numbers that can depend on the time.
-    pub fn numbers_mut(&mut self) -> impl Iterator<Item = &mut u64> {
-        let registers = self.registers.words_mut().iter_mut().chain(self.attempt.words_mut());
-        registers.chain(self.deadline.iter_mut().flat_map(Deadline::times_mut))
-    }
 }
 
 impl Wait {

@@ -24,10 +24,6 @@ const UPTIME: Nanos = 1_000_000 * SECOND;
 /// Times are capped at about 146 years, so that sums of them do not overflow.
 const TIME_MAX: Nanos = 1 << 62;
 
-/// A prelude begins at most this long after a full second. It cannot then read the clock often enough to reach the
-/// next.
-pub(crate) const PRELUDE_FRACTION_MAX: Nanos = 899 * MILLISECOND;
-
 #[derive(Clone)]
 pub(crate) struct Clock {
     /// The time of the current step.
@@ -49,10 +45,6 @@ pub(crate) struct Deadline {
 impl Deadline {
     pub fn due(self) -> Nanos {
         self.due
-    }
-
-    pub fn times_mut(&mut self) -> [&mut Nanos; 2] {
-        [&mut self.exact, &mut self.due]
     }
 }
 
@@ -79,8 +71,8 @@ impl Clock {
     }
 
     /// Returns what the vDSO needs to read the clocks as [`Self::read`] does.
-    pub fn state(&self, traps_wall_clocks: bool) -> ClockState {
-        ClockState { time: self.visible, epoch: self.epoch, uptime: UPTIME, read_cost: READ_COST, traps_wall_clocks }
+    pub fn state(&self) -> ClockState {
+        ClockState { time: self.visible, epoch: self.epoch, uptime: UPTIME, read_cost: READ_COST }
     }
 
     /// Lets the time of reads through the vDSO pass.
@@ -93,15 +85,15 @@ impl Clock {
         self.visible
     }
 
-    /// Returns the private clock of a prelude that begins at `now`, or soon after at a full millisecond.
-    pub fn for_prelude(&self, now: Duration) -> Self {
-        let start = self.visible.max(capped(now)).next_multiple_of(MILLISECOND);
-        let start = if start % SECOND > PRELUDE_FRACTION_MAX { start.next_multiple_of(SECOND) } else { start };
-        Self { now: start, visible: start, epoch: self.epoch }
+    /// Returns the time at which a prelude begins that the caller starts at `time`. That may be before this step.
+    pub fn prelude_start(&self, time: Duration) -> Nanos {
+        let time = capped(time);
+        if time < self.now { time } else { self.visible.max(time).next_multiple_of(MILLISECOND) }
     }
 
-    pub fn times_mut(&mut self) -> [&mut Nanos; 2] {
-        [&mut self.now, &mut self.visible]
+    /// Returns the private clock of a prelude.
+    pub fn for_prelude(&self, start: Nanos) -> Self {
+        Self { now: start, visible: start, epoch: self.epoch }
     }
 
     /// Returns the time since the Unix epoch, without advancing it.

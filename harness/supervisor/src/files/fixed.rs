@@ -46,7 +46,7 @@ impl FixedFiles {
             let export = exports.create(name)?;
             export.file.write_all_at(contents.as_bytes(), 0).map(|()| export)
         };
-        let state = clock.state(false);
+        let state = clock.state();
         let boot = state.epoch.saturating_sub(state.uptime) / SECOND;
         let statistics = format!(
             "cpu  {CPU_TIMES}\ncpu0 {CPU_TIMES}\nintr 0\nctxt 0\nbtime {boot}\nprocesses 1\nprocs_running 1\n\

@@ -4,12 +4,14 @@
 //! - [`fixed`] replaces files of `/proc`.
 //! - [`listing`] and [`importer`] hide folder entries that a program does not use.
 //! - [`named_pipe`] opens named pipes without sleeping in the kernel.
+//! - [`symlinks`] follows the symbolic links in a path.
 
 mod fixed;
 mod importer;
 mod inodes;
 mod listing;
 mod named_pipe;
+mod symlinks;
 mod times;
 
 use std::{
@@ -139,7 +141,10 @@ impl Files {
         let path = absolute(caller, at.base, &path);
         let is_process = |name: &OsStr| name.as_bytes().iter().all(u8::is_ascii_digit);
         let shows_processes = path.strip_prefix("/proc").is_ok_and(|rest| rest.iter().next().is_none_or(is_process));
-        !shows_processes && !self.is_fresh(&path) && !socket_paths.contains(&path)
+        let is_shared = |path: &Path| self.is_fresh(path) || socket_paths.contains(path);
+        // The links in `/proc` lead elsewhere for the supervisor.
+        let may_have_links = !path.starts_with("/proc");
+        !shows_processes && !is_shared(&path) && !(may_have_links && symlinks::lead_to(&path, is_shared))
     }
 
     pub fn handle(&mut self, context: &mut Context, call: FileCall) -> io::Result<Outcome> {

@@ -53,7 +53,6 @@ struct ClockPage {
     epoch: AtomicU64,
     uptime: AtomicU64,
     read_cost: AtomicU64,
-    fast_clocks: AtomicU64,
     reads_left: AtomicU64,
 }
 
@@ -66,8 +65,6 @@ pub(crate) struct ClockState {
     pub uptime: u64,
     /// The time that each read adds.
     pub read_cost: u64,
-    /// Whether each read of a wall clock is a system call.
-    pub traps_wall_clocks: bool,
 }
 
 #[cfg(target_arch = "x86_64")]
@@ -77,7 +74,7 @@ std::arch::global_asm!(
     EPOCH = const CLOCK as usize + offset_of!(ClockPage, epoch),
     UPTIME = const CLOCK as usize + offset_of!(ClockPage, uptime),
     READ_COST = const CLOCK as usize + offset_of!(ClockPage, read_cost),
-    FAST_CLOCKS = const CLOCK as usize + offset_of!(ClockPage, fast_clocks),
+    FAST_CLOCKS = const MONOTONIC_CLOCKS | WALL_CLOCKS,
     READS_LEFT = const CLOCK as usize + offset_of!(ClockPage, reads_left),
     WALL_CLOCKS = const WALL_CLOCKS,
     BATCH_OFFSET = const BATCH_LOOP - IMAGE,
@@ -118,12 +115,10 @@ impl Vdso {
     /// Shows the clocks to the thread that is about to run.
     pub fn publish(&self, state: &ClockState) {
         let page = self.page();
-        let wall_clocks = if state.traps_wall_clocks { 0 } else { WALL_CLOCKS };
         page.time.store(state.time, Relaxed);
         page.epoch.store(state.epoch, Relaxed);
         page.uptime.store(state.uptime, Relaxed);
         page.read_cost.store(state.read_cost, Relaxed);
-        page.fast_clocks.store(MONOTONIC_CLOCKS | wall_clocks, Relaxed);
         page.reads_left.store(READS_MAX, Relaxed);
     }
 

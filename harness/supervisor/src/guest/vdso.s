@@ -78,7 +78,7 @@ ferret_vdso:
     mov eax, 228
     cmp edi, 31
     ja .Lvdso_trap
-    mov edx, dword ptr [{FAST_CLOCKS}]
+    mov edx, {FAST_CLOCKS}
     bt edx, edi
     jnc .Lvdso_trap
     cmp qword ptr [{READS_LEFT}], 0
@@ -100,8 +100,6 @@ ferret_vdso:
     jz .Lvdso_trap
     test rsi, rsi
     jnz .Lvdso_trap
-    test byte ptr [{FAST_CLOCKS}], 1                    # CLOCK_REALTIME
-    jz .Lvdso_trap
     cmp qword ptr [{READS_LEFT}], 0
     je .Lvdso_trap
     mov r8, qword ptr [{EPOCH}]

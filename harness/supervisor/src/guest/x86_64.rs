@@ -54,8 +54,6 @@ const SIOCSPGRP: u32 = 0x8902;
 /// The arguments of the `prctl` call that makes reads of the cycle counter fault.
 pub(crate) const TRAP_COUNTER: [u64; 2] = [libc::PR_SET_TSC as u64, libc::PR_TSC_SIGSEGV as u64];
 
-/// A function may use this many bytes below the stack pointer.
-pub(crate) const RED_ZONE: u64 = 128;
 pub(super) const CALL_INSTRUCTION: [u8; 2] = [0x0f, 0x05];
 
 /// Frequent calls that neither block nor depend on time. They do not stop.
@@ -142,10 +140,6 @@ impl Registers {
         GuestPtr::new(self.0[RSP])
     }
 
-    pub fn words_mut(&mut self) -> &mut [u64] {
-        &mut self.0
-    }
-
     /// Makes the thread continue at `address`.
     pub fn at(mut self, address: u64) -> Self {
         self.0[RIP] = address;
@@ -204,10 +198,6 @@ impl VectorRegisters {
 
     pub fn store(mut self, tid: Pid) -> io::Result<()> {
         sys::ptrace_registers(RegisterRequest::Set, RegisterSet::Vector, tid, &mut self.0).map(drop)
-    }
-
-    pub fn words_mut(&mut self) -> &mut [u64] {
-        &mut self.0
     }
 }
 

@@ -170,25 +170,6 @@ impl Memory {
         }
         batch.run(tracee).map(drop)
     }
-
-    pub fn pages_mut(&mut self) -> impl Iterator<Item = &mut Page> {
-        self.pages.pages_mut()
-    }
-
-    /// Returns the indices of the words in [`Self::pages_mut`] that lie on the main stack, below `lowest_in_use`.
-    pub fn unused_stack(&self, lowest_in_use: u64) -> Range<usize> {
-        let is_stack = |area: &&Area| area.flags & libc::MAP_GROWSDOWN != 0 && area.addresses.contains(&lowest_in_use);
-        let words_below = |address: u64| {
-            let bytes = self.pages.positions().map(|position| address.saturating_sub(position).min(PAGE));
-            bytes.sum::<u64>() as usize / size_of::<u64>()
-        };
-        let stack = self.areas.iter().find(is_stack);
-        stack.map_or(0..0, |stack| words_below(stack.addresses.start)..words_below(lowest_in_use))
-    }
-
-    pub fn has_same_layout(&self, other: &Self) -> bool {
-        self.areas == other.areas && self.pages.positions().eq(other.pages.positions())
-    }
 }
 
 impl Area {

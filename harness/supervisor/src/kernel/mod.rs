@@ -161,28 +161,6 @@ impl KernelState {
     pub fn next_id(&self) -> Pid {
         self.next_id
     }
-
-    /// Returns the registers of all threads.
-    pub fn registers_mut(&mut self) -> impl Iterator<Item = &mut u64> {
-        self.processes.iter_mut().flat_map(Process::registers_mut)
-    }
-
-    /// Returns the saved pages of all processes.
-    pub fn pages_mut(&mut self) -> impl Iterator<Item = &mut Page> {
-        self.processes.iter_mut().flat_map(|process| process.memory.pages_mut())
-    }
-
-    /// Returns the indices of the words in [`Self::pages_mut`] that the first process has left below its stack pointer.
-    pub fn unused_stack(&self) -> Range<usize> {
-        self.processes.first().map(Process::unused_stack).unwrap_or_default()
-    }
-
-    /// Returns whether both states have the same mappings, with saved pages at the same addresses.
-    pub fn has_same_layout(&self, other: &Self) -> bool {
-        let mut pairs = self.processes.iter().zip(&other.processes);
-        self.processes.len() == other.processes.len()
-            && pairs.all(|(one, other)| one.memory.has_same_layout(&other.memory))
-    }
 }
 
 impl Restored {

@@ -134,10 +134,6 @@ impl Pages {
         self.0.iter().map(|placed| placed.position)
     }
 
-    pub fn pages_mut(&mut self) -> impl Iterator<Item = &mut Page> {
-        self.0.iter_mut().map(|placed| &mut placed.page)
-    }
-
     /// Writes each page to its position plus `base`.
     pub fn write_to_process(&self, pid: Pid, base: u64) -> io::Result<()> {
         for chunk in self.0.chunks(CHUNK_PAGES) {

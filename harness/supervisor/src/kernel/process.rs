@@ -92,14 +92,6 @@ impl Process {
         })
     }
 
-    pub fn registers_mut(&mut self) -> impl Iterator<Item = &mut u64> {
-        self.threads.iter_mut().flat_map(Thread::registers_mut)
-    }
-
-    pub fn unused_stack(&self) -> Range<usize> {
-        self.memory.unused_stack(self.threads[0].lowest_stack_address())
-    }
-
     fn id(&self) -> Pid {
         self.threads[0].inner_id
     }

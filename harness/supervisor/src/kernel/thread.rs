@@ -7,7 +7,7 @@ use crate::guest::{
     Batch, Pid, Sysno, Tracee,
     abi::SignalStack,
     tracee::proc_field,
-    x86_64::{RED_ZONE, Registers, VectorRegisters},
+    x86_64::{Registers, VectorRegisters},
 };
 
 /// The lines of `/proc/TID/status` that must be equal in a copy. A difference shows state that was not saved.
@@ -113,15 +113,6 @@ impl Thread {
         batch.attempt(Sysno::setgroups, &[groups.len() as u64 / 4, list.address()]);
         batch.attempt(Sysno::setresgid, &numbers("Gid:"));
         batch.attempt(Sysno::setresuid, &numbers("Uid:"));
-    }
-
-    /// Returns the lowest address of its stack that can hold a value.
-    pub fn lowest_stack_address(&self) -> u64 {
-        self.registers.stack().address().saturating_sub(RED_ZONE)
-    }
-
-    pub fn registers_mut(&mut self) -> impl Iterator<Item = &mut u64> {
-        self.registers.words_mut().iter_mut().chain(self.vector_registers.words_mut())
     }
 }
 

@@ -9,13 +9,12 @@ use std::{
 };
 
 use super::{
-    IMAGES_VARIABLE, VARIABLE,
+    VARIABLE,
     exchange::{Exchange, Request},
     lru::Lru,
 };
 use crate::{
     Supervisor,
-    image::Image,
     kernel::{Obstacle, PageStore},
     log::log_folder,
     supervisor::{Snapshot, SnapshotError, prelude::Start},
@@ -31,16 +30,13 @@ const SNAPSHOTS_MAX: usize = 8;
 const IMAGES_MAX: usize = 32;
 /// After this many setbacks of an application, its runs take nothing over. A first one may have a passing cause.
 const SETBACKS_MAX: u32 = 2;
-/// From this run on, more runs are likely to follow.
-const RUNS_OF_A_SEARCH: u64 = 3;
-/// Many runs restart a process this often.
-const USUAL_RESTARTS: usize = 1;
+/// While images are used this often on average, a start gets its image at once.
+const STARTS_PER_USEFUL_IMAGE: u64 = 2;
 
 /// It must not outlive a command, because the application's files may change afterwards.
 pub struct Snapshots {
     pub(super) store: PageStore,
     is_enabled: bool,
-    uses_images: bool,
     state: Mutex<State>,
 }
 
@@ -114,16 +110,16 @@ struct ImageEntry {
 }
 
 enum ImageState {
-    /// The start has happened once. An image costs two starts, so it is not built for one that may not recur.
+    /// The start has happened once. An image costs more than a start, so it is not built for one that may not recur.
     Seen,
     /// The image is being built, or the prelude has none.
     Unavailable,
-    Ready(Arc<Image>),
+    Ready(Arc<Snapshot>),
 }
 
 /// The result of [`Snapshots::find_image`].
 pub(super) enum ImageLookup {
-    Found(Arc<Image>),
+    Found(Arc<Snapshot>),
     /// The caller builds the image, and adds it.
     Wanted,
     None,
@@ -142,17 +138,11 @@ impl Default for Snapshots {
             last_id: 0,
         };
         let is_enabled = env::var_os(VARIABLE).is_none_or(|value| value.is_empty()) && log_folder().is_none();
-        let uses_images = env::var_os(IMAGES_VARIABLE).is_some_and(|value| !value.is_empty());
-        Self { store: PageStore::new(PAGE_BYTES_MAX), is_enabled, uses_images, state: Mutex::new(state) }
+        Self { store: PageStore::new(PAGE_BYTES_MAX), is_enabled, state: Mutex::new(state) }
     }
 }
 
 impl Snapshots {
-    /// Returns an empty cache that uses images, as with `FERRET_SKIP_IMPORTS`.
-    pub fn with_images() -> Self {
-        Self { uses_images: true, ..Self::default() }
-    }
-
     /// Returns the reasons why applications with several runs were started again for each one. Each comes once.
     pub fn take_reasons(&self) -> Vec<String> {
         let State { applications, reported, .. } = &mut *self.lock();
@@ -253,13 +243,10 @@ impl Snapshots {
         Ok(())
     }
 
-    pub(super) fn find_image(&self, name: &str, root: Root, start: &Start) -> ImageLookup {
-        if !self.uses_images {
-            return ImageLookup::None;
-        }
-        let runs = self.with_application(name, |application| application.runs);
-        let is_likely_to_recur = runs >= RUNS_OF_A_SEARCH && start.ordinal <= USUAL_RESTARTS;
+    pub(super) fn find_image(&self, root: Root, start: &Start) -> ImageLookup {
         let mut state = self.lock();
+        let Counts { images, image_starts, .. } = state.counts;
+        let is_likely_to_recur = images > 0 && image_starts >= STARTS_PER_USEFUL_IMAGE * images;
         let Some(entry) = state.images.find(|entry| entry.root == root && entry.start == *start) else {
             let first = if is_likely_to_recur { ImageState::Unavailable } else { ImageState::Seen };
             state.images.insert(ImageEntry { root, start: start.clone(), state: first });
@@ -275,7 +262,7 @@ impl Snapshots {
         }
     }
 
-    pub(super) fn add_image(&self, root: Root, start: &Start, image: Arc<Image>) {
+    pub(super) fn add_image(&self, root: Root, start: &Start, image: Arc<Snapshot>) {
         self.count(|counts| &mut counts.images);
         if let Some(entry) = self.lock().images.find(|entry| entry.root == root && entry.start == *start) {
             entry.state = ImageState::Ready(image);

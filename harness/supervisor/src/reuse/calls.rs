@@ -55,10 +55,11 @@ impl Session {
         self.process(Request::Spawn(Box::new(program)))
     }
 
-    /// Starts a program that other runs start too, but at other times. It runs alone up to its first call that involves
-    /// another process, and that work is shared. Its random bytes until then come from the seed of the start-up.
-    pub fn spawn_with_prelude(&mut self, program: Program, now: Duration) -> io::Result<ProcessId> {
-        self.process(Request::SpawnWithPrelude(Box::new(program), now))
+    /// Starts a program as of `time`, which may be a little in the past. It runs alone up to its first call that
+    /// involves another process. Its random bytes until then come from the seed of the start-up, so runs that start it
+    /// at the same time share that work.
+    pub fn spawn_with_prelude(&mut self, program: Program, time: Duration) -> io::Result<ProcessId> {
+        self.process(Request::SpawnWithPrelude(Box::new(program), time))
     }
 
     /// Also returns the connections whose program has set an option.

@@ -72,9 +72,9 @@ impl Request {
             Self::FreePort => supervisor.free_port().map(Reply::Port),
             Self::Listen => supervisor.listen_delayed().map(Reply::Port),
             Self::Spawn(ref it) => supervisor.spawn(&it.name, &it.words, &it.env, &it.folder).map(Reply::Process),
-            Self::SpawnWithPrelude(ref program, now) => {
-                let start = supervisor.plan_start(program);
-                supervisor.run_start(&start, now, None, &mut |_, _| {}).map(Reply::Process)
+            Self::SpawnWithPrelude(ref program, time) => {
+                let start = supervisor.plan_start(program, time);
+                supervisor.run_start(&start, None, &mut |_, _| {}).map(Reply::Process)
             }
             Self::Step(now) => Ok(match supervisor.step(now) {
                 Ok(step) => Reply::Step(step, supervisor.take_reconfigured()),

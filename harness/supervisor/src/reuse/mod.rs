@@ -25,9 +25,6 @@ pub use self::{
 
 /// The environment variable that switches snapshots off.
 pub(crate) const VARIABLE: &str = "FERRET_NO_SNAPSHOTS";
-/// The environment variable that switches images on. An image can keep a decision that depends on the time, and so hide
-/// a failure.
-pub(crate) const IMAGES_VARIABLE: &str = "FERRET_SKIP_IMPORTS";
 
 /// How much of earlier runs a run may take over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     Error, Supervisor,
     guest::sys,
-    image::Image,
+    image,
     kernel::Obstacle,
     programs::Program,
     supervisor::{Setup, SnapshotError},
@@ -211,7 +211,7 @@ impl Session {
     fn execute(&mut self, request: &Request) -> Reply {
         let began = sys::real_time();
         let from_image = match request {
-            Request::SpawnWithPrelude(program, now) => self.start_from_image(program, *now),
+            Request::SpawnWithPrelude(program, time) => self.start_from_image(program, *time),
             _ => None,
         };
         let supervisor = self.supervisor.as_mut().expect("the session has caught up");
@@ -241,26 +241,25 @@ impl Session {
     }
 
     /// Returns `None` if the start has no image.
-    fn start_from_image(&mut self, program: &Program, now: Duration) -> Option<Reply> {
-        let Sharing { cache, application, root, .. } =
+    fn start_from_image(&mut self, program: &Program, time: Duration) -> Option<Reply> {
+        let Sharing { cache, root, .. } =
             self.sharing.as_ref().filter(|it| it.reuse == Reuse::Everything)?;
         let supervisor = self.supervisor.as_mut()?;
-        let start = supervisor.plan_start(program);
-        let image = match cache.find_image(application, *root, &start) {
+        let start = supervisor.plan_start(program, time);
+        let image = match cache.find_image(*root, &start) {
             ImageLookup::Found(image) => image,
             ImageLookup::None => return None,
             ImageLookup::Wanted => {
                 cache.make_room();
-                let built = Image::build(&self.setup, &start, &cache.store);
+                let built = image::build(&self.setup, &start, &cache.store);
                 self.image_cpu_time += built.cpu_time;
                 let image = Arc::new(built.image?);
                 cache.add_image(*root, &start, Arc::clone(&image));
                 image
             }
         };
-        let snapshot = image.at(supervisor.prelude_time(now))?;
         cache.count(|counts| &mut counts.image_starts);
-        Some(match supervisor.run_start(&start, now, Some(&snapshot), &mut |_, _| {}) {
+        Some(match supervisor.run_start(&start, Some(&image), &mut |_, _| {}) {
             Ok(command) => Reply::Process(command),
             Err(error) => {
                 let error =

@@ -35,10 +35,6 @@ impl Budget {
         (self.counted.saturating_sub(now) + self.quiet.saturating_sub(now)) / CALL_COST
     }
 
-    pub fn times_mut(&mut self) -> [&mut Nanos; 2] {
-        [&mut self.counted, &mut self.quiet]
-    }
-
     /// Returns the cost of the calls.
     pub fn charge(&mut self, calls: u64, now: Nanos) -> Nanos {
         let cost = calls * CALL_COST;

@@ -128,18 +128,3 @@ impl Scheduler {
         self.groups.extend_from_slice(&saved.groups);
     }
 }
-
-impl SavedScheduler {
-    /// Returns the numbers that can depend on the time.
-    pub fn numbers_mut(&mut self) -> Vec<&mut u64> {
-        let mut numbers: Vec<_> = self.groups.iter_mut().flat_map(|group| group.budget.times_mut()).collect();
-        for thread in &mut self.threads {
-            match &mut thread.state {
-                SavedState::Ready => {}
-                SavedState::Parked { wait, .. } => numbers.extend(wait.numbers_mut()),
-                SavedState::Delayed(end) => numbers.push(end),
-            }
-        }
-        numbers
-    }
-}

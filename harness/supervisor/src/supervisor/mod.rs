@@ -53,7 +53,7 @@ use crate::{
 };
 
 /// Programs do not inherit the supervisor's own variables, which would move their stacks.
-const OWN_VARIABLES: [&str; 3] = [log::VARIABLE, reuse::VARIABLE, reuse::IMAGES_VARIABLE];
+const OWN_VARIABLES: [&str; 2] = [log::VARIABLE, reuse::VARIABLE];
 
 /// The settings of a supervisor that creates its own data folder.
 #[derive(Clone, Debug)]

@@ -1,8 +1,8 @@
 //! The *prelude* of a program: its start, up to the first call that could observe or affect another process.
 //!
 //! A program that is started with a prelude runs alone until then, as if the machine had preferred it. The prelude has
-//! its own clock, draws and process ids. So it depends only on the program, the number of its earlier starts and the
-//! time, and an [image](crate::image) can stand for it. With or without an image, the run is the same.
+//! its own clock, draws and process ids. So it depends only on its [`Start`], and
+//! an [image](crate::image) can stand for it. With or without an image, the run is the same.
 
 use std::{collections::BTreeSet, io, mem, ops::Range, path::PathBuf, sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -16,7 +16,7 @@ use crate::{
     clock::Nanos,
     guest::{
         Caller, Pid,
-        call::{Call, ClockCall, FileCall, Reach, WaitKind},
+        call::{Call, FileCall, Reach, SocketCall, WaitKind},
         tracee::Stop,
         x86_64::{decode, reach_of_plain_call},
     },
@@ -30,12 +30,13 @@ const IDS: Range<Pid> = 10_000..32_000;
 const IDS_PER_START: Pid = 100;
 const WRITING: i32 = libc::O_ACCMODE | libc::O_CREAT | libc::O_TRUNC;
 
-/// All that a prelude depends on, besides the supervisor's setup and the time.
+/// All that a prelude depends on, besides the supervisor's setup.
 #[derive(Clone, PartialEq)]
 pub(crate) struct Start {
     program: Program,
+    time: Nanos,
     /// The number of earlier commands with its name.
-    pub ordinal: usize,
+    ordinal: usize,
     /// Free ids for its threads, if there are any.
     pub ids: Option<Range<Pid>>,
     /// The paths to which programs have bound sockets. They come and go, also outside the data folder.
@@ -50,33 +51,27 @@ pub(crate) struct Pause {
 }
 
 impl Supervisor {
-    pub(crate) fn plan_start(&self, program: &Program) -> Start {
+    pub(crate) fn plan_start(&self, program: &Program, time: Duration) -> Start {
         let ordinal = self.programs.starts(&program.name);
         let ranges: Vec<_> = IDS.step_by(IDS_PER_START as usize).map(|first| first..first + IDS_PER_START).collect();
         let preferred = hash_of_start(&program.name, ordinal, 0) as usize % ranges.len();
         let is_free = |ids: &&Range<Pid>| !self.scheduler.threads().any(|thread| ids.contains(&thread.inner_id()));
         let ids = ranges[preferred..].iter().chain(&ranges[..preferred]).find(is_free).cloned();
-        Start { program: program.clone(), ordinal, ids, socket_paths: self.sockets.outside().bound_paths().clone() }
+        let socket_paths = self.sockets.outside().bound_paths().clone();
+        Start { program: program.clone(), time: self.clock.prelude_start(time), ordinal, ids, socket_paths }
     }
 
-    /// Returns the time at which a prelude begins if it is started at `now`.
-    pub(crate) fn prelude_time(&self, now: Duration) -> Nanos {
-        self.clock.for_prelude(now).now()
-    }
-
-    /// Starts a command at `now`, and runs its prelude. That continues from `image`, if there is one for this time.
+    /// Starts a command, and runs its prelude. That continues from `image`, if there is one.
     ///
-    /// `observe` is called before each read of a wall clock, and at the end. If the program cannot continue, the next
-    /// step fails.
+    /// `observe` is called before each new socket, and at the end. If the program cannot continue, the next step fails.
     pub(crate) fn run_start(
         &mut self,
         start: &Start,
-        now: Duration,
         image: Option<&Snapshot>,
         observe: &mut dyn FnMut(&Self, Pause),
     ) -> io::Result<ProcessId> {
         let seed = xxh3_64_with_seed(b"prelude", self.setup.start_seed);
-        let clock = self.clock.for_prelude(now);
+        let clock = self.clock.for_prelude(start.time);
         let shared_clock = mem::replace(&mut self.clock, clock);
         let shared_random = self.scheduler.replace_random(Pcg64Mcg::seed_from_u64(seed));
         // Where ids cannot be chosen, there are no images either.
@@ -109,12 +104,12 @@ impl Supervisor {
             if !self.scheduler.is_current_ready() && !self.switch_threads()? {
                 break;
             }
-            let stop = self.run_to_stop(true)?.stop;
+            let stop = self.run_to_stop()?.stop;
             if stop == Stop::CallEntry {
                 let caller = Caller::new(self.scheduler.current().tracee().clone())?;
                 let call = decode(caller.registers.number(), &caller.args);
                 let is_private = self.is_private(start, &caller, call);
-                if !is_private || reads_wall_clock(&caller, call) {
+                if !is_private || matches!(call, Call::Socket(SocketCall::Create)) {
                     // From here, the thread makes the same call again.
                     caller.registers.rewound().store(caller.tid)?;
                     if !is_private {
@@ -177,15 +172,5 @@ impl Supervisor {
             Reach::Path(at) => self.files.is_constant(caller, at, &start.socket_paths),
             Reach::Others => false,
         }
-    }
-}
-
-fn reads_wall_clock(caller: &Caller, call: Call) -> bool {
-    match call {
-        Call::Clock(ClockCall::GetTime) => {
-            matches!(caller.args[0] as i32, libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE)
-        }
-        Call::Clock(ClockCall::TimeOfDay | ClockCall::Seconds) => true,
-        _ => false,
     }
 }

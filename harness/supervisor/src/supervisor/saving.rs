@@ -7,7 +7,7 @@ use crate::{
     ProcessId,
     clock::{Clock, SavedTimers, Timers},
     files::SavedFiles,
-    kernel::{KernelState, LiveProcess, Obstacle, Page, PageStore, Saver, SystemVUse},
+    kernel::{KernelState, LiveProcess, Obstacle, PageStore, Saver, SystemVUse},
     programs::{Programs, SavedPrograms},
     report::Report,
     scheduler::{SavedScheduler, Thread},
@@ -137,17 +137,5 @@ impl Snapshot {
 
     pub(crate) fn forget_tree(&mut self) {
         self.kernel.forget_tree();
-    }
-
-    /// Returns the numbers outside memory that can depend on the time.
-    pub(crate) fn numbers_mut(&mut self) -> Vec<&mut u64> {
-        let mut numbers = self.scheduler.numbers_mut();
-        numbers.extend(self.clock.times_mut());
-        numbers.extend(self.kernel.registers_mut());
-        numbers
-    }
-
-    pub(crate) fn pages_mut(&mut self) -> Vec<&mut Page> {
-        self.kernel.pages_mut().collect()
     }
 }

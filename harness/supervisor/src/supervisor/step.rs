@@ -119,7 +119,7 @@ impl Supervisor {
         let mut calls_left = u64::from(self.scheduler.begin_turn(&mut self.log));
         let mut flow = Flow::Counted;
         while calls_left > 0 && self.can_continue() {
-            let Arrival { stop, clock_reads } = self.run_to_stop(false)?;
+            let Arrival { stop, clock_reads } = self.run_to_stop()?;
             flow = self.handle_stop(stop)?;
             calls_left = match flow {
                 Flow::Quiet => calls_left.saturating_sub(clock_reads),
@@ -146,9 +146,9 @@ impl Supervisor {
     }
 
     /// Runs the current thread to its next stop, and charges its reads of the clocks on the way.
-    pub(super) fn run_to_stop(&mut self, traps_wall_clocks: bool) -> io::Result<Arrival> {
+    pub(super) fn run_to_stop(&mut self) -> io::Result<Arrival> {
         let tracee = self.scheduler.current().tracee().clone();
-        self.init.vdso.publish(&self.clock.state(traps_wall_clocks));
+        self.init.vdso.publish(&self.clock.state());
         let stop = self.resume(&tracee);
         let clock_reads = self.init.vdso.reads();
         if clock_reads > 0 {

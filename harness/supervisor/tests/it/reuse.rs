@@ -138,53 +138,71 @@ fn a_program_that_does_not_repeat_its_recording_voids_the_run() {
     assert_eq!(sweep_run(&cache, &script, 3, Reuse::Everything), ("two\n".to_owned(), false));
 }
 
-/// Starts `script` beside the server at several times. Returns the outputs, and the number of starts from an image.
-fn start_at_several_times(script: &str) -> (Vec<String>, u64) {
-    let cache = Arc::new(Snapshots::with_images());
-    let start_at = |millis: u64, reuse| {
-        let mut run = Run::new(&cache, 1, reuse);
-        run.start(SERVER);
-        run.run_until(millis);
-        run.output.clear();
-        for _ in 0..2 {
-            run.session.spawn_with_prelude(program(script), run.now).unwrap();
-        }
-        run.run_until(millis + 3_000);
-        assert!(!run.session.finish().must_repeat && !run.output.contains("Traceback"), "{}", run.output);
-        run.output
+/// Starts `script` twice beside the server, at each of these times. Each run has its own seed. Returns the outputs, and
+/// the number of starts from an image.
+fn start_at(script: &str, times: &[u64]) -> (Vec<String>, u64) {
+    let cache = Arc::<Snapshots>::default();
+    let run_all = |reuse| {
+        let start = |(seed, millis): (u64, &u64)| {
+            let mut run = Run::new(&cache, 1, reuse);
+            run.start(SERVER);
+            run.session.reseed(seed);
+            run.run_until(millis + seed);
+            run.output.clear();
+            for _ in 0..2 {
+                run.session.spawn_with_prelude(program(script), Duration::from_millis(*millis)).unwrap();
+            }
+            run.run_until(millis + 3_000);
+            assert!(!run.session.finish().must_repeat && !run.output.contains("Traceback"), "{}", run.output);
+            run.output
+        };
+        (1..).zip(times).map(start).collect::<Vec<_>>()
     };
-    let times = [1_100, 2_345, 4_950, 3_600_007];
-    let outputs = times.map(|millis| start_at(millis, Reuse::Everything));
-    assert_eq!(outputs, times.map(|millis| start_at(millis, Reuse::Nothing)));
-    (outputs.into(), cache.counts().image_starts)
+    let outputs = run_all(Reuse::Everything);
+    assert_eq!(outputs, run_all(Reuse::Nothing));
+    (outputs, cache.counts().image_starts)
 }
 
 #[test]
 #[ignore = "second tier: real processes"]
 fn a_start_from_an_image_sees_its_own_time_ids_random_bytes_and_files() {
-    let (outputs, image_starts) = start_at_several_times(
-        "
-early = (time.time(), time.time_ns(), int(time.time()), time.monotonic() + 5)
+    let script = "
+early = time.time()
 import random, logging, asyncio, json
 probe = socket.socket(); probe.bind(('127.0.0.1', 0)); probe.close()
-print('started', os.getpid(), random.random(), open('/dev/shm/data/state').read(), *early, logging._startTime)
-probe = socket.socket(); probe.bind(('127.0.0.1', 0)); print(probe.getsockname())",
-    );
-    assert_eq!(image_starts, 6);
+print('started', os.getpid(), random.random(), open('/dev/shm/data/state').read(), early, logging._startTime)
+probe = socket.socket(); probe.bind(('127.0.0.1', 0)); print(probe.getsockname())";
+    let (outputs, image_starts) = start_at(script, &[2_300, 2_300, 2_300]);
+    assert_eq!(image_starts, 4);
     let starts: Vec<Vec<_>> =
-        outputs[1].lines().filter(|line| line.starts_with("started")).map(|line| line.split(' ').collect()).collect();
+        outputs[2].lines().filter(|line| line.starts_with("started")).map(|line| line.split(' ').collect()).collect();
     assert!(starts[0][1] != starts[1][1] && starts[0][2] != starts[1][2], "{starts:?}");
-    assert!(starts[0][3] == "2" && starts[0][4].starts_with("1767225602.34"), "{starts:?}");
+    assert!(starts[0][3] == "2" && starts[0][4].starts_with("1767225602.3"), "{starts:?}");
 }
 
 #[test]
 #[ignore = "second tier: real processes"]
-fn an_image_ends_before_a_time_that_is_stored_as_text() {
-    let (outputs, image_starts) = start_at_several_times(
-        "import asyncio\nstamp = time.strftime('%X', time.gmtime())\nimport decimal\nprint(stamp)",
-    );
-    assert_eq!(image_starts, 6);
-    assert!(outputs[3].contains("01:00:00"), "{}", outputs[3]);
+fn a_decision_among_the_imports_follows_the_time_of_each_start() {
+    let script = "
+import asyncio
+decision = abs(time.time() - 1767225606) < 2
+import decimal, json
+print('in window:', decision)";
+    let (outputs, image_starts) = start_at(script, &[1_000, 1_000, 1_000, 5_000, 5_000, 9_000]);
+    let decisions: Vec<_> = outputs.iter().map(|output| output.contains("in window: True")).collect();
+    assert_eq!(decisions, [false, false, false, true, true, false]);
+    assert!(image_starts >= 6, "{image_starts}");
+}
+
+#[test]
+#[ignore = "second tier: real processes"]
+fn an_image_ends_before_a_read_through_a_link_into_the_data_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    let link = folder.path().join("link");
+    std::os::unix::fs::symlink("/dev/shm/data", &link).unwrap();
+    let script = format!("import asyncio\nprint('exists:', os.path.exists({:?}))", link.join("state"));
+    let (outputs, image_starts) = start_at(&script, &[2_300, 2_300]);
+    assert!(outputs[1].contains("exists: True") && image_starts == 2, "{outputs:?} {image_starts}");
 }
 
 #[test]
@@ -194,13 +212,13 @@ fn an_image_ends_before_it_looks_for_a_socket_outside_and_no_repeated_run_uses_i
     let path = folder.path().join("server.sock");
     let server = format!("socket.socket(socket.AF_UNIX).bind({path:?}); time.sleep(2); os.remove({path:?})");
     let check = format!("import asyncio\nprint(os.path.exists({path:?}))");
-    let cache = Arc::new(Snapshots::with_images());
+    let cache = Arc::<Snapshots>::default();
     let check_at = |millis: u64, reuse| {
         let mut run = Run::new(&cache, 1, reuse);
         run.start(&server);
         run.session.reseed(millis);
         run.run_until(millis);
-        run.session.spawn_with_prelude(program(&check), run.now).unwrap();
+        run.session.spawn_with_prelude(program(&check), Duration::from_millis(900)).unwrap();
         run.run_until(9_000);
         run.output
     };
@@ -219,25 +237,4 @@ fn a_change_outside_by_a_run_that_shares_nothing_discards_the_snapshot() {
     sweep_run(&cache, &format!("open({:?}, 'w')", folder.path().join("state")), 1, Reuse::Nothing);
     sweep_run(&cache, SERVER, 2, Reuse::Everything);
     assert_eq!(cache.counts().copies, 0);
-}
-
-#[test]
-#[ignore = "second tier: real processes"]
-fn by_default_a_decision_among_the_imports_follows_the_time_of_each_start() {
-    let script = "
-import asyncio
-def is_in_window(): return abs(time.time() - 1767225606) < 5
-decision = is_in_window()
-floats = [float(number) for number in range(5000)]
-import decimal, json
-print(decision)";
-    let cache = Arc::<Snapshots>::default();
-    for millis in [4_000, 5_000, 6_000] {
-        let mut run = Run::new(&cache, 1, Reuse::Everything);
-        run.run_until(millis);
-        run.session.spawn_with_prelude(program(script), run.now).unwrap();
-        run.run_until(9_000);
-        assert_eq!(run.output, "True\n");
-    }
-    assert_eq!(cache.counts().image_starts, 0);
 }
