@@ -175,7 +175,7 @@ pub(crate) mod cli {
                 spool,
                 log,
                 cpu,
-                observations,
+                observations: observations.map(Into::into),
             }
         }
 
@@ -191,6 +191,9 @@ pub(crate) mod cli {
     fn to_released<E>(simulated: internal::Simulated<E>) -> (Simulated<E>, Option<Observations>) {
         let internal::Simulated { record, trace, packets, machines, history, spool, log, cpu, observations } =
             simulated;
-        (Simulated { record, trace, packets, machines, history: history.into(), spool, log, cpu }, observations)
+        (
+            Simulated { record, trace, packets, machines, history: history.into(), spool, log, cpu },
+            observations.map(Observations::from),
+        )
     }
 }

@@ -20,6 +20,9 @@ pub struct ExplorationRecord {
     /// The cells of those runs.
     #[serde(default)]
     pub skipped_points: Vec<SkippedPoint>,
+    /// The rows of all planned runs, in the order of their events in the run without faults.
+    #[serde(default)]
+    pub planned_rows: Vec<String>,
     pub causes: Vec<FailureCause>,
     /// The warnings of the run without faults, and then those that faults added.
     #[serde(default)]

@@ -67,7 +67,7 @@ pub(crate) const CELL_NOTE: &str = "A cell shows the worst result of its runs. A
 /// Describes a column of the matrix. `None` for a fault of a later version.
 pub fn describe_fault(fault: &str) -> Option<&'static str> {
     Some(match fault {
-        "crash before" => "the process is killed before its frame is forwarded",
+        "crash before" => "the process is killed before its frame or request is forwarded",
         "crash after" => "the process is killed just after the event",
         "crash later" => "the process is killed during the work that follows the event",
         "cut" => "the connection breaks; a publish, a confirm or an ack is lost with it",
@@ -87,15 +87,17 @@ pub fn describe_fault(fault: &str) -> Option<&'static str> {
     })
 }
 
-/// A row with one of these faults is a request to a server other than the broker.
-const REQUEST_FAULTS: [&str; 4] = ["lose request", "lose reply", "late reply", "error"];
+/// The faults that only a request to a server other than the broker has, in the order of their columns.
+const REQUEST_FAULTS: [&str; 7] = ["lose request", "lose reply", "late reply", "error", "hold", "restart", "down"];
 
 /// Some rows of the matrix, and the columns that apply to them.
-pub(crate) struct MatrixTable<'a> {
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct MatrixTable<'a> {
     /// The heading of the first column.
-    pub(crate) heading: &'static str,
-    pub(crate) events: Vec<&'a str>,
-    pub(crate) faults: Vec<&'a str>,
+    pub heading: &'static str,
+    pub events: Vec<&'a str>,
+    pub faults: Vec<&'a str>,
 }
 
 /// The number of points with each outcome.
@@ -178,14 +180,17 @@ impl ExplorationRecord {
     }
 
     /// Splits the matrix into requests and other events. They share few faults, so one table would be twice as wide.
-    pub(crate) fn tables(&self) -> Vec<MatrixTable<'_>> {
+    #[doc(hidden)]
+    pub fn tables(&self) -> Vec<MatrixTable<'_>> {
         let applies = |event: &str, fault: &str| self.summarize_cell(event, fault).is_some();
         let is_request = |event: &&str| REQUEST_FAULTS.iter().any(|fault| applies(event, fault));
-        let (requests, others): (Vec<_>, Vec<_>) = self.rows().into_iter().partition(is_request);
+        let (mut requests, others): (Vec<_>, Vec<_>) = self.rows().into_iter().partition(is_request);
+        requests.sort_by_key(|event| self.planned_rows.iter().position(|row| row == event));
         let mut tables = Vec::new();
         for (heading, events) in [("Event", others), ("Request", requests)] {
             let mut faults = self.columns();
             faults.retain(|fault| events.iter().any(|event| applies(event, fault)));
+            faults.sort_by_key(|fault| REQUEST_FAULTS.iter().position(|other| other == fault));
             if !events.is_empty() {
                 tables.push(MatrixTable { heading, events, faults });
             }

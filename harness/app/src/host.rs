@@ -17,7 +17,11 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use warren_platform::NodeId;
 
-use crate::{proxy::Proxy, topology::PolicyWatch};
+use crate::{
+    links::{Link, Links},
+    proxy::Proxy,
+    topology::PolicyWatch,
+};
 
 /// Environment variables by name.
 pub type Variables = BTreeMap<String, String>;
@@ -52,6 +56,14 @@ pub trait Host: Backend {
 
     /// Returns ports on which processes can listen.
     async fn free_ports(&mut self, count: usize) -> Result<Vec<u16>, Self::Error>;
+
+    /// Passes the connections between processes through `links`, if the host sees them whatever their ports are.
+    fn intercept_links(&mut self, _links: &Rc<Links>) {}
+
+    /// For a host that does not: opens a port at which the link's client reaches `server_port`.
+    fn open_link(&mut self, _link: Link, _server_port: u16) -> Result<Option<u16>, Self::Error> {
+        Ok(None)
+    }
 
     /// Returns the value of `FERRET_DATA`.
     fn data_folder(&self) -> &Path;
@@ -101,6 +113,10 @@ pub trait Child {
     fn sleeps(&self) -> Vec<Sleep> {
         Vec::new()
     }
+
+    /// Marks the command as a process of the scenario, whose connections to the others pass through their links.
+    #[doc(hidden)]
+    fn join_links(&self) {}
 
     /// Returns whether the command is computing or waiting for a CPU.
     fn is_busy(&self) -> bool {

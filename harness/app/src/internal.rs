@@ -3,9 +3,11 @@
 pub use crate::{
     client::{Client, ClientError, Received},
     cluster_definitions::{TestDefinitions, mask_secrets, remove_secrets, skipped_entries},
+    comparison::{compare_runs, needs_reference},
     host::{Host, Sleep},
+    links::{Abort, Link, LinkStream, Links},
     passwords::{Secrets, UnmaskError, mask_copy, mask_scenario, unmask_copy},
-    run::Judged,
+    run::{Judged, Observations},
     services::{
         code::CodeVersion,
         programs::{ProgramError, check_programs, programs_hash},

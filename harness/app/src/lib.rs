@@ -6,13 +6,18 @@
 //! `recording`. When the application is quiet, `run` runs the user's checks, and the `drain` empties the queues. The
 //! `ledger` routes every publish through the `topology` and gives it a fate. The `findings` judge the broker and the
 //! application by the ledger.
+//!
+//! The connections between two processes pass through `links`. Their calls and the recording form the run's `flow`,
+//! which `comparison` holds against that of a run without faults.
 
 mod client;
 mod cluster_definitions;
+mod comparison;
 mod compat;
 mod drain;
 mod exploration;
 mod findings;
+mod flow;
 mod history;
 mod host;
 mod incidents;
@@ -21,6 +26,7 @@ pub mod internal;
 mod intervals;
 mod ledger;
 mod lineage;
+mod links;
 mod mark;
 mod message;
 mod passwords;
@@ -36,11 +42,11 @@ mod topology;
 mod tracker;
 
 pub use self::{
-    compat::{Host, Judged, check_programs, definitions, mask_scenario, programs_hash},
+    compat::{Host, Judged, Observations, check_programs, definitions, mask_scenario, programs_hash},
     findings::{Ending, REPEATS, UNCONFIRMED, were},
     host::{Child, Launch, Network, OutputSink, Signal, Stream, Variables, amqp_variables},
     passwords::{mask_command, mask_passwords, mask_urls_in},
     recording::Process,
-    run::{AppRun, Attached, Observations},
+    run::{AppRun, Attached},
     services::programs::find_program,
 };

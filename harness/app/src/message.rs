@@ -16,6 +16,8 @@ pub struct Properties {
     pub priority: Option<u8>,
     pub expiration: Option<Time>,
     pub message_id: Option<String>,
+    /// The property `type`.
+    pub kind: Option<String>,
 }
 
 /// One entry of the `x-death` header.
@@ -36,6 +38,7 @@ impl Properties {
             priority: *properties.priority(),
             expiration: properties.expiration().as_ref().and_then(|text| text.as_str().parse().ok()).map(milliseconds),
             message_id: properties.message_id().as_ref().map(ToString::to_string).filter(|id| !id.is_empty()),
+            kind: properties.kind().as_ref().map(ToString::to_string),
         }
     }
 

@@ -307,6 +307,8 @@ pub struct Body {
     pub hash: u64,
     pub bytes: u64,
     pub preview: Vec<u8>,
+    /// A longer beginning, if the message is among those of the run's flow.
+    pub head: Vec<u8>,
 }
 
 pub struct Delivery {

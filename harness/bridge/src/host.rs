@@ -11,7 +11,7 @@ use std::{
 
 use ferret_app::{
     Child, Launch, Network, Variables, amqp_variables,
-    internal::{Host, TestDefinitions, mask_secrets, skipped_entries},
+    internal::{Host, Links, TestDefinitions, mask_secrets, skipped_entries},
     proxy::Proxy,
 };
 use ferret_engine::{Backend, Faults, Halt, PhaseResult, Scheduler, WorkloadState};
@@ -61,9 +61,7 @@ impl<'a> SimHost<'a> {
         let ports = Ports::default();
         admin.spawn({
             let programs = Rc::clone(&programs);
-            let admin = Rc::clone(&admin);
-            let ports = Rc::clone(&ports);
-            Box::pin(async move { programs.run(admin.platform(), ports).await })
+            Box::pin(programs.run(Rc::clone(&admin), Rc::clone(&ports)))
         });
         Ok(Self { backend, programs, notes: Vec::new(), scenario, ports, admin, data, setup, zero: Nanos(0) })
     }
@@ -160,6 +158,10 @@ impl Host for SimHost<'_> {
 
     async fn free_ports(&mut self, count: usize) -> Result<Vec<u16>, Error> {
         (0..count).map(|_| self.programs.call(Session::free_port).map_err(Error::Port)).collect()
+    }
+
+    fn intercept_links(&mut self, links: &Rc<Links>) {
+        self.programs.links.replace(Rc::downgrade(links));
     }
 
     fn data_folder(&self) -> &Path {

@@ -10,6 +10,7 @@ mod host;
 mod machine;
 mod probe;
 mod programs;
+mod reference;
 mod run;
 mod start_seed;
 mod support;
@@ -24,6 +25,7 @@ pub mod internal {
 
     pub use crate::{
         probe::{ProbeError, probe, probe_snapshots},
+        reference::References,
         run::{Sharing, run},
         support::{SupportError, check_support},
     };

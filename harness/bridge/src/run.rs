@@ -7,8 +7,8 @@ use std::{
 };
 
 use ferret_app::{
-    AppRun, Observations,
-    internal::{Judged, mask_scenario},
+    AppRun,
+    internal::{Judged, Observations, compare_runs, mask_scenario, needs_reference},
 };
 use ferret_check::{CheckConfig, Invariant};
 use ferret_engine::{
@@ -22,19 +22,26 @@ use ferret_record::{InvariantResult, InvariantVerdict, REPLICATION_INVARIANTS, R
 use ferret_run::internal::{RunSeeds, SimBackend, release_of};
 use ferret_supervisor::internal::{Reuse, Session, Setup, Snapshots};
 
-use crate::{error::Error, host::SimHost, start_seed::start_seed, support::check_support};
+use crate::{
+    error::Error,
+    host::SimHost,
+    reference::References,
+    start_seed::{first_of_block, start_seed},
+    support::check_support,
+};
 
 /// What a run may take over from other runs.
 #[derive(Clone)]
 pub struct Sharing {
     pub snapshots: Arc<Snapshots>,
+    pub references: Arc<References>,
     pub reuse: Reuse,
 }
 
 impl Sharing {
     /// Returns the value for a run that stands alone.
     pub fn nothing() -> Self {
-        Self { snapshots: Arc::default(), reuse: Reuse::Nothing }
+        Self { snapshots: Arc::default(), references: Arc::default(), reuse: Reuse::Nothing }
     }
 }
 
@@ -52,9 +59,39 @@ pub fn run(
     #[expect(clippy::disallowed_methods, reason = "wall time is only reported")]
     let began = Instant::now();
     let scenario = options.scenario_for_seed(scenario, seed);
+    let mut judged = run_once(&scenario, seed, options, sharing, stop, progress);
+    let Judged { output, observations } = &mut judged;
+    // A further run would write to a server outside.
+    let is_self_contained = observations.application.replayable != Some(false);
+    let reference_seed = first_of_block(seed);
+    let mut reference_cpu = None;
+    let run_reference = |scenario: &Scenario| {
+        let reference = run_once(scenario, reference_seed, &RunOptions::default(), sharing, stop, &Progress::default());
+        reference_cpu = reference.output.cpu;
+        let is_complete = !matches!(reference.output.record.verdict, Verdict::Incomplete | Verdict::Internal);
+        (is_complete && !reference.output.record.invariants.is_empty()).then_some(reference.observations.flow)
+    };
+    let is_wanted = is_self_contained && needs_reference(&output.record, observations);
+    let reference = is_wanted.then(|| sharing.references.flow(&scenario, reference_seed, run_reference)).flatten();
+    compare_runs(&mut output.record, observations, &scenario, reference.as_deref());
+    output.cpu = output.cpu.map(|own| own + reference_cpu.unwrap_or_default());
+    output.record.wall_seconds = began.elapsed().as_secs_f64();
+    progress.enter(Phase::Done);
+    judged
+}
+
+/// Makes one run of a scenario whose swarm has been drawn.
+fn run_once(
+    scenario: &Scenario,
+    seed: u64,
+    options: &RunOptions,
+    sharing: &Sharing,
+    stop: &AtomicBool,
+    progress: &Progress,
+) -> Judged {
     let simulate = || {
-        release_of(&scenario)?;
-        check_support(&scenario)?;
+        release_of(scenario)?;
+        check_support(scenario)?;
         // The name must be drawn on this thread, whose randomness is real.
         let create_folder = || tempfile::Builder::new().prefix("ferret-").tempdir();
         let kept_data = scenario.application.keeps_data.then(create_folder).transpose().map_err(Error::DataFolder)?;
@@ -78,18 +115,15 @@ pub fn run(
         drop(kept_data.map(tempfile::TempDir::keep));
         Ok(judged)
     };
-    let mut judged = simulate().unwrap_or_else(|error| {
+    simulate().unwrap_or_else(|error| {
         let clients = Clients::Application { standstills: Vec::new(), longest_stall: None };
-        let output = evaluate(Evaluation { scenario: &scenario, seed, options, raw: RawRun::default(), clients });
+        let output = evaluate(Evaluation { scenario, seed, options, raw: RawRun::default(), clients });
         let mut judged = Judged { output, observations: Observations::default() };
         judged.output.record.scenario.text = mask_scenario(&scenario.text, &scenario.application);
         judged.output.record.replay = ferret_app::mask_command(&judged.output.record.replay);
         abandon(&mut judged.output.record, error);
         judged
-    });
-    judged.output.record.wall_seconds = began.elapsed().as_secs_f64();
-    progress.enter(Phase::Done);
-    judged
+    })
 }
 
 /// Marks a run as not replayable, with a warning that gives the reason.

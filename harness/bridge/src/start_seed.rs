@@ -9,7 +9,12 @@ const OWN_START_EVERY: u64 = 16;
 const BLOCK: u64 = 256;
 
 pub(crate) fn start_seed(seed: u64) -> u64 {
-    if seed.is_multiple_of(OWN_START_EVERY) { seed } else { seed - seed % BLOCK + 1 }
+    if seed.is_multiple_of(OWN_START_EVERY) { seed } else { first_of_block(seed) }
+}
+
+/// Returns the seed whose start-up most seeds of the block share. Its run without faults is the reference for all.
+pub(crate) fn first_of_block(seed: u64) -> u64 {
+    seed - seed % BLOCK + 1
 }
 
 #[cfg(test)]

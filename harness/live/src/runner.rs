@@ -6,7 +6,7 @@ use std::{
     sync::atomic::AtomicBool,
 };
 
-use ferret_app::{Observations, internal::Secrets};
+use ferret_app::internal::{Observations, Secrets};
 use ferret_events::History;
 use ferret_model::{Action, Scenario};
 use ferret_record::{RunRecord, Verdict};

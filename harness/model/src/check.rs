@@ -164,6 +164,7 @@ impl Checker<'_> {
             run: &run,
             joining: BTreeSet::new(),
             processes: &application.processes,
+            links: application.links,
         };
         let steps = steps.check(&file.timeline.steps);
         if self.needs_clients && file.processes.is_empty() {

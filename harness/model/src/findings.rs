@@ -8,6 +8,7 @@ use super::Metric;
 pub const ACKS: &str = "app-acks";
 pub const DROPS: &str = "app-drops";
 pub const DURABILITY: &str = "app-durability";
+pub const EFFECTS: &str = "app-effects";
 pub const POISON: &str = "app-poison";
 
 /// The threshold on the longest standstill of an application's client.
@@ -16,7 +17,7 @@ pub const STANDSTILL_MAX: &str = "standstill.max";
 pub(super) const LIKE_STANDSTILL: Metric = Metric::UnavailableMax;
 
 /// Every finding, with its default severity for an application.
-const FINDINGS: [(&str, Severity); 23] = [
+const FINDINGS: [(&str, Severity); 24] = [
     (ACKS, Severity::Fail),
     ("app-channels", Severity::Fail),
     ("app-command", Severity::Fail),
@@ -24,6 +25,7 @@ const FINDINGS: [(&str, Severity); 23] = [
     ("app-crashes", Severity::Warn),
     (DROPS, Severity::Warn),
     (DURABILITY, Severity::Warn),
+    (EFFECTS, Severity::Warn),
     ("app-finishes", Severity::Warn),
     ("app-order", Severity::Fail),
     ("app-patience", Severity::Fail),

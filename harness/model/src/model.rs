@@ -472,6 +472,7 @@ pub struct Step {
 impl Step {
     /// Returns whether the step's fault or trigger refers to the user's application.
     pub fn needs_application(&self) -> bool {
-        matches!(self.action, Action::Process(_)) || matches!(self.trigger, Some(Trigger::Protocol(_)))
+        matches!(self.action, Action::Process(_))
+            || matches!(self.trigger, Some(Trigger::Protocol(_) | Trigger::Request(_)))
     }
 }

@@ -6,7 +6,10 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{
-    application::faults::{CancelTable, ProcessTargetTable},
+    application::{
+        faults::{CancelTable, ProcessTargetTable},
+        link::{FailRequestTable, LinkLatencyTable, LinkLossTable, LinkTable, RequestTable},
+    },
     faults::{Fault, NodeOrProcessTable, NodeTable, client, clock, cluster, disk, network, process},
     trigger::span,
     values::{DurationRangeText, DurationText, EventText, Field, Name, names},
@@ -136,6 +139,26 @@ pub(super) struct StepTable {
     pub(super) cancel: Field<CancelTable>,
     /// Block the application's publishers with `connection.blocked`.
     pub(super) block: Field<ProcessTargetTable>,
+    /// Break a connection between two processes before a request reaches the server.
+    pub(super) lose_request: Field<RequestTable>,
+    /// Break a connection between two processes after a request has taken effect, before its reply arrives.
+    pub(super) lose_reply: Field<RequestTable>,
+    /// Delay the reply to a request until the step ends or the client gives up.
+    pub(super) delay_reply: Field<RequestTable>,
+    /// Answer a request with an error that its server may give.
+    pub(super) fail_request: Field<FailRequestTable>,
+    /// Delay one request, while other connections go on.
+    pub(super) hold: Field<RequestTable>,
+    /// Drop all traffic between two processes, including attempts to connect.
+    pub(super) link_partition: Field<LinkTable>,
+    /// Stall all data between two processes.
+    pub(super) link_black_hole: Field<LinkTable>,
+    /// Reset the connections between two processes.
+    pub(super) link_reset: Field<LinkTable>,
+    /// Add latency between two processes.
+    pub(super) link_latency: Field<LinkLatencyTable>,
+    /// Drop a fraction of the packets between two processes.
+    pub(super) link_loss: Field<LinkLossTable>,
 }
 
 impl StepTable {
@@ -188,7 +211,7 @@ impl StepTable {
     }
 }
 
-/// The message count that starts a step. Set exactly one counter. It counts from the start of the run.
+/// The count of messages or requests that starts a step. Set exactly one counter. It counts from the start of the run.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct AfterTable {
@@ -204,6 +227,16 @@ pub(super) struct AfterTable {
     /// The number of acks that clients sent.
     #[schemars(range(min = 1))]
     pub(super) acked: Field<u64>,
+    /// The number of requests from one of `[[processes]]` to another, such as SQL statements or HTTP calls.
+    #[schemars(range(min = 1))]
+    pub(super) request: Field<u64>,
+    /// The number of replies to such requests.
+    #[schemars(range(min = 1))]
+    pub(super) reply: Field<u64>,
+    /// Count only the requests to this process.
+    pub(super) to: Field<String>,
+    /// Count only the requests with this name or first word, such as `COMMIT`, `UPDATE` or `POST /charges`.
+    pub(super) name: Field<String>,
     /// Count only the events of this process of `[[processes]]`.
     pub(super) process: Field<String>,
     /// Count only an application's events for this queue.

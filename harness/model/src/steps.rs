@@ -28,6 +28,8 @@ pub(super) struct StepChecker<'a> {
     /// The spare nodes that earlier `add-member` steps have used.
     pub(super) joining: BTreeSet<NodeId>,
     pub(super) processes: &'a [Process],
+    /// The key `links` of `[application]`.
+    pub(super) links: Option<bool>,
 }
 
 impl StepChecker<'_> {
@@ -86,9 +88,14 @@ impl StepChecker<'_> {
         given.extend(
             process_keys.iter().filter(|key| key.is_only_for_processes()).map(|key| (key.fault.key(), key.span)),
         );
+        let link_keys = at.value.link_keys();
+        given.extend(link_keys.iter().map(|&(fault, span)| (ProcessFault::Link(fault).key(), span)));
         given.sort_by_key(|(_, span)| span.start);
         match given[..] {
             [_] => {
+                if let Some(&(fault, span)) = link_keys.first() {
+                    return self.link_action(fault, span, &at.value).map(Action::Process);
+                }
                 if let Some(key) = process_keys.iter().find(|key| key.targets_process()) {
                     return self.process_action(key, &at.value).map(Action::Process);
                 }
@@ -100,7 +107,7 @@ impl StepChecker<'_> {
             [] => {
                 let mut keys: Vec<&str> = actions.iter().map(|(fault, _)| fault.key).collect();
                 let is_new = |key: &&str| actions.iter().all(|(fault, _)| fault.key != *key);
-                keys.extend(ProcessFault::ALL.map(ProcessFault::key).into_iter().filter(is_new));
+                keys.extend(ProcessFault::with_links().map(ProcessFault::key).filter(is_new));
                 let help = format!("add one of {}", keys.join(", "));
                 self.problems.add(&at.span, "this step does nothing", "no action here", Some(help));
             }

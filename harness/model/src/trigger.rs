@@ -7,7 +7,7 @@ use warren_platform::NodeId;
 
 use super::{
     Spread,
-    application::{Moment, ProtocolTrigger},
+    application::{ApplicationTrigger, Moment, ProtocolTrigger, RequestPart, RequestTrigger},
     step_table::{AfterTable, StepTable},
     steps::StepChecker,
     text,
@@ -24,15 +24,26 @@ pub enum Trigger {
     /// The proxy has seen this event of the application. Unlike [`Self::Reached`], it can filter the events, and can
     /// start the step before the event is forwarded.
     Protocol(ProtocolTrigger),
+    /// A proxy has seen this request of one process to another, or its reply.
+    Request(RequestTrigger),
 }
 
 impl Trigger {
-    /// Returns the trigger as a count of protocol events, unless it waits for an event of the cluster.
+    /// Returns the trigger as a count of protocol events, unless it waits for something else.
     pub fn as_protocol(&self) -> Option<ProtocolTrigger> {
         match self {
             Self::Reached(counter, count) => Some(ProtocolTrigger::after(*counter, *count)),
             Self::Protocol(trigger) => Some(trigger.clone()),
-            Self::Happened(_) => None,
+            Self::Happened(_) | Self::Request(_) => None,
+        }
+    }
+
+    /// Returns the trigger if only the application's proxies can count it.
+    pub fn of_application(&self) -> Option<ApplicationTrigger> {
+        match self {
+            Self::Protocol(trigger) => Some(ApplicationTrigger::Message(trigger.clone())),
+            Self::Request(trigger) => Some(ApplicationTrigger::Request(trigger.clone())),
+            Self::Reached(..) | Self::Happened(_) => None,
         }
     }
 }
@@ -273,21 +284,21 @@ impl StepChecker<'_> {
     }
 
     fn count_trigger(&mut self, at: &At<AfterTable>, moment: Moment) -> Option<Trigger> {
-        let AfterTable { published, confirmed, delivered, acked, .. } = &at.value;
-        let counts = [published, confirmed, delivered, acked];
-        let mut given = MessageCounter::ALL
-            .into_iter()
-            .zip(counts)
-            .filter_map(|(counter, field)| Some((counter, field.0.as_ref()?)));
-        let first = given.next();
-        let Some((counter, count)) = first.filter(|_| given.next().is_none()) else {
-            let any = counts.iter().any(|field| field.0.is_some());
-            let keys = "`published`, `confirmed`, `delivered` or `acked`";
-            self.report_not_exactly_one_key(any, &at.span, &format!("`{}`", moment.name()), keys);
+        let AfterTable { published, confirmed, delivered, acked, request, reply, .. } = &at.value;
+        let counts = [published, confirmed, delivered, acked, request, reply];
+        let given = counts.iter().filter(|field| field.0.is_some()).count();
+        if given != 1 {
+            let keys = "`published`, `confirmed`, `delivered`, `acked`, `request` or `reply`";
+            self.report_not_exactly_one_key(given > 1, &at.span, &format!("`{}`", moment.name()), keys);
             return None;
-        };
-        let filter = self.event_filter(&at.value);
-        Some(ProtocolTrigger { moment, kind: counter, nth: count.value, filter }.into())
+        }
+        let position = counts.iter().position(|field| field.0.is_some())?;
+        let nth = *counts[position].value()?;
+        if let Some(&kind) = MessageCounter::ALL.get(position) {
+            return Some(ProtocolTrigger { moment, kind, nth, filter: self.event_filter(&at.value) }.into());
+        }
+        let part = if request.0.is_some() { RequestPart::Request } else { RequestPart::Reply };
+        Some(Trigger::Request(self.request_trigger(at, moment, part, nth)))
     }
 
     fn event_trigger(&mut self, at: &At<EventText>) -> Option<Trigger> {

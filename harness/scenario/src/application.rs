@@ -31,6 +31,7 @@ pub struct Application {
     /// The value and the position of each variable whose name marks it as a secret.
     pub secrets: Vec<(String, Range<usize>)>,
     has_command_line: bool,
+    links: Option<bool>,
     /// The steps of the scenario's text, in file order.
     steps: Vec<model::Step>,
 }
@@ -58,6 +59,7 @@ impl Application {
             programs_hash: application.programs_hash,
             secrets: application.secrets,
             has_command_line: application.has_command_line,
+            links: application.links,
             steps: parsed.steps.into_iter().filter(model::Step::needs_application).collect(),
         }
     }
@@ -75,7 +77,17 @@ impl Application {
     #[doc(hidden)]
     pub fn to_model(&self) -> model::application::Application {
         let Self {
-            folder, setup, quiet, keeps_data, processes, checks, programs_hash, secrets, has_command_line, ..
+            folder,
+            setup,
+            quiet,
+            keeps_data,
+            processes,
+            checks,
+            programs_hash,
+            secrets,
+            has_command_line,
+            links,
+            ..
         } = self.clone();
         model::application::Application {
             folder,
@@ -87,6 +99,7 @@ impl Application {
             programs_hash,
             secrets,
             has_command_line,
+            links,
         }
     }
 }

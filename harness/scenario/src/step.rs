@@ -98,6 +98,9 @@ impl Step {
         if self.action == written.action.clone().into() {
             step.action = written.action.clone();
         }
+        if self.trigger == written.trigger.clone().map(Trigger::from) {
+            step.trigger.clone_from(&written.trigger);
+        }
         step
     }
 
@@ -139,6 +142,7 @@ impl From<model::Trigger> for Trigger {
         match trigger {
             model::Trigger::Reached(counter, count) => Self::Reached(counter, count),
             model::Trigger::Protocol(trigger) => Self::Reached(trigger.kind, trigger.nth),
+            model::Trigger::Request(trigger) => Self::Reached(MessageCounter::Published, trigger.nth),
             model::Trigger::Happened(event) => Self::Happened(event),
         }
     }

@@ -85,6 +85,7 @@ pub(crate) mod explore {
                 application: &self.application.to_model(),
                 can_kill_nodes: self.can_kill_nodes,
                 fsyncs: self.fsyncs,
+                flow: None,
             })
         }
     }

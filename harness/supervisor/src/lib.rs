@@ -56,7 +56,7 @@ pub mod internal {
         kernel::PageStore,
         programs::Program,
         reuse::{Counts, Reuse, Session, Snapshots, Summary},
-        sockets::{KeepAlive, TcpTimeouts},
+        sockets::{KeepAlive, LinkEnds, TcpTimeouts},
         supervisor::{Setup, Snapshot, SnapshotError, TimedWait},
         support::{Unsupported, check_support},
     };

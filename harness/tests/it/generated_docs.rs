@@ -8,7 +8,7 @@ use ferret::live::{Broker, Commands, Program};
 use ferret_engine::Support;
 use ferret_model::{
     Scenario, SwarmKind, TRIGGER_EVENTS,
-    application::ProcessFault,
+    application::{LinkFault, ProcessFault},
     faults::{Capability, Fault, GROUPS},
 };
 use serde_json::Value;
@@ -40,6 +40,16 @@ them out. The tables below use two conditions:
 
 const GROUP_INTRO: &str = "[Faults](faults.md) lists all faults, and the backends that support them. Durations, sizes \
                            and ranges are strings [with a unit](scenario-keys.md#value-types).\n";
+
+const LINKS_INTRO: &str = "
+## Between two processes
+
+These faults act on the connections to a database, a cache or another service. [Links](links.md) describes how to aim them
+at one request.
+
+| fault | effect | example |
+|---|---|---|
+";
 
 const APPLICATION_INTRO: &str = r#"These faults target one of the scenario's [processes](applications.md#processes),
 on every backend. `process` names a group, or one process of it such as `billing-2`. `stop` and the last five faults can
@@ -97,13 +107,11 @@ fn the_page_of_faults_is_current() {
 
 #[test]
 fn the_page_of_application_faults_is_current() {
-    let rows =
-        ProcessFault::ALL.map(|fault| format!("| `{}` | {} | `{}` |\n", fault.key(), fault.summary(), fault.example()));
-    assert_current(
-        "faults-application.md",
-        "Faults of the application",
-        &(APPLICATION_INTRO.to_owned() + &rows.concat()),
-    );
+    let row = |fault: ProcessFault| format!("| `{}` | {} | `{}` |\n", fault.key(), fault.summary(), fault.example());
+    let of_processes = ProcessFault::ALL.map(row).concat();
+    let of_links = LinkFault::ALL.map(ProcessFault::Link).map(row).concat();
+    let body = format!("{APPLICATION_INTRO}{of_processes}{LINKS_INTRO}{of_links}");
+    assert_current("faults-application.md", "Faults of the application", &body);
 }
 
 #[test]
@@ -337,7 +345,7 @@ fn properties<'a>(path: &str, table: &'a Value) -> Vec<(&'a str, &'a Value, bool
 fn is_fault(path: &str, key: &str) -> bool {
     path == "timeline.steps"
         && (GROUPS.iter().flat_map(|(_, faults)| *faults).any(|fault| fault.key == key)
-            || ProcessFault::ALL.map(ProcessFault::key).contains(&key))
+            || ProcessFault::with_links().any(|fault| fault.key() == key))
 }
 
 /// Returns the meaning of a key that has no description in the schema.

@@ -8,20 +8,49 @@ use ferret_engine::{
     Faults, PhaseResult, RunOptions,
     compat::{RawRun, RunOutput},
 };
+use ferret_model::application::ProtocolEvent;
+use ferret_record::{ApplicationRecord, MessageLedger};
 use ferret_scenario::{Scenario, application::Application};
 use warren_platform::NodeId;
 
 pub use self::host::Host;
-use crate::{AppRun, Attached, Ending, Network, Observations, Process, Stream, internal, proxy::Proxy};
+use crate::{AppRun, Attached, Ending, Network, Process, Stream, internal, proxy::Proxy};
 
 pub struct Judged {
     pub output: RunOutput,
     pub observations: Observations,
 }
 
+/// The results that only the run of an application has.
+#[derive(Clone, Debug, Default)]
+pub struct Observations {
+    pub ledger: MessageLedger,
+    pub application: ApplicationRecord,
+    /// The protocol events of the scenario's processes, in order.
+    pub events: Vec<ProtocolEvent>,
+    /// The time and the process of each fsync. A live run does not see them.
+    pub fsyncs: Vec<(u64, String)>,
+    /// The likely causes if two simulations of the run differ.
+    pub caveats: Vec<String>,
+}
+
+impl From<internal::Observations> for Observations {
+    fn from(
+        internal::Observations { ledger, application, events, fsyncs, caveats, .. }: internal::Observations,
+    ) -> Self {
+        Self { ledger, application, events, fsyncs, caveats }
+    }
+}
+
+impl From<Observations> for internal::Observations {
+    fn from(Observations { ledger, application, events, fsyncs, caveats }: Observations) -> Self {
+        Self { ledger, application, events, fsyncs, caveats, ..Self::default() }
+    }
+}
+
 impl From<internal::Judged> for Judged {
     fn from(judged: internal::Judged) -> Self {
-        Self { output: judged.output.into(), observations: judged.observations }
+        Self { output: judged.output.into(), observations: judged.observations.into() }
     }
 }
 

@@ -199,7 +199,7 @@ fn violated_for(
 }
 
 /// The name of a message, and the start of its body.
-fn quoted(recording: &Recording, publish: usize) -> String {
+pub fn quoted(recording: &Recording, publish: usize) -> String {
     let body = &recording.publishes[publish].body;
     let text: String = String::from_utf8_lossy(&body.preview)
         .chars()

@@ -10,7 +10,7 @@ use serde_json::Value;
 use warren_platform::Observation;
 
 use super::Secrets;
-use crate::{Observations, run::Judged};
+use crate::run::{Judged, Observations};
 
 impl Secrets {
     /// Masks every text of `judged` that the application can influence. The scenario's text must be masked already.
@@ -67,6 +67,7 @@ impl Secrets {
         self.mask_traffic(&mut traffic);
         observations.application.traffic = traffic;
         // An exploration writes these names into its steps.
+        observations.flow.mask(|text| self.mask_values(text));
         for event in &mut observations.events {
             let address = event.address.iter_mut().flat_map(|(exchange, key)| [exchange, key]);
             event.queues.iter_mut().chain(address).for_each(|name| *name = self.mask_values(name));

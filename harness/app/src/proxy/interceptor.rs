@@ -9,10 +9,11 @@ use std::{
     collections::BTreeMap,
     mem,
     rc::{Rc, Weak},
+    time::Duration,
 };
 
 use ferret_engine::ArmedStep;
-use ferret_model::application::{Moment, ProcessFault, ProtocolEvent};
+use ferret_model::application::{ApplicationTrigger, Moment, ProcessFault, ProtocolEvent, RequestLabels, RequestPart};
 use warren_platform::NodeId;
 
 use super::relay::Relay;
@@ -61,7 +62,7 @@ impl Owner {
         self.child.borrow().as_ref().inspect(|child| child.signal(signal)).is_some()
     }
 
-    pub(super) fn is_held(&self) -> bool {
+    pub fn is_held(&self) -> bool {
         self.holds.get() > 0
     }
 
@@ -114,6 +115,8 @@ struct State {
     fired: Vec<FiredTrigger>,
     faults: BTreeMap<u32, ConnectionFault>,
     log: Vec<ProtocolEvent>,
+    /// The publish of each logged event.
+    logged_publishes: Vec<Option<usize>>,
     routes: BTreeMap<Rc<Address>, CachedRoute>,
 }
 
@@ -129,12 +132,44 @@ pub struct FiredTrigger {
     pub at: Time,
     /// The process that caused the event. It is held until the fault has begun.
     pub owner: Rc<Owner>,
+    /// The call whose request or reply was the event.
+    pub call: Option<usize>,
+    /// Whether the event has not been forwarded yet.
+    pub is_before: bool,
+}
+
+/// A request or a reply that a link is about to forward.
+pub struct PendingRequest<'a> {
+    pub part: RequestPart,
+    pub call: usize,
+    pub labels: RequestLabels<'a>,
 }
 
 struct CachedRoute {
     /// The route is valid while the application has made this many requests.
     requests: usize,
     queues: Vec<String>,
+}
+
+/// A trigger that has counted its last event.
+struct DueTrigger {
+    fault: u32,
+    moment: Moment,
+    delay: Duration,
+}
+
+impl State {
+    /// Counts one event for each armed trigger that `accepts` it.
+    fn count(&mut self, accepts: impl Fn(&ApplicationTrigger) -> bool) -> Vec<DueTrigger> {
+        let mut due = Vec::new();
+        for WaitingStep { step, seen } in self.armed.values_mut().filter(|it| accepts(&it.step.trigger)) {
+            *seen += 1;
+            if *seen == step.trigger.nth() {
+                due.push(DueTrigger { fault: step.fault, moment: step.trigger.moment(), delay: step.delay });
+            }
+        }
+        due
+    }
 }
 
 impl Interceptor {
@@ -168,6 +203,10 @@ impl Interceptor {
         self.state.borrow().log.clone()
     }
 
+    pub fn event_publishes(&self) -> Vec<Option<usize>> {
+        self.state.borrow().logged_publishes.clone()
+    }
+
     /// Counts the events of one command. Returns whether a fault must begin before the command is forwarded.
     pub(super) fn count(
         self: &Rc<Self>,
@@ -184,6 +223,7 @@ impl Interceptor {
             if !is_logged && state.armed.is_empty() {
                 break;
             }
+            state.logged_publishes.extend(is_logged.then_some(event.publish));
             let event = ProtocolEvent {
                 at_ns: self.recorder.now(),
                 kind: event.kind,
@@ -194,31 +234,53 @@ impl Interceptor {
                 address: event.address.as_ref().map(|address| (address.exchange.name.to_string(), address.key.clone())),
                 redelivered: event.redelivered,
             };
-            for WaitingStep { step, seen } in state.armed.values_mut().filter(|it| it.step.trigger.counts(&event)) {
-                *seen += 1;
-                if *seen == step.trigger.nth {
-                    due.push((step.fault, step.trigger.moment, step.delay));
-                }
-            }
+            due.extend(state.count(|it| matches!(it, ApplicationTrigger::Message(trigger) if trigger.counts(&event))));
             state.log.extend(is_logged.then_some(event));
         }
-        for &(fault, _, delay) in &due {
+        self.start(&due, owner, network, None) == Some(Moment::Before)
+    }
+
+    /// Counts a request of `client`, or its reply. Returns the earliest moment of the steps that begin at it.
+    pub fn count_request(
+        self: &Rc<Self>,
+        client: &Rc<Owner>,
+        network: &Rc<dyn Network>,
+        request: &PendingRequest<'_>,
+    ) -> Option<Moment> {
+        let due = self.state.borrow_mut().count(|trigger| match trigger {
+            ApplicationTrigger::Request(trigger) => {
+                trigger.part == request.part && trigger.filter.accepts(request.labels)
+            }
+            ApplicationTrigger::Message(_) => false,
+        });
+        self.start(&due, client, network, Some(request.call))
+    }
+
+    /// Fires each of these triggers, now or after its delay. Returns their earliest moment.
+    fn start(
+        self: &Rc<Self>,
+        due: &[DueTrigger],
+        owner: &Rc<Owner>,
+        network: &Rc<dyn Network>,
+        call: Option<usize>,
+    ) -> Option<Moment> {
+        for &DueTrigger { fault, delay, .. } in due {
             if delay.is_zero() {
-                self.fire(fault, owner);
+                self.fire(fault, owner, call);
             } else {
                 let interceptor = Rc::clone(self);
                 let owner = Rc::clone(owner);
                 let timers = Rc::clone(network);
                 network.spawn(Box::pin(async move {
                     timers.sleep(delay).await;
-                    interceptor.fire(fault, &owner);
+                    interceptor.fire(fault, &owner, None);
                 }));
             }
         }
-        due.iter().any(|(_, moment, _)| *moment == Moment::Before)
+        due.iter().map(|trigger| trigger.moment).min()
     }
 
-    fn fire(&self, fault: u32, owner: &Rc<Owner>) {
+    fn fire(&self, fault: u32, owner: &Rc<Owner>, call: Option<usize>) {
         let state = &mut *self.state.borrow_mut();
         let Some(WaitingStep { step, .. }) = state.armed.remove(&fault) else { return };
         if let Some(action) = step.action
@@ -228,7 +290,8 @@ impl Interceptor {
             owner.signal(Signal::Pause);
         }
         owner.holds.set(owner.holds.get() + 1);
-        state.fired.push(FiredTrigger { fault, at: self.recorder.now(), owner: Rc::clone(owner) });
+        let is_before = step.trigger.moment() == Moment::Before;
+        state.fired.push(FiredTrigger { fault, at: self.recorder.now(), owner: Rc::clone(owner), call, is_before });
     }
 
     /// A publish is routed only if a trigger needs its queues, and only by its routing key.
@@ -236,7 +299,9 @@ impl Interceptor {
         let recording = &*self.recorder.read();
         let now = self.recorder.now();
         let name = |queue| recording.queue(queue).name.to_string();
-        let is_needed = state.armed.values().any(|it| it.step.trigger.filter.queue.is_some());
+        let names_queue =
+            |it: &WaitingStep| matches!(&it.step.trigger, ApplicationTrigger::Message(it) if it.filter.queue.is_some());
+        let is_needed = state.armed.values().any(names_queue);
         let needs_routing = is_needed && event.queue.is_none();
         let Some(address) = event.address.as_ref().filter(|_| needs_routing) else {
             return event.queue.map(name).into_iter().collect();

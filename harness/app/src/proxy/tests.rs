@@ -11,7 +11,7 @@ use amq_protocol::protocol::{
 use ferret_engine::{ArmedStep, LocalBoxFuture};
 use ferret_model::{
     MessageCounter,
-    application::{Moment, ProcessFault, ProtocolTrigger},
+    application::{ApplicationTrigger, Moment, ProcessFault, ProtocolTrigger},
 };
 use proptest::prelude::*;
 use serde_json::json;
@@ -95,7 +95,12 @@ fn a_trigger_holds_the_connection_before_or_after_its_frame() {
     for (moment, forwarded) in [(Moment::Before, [1, 0, 0, 2]), (Moment::After, [1, 1, 0, 1])] {
         let fixture = Fixture::new();
         let trigger = ProtocolTrigger { moment, ..ProtocolTrigger::after(MessageCounter::Published, 2) };
-        fixture.1.interceptor.arm(ArmedStep { fault: 0, trigger, delay: Duration::ZERO, action: None });
+        fixture.1.interceptor.arm(ArmedStep {
+            fault: 0,
+            trigger: ApplicationTrigger::Message(trigger),
+            delay: Duration::ZERO,
+            action: None,
+        });
         let [first, second, third] = [(); 3].map(|()| fixture.publish()[1].len());
         fixture.1.interceptor.take_fired()[0].owner.release();
         assert_eq!([first, second, third, fixture.send(Side::Client, &[])[1].len()], forwarded);

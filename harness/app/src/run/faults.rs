@@ -4,10 +4,11 @@ use std::{mem, rc::Rc, time::Duration};
 
 use ferret_engine::{ProcessStep, Scheduler};
 use ferret_events::nanos;
-use ferret_model::application::{ProcessFault, Role};
+use ferret_model::application::{LinkFault, ProcessFault, Role};
 
 use crate::{
     Signal,
+    links::{Effect, Links},
     proxy::{
         interceptor::{FiredTrigger, Interceptor, Owner, WaitingStep},
         relay::Ending,
@@ -18,6 +19,7 @@ use crate::{
 
 pub struct ProcessFaults {
     interceptor: Rc<Interceptor>,
+    links: Rc<Links>,
     /// The clients of `--serve`, which have no process that Ferret knows.
     served: Option<Rc<Owner>>,
     held: Vec<HeldProcess>,
@@ -28,6 +30,8 @@ pub struct ProcessFaults {
 struct HeldProcess {
     fault: u32,
     owner: Rc<Owner>,
+    /// The call whose request or reply waits.
+    call: Option<usize>,
     /// Whether the fault had begun at the last poll.
     had_begun: bool,
 }
@@ -43,21 +47,48 @@ struct ActiveFault {
 }
 
 impl ProcessFaults {
-    pub fn new(interceptor: &Rc<Interceptor>, served: Option<Rc<Owner>>) -> Self {
-        Self { interceptor: Rc::clone(interceptor), served, held: Vec::new(), active: Vec::new() }
+    pub fn new(interceptor: &Rc<Interceptor>, links: &Rc<Links>, served: Option<Rc<Owner>>) -> Self {
+        Self {
+            interceptor: Rc::clone(interceptor),
+            links: Rc::clone(links),
+            served,
+            held: Vec::new(),
+            active: Vec::new(),
+        }
     }
 
     pub fn is_holding(&self) -> bool {
         !self.held.is_empty()
     }
 
+    /// Returns whether a request or a reply is delayed for a known time. Such a fault outlasts the load.
+    pub fn delays_call(&self) -> bool {
+        let delays = |step: &ProcessStep| {
+            matches!(step.action.fault, ProcessFault::Link(LinkFault::Hold | LinkFault::DelayReply))
+        };
+        self.active.iter().any(|fault| fault.step.lasts.is_some() && delays(&fault.step))
+    }
+
+    /// Returns the time before which [`Self::poll`] has nothing to do, unless something happens in the simulation.
+    pub fn next_deadline(&self, scheduler: &Scheduler, now: Time) -> Option<Time> {
+        // The backend's faults end without an event for the application.
+        if self.is_holding() || scheduler.active_faults() > self.active.len() {
+            return Some(now);
+        }
+        let deadlines = |ActiveFault { step, began, next_cut, .. }: &ActiveFault| {
+            [step.lasts.map(|lasts| began + nanos(lasts)), step.action.every.map(|_| *next_cut)]
+        };
+        self.active.iter().flat_map(deadlines).flatten().min()
+    }
+
     /// Call this between two ticks.
     pub fn poll(&mut self, scheduler: &mut Scheduler, instances: &mut [Instance]) {
         let now = self.interceptor.recorder.now();
         scheduler.take_armed_steps().into_iter().for_each(|step| self.interceptor.arm(step));
-        for FiredTrigger { fault, at, owner } in self.interceptor.take_fired() {
+        for FiredTrigger { fault, at, owner, call, is_before } in self.interceptor.take_fired() {
             scheduler.fire_trigger(fault, Duration::from_nanos(now - at), &owner.name, &owner.group);
-            self.held.push(HeldProcess { fault, owner, had_begun: false });
+            self.links.log.borrow_mut().note_trigger(fault, &owner.name, at, call);
+            self.held.push(HeldProcess { fault, owner, call: call.filter(|_| is_before), had_begun: false });
         }
         if let Some(heal) = scheduler.take_heal().filter(|_| !self.active.is_empty()) {
             scheduler.set_effect(heal, true, "ended the faults of processes".to_owned());
@@ -79,7 +110,10 @@ impl ProcessFaults {
         }
         // A backend may apply a fault one tick after it has begun.
         let is_applied = |held: &mut HeldProcess| mem::replace(&mut held.had_begun, !scheduler.is_pending(held.fault));
-        self.held.extract_if(.., is_applied).for_each(|held| held.owner.release());
+        for held in self.held.extract_if(.., is_applied) {
+            held.owner.release();
+            self.links.wake();
+        }
     }
 
     /// Ends every fault, and fires no more triggers.
@@ -96,12 +130,18 @@ impl ProcessFaults {
         for HeldProcess { owner, .. } in self.held.drain(..) {
             owner.signal(Signal::Resume);
             owner.release();
+            self.links.wake();
         }
     }
 
     fn begin(&self, now: Time, step: ProcessStep, instances: &mut [Instance]) -> ActiveFault {
         use ProcessFault::*;
         let kind = step.action.fault;
+        if let Link(kind) = kind {
+            let call = self.held.iter().find(|held| held.fault == step.fault).and_then(|held| held.call);
+            self.links.begin_fault(step.fault, kind, &step.action, call);
+            return ActiveFault { step, began: now, targets: Vec::new(), hits: 0, next_cut: now };
+        }
         let name = step.action.process.as_deref();
         let lasts = step.lasts.is_some();
         // A fault that names no process spares the helpers.
@@ -126,6 +166,9 @@ impl ProcessFaults {
                 }
                 _ => {}
             }
+            if kind == Kill {
+                self.links.note_kill(&instance.owner);
+            }
             targets.push(Rc::clone(&instance.owner));
         }
         let processes = targets.len() as u64;
@@ -135,7 +178,7 @@ impl ProcessFaults {
             Kill | Stop | Pause | Restart => processes,
             Reset => cut(&targets),
             Cancel => targets.iter().map(cancel).sum(),
-            Churn => 0,
+            Churn | Link(_) => 0,
             BlackHole | Block | LoseConfirm | LoseAck | Nack => {
                 self.interceptor.begin_fault(step.fault, kind, &targets);
                 0
@@ -147,10 +190,11 @@ impl ProcessFaults {
     fn is_over(&self, now: Time, ActiveFault { step, began, .. }: &ActiveFault) -> bool {
         use ProcessFault::*;
         match (step.lasts, step.action.fault) {
+            (_, Link(_)) if self.links.is_fault_over(step.fault) => true,
             (Some(lasts), _) => began + nanos(lasts) <= now,
-            (None, Kill | Stop | Restart | Reset | Cancel) => true,
+            (None, Kill | Stop | Restart | Reset | Cancel | Link(LinkFault::Reset)) => true,
             (None, LoseConfirm | LoseAck | Nack) => self.interceptor.hits(step.fault) > 0,
-            (None, Pause | Churn | BlackHole | Block) => false,
+            (None, Pause | Churn | BlackHole | Block | Link(_)) => false,
         }
     }
 
@@ -158,7 +202,9 @@ impl ProcessFaults {
         use ProcessFault::*;
         let ActiveFault { step, targets, hits, .. } = fault;
         let kind = step.action.fault;
-        let hits = hits + self.interceptor.hits(step.fault);
+        let on_link = if let Link(_) = kind { self.links.end_fault(step.fault) } else { Effect::default() };
+        let hits = hits + self.interceptor.hits(step.fault) + on_link.hits;
+        let request = on_link.request;
         self.interceptor.end_fault(step.fault);
         for instance in instances.iter_mut().filter(|it| targets.iter().any(|owner| Rc::ptr_eq(owner, &it.owner))) {
             match kind {
@@ -178,13 +224,20 @@ impl ProcessFaults {
             Stop => format!("sent SIGTERM to {names}"),
             Pause => format!("paused {names}"),
             Restart => format!("started {names}"),
-            Reset | Churn => format!("cut {}", counted("connection")),
+            Reset | Churn | Link(LinkFault::Reset) => format!("cut {}", counted("connection")),
             BlackHole => format!("delayed the data of {names}"),
             LoseConfirm => "dropped a confirm and cut its connection".to_owned(),
             LoseAck => "dropped an ack and cut its connection".to_owned(),
             Nack => "nacked a publish".to_owned(),
             Cancel => format!("cancelled {}", counted("consumer")),
             Block => format!("blocked {}", counted("connection")),
+            Link(LinkFault::LoseRequest) => format!("dropped {request} and cut its connection"),
+            Link(LinkFault::LoseReply) => format!("dropped the reply to {request} and cut its connection"),
+            Link(LinkFault::DelayReply) => format!("delayed the reply to {request}"),
+            Link(LinkFault::FailRequest) => format!("answered {request} with an error"),
+            Link(LinkFault::Hold) => format!("held {request}"),
+            Link(LinkFault::Partition | LinkFault::BlackHole) => "delayed the data of the link".to_owned(),
+            Link(LinkFault::Latency | LinkFault::Loss) => format!("delayed {}", counted("packet")),
         };
         scheduler.end_step(step.fault);
         scheduler.set_effect(step.fault, hits > 0, effect);

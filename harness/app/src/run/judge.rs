@@ -2,6 +2,7 @@
 
 use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, RunOutput, Stall, evaluate};
 use ferret_events::{History, Nanos};
+use ferret_flow::Flow;
 use ferret_model::application::ProtocolEvent;
 use ferret_record::{ApplicationRecord, InvariantResult, InvariantVerdict, MessageLedger};
 
@@ -34,6 +35,8 @@ pub struct Observations {
     pub fsyncs: Vec<(u64, String)>,
     /// The likely causes if two simulations of the run differ.
     pub caveats: Vec<String>,
+    /// The calls, the messages and the work of the processes. It is empty if the scenario has switched links off.
+    pub flow: Flow,
 }
 
 impl AppRun<'_> {
@@ -98,11 +101,25 @@ impl AppRun<'_> {
                 ledger: ledger.table(),
                 application,
                 events: self.interceptor.events(),
+                flow: if interim.is_none() { self.flow(recording) } else { Flow::default() },
                 ..Observations::default()
             },
         };
         self.services.launcher.secrets.mask_results(&mut judged);
         judged
+    }
+
+    fn flow(&self, recording: &Recording) -> Flow {
+        if self.scenario.application.links == Some(false) {
+            return Flow::default();
+        }
+        let mut flow = crate::flow::flow(recording, &self.links.log.borrow(), &self.services.instances);
+        let known = flow.messages.len();
+        let publishes = self.interceptor.event_publishes().into_iter();
+        flow.event_messages = publishes.map(|publish| publish.filter(|index| *index < known)).collect();
+        flow.load_began_ns = self.load_began;
+        flow.analyse();
+        flow
     }
 
     /// Records the state of the processes, before Ferret stops them.

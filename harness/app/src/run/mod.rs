@@ -39,6 +39,7 @@ use crate::{
     findings::Conclusion,
     host::Host,
     intervals::Disturbances,
+    links::Links,
     passwords::Secrets,
     proxy::{
         Proxy,
@@ -74,6 +75,7 @@ pub struct AppRun<'a> {
     stop: &'a AtomicBool,
     recorder: Rc<Recorder>,
     interceptor: Rc<Interceptor>,
+    links: Rc<Links>,
     services: Services,
     faults: ProcessFaults,
     quiet: QuietDetector,
@@ -82,6 +84,8 @@ pub struct AppRun<'a> {
     /// The state of the application when the checks last began.
     final_activity: Activity,
     began: Time,
+    /// When the timeline began.
+    load_began: Time,
     /// Until this time, a fault can be the reason why a process keeps failing.
     calm_from: Time,
     /// When the application last became quiet, or Ferret last stopped waiting for it.
@@ -121,6 +125,10 @@ impl<'a> AppRun<'a> {
         let folder = scenario.working_directory();
         let launcher = Launcher { recorder: Rc::clone(&recorder), folder, variables: shared, secrets };
         let mut services = Services::new(host, application, launcher, &interceptor).await?;
+        let links = Links::new(&interceptor);
+        if application.links != Some(false) {
+            services.open_links(host, &links, scenario.asks_for_links())?;
+        }
 
         let mut variables = Variables::new();
         let mut served = None;
@@ -148,11 +156,12 @@ impl<'a> AppRun<'a> {
             variables,
             needs_attention: Box::new(|| false),
             is_complete: true,
-            faults: ProcessFaults::new(&interceptor, served),
+            faults: ProcessFaults::new(&interceptor, &links, served),
             quiet: QuietDetector::new(Limits::new(scenario), scenario.expect.fates.clone()),
             checks: Vec::new(),
             final_activity: Activity::Finished,
             began: recorder.now(),
+            load_began: 0,
             calm_from: 0,
             waited_until: 0,
             conclusion: None,
@@ -161,6 +170,7 @@ impl<'a> AppRun<'a> {
             stop,
             recorder,
             interceptor,
+            links,
             services,
             builtin,
         })
@@ -182,9 +192,10 @@ impl<'a> AppRun<'a> {
     ) -> PhaseResult<H::Error> {
         let end = self.recorder.now().saturating_add(nanos(limit));
         loop {
+            let had_fault = host.scheduler().has_active_fault();
             self.faults.poll(host.scheduler(), &mut self.services.instances);
             let now = self.recorder.now();
-            if host.scheduler().has_active_fault() || self.faults.is_holding() {
+            if had_fault || host.scheduler().has_active_fault() || self.faults.is_holding() {
                 self.quiet.disturb(now);
                 self.calm_from = now + nanos(self.scenario.run.liveness);
             }
@@ -199,13 +210,13 @@ impl<'a> AppRun<'a> {
 
     /// Returns how long a poll has the same result as the last one, unless something happens in the simulation.
     fn time_to_next_poll(&self, host: &mut impl Host, end: Time) -> Duration {
-        let is_faulty = host.scheduler().has_active_fault() || self.faults.is_holding();
-        if is_faulty || self.attached.is_some() {
+        if self.attached.is_some() {
             return Duration::ZERO;
         }
         let now = self.recorder.now();
         let load_end = Some(self.load_left(host)).filter(|left| !left.is_zero()).map(|left| now + nanos(left));
-        let deadlines = [load_end, self.services.next_deadline(now), self.quiet.next_deadline(now)];
+        let of_faults = self.faults.next_deadline(host.scheduler(), now);
+        let deadlines = [load_end, of_faults, self.services.next_deadline(now), self.quiet.next_deadline(now)];
         Duration::from_nanos(deadlines.into_iter().flatten().fold(end, Time::min).saturating_sub(now))
     }
 

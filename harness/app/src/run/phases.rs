@@ -45,6 +45,7 @@ impl<H: Host> Workload<H> for AppRun<'_> {
         self.wait_while_viable(host, Duration::MAX, Faults::Off, is_ready).await?;
         let is_active = |run: &mut Self, _: &mut H| must_begin(run) || run.has_started_work() || run.have_all_ended();
         self.wait_while_viable(host, H::START_TIMEOUT, Faults::Off, is_active).await?;
+        self.load_began = self.recorder.now();
         self.builtin.iter().for_each(|state| state.load_began.set(Some(Nanos(self.recorder.now()))));
         Ok(())
     }
@@ -119,7 +120,7 @@ impl AppRun<'_> {
             command.retire(now);
             let has_exited = |run: &mut Self, _: &mut H| run.services.command().is_none_or(|it| it.is_over());
             self.wait_until(host, Duration::MAX, Faults::On, has_exited).await?;
-        } else if self.interceptor.is_armed() || self.faults.is_holding() {
+        } else if self.interceptor.is_armed() || self.faults.is_holding() || self.faults.delays_call() {
             self.wait_for_triggers(host).await?;
         }
         self.heal(host);
@@ -143,7 +144,7 @@ impl AppRun<'_> {
             if !self.is_viable() {
                 return Ok(());
             }
-            let needs_more_time = has_fired || may_fire(self, host);
+            let needs_more_time = has_fired || self.faults.delays_call() || may_fire(self, host);
             if !needs_more_time {
                 return Ok(());
             }

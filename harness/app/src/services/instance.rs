@@ -153,6 +153,7 @@ impl Instance {
         }
         match spawn(host, launch) {
             Ok(child) => {
+                child.join_links();
                 self.owner.child.replace(Some(child));
                 self.lives.push(ProcessLife { from_ns: launcher.recorder.now(), to_ns: None, end: None });
                 self.state = State::Running;

@@ -21,6 +21,7 @@ use self::{
 use crate::{
     Child, Variables,
     host::Host,
+    links::Links,
     proxy::{
         Proxy,
         interceptor::{Interceptor, Owner},
@@ -31,6 +32,7 @@ use crate::{
 /// The time for a group's setup and start.
 const READY_TIMEOUT: Time = 120 * SECOND;
 const PROBE_INTERVAL: Time = 100 * MILLISECOND;
+const PORT_PREFIX: &str = "FERRET_PORT_";
 
 /// Why the application could not start. Each `output` is a sentence with the last lines of output, or empty.
 #[derive(Debug, thiserror::Error)]
@@ -93,8 +95,7 @@ impl Services {
                 let owner = Owner::new(&name, &spec.name, true);
                 let mut variables =
                     host.open_ports(Proxy { interceptor: Rc::clone(interceptor), owner: Rc::clone(&owner) })?;
-                let suffix = name.to_uppercase().replace(['-', '.'], "_");
-                services.launcher.variables.insert(format!("FERRET_PORT_{suffix}"), port.to_string());
+                services.launcher.variables.insert(port_variable(&name), port.to_string());
                 variables.extend([("FERRET_PROCESS".to_owned(), name), ("FERRET_PORT".to_owned(), port.to_string())]);
                 let output = services.launcher.new_output();
                 if let Ready::Output(text) = &spec.ready {
@@ -110,6 +111,24 @@ impl Services {
         services
             .add_group(&setup, (0..processes.len()).filter(|index| processes[*index].role == Role::Helper).collect());
         Ok(services)
+    }
+
+    /// Makes the connections between the processes pass through `links`. With `opens_ports`, a host that cannot see
+    /// them gives each process its own port for each of the others.
+    pub fn open_links<H: Host>(&mut self, host: &mut H, links: &Rc<Links>, opens_ports: bool) -> Result<(), H::Error> {
+        self.instances.iter().for_each(|instance| links.add_process(&instance.owner));
+        host.intercept_links(links);
+        let may_serve = |instance: &&Instance| opens_ports && instance.spec.role != Role::Load;
+        let with_port = |it: &Instance| Some((Rc::clone(&it.owner), it.variables.get("FERRET_PORT")?.parse().ok()?));
+        let servers: Vec<(Rc<Owner>, u16)> = self.instances.iter().filter(may_serve).filter_map(with_port).collect();
+        for client in &mut self.instances {
+            for (server, port) in servers.iter().filter(|(server, _)| server.group != client.owner.group) {
+                let link = links.between(&client.owner.name, &server.name).expect("both processes have been added");
+                let own_port = host.open_link(link, *port)?;
+                client.variables.extend(own_port.map(|port| (port_variable(&server.name), port.to_string())));
+            }
+        }
+        Ok(())
     }
 
     /// Adds the command after `--`. It starts when all processes are ready.
@@ -179,8 +198,8 @@ impl Services {
         let Group { name, instances, setup, setup_output, ready, stage, deadline, .. } = &mut self.groups[index];
         let members = &mut self.instances[instances.clone()];
         // A setup command or a probe gets the process's port, but its connections are not the process's.
-        let own = members.iter().take(1).flat_map(|it| it.variables.clone()).filter(|(it, _)| !it.starts_with("AMQP"));
-        let own: Variables = own.collect();
+        let own = members.iter().take(1).flat_map(|it| it.variables.clone());
+        let own: Variables = own.filter(|(it, _)| !it.starts_with("AMQP") && !it.starts_with(PORT_PREFIX)).collect();
         let mut run = |command, output: &SharedOutput| spawn(host, self.launcher.prepare(name, command, &own, output));
         if let Some(member) = members.iter().find(|member| member.failure.is_some()) {
             let failure = member.failure.clone().unwrap_or_default();
@@ -234,6 +253,11 @@ impl Services {
         });
         setups.chain(self.instances.iter().map(Instance::record)).collect()
     }
+}
+
+/// Returns the name of the variable with a process's port.
+fn port_variable(process: &str) -> String {
+    format!("{PORT_PREFIX}{}", process.to_uppercase().replace(['-', '.'], "_"))
 }
 
 fn is_ready(instance: &Instance, launcher: &Launcher) -> bool {

@@ -19,6 +19,8 @@ pub struct PendingEvent {
     pub kind: MessageCounter,
     /// Where the message was published. `None` for a message of another producer.
     pub address: Option<Rc<Address>>,
+    /// The index that the publish has, or will have.
+    pub publish: Option<usize>,
     /// Set for a delivery or an ack.
     pub queue: Option<QueueId>,
     pub redelivered: bool,
@@ -38,7 +40,7 @@ impl Tracker {
         let recording = self.recorder.read();
         let event = |kind, publish: Option<usize>, queue, redelivered| {
             let address = publish.and_then(|index| Some(Rc::clone(&recording.publishes.get(index)?.address)));
-            PendingEvent { kind, address, queue, redelivered }
+            PendingEvent { kind, address, publish, queue, redelivered }
         };
         let confirm = |index: &usize| event(Confirmed, Some(*index), None, false);
         let delivery = |queue, redelivered| {
@@ -50,7 +52,7 @@ impl Tracker {
             (Side::Client, Some(FrequentMethod::Publish { exchange, key, .. })) => {
                 let exchange = Name::new(&recording.connection(open.id).login.vhost, exchange);
                 let address = Some(Rc::new(Address { exchange, key: key.to_owned() }));
-                vec![PendingEvent { address, ..event(Published, None, None, false) }]
+                vec![PendingEvent { address, ..event(Published, Some(recording.publishes.len()), None, false) }]
             }
             (Side::Client, Some(FrequentMethod::Ack { tag, multiple })) => {
                 covered(&open.consuming.unsettled, tag, multiple)

@@ -11,10 +11,15 @@ use ferret_events::{Nanos, PublishOutcome};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Context, take_tags};
-use crate::recording::{Address, Answer, Body, EndCause, Publish, Seen};
+use crate::{
+    flow::MESSAGES_MAX,
+    recording::{Address, Answer, Body, EndCause, Publish, Seen},
+};
 
 /// Reports show this much of a body.
 const PREVIEW_BYTES: usize = 40;
+/// Names and ids are looked for in this much of a body.
+const HEAD_BYTES: usize = 1024;
 
 #[derive(Default)]
 pub struct Publishing {
@@ -81,6 +86,7 @@ impl Publishing {
         let body = &mut cx.recording.publishes[index].body;
         if body.bytes == 0 {
             body.preview = part[..part.len().min(PREVIEW_BYTES)].to_vec();
+            body.head = part[..part.len().min(if index < MESSAGES_MAX { HEAD_BYTES } else { 0 })].to_vec();
         }
         body.bytes += part.len() as u64;
         body.hash = xxh3_64_with_seed(part, body.hash);

@@ -3,7 +3,10 @@
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use ferret_events::{ClusterView, Nanos, recorder::Recorder};
-use ferret_model::{application::ProtocolTrigger, faults::ResolvedTargets};
+use ferret_model::{
+    application::{ApplicationTrigger, ProtocolTrigger},
+    faults::ResolvedTargets,
+};
 use ferret_scenario::{
     Action, DrawnStep, Scenario, Step,
     application::{ProcessAction, StepDetails},
@@ -67,13 +70,16 @@ impl Scheduler {
 
     /// Returns the steps that wait for a protocol event, and that no earlier call has returned.
     pub fn take_armed(&mut self) -> Vec<ArmedStep> {
-        let convert = |crate::ArmedStep { fault, trigger, delay, action }| ArmedStep {
-            fault,
-            trigger,
-            delay,
-            action: action.and_then(|action| ProcessAction::from_model(&action)),
+        let convert = |crate::ArmedStep { fault, trigger, delay, action }| {
+            let ApplicationTrigger::Message(trigger) = trigger else { return None };
+            Some(ArmedStep {
+                fault,
+                trigger,
+                delay,
+                action: action.and_then(|action| ProcessAction::from_model(&action)),
+            })
         };
-        self.take_armed_steps().into_iter().map(convert).collect()
+        self.take_armed_steps().into_iter().filter_map(convert).collect()
     }
 
     /// Makes an armed step due. If the step targets the `group` of the event's `process`, it targets only that process.

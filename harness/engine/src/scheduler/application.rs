@@ -6,7 +6,7 @@ use std::{mem, time::Duration};
 use ferret_events::{EventKind, nanos};
 use ferret_model::{
     Action, DrawnStep, MessageCounter, Trigger, TriggerEvent,
-    application::{ProcessAction, ProtocolTrigger},
+    application::{ApplicationTrigger, ProcessAction, ProtocolTrigger},
     faults::format_duration,
 };
 
@@ -15,7 +15,7 @@ use super::{Scheduler, triggers::describe_fired};
 /// A step that waits for a protocol event.
 pub struct ArmedStep {
     pub fault: u32,
-    pub trigger: ProtocolTrigger,
+    pub trigger: ApplicationTrigger,
     /// The time between the event and [`Scheduler::fire_trigger`].
     pub delay: Duration,
     pub action: Option<ProcessAction>,
@@ -39,9 +39,9 @@ impl Scheduler {
                     let mut trigger = ProtocolTrigger::after(MessageCounter::Delivered, 1);
                     trigger.filter.queue = Some(self.queue_name(*queue));
                     trigger.filter.redelivered = Some(true);
-                    trigger
+                    ApplicationTrigger::Message(trigger)
                 }
-                other => other.as_protocol()?,
+                other => other.of_application().or(other.as_protocol().map(ApplicationTrigger::Message))?,
             };
             Some(ArmedStep { fault: *fault, trigger, delay: step.at, action: step.action.of_process().cloned() })
         };
@@ -70,8 +70,12 @@ impl Scheduler {
         let begin = |(fault, step): (u32, DrawnStep)| {
             let now = self.recorder.now();
             let action = step.action.of_process()?.clone();
-            let description = action.describe(step.lasts) + &self.trigger_clause(&step);
-            let was_held = matches!(self.scenario.steps[step.step].trigger, Some(Trigger::Protocol(_)));
+            let at_request = match &self.scenario.steps[step.step].trigger {
+                Some(Trigger::Request(trigger)) => action.describe_at(trigger, step.lasts),
+                _ => None,
+            };
+            let description = at_request.unwrap_or_else(|| action.describe(step.lasts) + &self.trigger_clause(&step));
+            let was_held = self.scenario.steps[step.step].trigger.as_ref().and_then(Trigger::of_application).is_some();
             let held = self.elapsed().filter(|_| was_held);
             let held = nanos(held.unwrap_or_default().saturating_sub(step.at));
             let record = &mut self.records[fault as usize];
@@ -99,6 +103,11 @@ impl Scheduler {
         !self.active.is_empty()
     }
 
+    #[doc(hidden)]
+    pub fn active_faults(&self) -> usize {
+        self.active.len()
+    }
+
     /// Returns whether a step will begin or end at a known time.
     pub fn has_timed_work(&self) -> bool {
         !self.pending.is_empty() || !self.due_for_processes.is_empty() || self.active.values().any(|ends| *ends)
@@ -114,17 +123,15 @@ impl Scheduler {
     /// Describes the step's trigger, as the end of the step's description.
     pub(super) fn trigger_clause(&self, step: &DrawnStep) -> String {
         let written = &self.scenario.steps[step.step];
-        match &written.trigger {
-            Some(Trigger::Protocol(trigger)) => {
-                let delay = match written.at {
-                    at if at.max.is_zero() => "just".to_owned(),
-                    at if at.min == at.max => format_duration(at.min),
-                    at => format!("up to {}", format_duration(at.max)),
-                };
-                format!(", {delay} {} {}", trigger.moment.name(), trigger.describe())
-            }
-            Some(trigger) => format!(", {}", describe_fired(trigger, |queue| self.queue_name(queue))),
-            None => String::new(),
-        }
+        let Some(trigger) = &written.trigger else { return String::new() };
+        let Some(trigger) = trigger.of_application() else {
+            return format!(", {}", describe_fired(trigger, |queue| self.queue_name(queue)));
+        };
+        let delay = match written.at {
+            at if at.max.is_zero() => "just".to_owned(),
+            at if at.min == at.max => format_duration(at.min),
+            at => format!("up to {}", format_duration(at.max)),
+        };
+        format!(", {delay} {} {}", trigger.moment().name(), trigger.describe())
     }
 }

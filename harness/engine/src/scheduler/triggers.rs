@@ -55,7 +55,7 @@ impl TriggerTracker {
         match trigger {
             Trigger::Reached(counter, count) => self.count(*counter) >= *count,
             // The workload counts these events, and calls `Scheduler::fire_trigger`.
-            Trigger::Protocol(_) => false,
+            Trigger::Protocol(_) | Trigger::Request(_) => false,
             Trigger::Happened(event) => self.fired.contains(event),
         }
     }
@@ -166,6 +166,7 @@ impl TriggerTracker {
 pub fn describe_unfired(trigger: &Trigger, tracker: &TriggerTracker, queue: impl Fn(usize) -> String) -> String {
     let reason = match trigger {
         Trigger::Protocol(trigger) => format!("it waits for {}", trigger.describe()),
+        Trigger::Request(trigger) => format!("it waits for {}", trigger.describe()),
         Trigger::Reached(counter, count) => {
             return format!(
                 "its trigger never fired: {} of {count} messages were {}",
@@ -192,6 +193,7 @@ pub fn describe_unfired(trigger: &Trigger, tracker: &TriggerTracker, queue: impl
 pub fn describe_fired(trigger: &Trigger, queue: impl Fn(usize) -> String) -> String {
     match trigger {
         Trigger::Protocol(trigger) => format!("{} {}", trigger.moment.name(), trigger.describe()),
+        Trigger::Request(trigger) => format!("{} {}", trigger.moment.name(), trigger.describe()),
         Trigger::Reached(counter, count) => format!("once {count} messages were {}", counter.name()),
         Trigger::Happened(event) => match event {
             TriggerEvent::LeaderChanged(of) => format!("once {} had a new leader", queue(*of)),

@@ -11,7 +11,7 @@ use std::{
 
 use ferret_app::{
     Child, Launch, Network, Stream, Variables, amqp_variables,
-    internal::{Host, PolicyWatch},
+    internal::{Host, Link, PolicyWatch},
     proxy::Proxy,
 };
 use ferret_engine::{Backend, Faults, LocalBoxFuture, PhaseResult, Scheduler, WorkloadState};
@@ -21,7 +21,7 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use warren_platform::NodeId;
 
-use super::{command::LocalChild, policies, process, tls::Tls};
+use super::{command::LocalChild, link, policies, process, tls::Tls};
 use crate::{LiveError, READY_TIMEOUT, backend::LiveBackend, builtin, cluster::free_ports, real::spawn};
 
 pub struct LiveHost {
@@ -120,6 +120,10 @@ impl Host for LiveHost {
 
     async fn free_ports(&mut self, count: usize) -> Result<Vec<u16>, LiveError> {
         Ok(free_ports(count).await?.iter().filter_map(|address| address.rsplit_once(':')?.1.parse().ok()).collect())
+    }
+
+    fn open_link(&mut self, link: Link, server_port: u16) -> Result<Option<u16>, LiveError> {
+        link::open(link, server_port, self.network()).map(Some).map_err(LiveError::io("open the port of a link"))
     }
 
     fn data_folder(&self) -> &Path {

@@ -4,6 +4,7 @@
 mod command;
 mod control;
 mod host;
+mod link;
 mod policies;
 mod process;
 mod session;

@@ -97,7 +97,10 @@ impl Session<'_> {
             Err(why) => return Ok(Err(why)),
         };
         let written = scenario.step(&step);
-        let waits_for_event = step.trigger.as_ref().is_some_and(|trigger| trigger.as_protocol().is_some());
+        let waits_for_event = step
+            .trigger
+            .as_ref()
+            .is_some_and(|trigger| trigger.as_protocol().is_some() || trigger.of_application().is_some());
         let targets_process = step.action.of_process().is_some();
         let names_nodes = !matches!(
             step.action,

@@ -85,7 +85,10 @@ impl Runner<'_> {
 }
 
 fn released_outcome(outcome: LiveOutcome) -> (LiveOutput, Option<Observations>) {
-    (LiveOutput { record: outcome.record, history: outcome.history.into() }, outcome.observations)
+    (
+        LiveOutput { record: outcome.record, history: outcome.history.into() },
+        outcome.observations.map(Observations::from),
+    )
 }
 
 /// Checks that the API of `--api` exports definitions.

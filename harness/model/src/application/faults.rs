@@ -14,6 +14,7 @@ use ferret_text::problem::suggestion;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::link::{LinkFault, LinkOptions};
 use crate::{
     Action,
     faults::{DEFAULTS, Fault, format_duration},
@@ -37,6 +38,8 @@ pub enum ProcessFault {
     Nack,
     Cancel,
     Block,
+    /// A fault between two processes.
+    Link(LinkFault),
 }
 
 /// The fault of a step, with its target.
@@ -49,20 +52,21 @@ pub struct ProcessAction {
     pub queue: Option<String>,
     /// The interval of `churn`.
     pub every: Option<Duration>,
+    pub link: LinkOptions,
 }
 
 /// The syntax and the texts of one fault.
 pub(crate) struct Descriptor {
     pub(crate) fault: Fault,
     /// Precedes the target in a description.
-    verb: &'static str,
-    summary: &'static str,
+    pub(super) verb: &'static str,
+    pub(super) summary: &'static str,
 }
 
 /// A fault that ends by itself. Every backend supports the faults of processes, so none needs a capability.
-const INSTANT: Fault = Fault { accepts_for: false, ..LASTING };
+pub(super) const INSTANT: Fault = Fault { accepts_for: false, ..LASTING };
 /// A fault that accepts `for`.
-const LASTING: Fault = Fault {
+pub(super) const LASTING: Fault = Fault {
     write: |action, _| of_process(action).table(),
     describe: |action, _| of_process(action).describe(None),
     ..DEFAULTS
@@ -72,13 +76,20 @@ const NOT_RUNNING: &str = "the process was not running";
 const NOT_CONNECTED: &str = "the process had no connection";
 
 impl ProcessFault {
+    /// The faults of one process and of its connections to the broker.
     pub const ALL: [Self; 12] = {
         use ProcessFault::*;
         [Kill, Stop, Pause, Restart, Reset, Churn, BlackHole, LoseConfirm, LoseAck, Nack, Cancel, Block]
     };
 
+    /// Returns [`Self::ALL`], and then the faults of links.
+    pub fn with_links() -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().chain(LinkFault::ALL.map(Self::Link))
+    }
+
     pub(crate) fn descriptor(self) -> &'static Descriptor {
         match self {
+            Self::Link(fault) => fault.descriptor(),
             Self::Kill => &Descriptor {
                 fault: Fault { key: "kill", no_effect: NOT_RUNNING, ..LASTING },
                 verb: "kill",
@@ -162,18 +173,24 @@ impl ProcessFault {
     /// Returns a step for a process `billing`.
     pub fn example(self) -> String {
         let every = (self == Self::Churn).then_some(Duration::from_millis(500));
-        let action = ProcessAction { every, ..ProcessAction::new(self, "billing") };
+        let action = match self {
+            Self::Link(fault) => fault.example(),
+            _ => ProcessAction { every, ..ProcessAction::new(self, "billing") },
+        };
         format!("{{ at = \"2s\", {}{} }}", action.to_toml(), if self.accepts_for() { ", for = \"2s\"" } else { "" })
     }
 }
 
 impl ProcessAction {
     pub fn new(fault: ProcessFault, process: &str) -> Self {
-        Self { fault, process: Some(process.to_owned()), queue: None, every: None }
+        Self { fault, process: Some(process.to_owned()), queue: None, every: None, link: LinkOptions::default() }
     }
 
     pub fn describe(&self, lasts: Option<Duration>) -> String {
-        let process = self.process.as_deref().unwrap_or("the application");
+        let process = match self.fault {
+            ProcessFault::Link(fault) => self.describe_link(fault),
+            _ => self.process.as_deref().unwrap_or("the application").to_owned(),
+        };
         let queue = self.queue.as_ref().map(|queue| format!(" on {queue}")).unwrap_or_default();
         let lasts = lasts.map(|lasts| format!(" for {}", format_duration(lasts))).unwrap_or_default();
         format!("{} {process}{queue}{lasts}", self.fault.descriptor().verb)
@@ -185,6 +202,9 @@ impl ProcessAction {
     }
 
     fn table(&self) -> String {
+        if let ProcessFault::Link(fault) = self.fault {
+            return inline_table(&self.link_fields(fault));
+        }
         let process = self.process.as_deref().map(quoted);
         let queue = self.queue.as_deref().map(quoted);
         inline_table(&[("process", process), ("queue", queue), ("every", self.every.map(time))])
@@ -199,7 +219,7 @@ fn of_process<N>(action: &Action<N>) -> &ProcessAction {
 pub(super) fn inline_table(fields: &[(&str, Option<String>)]) -> String {
     let fields: Vec<String> =
         fields.iter().filter_map(|(name, value)| Some(format!(" {name} = {}", value.as_ref()?))).collect();
-    format!("{{{} }}", fields.join(","))
+    if fields.is_empty() { "{}".to_owned() } else { format!("{{{} }}", fields.join(",")) }
 }
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -287,12 +307,16 @@ impl StepChecker<'_> {
             process: self.process(key.process),
             queue: step.cancel.value().and_then(|table| table.queue.value().cloned()),
             every: step.churn.value().and_then(|table| self.positive_duration(&table.every, None)),
+            link: LinkOptions::default(),
         })
     }
 
     /// Returns the name in `field`, and reports it if it is not that of a process or a group.
     pub(super) fn process(&mut self, field: &Field<String>) -> Option<String> {
-        let At { value: name, span } = field.0.as_ref()?;
+        field.0.as_ref().map(|at| self.process_name(at))
+    }
+
+    pub(super) fn process_name(&mut self, At { value: name, span }: &At<String>) -> String {
         let groups = self.processes;
         if !groups.iter().any(|group| group.name == *name || group.instances().contains(name)) {
             let known: Vec<&str> = groups.iter().map(|group| group.name.as_str()).collect();
@@ -302,6 +326,6 @@ impl StepChecker<'_> {
             };
             self.problems.add(span, format!("unknown process `{name}`"), "no such `[[processes]]`", Some(help));
         }
-        Some(name.clone())
+        name.clone()
     }
 }

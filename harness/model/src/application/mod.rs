@@ -2,6 +2,8 @@
 
 mod edit;
 pub(crate) mod faults;
+pub(crate) mod link;
+mod request;
 pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
@@ -18,9 +20,11 @@ use std::{
 pub use self::{
     edit::{relative as relative_path, with_command},
     faults::{ProcessAction, ProcessFault},
-    trigger::{EventFilter, Moment, ProtocolEvent, ProtocolTrigger},
+    link::{LOSS_SCALE, LinkFault, LinkOptions, RequestError},
+    request::{RequestFilter, RequestLabels, RequestPart, RequestTrigger},
+    trigger::{ApplicationTrigger, EventFilter, Moment, ProtocolEvent, ProtocolTrigger, name_pattern},
 };
-use crate::{Scenario, Step};
+use crate::{Scenario, Step, Trigger};
 
 /// Replaces a secret in reports.
 pub const MASK: &str = "PASSWORD";
@@ -38,6 +42,9 @@ pub struct Application {
     /// The application is quiet after this time without a publish, a confirm, a delivery or an ack.
     pub quiet: Duration,
     pub keeps_data: bool,
+    /// The key `links`. Unless it is false, Ferret relays the connections between processes in virtual time and in an
+    /// exploration. If it is true, it always does, and a swarm draws their faults.
+    pub links: Option<bool>,
     pub processes: Vec<Process>,
     pub checks: Vec<Check>,
     /// The hash of the programs with which a reproducer was made.
@@ -71,6 +78,10 @@ pub struct Process {
     /// Indexes of the groups that must be ready first. They form no cycle.
     pub depends_on: Vec<usize>,
     pub ready: Ready,
+    /// The key `faults`: whether a search may aim faults at it. Without it, a test driver's requests are left alone.
+    pub faults: Option<bool>,
+    /// The groups whose links with this one a search leaves alone.
+    pub no_faults_to: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +90,7 @@ pub enum Role {
     Service,
     /// Gets SIGTERM at the end of `duration`.
     Load,
-    /// Starts before the others. Only written steps target it.
+    /// Starts before the others, and stops after them.
     Helper,
 }
 
@@ -125,6 +136,8 @@ impl Process {
             restart_delay: Duration::ZERO,
             depends_on: Vec::new(),
             ready: Ready::Started,
+            faults: None,
+            no_faults_to: Vec::new(),
         }
     }
 
@@ -133,6 +146,13 @@ impl Process {
     pub fn commands(&self) -> impl Iterator<Item = &Command> {
         let probe = if let Ready::Command(probe) = &self.ready { Some(probe) } else { None };
         self.setup.iter().chain([&self.command]).chain(probe)
+    }
+
+    /// Returns whether a search may aim faults at the link between two groups.
+    #[doc(hidden)]
+    pub fn allows_faults_to(&self, peer: &Self) -> bool {
+        let allows = |one: &Self, other: &Self| one.faults != Some(false) && !one.no_faults_to.contains(&other.name);
+        allows(self, peer) && allows(peer, self)
     }
 
     /// Returns the name of each process of the group: `billing`, or `billing-1` and `billing-2`.
@@ -152,6 +172,7 @@ impl Default for Application {
             setup: None,
             quiet: QUIET,
             keeps_data: false,
+            links: None,
             processes: Vec::new(),
             checks: Vec::new(),
             programs_hash: None,
@@ -192,6 +213,15 @@ impl Scenario {
             || !self.application.checks.is_empty()
             || self.steps.iter().any(Step::needs_application);
         !self.has_processes() && (refers_to_application || !self.has_builtin_clients())
+    }
+
+    /// Returns whether the scenario asks for links, with `links = true` or with a step.
+    pub fn asks_for_links(&self) -> bool {
+        let is_link_fault = |action: &ProcessAction| matches!(action.fault, ProcessFault::Link(_));
+        let needs_links = |step: &Step| {
+            matches!(step.trigger, Some(Trigger::Request(_))) || step.action.of_process().is_some_and(is_link_fault)
+        };
+        self.application.links == Some(true) || self.steps.iter().any(needs_links)
     }
 
     /// Returns the absolute working directory of the application's commands.

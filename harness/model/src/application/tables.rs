@@ -34,6 +34,9 @@ pub(crate) struct ApplicationTable {
     quiet: Field<DurationText>,
     /// Whether the folder `FERRET_DATA` is kept after the run. Default false.
     keep_data: Field<bool>,
+    /// Whether Ferret relays the connections between processes, and aims faults at their requests. Default: it does,
+    /// except that a swarm draws no such faults, and a live run relays them only for a step that needs it.
+    links: Field<bool>,
 }
 
 /// A process of your application. Ferret starts it, and steps can target it.
@@ -54,7 +57,7 @@ pub(crate) struct ProcessTable {
     /// The time until a restart. It doubles, up to 2s, while the process keeps failing. Default 100ms.
     restart_delay: Field<DurationText>,
     /// A `load` process gets SIGTERM at the end of `duration`. A `helper`, such as a database, starts before the
-    /// others, and only your own steps target it. Default service.
+    /// others. Default service.
     role: Field<Name<names::RoleName>>,
     /// Environment variables for this process.
     env: Env,
@@ -65,6 +68,11 @@ pub(crate) struct ProcessTable {
     depends_on: Vec<At<String>>,
     /// When the process is ready. Set one key. Default: as soon as it has started.
     ready: Field<ReadyTable>,
+    /// Whether an exploration or a swarm aims faults at this process and its links. Default: they do, except at the
+    /// requests of a test driver.
+    faults: Field<bool>,
+    /// An exploration or a swarm aims no fault at the links between this process and these.
+    no_faults_to: Vec<At<String>>,
 }
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -114,6 +122,7 @@ impl Checker<'_> {
             setup: self.command(&table.setup, &[&table.env]),
             quiet: self.duration(&table.quiet, Spread::exactly(QUIET), Duration::from_millis(50)..=24 * HOUR),
             keeps_data: table.keep_data.or(false),
+            links: table.links.value().copied(),
             processes: file.processes.iter().map(|at| self.process(&at.value, file)).collect(),
             checks: self.checks(file),
             programs_hash: file.repro.value().and_then(|repro| repro.programs.value().cloned()),
@@ -131,16 +140,16 @@ impl Checker<'_> {
     fn process(&mut self, table: &ProcessTable, file: &File) -> Process {
         let envs = [&file.application.env, &table.env];
         let names: Vec<&str> = file.processes.iter().map(|at| at.value.name.value().map_or("", |name| name)).collect();
-        let mut depends_on = Vec::new();
-        for At { value, span } in &table.depends_on {
-            match names.iter().position(|name| name == value) {
-                Some(index) => depends_on.push(index),
-                None => {
-                    let help = Some(suggestion(value, &names));
-                    self.problems.add(span, format!("unknown process `{value}`"), "no such `[[processes]]`", help);
-                }
+        let mut find = |At { value, span }: &At<String>| {
+            let index = names.iter().position(|name| name == value);
+            if index.is_none() {
+                let help = Some(suggestion(value, &names));
+                self.problems.add(span, format!("unknown process `{value}`"), "no such `[[processes]]`", help);
             }
-        }
+            index
+        };
+        let depends_on = table.depends_on.iter().filter_map(&mut find).collect();
+        let no_faults_to = table.no_faults_to.iter().filter_map(find).map(|index| names[index].to_owned()).collect();
         let delay = Spread::exactly(Duration::from_millis(100));
         Process {
             name: self.name(&table.name, "a process"),
@@ -160,6 +169,8 @@ impl Checker<'_> {
             restart_delay: self.duration(&table.restart_delay, delay, Duration::from_millis(1)..=HOUR),
             depends_on,
             ready: table.ready.0.as_ref().map_or(Ready::Started, |at| self.ready(at, &envs)),
+            faults: table.faults.value().copied(),
+            no_faults_to,
         }
     }
 

@@ -27,14 +27,73 @@ fn every_fault_and_trigger_survives_writing_and_parsing() {
     }
 }
 
+const POSTGRES: &str =
+    "[[processes]]\nname = 'postgres'\ncommand = ['postgres']\nrole = 'helper'\nrestart = 'always'\n";
+
+fn with_link_step(step: &str) -> Result<Scenario, String> {
+    parse(&format!("{BILLING}{POSTGRES}[timeline]\nsteps = [{step}]"))
+}
+
+#[test]
+fn every_fault_and_trigger_of_a_link_survives_writing_and_parsing() {
+    let triggered =
+        "{ before = { reply = 3, process = 'billing-2', to = 'postgres', name = 'COMMIT' }, lose-reply = {} }";
+    for step in
+        LinkFault::ALL.map(|fault| ProcessFault::Link(fault).example()).into_iter().chain([triggered.to_owned()])
+    {
+        let scenario = with_link_step(&step).unwrap();
+        let again = Scenario::parse("shop.toml", &scenario.to_toml()).unwrap();
+        let Step { action, trigger, .. } = &scenario.steps[0];
+        assert!(step.contains(&action.of_process().unwrap().to_toml()), "{step}");
+        assert_eq!((&again.steps[0].action, &again.steps[0].trigger), (action, trigger));
+    }
+}
+
+#[test]
+fn a_step_on_a_link_that_cannot_work_is_refused() {
+    for (step, message) in [
+        ("{ before = { request = 1, to = 'postgers' }, hold = {} }", "unknown process `postgers`"),
+        ("{ before = { request = 1, queue = 'q' }, hold = {} }", "does not apply to a `request`"),
+        ("{ before = { acked = 1, name = 'COMMIT' }, hold = {} }", "does not apply to messages"),
+        ("{ before = { reply = 1 }, lose-request = {} }", "has been answered"),
+        ("{ at = '1s', link-reset = { between = ['billing'] } }", "a link has two ends"),
+        ("{ at = '1s', lose-reply = {}, for = '1s' }", "does not accept `for`"),
+    ] {
+        let problem = with_link_step(step).unwrap_err();
+        assert!(problem.contains(message), "{step}: {problem}");
+    }
+    let switched_off =
+        format!("application.links = false\n{BILLING}[timeline]\nsteps = [{{ at = '1s', hold = {{}} }}]");
+    assert_eq!(parse(&switched_off).unwrap_err(), "this step needs links");
+}
+
+#[test]
+fn a_swarm_adds_the_faults_of_links_to_its_steps_only_on_request() {
+    let steps = |application: &str, billing: &str, seed| {
+        let mut scenario =
+            parse(&format!("{application}\n{BILLING}restart = 'always'\n{billing}\n{POSTGRES}")).unwrap();
+        scenario.enable_swarm();
+        let drawn = scenario.drawn_by_swarm(seed);
+        drawn.steps.iter().map(|step| drawn.step(step)).collect::<Vec<_>>()
+    };
+    for seed in 1..40 {
+        let usual = steps("", "", seed);
+        let with_links = steps("application.links = true", "", seed);
+        let added = with_links.strip_prefix(&usual[..]).expect("the usual steps come first");
+        assert!(!usual.concat().contains("postgres"));
+        assert!(!added.is_empty() && added.iter().all(|step| step.contains("to = \"postgres\"")), "{added:?}");
+        assert_eq!(steps("application.links = true", "no-faults-to = ['postgres']", seed), usual);
+    }
+}
+
 #[test]
 fn the_application_is_written_from_the_model_and_not_from_the_text() {
     let mut scenario = parse(&format!(
-        "application = {{ folder = 'app', env.A = '1', setup = ['migrate'], quiet = '3s', keep-data = true }}\n\
+        "application = {{ folder = 'app', env.A = '1', setup = ['migrate'], quiet = '3s', keep-data = true, links = true }}\n\
          checks = [{{ name = 'c', description = 'd', command = ['sh', '-c', \"a\\nb\"], env.A = '2', timeout = '9s' }}]\n\
          {BILLING}depends-on = ['db']\nrestart = 'always'\nrole = 'load'\nready.consumes = 'q'\nsetup = ['x']\n\
          [[processes]]\nname = 'db'\ncommand = ['db']\nrole = 'helper'\nready.command = ['ping']\nenv.B = '3'\n\
-         restart = 'on-failure'\nrestart-delay = '7ms'"
+         restart = 'on-failure'\nrestart-delay = '7ms'\nfaults = false\nno-faults-to = ['billing']"
     ))
     .unwrap();
     scenario.text.clear();

@@ -2,14 +2,21 @@
 
 use warren_platform::NodeId;
 
-use super::faults::inline_table;
-use crate::{MessageCounter, step_table::AfterTable, steps::StepChecker, write::quoted};
+use super::{RequestTrigger, faults::inline_table};
+use crate::{MessageCounter, step_table::AfterTable, steps::StepChecker, trigger::span, write::quoted};
 
 /// Whether the fault happens before or after the proxy forwards the event's frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Moment {
     Before,
     After,
+}
+
+/// A trigger that the application's proxies count.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ApplicationTrigger {
+    Message(ProtocolTrigger),
+    Request(RequestTrigger),
 }
 
 /// The `nth` event of one kind that passes a filter.
@@ -50,6 +57,29 @@ pub struct ProtocolEvent {
     pub redelivered: bool,
 }
 
+impl ApplicationTrigger {
+    pub fn moment(&self) -> Moment {
+        match self {
+            Self::Message(trigger) => trigger.moment,
+            Self::Request(trigger) => trigger.moment,
+        }
+    }
+
+    pub fn nth(&self) -> u64 {
+        match self {
+            Self::Message(trigger) => trigger.nth,
+            Self::Request(trigger) => trigger.nth,
+        }
+    }
+
+    pub fn describe(&self) -> String {
+        match self {
+            Self::Message(trigger) => trigger.describe(),
+            Self::Request(trigger) => trigger.describe(),
+        }
+    }
+}
+
 impl Moment {
     pub fn name(self) -> &'static str {
         match self {
@@ -72,7 +102,7 @@ impl MessageCounter {
 }
 
 /// Compares a name with a filter's. In the steps of an exploration, a mask stands for a secret within the name.
-fn is_named(name: &str, filter: &str) -> bool {
+pub(super) fn is_named(name: &str, filter: &str) -> bool {
     match filter.split_once(super::MASK).zip(filter.rsplit_once(super::MASK)) {
         Some(((start, _), (_, end))) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
         None => name == filter,
@@ -126,6 +156,11 @@ impl ProtocolTrigger {
 
 impl StepChecker<'_> {
     pub(crate) fn event_filter(&mut self, table: &AfterTable) -> EventFilter {
+        if let Some(span) = span(&table.to).or(span(&table.name)) {
+            let help =
+                "count a `request` or a `reply`, or select messages with `queue`, `exchange` and `key`".to_owned();
+            self.problems.add(span, "this key does not apply to messages", "it selects requests", Some(help));
+        }
         EventFilter {
             process: self.process(&table.process),
             queue: table.queue.value().cloned(),
@@ -134,4 +169,21 @@ impl StepChecker<'_> {
             redelivered: table.redelivered.value().copied(),
         }
     }
+}
+
+/// Replaces the generated parts of a name, such as numbers and UUIDs, with `*`.
+pub fn name_pattern(name: &str) -> String {
+    if let Some(prefix) = ["amq.gen", "amq.rabbitmq.reply-to."].into_iter().find(|prefix| name.starts_with(prefix)) {
+        return format!("{prefix}*");
+    }
+    let has_digit = |text: &str| text.contains(|c: char| c.is_ascii_digit());
+    let replace = |part: &str| {
+        let word = part.trim_end_matches(|c: char| !c.is_alphanumeric());
+        let is_hex = word.chars().all(|c| c.is_ascii_hexdigit());
+        let is_number_or_token = has_digit(word) && (is_hex || word.len() >= 12);
+        // A group of a UUID may consist of letters only.
+        let is_uuid_group = is_hex && word.len() >= 4 && has_digit(name);
+        if is_number_or_token || is_uuid_group { format!("*{}", &part[word.len()..]) } else { part.to_owned() }
+    };
+    name.split_inclusive(|c: char| !c.is_alphanumeric()).map(replace).collect()
 }

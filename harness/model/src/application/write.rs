@@ -32,6 +32,7 @@ impl Application {
             ("env", self.setup.as_ref().and_then(env)),
             ("quiet", (self.quiet != QUIET).then(|| duration(self.quiet))),
             ("keep-data", self.keeps_data.then_some(true.into())),
+            ("links", self.links.map(Value::from)),
         ])
     }
 
@@ -64,6 +65,8 @@ impl Application {
             ("restart-delay", Some(duration(process.restart_delay))),
             ("depends-on", (!depends_on.is_empty()).then(|| depends_on.into())),
             ("ready", ready.map(|(key, value)| table([(key, Some(value))]).into())),
+            ("faults", process.faults.map(Value::from)),
+            ("no-faults-to", (!process.no_faults_to.is_empty()).then(|| process.no_faults_to.clone().into())),
         ])
     }
 }

@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use rand::RngExt;
 use rand_pcg::Pcg64;
 
-use super::{Swarm, sampling::Sampling, text};
+use super::{Swarm, links, sampling::Sampling, text};
 use crate::{
     MessageCounter::{self, Acked, Confirmed, Delivered, Published},
     Scenario,
     application::{
-        Application, Moment, Process, ProcessAction,
+        Application, LinkFault, Moment, Process, ProcessAction,
         ProcessFault::{self, *},
         ProtocolTrigger, Restart, Role,
     },
@@ -47,8 +47,13 @@ const CLUSTER_FAULTS: [ClusterFault; 9] = [
 const FIRST_LINK_FAULT: usize = 6;
 
 /// The faults of processes that a swarm can draw.
-pub(super) const PROCESS_FAULTS: [ProcessFault; 10] =
+const PROCESS_FAULTS: [ProcessFault; 10] =
     [Kill, Stop, Pause, Reset, BlackHole, LoseConfirm, LoseAck, Nack, Cancel, Block];
+
+/// Returns the faults of processes and of links that a swarm can draw.
+pub(super) fn drawn_faults() -> impl Iterator<Item = ProcessFault> {
+    PROCESS_FAULTS.into_iter().chain(LinkFault::ALL.map(Link))
+}
 
 /// Returns the text of the scenario with the steps of `seed`.
 pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> String {
@@ -74,6 +79,7 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> String {
     for _ in 0..draw.rng.random_range(most.div_ceil(3)..=most) {
         steps.extend(draw.rng.one_of(&of_processes).map(|(process, fault)| draw.process_step(process, fault)));
     }
+    steps.extend(links::draw(scenario, swarm, seed));
     let table = |step: &String| {
         format!("{{ {step}, may-miss = true }}")
             .parse()
@@ -90,11 +96,13 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> String {
 
 /// Returns the keys of all the faults that this module draws.
 pub(super) fn fault_keys() -> BTreeSet<&'static str> {
-    CLUSTER_FAULTS.map(|fault| fault.key).into_iter().chain(PROCESS_FAULTS.map(ProcessFault::key)).collect()
+    CLUSTER_FAULTS.map(|fault| fault.key).into_iter().chain(drawn_faults().map(ProcessFault::key)).collect()
 }
 
 pub(super) fn can_draw(scenario: &Scenario, swarm: &Swarm) -> bool {
-    !cluster_faults(scenario, swarm).is_empty() || !process_faults(&scenario.application, swarm).is_empty()
+    links::can_draw(scenario, swarm)
+        || !cluster_faults(scenario, swarm).is_empty()
+        || !process_faults(&scenario.application, swarm).is_empty()
 }
 
 fn cluster_faults(scenario: &Scenario, swarm: &Swarm) -> Vec<ClusterFault> {
@@ -105,10 +113,11 @@ fn cluster_faults(scenario: &Scenario, swarm: &Swarm) -> Vec<ClusterFault> {
 
 /// Lists a pair several times if it should be likelier.
 fn process_faults<'a>(application: &'a Application, swarm: &Swarm) -> Vec<(&'a Process, ProcessFault)> {
-    let processes = application.processes.iter().filter(|process| process.role != Role::Helper);
+    let processes = application.processes.iter().filter(|it| it.role != Role::Helper && it.faults != Some(false));
     let pairs = processes.flat_map(|process| swarm.process_faults.iter().map(move |fault| (process, *fault)));
     let weight = |(process, fault): (&Process, ProcessFault)| match fault {
         Kill | Stop if process.restart == Restart::Never => 0,
+        Link(_) => 0,
         Kill => 6,
         Reset => 2,
         _ => 1,

@@ -21,6 +21,7 @@ mod combinations;
 mod draw;
 mod growth;
 mod kind;
+mod links;
 mod members;
 mod sampling;
 mod text;
@@ -31,7 +32,12 @@ pub use kind::Kind;
 pub(crate) use text::put_steps;
 
 use super::{
-    Scenario, Spread, application::ProcessFault, check::Checker, file::SwarmTable, trigger::span, values::Field,
+    Scenario, Spread,
+    application::{LinkFault, ProcessFault},
+    check::Checker,
+    file::SwarmTable,
+    trigger::span,
+    values::Field,
 };
 
 /// The settings for random fault generation.
@@ -63,7 +69,7 @@ impl Default for Swarm {
         let millis = Duration::from_millis;
         Self {
             faults: Kind::ALL.into_iter().filter(|kind| !kind.is_opt_in()).collect(),
-            process_faults: application::PROCESS_FAULTS.to_vec(),
+            process_faults: application::drawn_faults().collect(),
             intensity: 24.0,
             lasts: Spread { min: millis(100), max: millis(8_000) },
             weather: true,
@@ -111,8 +117,7 @@ impl Scenario {
 
 /// Returns the names that `faults` and `without` accept.
 pub(crate) fn fault_names() -> Vec<&'static str> {
-    let of_processes =
-        application::PROCESS_FAULTS.map(ProcessFault::key).into_iter().filter(|key| Kind::from_name(key).is_none());
+    let of_processes = application::drawn_faults().map(ProcessFault::key).filter(|key| Kind::from_name(key).is_none());
     Kind::ALL.into_iter().map(Kind::name).chain(of_processes).collect()
 }
 
@@ -122,7 +127,7 @@ fn allowed_process_faults(table: &SwarmTable) -> Vec<ProcessFault> {
             table.faults.value().is_none_or(|names| names.iter().any(|name| name.value.text == fault.key()));
         is_listed && table.without.iter().all(|name| name.value.text != fault.key())
     };
-    application::PROCESS_FAULTS.into_iter().filter(is_allowed).collect()
+    application::drawn_faults().filter(is_allowed).collect()
 }
 
 impl Checker<'_> {
@@ -139,6 +144,13 @@ impl Checker<'_> {
                 let message = format!("a swarm does not generate `{}` for `[[processes]]`", name.value.text);
                 let help = format!("write it as a timeline step, or choose from: {}", keys.join(", "));
                 self.problems.add(&name.span, message, "only for built-in clients", Some(help));
+            }
+            let is_of_links = |name: &str| LinkFault::ALL.iter().any(|fault| ProcessFault::Link(*fault).key() == name);
+            let listed = at.value.faults.value().into_iter().flatten().find(|name| is_of_links(&name.value.text));
+            if let Some(name) = listed.filter(|_| scenario.application.links != Some(true)) {
+                let help = "write `links = true` under `[application]`".to_owned();
+                self.problems.add(&name.span, "this swarm draws no faults of links", "this is one", Some(help));
+                return;
             }
             let needs_builtin_clients = swarm.combinations || swarm.clients || swarm.growth;
             if needs_builtin_clients || !application::can_draw(scenario, swarm) {

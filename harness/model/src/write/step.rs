@@ -41,6 +41,7 @@ impl Scenario {
                 let moment = if delay.is_empty() { trigger.moment } else { Moment::After };
                 return ProtocolTrigger { moment, ..trigger.clone() }.to_toml() + &delay;
             }
+            Some(Trigger::Request(trigger)) => return trigger.to_toml() + &delay,
             Some(Trigger::Happened(happening)) => return format!("when = {}{delay}", self.format_event(happening)),
             None => {}
         }

@@ -103,13 +103,13 @@ impl ProcessAction {
     #[doc(hidden)]
     pub fn to_model(&self) -> model::ProcessAction {
         let Self { fault, process, queue, every } = self.clone();
-        model::ProcessAction { fault: fault.to_model(), process, queue, every }
+        model::ProcessAction { fault: fault.to_model(), process, queue, every, link: model::LinkOptions::default() }
     }
 
     /// Returns `None` for a fault that was added after the release.
     #[doc(hidden)]
     pub fn from_model(action: &model::ProcessAction) -> Option<Self> {
-        let model::ProcessAction { fault, process, queue, every } = action.clone();
+        let model::ProcessAction { fault, process, queue, every, .. } = action.clone();
         Some(Self { fault: ProcessFault::from_model(fault)?, process, queue, every })
     }
 }

@@ -6,9 +6,13 @@
 
 use std::collections::BTreeSet;
 
-use ferret_model::application::{Application, ProcessFault, ProtocolEvent};
+use ferret_flow::story::OVERTAKES;
+use ferret_model::{
+    application::{Application, ProcessFault, ProtocolEvent},
+    findings::EFFECTS,
+};
 use ferret_record::traffic::{DeliveryTraffic, MessageTraffic, Traffic};
-use ferret_reports::{InvariantResult, RunRecord};
+use ferret_reports::{InvariantResult, RunRecord, WorkStory};
 
 use super::{
     Point,
@@ -22,6 +26,8 @@ const WORK_ATOMICALLY: &str = "If the work was repeated, skipped or half done, s
                                message's id, and skip only ids that are stored";
 const KEEP: &str = "Store the message with the work that causes it, and publish it until it is confirmed. Only then \
                     mark it as sent";
+const WRITE_ATOMICALLY: &str = "Compute the new value in the write itself, make the write conditional on a version, or \
+                                lock the row from the read to the commit";
 const SUBSCRIBE_AGAIN: &str = "Handle `basic.cancel` by subscribing again";
 
 /// The findings about the application begin with this. The other results are about the broker, or are checks.
@@ -38,6 +44,7 @@ pub struct FailedRun<'a> {
     pub traffic: &'a Traffic,
     /// The traffic of the run without faults.
     pub baseline: &'a Traffic,
+    pub story: Option<&'a WorkStory>,
 }
 
 /// The last fault of the run.
@@ -67,8 +74,24 @@ struct Advice<'a> {
 impl<'a> FailedRun<'a> {
     /// Returns the fix, followed by its evidence.
     pub fn usual_fix(&self) -> Option<String> {
+        self.for_traffic().or_else(|| self.for_effects()).or_else(|| self.for_overtaken_write())
+    }
+
+    /// A repeated or omitted write is evidence in itself.
+    fn for_effects(&self) -> Option<String> {
+        let effects = self.run.invariants.iter().find(|result| result.name == EFFECTS && result.lost.is_some())?;
+        let (_, fix) = effects.explanation.as_deref()?.rsplit_once(". ")?;
+        Some(format!("{fix}. Evidence: {}", summary(effects)))
+    }
+
+    fn for_overtaken_write(&self) -> Option<String> {
+        let arrow = self.story?.arrows.iter().find(|arrow| arrow.difference.as_deref() == Some(OVERTAKES))?;
+        Some(format!("{WRITE_ATOMICALLY}. Evidence: other work committed {} before the delayed work did", arrow.label))
+    }
+
+    fn for_traffic(&self) -> Option<String> {
         let fault = Fault {
-            kind: PROBES[self.point.probe].fault,
+            kind: PROBES[self.point.site.as_ref()?.probe].fault,
             process: self.point.target(self.events)?,
             began_ns: self.run.faults.last().filter(|fault| fault.bit)?.began_ns?,
         };

@@ -25,20 +25,21 @@ pub struct Coverage {
 impl Coverage {
     /// Records the run of `point`, which had these `events`.
     pub fn add(&mut self, point: &Point, run: &RunRecord, events: &[ProtocolEvent]) {
+        let Some(site) = &point.site else { return };
         if run.verdict == Verdict::Incomplete || !run.faults.iter().all(|fault| fault.bit) {
             return;
         }
         self.instances.extend(point.target(events).map(str::to_owned));
         let routes = self.routes.entry(point.group.clone()).or_default();
-        if !routes.contains(&point.route) {
-            routes.push(point.route.clone());
+        if !routes.contains(&site.route) {
+            routes.push(site.route.clone());
         }
     }
 
     /// Returns a sentence for each gap. `baseline` is the traffic of the run without faults.
     pub fn untested(&self, application: &Application, baseline: &Traffic) -> Vec<String> {
         let mut notes = Vec::new();
-        for group in application.processes.iter().filter(|process| process.role != Role::Helper) {
+        for group in application.processes.iter().filter(|it| it.role != Role::Helper && it.faults != Some(false)) {
             let instances = group.instances();
             let connections: Vec<_> =
                 baseline.connections.iter().filter(|it| instances.contains(&it.process)).collect();

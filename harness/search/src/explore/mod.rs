@@ -1,21 +1,22 @@
-//! Plans an exploration: the faults to try at the protocol events of a run.
+//! Plans an exploration: the faults to try at the AMQP events and at the requests of a run.
 //!
-//! Events are equivalent if they have the same process, kind, queue and routing key, and so probably come from the same
-//! code. Every fault is tried at one early event of each class. The commonest faults are also tried at its first and
-//! its last event, where start-up and shutdown code runs.
+//! Events are equivalent if they have the same process, kind, queue, routing key and `behaviour`, and so probably come
+//! from the same code. Every fault is tried at one early event of each class. The commonest faults are also tried at
+//! its first and its last event, where start-up and shutdown code runs. `requests` plans the points between processes.
 
 pub(crate) mod advice;
+mod behaviour;
 pub(crate) mod causes;
 pub(crate) mod coverage;
 pub(crate) mod planner;
 mod probes;
+mod requests;
 #[cfg(test)]
 mod tests;
 pub(crate) mod warnings;
 
-use ferret_model::application::{ProtocolEvent, ProtocolTrigger};
+use ferret_model::application::{ProtocolEvent, ProtocolTrigger, name_pattern as pattern};
 
-use self::probes::PROBES;
 pub use crate::compat::explore::*;
 
 /// One run of an exploration.
@@ -28,37 +29,49 @@ pub struct Point {
     /// "billing crashes just after it acks a message from orders".
     pub condition: String,
     pub group: String,
-    /// The index of the first event of the class. It orders the rows of the matrix.
+    /// Orders the rows of the matrix.
     pub row: usize,
-    /// Selects the event of the last step.
-    trigger: ProtocolTrigger,
-    route: Route,
-    /// An index into [`PROBES`].
-    probe: usize,
+    /// The kind of the event, or the server of the request.
+    subject: String,
+    label: &'static str,
+    /// A fault with a lower rank depends less on timing, and finds more mistakes.
+    rank: usize,
     /// Whether this is the first or the last event of a longer class.
     is_edge: bool,
+    /// `None` for a point at a request.
+    site: Option<EventSite>,
+}
+
+/// The AMQP event of a point's last step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct EventSite {
+    trigger: ProtocolTrigger,
+    route: Route,
+    /// An index into [`probes::PROBES`].
+    probe: usize,
 }
 
 impl Point {
     /// Returns the column of the matrix.
     pub fn fault(&self) -> &'static str {
-        PROBES[self.probe].label
+        self.label
     }
 
     /// Returns a name for files, such as `billing-ack-crash-after`.
     pub fn slug(&self) -> String {
-        format!("{}-{}-{}", self.group, self.trigger.kind.noun(), self.fault().replace(' ', "-"))
+        format!("{}-{}-{}", self.group, self.subject, self.fault().replace(' ', "-"))
     }
 
     /// Orders points so that the one which is easiest to understand and to repeat comes first.
     fn complexity(&self) -> impl Ord + use<> {
-        (self.steps.len(), self.probe, self.is_edge)
+        (self.steps.len(), self.rank, self.is_edge)
     }
 
-    /// Returns the instance whose event triggered the last step in a run with these `events`.
+    /// Returns the instance whose AMQP event triggered the last step in a run with these `events`.
     fn target<'a>(&self, events: &'a [ProtocolEvent]) -> Option<&'a str> {
-        let mut counted = events.iter().filter(|event| self.trigger.counts(event));
-        counted.nth(self.trigger.nth as usize - 1).map(|event| event.process.as_str())
+        let trigger = &self.site.as_ref()?.trigger;
+        let mut counted = events.iter().filter(|event| trigger.counts(event));
+        counted.nth(trigger.nth as usize - 1).map(|event| event.process.as_str())
     }
 }
 
@@ -69,21 +82,4 @@ struct Route {
     queue: Option<String>,
     /// The exchange and the routing key. The key is `*` if the process uses too many.
     address: Option<(String, String)>,
-}
-
-/// Replaces the generated parts of a name, such as numbers and UUIDs, with `*`.
-fn pattern(name: &str) -> String {
-    if let Some(prefix) = ["amq.gen", "amq.rabbitmq.reply-to."].into_iter().find(|prefix| name.starts_with(prefix)) {
-        return format!("{prefix}*");
-    }
-    let has_digit = |text: &str| text.contains(|c: char| c.is_ascii_digit());
-    let replace = |part: &str| {
-        let word = part.trim_end_matches(|c: char| !c.is_alphanumeric());
-        let is_hex = word.chars().all(|c| c.is_ascii_hexdigit());
-        let is_number_or_token = has_digit(word) && (is_hex || word.len() >= 12);
-        // A group of a UUID may consist of letters only.
-        let is_uuid_group = is_hex && word.len() >= 4 && has_digit(name);
-        if is_number_or_token || is_uuid_group { format!("*{}", &part[word.len()..]) } else { part.to_owned() }
-    };
-    name.split_inclusive(|c: char| !c.is_alphanumeric()).map(replace).collect()
 }

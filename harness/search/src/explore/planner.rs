@@ -5,14 +5,18 @@ use std::{
     time::Duration,
 };
 
+use ferret_flow::Flow;
 use ferret_model::{
     MessageCounter,
     application::{Application, ProcessAction, ProcessFault, ProtocolEvent, ProtocolTrigger, Restart, Role},
 };
 
 use super::{
-    Point, Route, pattern,
+    EventSite, Point, Route,
+    behaviour::{Behaviour, behaviours},
+    pattern,
     probes::{PROBES, Probe},
+    requests::RequestPlanner,
 };
 
 /// The position in its class of the event at which every fault is tried, if the class is long enough.
@@ -28,6 +32,8 @@ pub struct Planner<'a> {
     pub can_kill_nodes: bool,
     /// The time and the process of each fsync in the run whose events are planned from.
     pub fsyncs: &'a [(u64, String)],
+    /// The calls and the work of that run. `None` if Ferret did not relay the connections between its processes.
+    pub flow: Option<&'a Flow>,
 }
 
 /// The equivalent events of a run.
@@ -43,22 +49,28 @@ struct Class {
 
 impl Class {
     fn steady_position(&self) -> usize {
-        STEADY_POSITION.min(self.events.len() / 2)
+        steady_position(self.events.len())
     }
+}
+
+/// Returns the position of the typical member in a class of this size.
+pub(super) fn steady_position(size: usize) -> usize {
+    STEADY_POSITION.min(size / 2)
 }
 
 impl Planner<'_> {
     /// Returns the points for the `events` of a run without faults. The likeliest failures come first.
     pub fn first_faults(&self, events: &[ProtocolEvent]) -> Vec<Point> {
         let mut points = Vec::new();
-        for class in classes(events) {
+        for class in self.classes(events) {
             let last = class.events.len() - 1;
             let steady = class.steady_position();
             for position in BTreeSet::from([0, steady, last]) {
                 points.extend(self.points(events, &class, class.events[position], position != steady));
             }
         }
-        points.sort_by_key(|point| (point.is_edge, point.probe));
+        points.extend(self.requests().iter().flat_map(RequestPlanner::points));
+        points.sort_by_key(|point| (point.is_edge, point.rank));
         points
     }
 
@@ -66,13 +78,13 @@ impl Planner<'_> {
     ///
     /// The second fault comes at the affected process's next event of each class, and at each class of redeliveries.
     pub fn second_faults(&self, first: &Point, events: &[ProtocolEvent], began_ns: u64) -> Vec<Point> {
-        if first.is_edge || !PROBES[first.probe].is_common {
+        if first.is_edge || first.site.as_ref().is_none_or(|site| !PROBES[site.probe].is_common) {
             return Vec::new();
         }
         let is_recovery =
             |event: &ProtocolEvent| event.at_ns > began_ns && (event.group == first.group || event.redelivered);
         let mut points = Vec::new();
-        for class in classes(events) {
+        for class in self.classes(events) {
             let Some(index) = class.events.iter().find(|index| is_recovery(&events[**index])) else { continue };
             points.extend(self.points(events, &class, *index, true).into_iter().map(|second| Point {
                 steps: [first.steps.clone(), second.steps].concat(),
@@ -89,16 +101,32 @@ impl Planner<'_> {
         let mut notes = Vec::new();
         for process in self.application.processes.iter().filter(|process| process.role != Role::Helper) {
             let name = &process.name;
-            if !events.iter().any(|event| event.group == *name) {
-                notes.push(format!("{name} published and received nothing over AMQP, so no fault was aimed at it"));
+            let has_calls = self
+                .flow
+                .iter()
+                .flat_map(|flow| &flow.calls)
+                .any(|it| [&it.client.group, &it.server.group].contains(&name));
+            if process.faults == Some(false) {
+                notes.push(format!("{name}, because it has `faults = false`"));
+            } else if !events.iter().any(|event| event.group == *name) {
+                let note = format!("{name} published and received nothing over AMQP, so no fault was aimed at it");
+                notes.extend((!has_calls).then_some(note));
             } else if process.restart == Restart::Never {
                 notes.push(format!("{name} was not crashed or stopped, because it has no `restart` policy"));
             }
         }
-        notes.push(self.untested_servers());
-        let deliveries = classes(events).into_iter().map(|class| class.events[class.steady_position()]);
+        let mut of_requests = self.requests().map_or_else(|| vec![self.untested_servers()], |it| it.untested());
+        of_requests.retain(|note| !notes.contains(note));
+        notes.append(&mut of_requests);
+        if self.flow.is_some() {
+            notes.push(
+                "connections over Unix sockets, and to servers that are not among the `[[processes]]`".to_owned(),
+            );
+        }
+        let deliveries = self.classes(events).into_iter().map(|class| class.events[class.steady_position()]);
         let unseen: BTreeSet<&str> = deliveries
             .filter(|index| events[*index].kind == MessageCounter::Delivered)
+            .filter(|index| !self.has_calls(&events[*index].group))
             .filter(|index| !(1..=FSYNC_DELAYS_MAX).contains(&self.fsync_delays(events, *index).len()))
             .map(|index| &*events[index].group)
             .collect();
@@ -112,33 +140,49 @@ impl Planner<'_> {
             notes.push("no node was killed, because that needs `--kill` and `--start`".to_owned());
         }
         if self.application.checks.is_empty() {
-            notes.push(
-                "the scenario has no `[[checks]]`, so lost or repeated work inside a process is not seen".to_owned(),
-            );
+            let has_calls = self.flow.is_some_and(|flow| !flow.calls.is_empty());
+            let unseen = if has_calls {
+                "wrong data is seen only as a repeated or missing write"
+            } else {
+                "lost or repeated work inside a process is not seen"
+            };
+            notes.push(format!("the scenario has no `[[checks]]`, so {unseen}"));
         }
         notes
     }
 
-    /// Describes the helpers and the other servers that the processes may use.
+    fn requests(&self) -> Option<RequestPlanner<'_>> {
+        self.flow.map(|flow| RequestPlanner { application: self.application, flow })
+    }
+
+    fn has_calls(&self, group: &str) -> bool {
+        self.flow.is_some_and(|flow| flow.calls.iter().any(|call| call.client.group == group))
+    }
+
+    fn classes(&self, events: &[ProtocolEvent]) -> Vec<Class> {
+        classes(events, &self.flow.map(|flow| behaviours(flow, events)).unwrap_or_default())
+    }
+
+    /// Describes the helpers and the other servers that the processes may use, for a run without links.
     fn untested_servers(&self) -> String {
         let helpers = self.application.processes.iter().filter(|process| process.role == Role::Helper);
         let names: Vec<&str> = helpers.map(|helper| helper.name.as_str()).collect();
-        let others = "connections that do not use AMQP, such as to a database";
-        let Some(first) = names.first() else { return format!("{others}. Ferret cannot inject faults into them") };
-        format!(
-            "the {} {}, and {others}. Ferret cannot inject faults into such connections. To crash a helper, use \
-             `ferret run` with the step `kill = {{ process = \"{first}\" }}`",
-            if names.len() == 1 { "helper" } else { "helpers" },
-            names.join(", ")
-        )
+        let others = "connections that do not use AMQP, such as to a database, because links are switched off";
+        match names[..] {
+            [] => others.to_owned(),
+            [name] => format!("the helper {name}, and {others}"),
+            _ => format!("the helpers {}, and {others}", names.join(", ")),
+        }
     }
 
     /// Returns the milliseconds from an event to the start and the end of each fsync in the work that follows it. The
-    /// fsyncs of helpers count too, because a database commits for its clients.
+    /// fsyncs of helpers count too, because a database commits for its clients. A client whose requests Ferret sees is
+    /// crashed at those instead.
     fn fsync_delays(&self, events: &[ProtocolEvent], index: usize) -> BTreeSet<u64> {
         let event = &events[index];
         let work = working_time(events, index);
         let helpers = self.application.processes.iter().filter(|process| process.role == Role::Helper);
+        let helpers = helpers.filter(|_| !self.has_calls(&event.group));
         let writers: Vec<String> =
             helpers.flat_map(|helper| helper.instances()).chain([event.process.clone()]).collect();
         let own = self.fsyncs.iter().filter(|(_, process)| writers.contains(process));
@@ -150,7 +194,7 @@ impl Planner<'_> {
     fn points(&self, events: &[ProtocolEvent], class: &Class, index: usize, is_edge: bool) -> Vec<Point> {
         let event @ ProtocolEvent { group, .. } = &events[index];
         let process = self.application.processes.iter().find(|it| it.name == *group && it.role != Role::Helper);
-        let Some(process) = process else { return Vec::new() };
+        let Some(process) = process.filter(|it| it.faults != Some(false)) else { return Vec::new() };
         let is_possible = |probe: &Probe| match probe.fault {
             None => self.can_kill_nodes,
             Some(ProcessFault::Kill | ProcessFault::Stop) => process.restart != Restart::Never,
@@ -186,10 +230,11 @@ impl Planner<'_> {
                     condition: (probe.condition)(group, &class.predicate),
                     group: group.clone(),
                     row: class.events[0],
-                    trigger: trigger.clone(),
-                    route: class.route.clone(),
-                    probe: number,
+                    subject: event.kind.noun().to_owned(),
+                    label: probe.label,
+                    rank: 10 * number,
                     is_edge,
+                    site: Some(EventSite { trigger: trigger.clone(), route: class.route.clone(), probe: number }),
                 });
             }
         }
@@ -209,7 +254,7 @@ fn working_time(events: &[ProtocolEvent], index: usize) -> Duration {
 }
 
 /// Returns the classes in the order of their first events.
-fn classes(events: &[ProtocolEvent]) -> Vec<Class> {
+fn classes(events: &[ProtocolEvent], behaviours: &[Behaviour]) -> Vec<Class> {
     let address_of =
         |event: &ProtocolEvent| event.address.as_ref().map(|(exchange, key)| (pattern(exchange), pattern(key)));
     let mut addresses: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
@@ -223,7 +268,9 @@ fn classes(events: &[ProtocolEvent]) -> Vec<Class> {
         let count = addresses[&(&event.group, event.kind)].len();
         let address =
             address_of(event).map(|(exchange, key)| (exchange, if count > KEYS_MAX { "*".to_owned() } else { key }));
-        let class = classes.entry((&event.group, event.kind, queue.clone(), address.clone(), event.redelivered));
+        let behaviour = behaviours.get(index).cloned().unwrap_or_default();
+        let key = (&event.group, event.kind, queue.clone(), address.clone(), event.redelivered, behaviour.clone());
+        let class = classes.entry(key);
         let new = || {
             let mut trigger = ProtocolTrigger::after(event.kind, 1);
             let filter = &mut trigger.filter;
@@ -234,7 +281,7 @@ fn classes(events: &[ProtocolEvent]) -> Vec<Class> {
             [filter.queue, filter.exchange, filter.key] =
                 [queue.clone(), exchange, key].map(|it| it.filter(is_literal));
             let route = Route { queue: queue.clone(), address: address.clone() };
-            let predicate = predicate(event, &route, count > 1);
+            let predicate = predicate(event, &route, &behaviour, count > 1);
             Class { trigger, route, predicate, events: Vec::new() }
         };
         class.or_insert_with(new).events.push(index);
@@ -244,17 +291,24 @@ fn classes(events: &[ProtocolEvent]) -> Vec<Class> {
     classes
 }
 
-fn predicate(event: &ProtocolEvent, route: &Route, names_key: bool) -> String {
+fn predicate(event: &ProtocolEvent, route: &Route, behaviour: &Behaviour, names_key: bool) -> String {
     let (exchange, key) = route.address.clone().unwrap_or_default();
     let queue = route.queue.as_deref().unwrap_or("a queue");
     let shows_key = names_key && !exchange.is_empty() && !key.is_empty();
     let detail = if shows_key { format!(" ({key})") } else { String::new() };
     let target = if exchange.is_empty() { key } else { exchange };
-    let message = if event.redelivered { "a redelivered message" } else { "a message" };
+    let name = behaviour.message.as_deref();
+    let message = match (name, event.redelivered) {
+        (Some(name), false) => name.to_owned(),
+        (None, false) => "a message".to_owned(),
+        (name, true) => format!("a redelivered {}", name.unwrap_or("message")),
+    };
+    let named = |before: &str| name.map(|name| format!("{before} {name}")).unwrap_or_default();
+    let path = &behaviour.path;
     match event.kind {
-        MessageCounter::Published => format!("publishes to {target}{detail}"),
-        MessageCounter::Confirmed => format!("gets a confirm from {target}{detail}"),
-        MessageCounter::Delivered => format!("receives {message} from {queue}{detail}"),
-        MessageCounter::Acked => format!("acks {message} from {queue}{detail}"),
+        MessageCounter::Published => format!("publishes{} to {target}{detail}{path}", named("")),
+        MessageCounter::Confirmed => format!("gets a confirm{} from {target}{detail}{path}", named(" for")),
+        MessageCounter::Delivered => format!("receives {message} from {queue}{detail}{path}"),
+        MessageCounter::Acked => format!("acks {message} from {queue}{detail}{path}"),
     }
 }

@@ -1,11 +1,11 @@
 //! Collects the warnings of an exploration.
 //!
 //! A warning of the run without faults is stated once. Another run's warning of the same name counts only if the fault
-//! has made it worse. Nothing here depends on the names of findings.
+//! has made it worse.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_model::application::Application;
+use ferret_model::{application::Application, findings::EFFECTS};
 use ferret_reports::{ExplorationRecord, ExplorationWarning, InvariantResult, RunRecord, Verdict};
 
 use super::{
@@ -30,7 +30,8 @@ pub fn warnings<'a>(
     runs.sort_by_key(|(_, (point, run))| (run.verdict != Verdict::Pass, point.complexity()));
     let mut positions = BTreeMap::new();
     for (index, (point, run)) in runs {
-        for result in run.warnings() {
+        // The cause of a failed run already quotes its repeated or missing write.
+        for result in run.warnings().filter(|result| run.verdict == Verdict::Pass || result.name != EFFECTS) {
             let signature = Signature::of(result, application);
             if baseline.warnings().any(|known| !signature.is_worse(result, known, application)) {
                 continue;
@@ -98,7 +99,9 @@ impl<'a> Signature<'a> {
         // A retry adds a message. A warning about every message then has one more case, and is no worse.
         let more_checked = result.checked.saturating_sub(known.checked);
         let has_more_cases = cases(result).saturating_sub(cases(known)) > more_checked;
-        !is_same_kind || !self.processes.is_subset(&other.processes) || has_more_cases
+        // Nor is it worse if another process sends that message.
+        let names_other_process = cases(known) < known.checked.max(2) && !self.processes.is_subset(&other.processes);
+        !is_same_kind || names_other_process || has_more_cases
     }
 }
 

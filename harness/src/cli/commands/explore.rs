@@ -1,4 +1,4 @@
-//! `ferret explore`: tries a fault at every kind of protocol event of an application.
+//! `ferret explore`: tries a fault at every kind of message and request of an application.
 
 use std::{
     io,
@@ -60,8 +60,9 @@ const EXAMPLES: &str = "\
 Examples:
   ferret new shop --template services && ferret explore shop.toml
       Runs the scenario's [[processes]] once without faults. Then it runs them once for each
-      failure point: it cuts the connection, crashes the process or kills the node at a publish,
-      a confirm, a delivery or an ack. The scenario's own timeline is not used.
+      failure point: it cuts the connection, crashes the process or kills the server at a publish,
+      a confirm, a delivery, an ack, or a request to a database, a cache or another service. The
+      scenario's own timeline is not used.
   ferret explore shop.toml --depth 2 --budget 10m
       Also tries a second fault while the application recovers from the first.
   ferret explore shop.toml --broker rabbitmq
@@ -74,7 +75,7 @@ Exit codes: as in `ferret run`. If the budget is spent before a failure is found
 /// The interval between progress lines when standard error is not a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Try a fault at every publish, confirm, delivery and ack of your application
+/// Try a fault at every message and every request of your application
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret explore --help` for examples.")]
 pub(crate) struct ExploreArgs {

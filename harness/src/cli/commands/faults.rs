@@ -47,7 +47,7 @@ pub(crate) fn faults(streams: &mut Streams<'_>) -> CommandResult {
         }
     }
     writeln!(streams.out, "\nfor an application")?;
-    for fault in ProcessFault::ALL {
+    for fault in ProcessFault::with_links() {
         writeln!(streams.out, "  {:<16} {}\n      {}", fault.key(), fault.summary(), fault.example())?;
     }
     let example = r#"{ before = { acked = 3, process = "billing" }, kill = { process = "billing" } }"#;

@@ -96,7 +96,7 @@ pub(crate) fn live(
         let Trial { scenario, broker, rerun_command, .. } = &trials[index as usize];
         let folder = artifacts.run_folder(&folders[index as usize], seed);
         let command = brokers::with_seed(rerun_command, seed);
-        trials::Trial { scenario, seed, backend: Backend::Live(broker), folder, command }
+        trials::Trial { scenario, seed, backend: Backend::Live(broker), folder, command, reference: None }
     };
     let runs: Vec<_> = planned.iter().map(run_of).collect();
     let workers = runs.iter().map(|run| run.backend.workers(Some(args.jobs))).min().unwrap_or(1);

@@ -21,7 +21,7 @@ use std::{
 };
 
 use clap::ValueEnum;
-use ferret_app::Observations;
+use ferret_app::internal::Observations;
 use ferret_engine::event_log;
 use ferret_events::{History, Spool, spool::GzipJsonLines};
 use ferret_reports::{

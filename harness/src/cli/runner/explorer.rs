@@ -1,8 +1,9 @@
 //! Executes an exploration: one run without faults, and then one run for each failure point.
 
-use std::{io, path::Path};
+use std::{collections::BTreeSet, io, path::Path};
 
-use ferret_app::Observations;
+use ferret_app::internal::Observations;
+use ferret_flow::Flow;
 use ferret_live::{LiveError, internal::unsupported_thresholds};
 use ferret_model::{Scenario, application::Application, faults::Capability};
 use ferret_record::traffic::Traffic;
@@ -57,7 +58,9 @@ impl Explorer<'_> {
         let mut scenarios = vec![self.derive(self.name.to_owned(), None)?];
         for depth in 0..=self.depth {
             let first = runs.len();
-            let trials: Vec<Trial<'_>> = scenarios[first..].iter().map(|scenario| self.trial(scenario)).collect();
+            let reference = search.reference.clone();
+            let trials: Vec<Trial<'_>> =
+                scenarios[first..].iter().map(|it| self.trial(it, reference.as_ref())).collect();
             let mut next = vec![Vec::new(); trials.len()];
             let outcomes = self.trials.run(&trials, |index, Outcome { record: run, observations }| {
                 let observations = observations.take().unwrap_or_default();
@@ -95,21 +98,25 @@ impl Explorer<'_> {
     /// Returns the scenario of one run.
     fn derive(&self, name: String, point: Option<&Point>) -> Result<Scenario, LiveError> {
         let derived = with_fault_steps(self.scenario, point.map_or(&[], |point| &point.steps), self.seed);
-        let scenario = derived.map_err(|problems| LiveError::Io {
+        let mut scenario = derived.map_err(|problems| LiveError::Io {
             what: format!("derive the scenario {name}"),
             source: io::Error::other(problems[0].message.clone()),
         })?;
+        // A live run relays the connections between processes only on request.
+        if let Backend::Live(_) = self.backend {
+            scenario.application.links.get_or_insert(true);
+        }
         Ok(Scenario { name, description: point.map_or("no fault".to_owned(), |it| it.condition.clone()), ..scenario })
     }
 
-    fn trial<'a>(&'a self, scenario: &'a Scenario) -> Trial<'a> {
+    fn trial<'a>(&'a self, scenario: &'a Scenario, reference: Option<&'a Flow>) -> Trial<'a> {
         let folder = self.trials.artifacts.run_folder(&scenario.name, self.seed);
         let file = quoted(&folder.join(SCENARIO_FILE).to_string_lossy());
         let command = match self.backend {
             Backend::Live(_) => format!("ferret live {file}{}", self.broker_options),
             Backend::Simulation(_) => format!("ferret run {file}"),
         };
-        Trial { scenario, seed: self.seed, backend: self.backend, folder, command }
+        Trial { scenario, seed: self.seed, backend: self.backend, folder, command, reference }
     }
 
     fn save(&self, scenario: &Scenario, folder: &Path) -> io::Result<()> {
@@ -140,6 +147,8 @@ struct Search<'a> {
     planned: Vec<PlannedPoint>,
     /// The traffic of the run without faults.
     baseline: Traffic,
+    /// Its flow, once it has passed.
+    reference: Option<Flow>,
     coverage: Coverage,
 }
 
@@ -157,6 +166,7 @@ impl<'a> Search<'a> {
             record: ExplorationRecord::default(),
             planned: Vec::new(),
             baseline: Traffic::default(),
+            reference: None,
             coverage: Coverage::default(),
         }
     }
@@ -166,27 +176,30 @@ impl<'a> Search<'a> {
         if run.verdict != Verdict::Pass {
             return Vec::new();
         }
-        let Observations { events, fsyncs, application, .. } = observations;
-        let planner = Planner { application: self.application, can_kill_nodes: self.can_kill_nodes, fsyncs: &fsyncs };
-        self.record.events = events.len() as u64;
-        self.record.untested = planner.untested(&events);
-        self.baseline = application.traffic;
-        planner.first_faults(&events)
+        let planner = planner(self.application, self.can_kill_nodes, &observations);
+        self.record.events = observations.events.len() as u64;
+        self.record.untested = planner.untested(&observations.events);
+        let points = planner.first_faults(&observations.events);
+        self.baseline = observations.application.traffic;
+        self.reference = Some(observations.flow);
+        points
     }
 
     /// Records the run of the planned point `index`. With `adds_fault`, returns the points that add a second fault.
     fn add_run(&mut self, index: usize, run: &RunRecord, observations: &Observations, adds_fault: bool) -> Vec<Point> {
         let Self { application, can_kill_nodes, .. } = *self;
-        let Observations { events, fsyncs, .. } = observations;
+        let events = &observations.events;
         let PlannedPoint { point, usual_fix } = &mut self.planned[index];
         self.coverage.add(point, run, events);
         if run.verdict == Verdict::Violated {
             let traffic = &observations.application.traffic;
-            *usual_fix = FailedRun { application, point, run, events, traffic, baseline: &self.baseline }.usual_fix();
+            let story = observations.application.story.as_ref();
+            *usual_fix =
+                FailedRun { application, point, run, events, traffic, baseline: &self.baseline, story }.usual_fix();
         }
         match run.faults.first().filter(|fault| fault.bit).and_then(|fault| fault.began_ns) {
             Some(began) if adds_fault && run.verdict == Verdict::Pass => {
-                Planner { application, can_kill_nodes, fsyncs }.second_faults(point, events, began)
+                planner(application, can_kill_nodes, observations).second_faults(point, events, began)
             }
             _ => Vec::new(),
         }
@@ -195,6 +208,9 @@ impl<'a> Search<'a> {
     /// `runs` has the run without faults, and then the runs of the first planned points.
     fn finish(self, mut runs: Vec<RunRecord>) -> Exploration {
         let Self { application, mut record, planned, baseline, coverage, .. } = self;
+        let rows: BTreeSet<_> =
+            planned.iter().map(|it| (it.point.steps.len(), it.point.row, &it.point.event)).collect();
+        record.planned_rows = rows.into_iter().map(|(_, _, event)| event.clone()).collect();
         let mut with_faults = runs.split_off(runs.len().min(1)).into_iter();
         let mut tried = Vec::new();
         let mut skipped = Vec::new();
@@ -229,6 +245,11 @@ impl<'a> Search<'a> {
         let verdict = runs.iter().map(|run| run.verdict).fold(shortfall, Verdict::max);
         Exploration { record, runs, verdict }
     }
+}
+
+fn planner<'a>(application: &'a Application, can_kill_nodes: bool, observations: &'a Observations) -> Planner<'a> {
+    let flow = (application.links != Some(false)).then_some(&observations.flow);
+    Planner { application, can_kill_nodes, fsyncs: &observations.fsyncs, flow }
 }
 
 fn skipped_point(point: &Point) -> SkippedPoint {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ferret_app::Observations;
+use ferret_app::internal::Observations;
 use ferret_engine::RunOptions;
 use ferret_events::History;
 use ferret_model::{ClientKind, Scenario};

@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::AtomicBool, time::Duration};
 
-use ferret_app::Observations;
+use ferret_app::internal::Observations;
 use ferret_bridge::internal::Reuse;
 use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::{History, Spool};

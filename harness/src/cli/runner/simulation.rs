@@ -6,7 +6,7 @@ use std::{
 };
 
 use ferret_app::internal::Judged;
-use ferret_bridge::internal::{Sharing, Snapshots, SupportError};
+use ferret_bridge::internal::{References, Sharing, Snapshots, SupportError};
 use ferret_engine::{RunOutput, progress::Progress};
 use ferret_model::Scenario;
 use ferret_run::{Bare, internal::ReleaseError};
@@ -20,22 +20,28 @@ pub struct Simulation;
 /// Simulates the runs of one command. Those of an application share their start-up.
 pub struct Simulator {
     /// `None` if each run stands alone.
-    snapshots: Option<Mutex<Arc<Snapshots>>>,
+    shared: Option<Mutex<Shared>>,
+}
+
+#[derive(Default)]
+struct Shared {
+    snapshots: Arc<Snapshots>,
+    references: Arc<References>,
 }
 
 impl Default for Simulator {
     fn default() -> Self {
-        Self { snapshots: Some(Mutex::default()) }
+        Self { shared: Some(Mutex::default()) }
     }
 }
 
 impl Simulator {
     pub fn without_snapshots() -> Self {
-        Self { snapshots: None }
+        Self { shared: None }
     }
 
-    fn snapshots(&self) -> Option<MutexGuard<'_, Arc<Snapshots>>> {
-        self.snapshots.as_ref().map(|snapshots| snapshots.lock().unwrap_or_else(PoisonError::into_inner))
+    fn shared(&self) -> Option<MutexGuard<'_, Shared>> {
+        self.shared.as_ref().map(|shared| shared.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -45,8 +51,11 @@ impl Simulate for Simulator {
     fn simulate(&self, request: RunRequest<'_>, stop: &AtomicBool, progress: &Progress) -> Simulated<TraceEvent> {
         let RunRequest { scenario, seed, options, reuse } = request;
         let (output, observations) = if scenario.has_processes() {
-            let sharing =
-                self.snapshots().map_or_else(Sharing::nothing, |it| Sharing { snapshots: Arc::clone(&it), reuse });
+            let sharing = self.shared().map_or_else(Sharing::nothing, |it| Sharing {
+                snapshots: Arc::clone(&it.snapshots),
+                references: Arc::clone(&it.references),
+                reuse,
+            });
             let Judged { output, observations } =
                 ferret_bridge::internal::run(scenario, seed, &options, &sharing, stop, progress);
             (output, Some(observations))
@@ -59,8 +68,8 @@ impl Simulate for Simulator {
 
     fn end_command(&self) -> Vec<String> {
         // The application's files may change before the next command, as they do in the demo.
-        let ended = self.snapshots().map(|mut snapshots| mem::take(&mut *snapshots));
-        let reasons = ended.iter().flat_map(|snapshots| snapshots.take_reasons());
+        let ended = self.shared().map(|mut shared| mem::take(&mut *shared));
+        let reasons = ended.iter().flat_map(|shared| shared.snapshots.take_reasons());
         reasons.map(|reason| format!("each run repeated the start-up, without a snapshot, because {reason}")).collect()
     }
 

@@ -9,9 +9,10 @@ use std::{
     thread,
 };
 
-use ferret_app::Observations;
+use ferret_app::internal::{Observations, compare_runs};
 use ferret_engine::progress::Progress;
 use ferret_events::History;
+use ferret_flow::Flow;
 use ferret_live::{
     App, Broker, LiveError, Runner,
     internal::{LiveOutcome, LiveRun, supported_scenario},
@@ -82,6 +83,8 @@ pub(crate) struct Trial<'a> {
     pub(crate) folder: PathBuf,
     /// The command that repeats the run.
     pub(crate) command: String,
+    /// The flow without faults, for a live run. A simulation makes its own.
+    pub(crate) reference: Option<&'a Flow>,
 }
 
 pub(crate) struct Trials<'a> {
@@ -168,7 +171,10 @@ impl Trials<'_> {
                     app: self.app,
                     stop: self.interrupt.flag(),
                 };
-                let LiveOutcome { record, history, observations, .. } = runner.execute_and_clean_up(run)?;
+                let LiveOutcome { mut record, history, mut observations, .. } = runner.execute_and_clean_up(run)?;
+                if let Some(observations) = &mut observations {
+                    compare_runs(&mut record, observations, &scenario, trial.reference);
+                }
                 FinishedRun { record, history, observations }
             }
         };

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use ferret_app::Observations;
+use ferret_app::internal::Observations;
 use ferret_live::{UNCONFIRMED, were};
 use ferret_reports::{Fate, InvariantResult, InvariantVerdict, MessageLedger, RunRecord, grouped, took};
 

@@ -56,28 +56,47 @@ fn warning(warning: &ExplorationWarning, style: Style) -> String {
 }
 
 fn matrix(record: &ExplorationRecord, style: Style) -> String {
-    let events = record.rows();
-    let faults = record.columns();
-    let label_width = events.iter().map(|event| escape_line(event).chars().count()).max().unwrap_or(0);
-    let mut lines = vec![" ".repeat(label_width); 2];
-    lines.extend(events.iter().map(|event| format!("{:<label_width$}", escape_line(event))));
+    let mut lines = Vec::new();
     let mut marks = BTreeMap::new();
-    for fault in &faults {
-        let (upper, lower) = fault.split_once(' ').unwrap_or(("", fault));
-        let width = upper.len().max(lower.len()).max(MARK_WIDTH);
-        let _ = write!(lines[0], "  {upper:<width$}");
-        let _ = write!(lines[1], "  {lower:<width$}");
-        for (line, event) in lines[2..].iter_mut().zip(&events) {
-            let Some(cell) = record.summarize_cell(event, fault) else {
-                *line += &" ".repeat(width + 2);
-                continue;
-            };
-            let mark = Mark::of(&cell);
-            *line += &(mark.paint)(style, &format!("  {:<width$}", mark.text));
-            marks.insert((cell.outcome, mark.text), mark.meaning);
+    for table in record.tables() {
+        let events = &table.events;
+        // The requests of one kind of work share the beginning of their rows, which becomes a heading.
+        let split = |event: &str| {
+            let event = escape_line(event).to_string();
+            match event.split_once(": ").filter(|_| table.heading == "Request") {
+                Some((heading, request)) => (Some(heading.to_owned()), format!("  {request}")),
+                None => (None, event),
+            }
+        };
+        let (mut headings, labels): (Vec<_>, Vec<_>) = events.iter().map(|event| split(event)).unzip();
+        let label_width = labels.iter().map(|label| label.chars().count()).max().unwrap_or(0);
+        let mut rows = vec![" ".repeat(label_width); 2];
+        rows.extend(labels.iter().map(|label| format!("{label:<label_width$}")));
+        for fault in &table.faults {
+            let (upper, lower) = fault.split_once(' ').unwrap_or(("", fault));
+            let width = upper.len().max(lower.len()).max(MARK_WIDTH);
+            let _ = write!(rows[0], "  {upper:<width$}");
+            let _ = write!(rows[1], "  {lower:<width$}");
+            for (row, event) in rows[2..].iter_mut().zip(events) {
+                let Some(cell) = record.summarize_cell(event, fault) else {
+                    *row += &" ".repeat(width + 2);
+                    continue;
+                };
+                let mark = Mark::of(&cell);
+                *row += &(mark.paint)(style, &format!("  {:<width$}", mark.text));
+                marks.insert((cell.outcome, mark.text), mark.meaning);
+            }
         }
+        headings.splice(..0, [None, None]);
+        let mut current = None;
+        for (heading, row) in headings.into_iter().zip(rows) {
+            lines.extend(heading.clone().filter(|_| heading != current));
+            lines.push(row);
+            current = heading;
+        }
+        lines.push(String::new());
     }
-    lines.push(String::new());
+    let faults = record.columns();
     let cells = marks.into_iter().rev().map(|((_, text), meaning)| (text, meaning));
     let empty = [("(empty)", "the fault does not apply")];
     let columns = faults.iter().filter_map(|fault| Some((*fault, describe_fault(fault)?)));

@@ -143,8 +143,8 @@ impl Files {
         let shows_processes = path.strip_prefix("/proc").is_ok_and(|rest| rest.iter().next().is_none_or(is_process));
         let is_shared = |path: &Path| self.is_fresh(path) || socket_paths.contains(path);
         // The links in `/proc` lead elsewhere for the supervisor.
-        let may_have_links = !path.starts_with("/proc");
-        !shows_processes && !is_shared(&path) && !(may_have_links && symlinks::lead_to(&path, is_shared))
+        let leads_to_shared = !path.starts_with("/proc") && symlinks::lead_to(&path, is_shared);
+        !shows_processes && !is_shared(&path) && !leads_to_shared
     }
 
     pub fn handle(&mut self, context: &mut Context, call: FileCall) -> io::Result<Outcome> {

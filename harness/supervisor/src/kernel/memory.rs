@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    Obstacle, Page, PageStore, Saver,
+    Obstacle, PageStore, Saver,
     files::SharedMapping,
     pages::{Pages, Zeros, chosen_ranges},
 };

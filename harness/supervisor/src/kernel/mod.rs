@@ -28,7 +28,6 @@ mod unix_sockets;
 use std::{
     collections::{BTreeMap, VecDeque},
     fs, io,
-    ops::Range,
     os::fd::{AsFd, OwnedFd},
 };
 
@@ -37,7 +36,6 @@ pub(crate) use self::{
     descriptions::Handle,
     files::{PrivateDevices, Tree},
     obstacle::Obstacle,
-    pages::Page,
     system_v::SystemVUse,
     unix_sockets::SocketNames,
 };

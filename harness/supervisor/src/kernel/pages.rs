@@ -130,10 +130,6 @@ impl Pages {
         self.0.retain(|placed| placed.position != position);
     }
 
-    pub fn positions(&self) -> impl Iterator<Item = u64> {
-        self.0.iter().map(|placed| placed.position)
-    }
-
     /// Writes each page to its position plus `base`.
     pub fn write_to_process(&self, pid: Pid, base: u64) -> io::Result<()> {
         for chunk in self.0.chunks(CHUNK_PAGES) {

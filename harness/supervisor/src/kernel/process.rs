@@ -6,7 +6,6 @@
 use std::{
     collections::BTreeMap,
     fs, io,
-    ops::Range,
     path::{Path, PathBuf},
 };
 

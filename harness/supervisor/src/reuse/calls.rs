@@ -16,7 +16,7 @@ use super::{
 use crate::{
     ConnectionId, Error, ProcessId, Signal, Step, Supervisor,
     programs::Program,
-    sockets::{BRIDGE_BUFFER_BYTES, TcpTimeouts},
+    sockets::{BRIDGE_BUFFER_BYTES, LinkEnds, TcpTimeouts},
     supervisor::{SnapshotError, TimedWait},
 };
 
@@ -85,6 +85,26 @@ impl Session {
     pub fn timed_waits(&mut self, command: ProcessId) -> Vec<TimedWait> {
         let Reply::TimedWaits(waits) = self.call(Request::TimedWaits(command)) else { return Vec::new() };
         waits
+    }
+
+    pub fn link(&mut self, command: ProcessId) {
+        self.call(Request::Link(command));
+    }
+
+    pub fn link_ends(&mut self, id: ConnectionId) -> Option<LinkEnds> {
+        let Reply::LinkEnds(ends) = self.call(Request::LinkEnds(id)) else { return None };
+        ends
+    }
+
+    pub fn connect_link(&mut self, id: ConnectionId) -> io::Result<ConnectionId> {
+        match self.call(Request::ConnectLink(id)) {
+            Reply::Connection(server) => Ok(server),
+            other => Err(other.into_error()),
+        }
+    }
+
+    pub fn shut_down(&mut self, id: ConnectionId) {
+        self.call(Request::ShutDown(id));
     }
 
     pub fn accept(&mut self, id: ConnectionId) {

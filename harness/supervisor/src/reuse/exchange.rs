@@ -3,7 +3,9 @@
 use std::{collections::BTreeSet, io, path::PathBuf, time::Duration};
 
 use crate::{
-    ConnectionId, Error, Event, ProcessId, Signal, Step, Supervisor, programs::Program, sockets::TcpTimeouts,
+    ConnectionId, Error, Event, ProcessId, Signal, Step, Supervisor,
+    programs::Program,
+    sockets::{LinkEnds, TcpTimeouts},
     supervisor::TimedWait,
 };
 
@@ -25,7 +27,11 @@ pub(super) enum Request {
     Reseed(u64),
     Signal(ProcessId, Signal),
     TimedWaits(ProcessId),
+    Link(ProcessId),
+    LinkEnds(ConnectionId),
+    ConnectLink(ConnectionId),
     Accept(ConnectionId),
+    ShutDown(ConnectionId),
     Fail(ConnectionId, i32),
     Close(ConnectionId),
     /// With the size of the buffer.
@@ -41,6 +47,8 @@ pub(super) enum Reply {
     Path(PathBuf),
     Port(u16),
     Process(ProcessId),
+    Connection(ConnectionId),
+    LinkEnds(Option<LinkEnds>),
     /// With the connections whose options have changed.
     Step(Step, BTreeSet<ConnectionId>),
     TimedWaits(Vec<TimedWait>),
@@ -83,6 +91,10 @@ impl Request {
             Self::Reseed(seed) => done(|| supervisor.reseed(seed)),
             Self::Signal(command, signal) => done(|| supervisor.signal(command, signal)),
             Self::TimedWaits(command) => Ok(Reply::TimedWaits(supervisor.timed_waits(command))),
+            Self::Link(command) => done(|| supervisor.link(command)),
+            Self::LinkEnds(id) => Ok(Reply::LinkEnds(supervisor.link_ends(id))),
+            Self::ConnectLink(id) => supervisor.connect_link(id).map(Reply::Connection),
+            Self::ShutDown(id) => done(|| supervisor.shut_down(id)),
             Self::Accept(id) => done(|| supervisor.accept(id)),
             Self::Fail(id, errno) => done(|| supervisor.fail(id, errno)),
             Self::Close(id) => done(|| supervisor.close(id)),

@@ -242,8 +242,7 @@ impl Session {
 
     /// Returns `None` if the start has no image.
     fn start_from_image(&mut self, program: &Program, time: Duration) -> Option<Reply> {
-        let Sharing { cache, root, .. } =
-            self.sharing.as_ref().filter(|it| it.reuse == Reuse::Everything)?;
+        let Sharing { cache, root, .. } = self.sharing.as_ref().filter(|it| it.reuse == Reuse::Everything)?;
         let supervisor = self.supervisor.as_mut()?;
         let start = supervisor.plan_start(program, time);
         let image = match cache.find_image(*root, &start) {

@@ -8,6 +8,7 @@ use std::{
 
 use super::{
     Phase, Sockets, TcpTimeouts,
+    links::Links,
     relay::{BRIDGE_BUFFER_BYTES, End, Peer},
 };
 use crate::{ConnectionId, Event, guest::FileId, report::Report};
@@ -19,6 +20,7 @@ pub(super) struct Bridge {
     announced: BTreeMap<ConnectionId, bool>,
     /// The connections whose options the caller has not seen.
     reconfigured: BTreeSet<ConnectionId>,
+    pub links: Links,
 }
 
 /// When a connection to a bridged port is established.
@@ -40,6 +42,12 @@ impl Bridge {
 
     pub fn add(&mut self, id: ConnectionId) {
         self.announced.insert(id, false);
+    }
+
+    /// Returns false if the connection was not bridged.
+    fn remove(&mut self, id: ConnectionId) -> bool {
+        self.links.remove(id);
+        self.announced.remove(&id).is_some()
     }
 
     pub fn note_data(&mut self, id: ConnectionId) {
@@ -74,7 +82,7 @@ impl Sockets {
     }
 
     pub fn fail(&mut self, id: ConnectionId, errno: i32) {
-        if self.bridge.announced.remove(&id).is_some() {
+        if self.bridge.remove(id) {
             self.reset(id, errno);
             self.after_handshake(id);
         }
@@ -89,9 +97,14 @@ impl Sockets {
     }
 
     pub fn read(&mut self, id: ConnectionId, buffer: &mut [u8]) -> io::Result<usize> {
+        let has_reset = self.bridge.links.has_reset(id);
         let end = self.bridged_end(id)?;
         if end.sent.is_empty() {
-            return if end.has_sent_all { Ok(0) } else { Err(io::ErrorKind::WouldBlock.into()) };
+            return match end.has_sent_all {
+                true if has_reset => Err(io::ErrorKind::ConnectionReset.into()),
+                true => Ok(0),
+                false => Err(io::ErrorKind::WouldBlock.into()),
+            };
         }
         // Otherwise the size of the read would depend on where the ring buffer wraps around.
         end.sent.make_contiguous();
@@ -117,6 +130,14 @@ impl Sockets {
         Ok(count)
     }
 
+    pub fn shut_down(&mut self, id: ConnectionId) {
+        if let Ok(end) = self.bridged_end(id) {
+            end.end_receiving();
+            self.update(id);
+            self.relay_changes();
+        }
+    }
+
     pub fn close(&mut self, id: ConnectionId) {
         let Ok(end) = self.bridged_end(id) else { return };
         if !end.sent.is_empty() {
@@ -124,7 +145,7 @@ impl Sockets {
         } else if self[id].phase == Phase::Connecting {
             self.fail(id, libc::ECONNREFUSED);
         } else {
-            self.bridge.announced.remove(&id);
+            self.bridge.remove(id);
             self.finish(id);
             self.relay_changes();
         }

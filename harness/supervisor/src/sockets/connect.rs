@@ -1,8 +1,8 @@
 //! `connect` and `accept`.
 //!
 //! A connection to another program succeeds or fails at once, as on the loopback interface. The caller of the
-//! supervisor can delay a connection to a bridged port. The Unix socket is connected even then, so its send buffer is
-//! filled with padding to keep it from being writable.
+//! supervisor can delay a connection to a bridged port, or one of a [link](super::links). The Unix socket is connected
+//! even then, so its send buffer is filled with padding to keep it from being writable.
 
 use std::{
     io,
@@ -40,7 +40,7 @@ use crate::{
 const PADDING_PAGES: u64 = 64;
 
 /// A connection that a listener's Unix socket has in its backlog.
-struct Incoming {
+pub(super) struct Incoming {
     listener: ConnectionId,
     server: SocketAddr,
     stream: UnixStream,
@@ -107,7 +107,8 @@ impl Sockets {
         let port = port.ok_or_else(|| io::Error::other("all TCP ports are in use"))?;
         let ip = bound.map(|local| local.ip()).filter(|ip| !ip.is_unspecified()).unwrap_or(server.ip());
         let client = SocketAddr::new(ip, port);
-        let handshake = self.bridge.handshake(server.port());
+        let link = self.find_link(context.command.id(), server, port);
+        let handshake = self.bridge.handshake(server.port()).or(link.map(|_| Handshake::Delayed));
         let incoming = if handshake.is_none() { self.reach_listener(server, port)? } else { None };
         if handshake.is_none() && incoming.is_none() {
             self.set_error(id, libc::ECONNREFUSED);
@@ -121,7 +122,7 @@ impl Sockets {
         let is_delayed = handshake == Some(Handshake::Delayed);
         let padding = if is_delayed { fill_send_buffer(context)? } else { 0 };
         let peer = match incoming {
-            Some(incoming) => Peer::Program(self.enter_backlog(incoming, id, client)?),
+            Some(incoming) => Peer::Program(self.enter_backlog(incoming, Peer::Program(id), client)?),
             None => Peer::Caller,
         };
         self.relay.add(id, stream, peer, padding)?;
@@ -133,6 +134,7 @@ impl Sockets {
         socket.phase = if is_delayed { Phase::Connecting } else { Phase::JustConnected };
         if peer == Peer::Caller {
             self.bridge.add(id);
+            link.into_iter().for_each(|ends| self.bridge.links.add(id, ends));
             context.report.push(Event::Connected { port: server.port(), connection: id });
         }
         Ok(())
@@ -176,7 +178,7 @@ impl Sockets {
     }
 
     /// Connects the supervisor to the program that listens on `server`, if there is one.
-    fn reach_listener(&mut self, server: SocketAddr, client_port: u16) -> io::Result<Option<Incoming>> {
+    pub(super) fn reach_listener(&mut self, server: SocketAddr, client_port: u16) -> io::Result<Option<Incoming>> {
         let Some(listener) = self.listener_for(server, client_port) else { return Ok(None) };
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let stream = socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
@@ -187,11 +189,11 @@ impl Sockets {
         }
     }
 
-    /// Creates the server's socket for the connection from socket `peer`.
-    fn enter_backlog(
+    /// Creates the server's socket for the connection from `peer`.
+    pub(super) fn enter_backlog(
         &mut self,
         incoming: Incoming,
-        peer: ConnectionId,
+        peer: Peer,
         client: SocketAddr,
     ) -> io::Result<ConnectionId> {
         let Incoming { listener, server, stream } = incoming;
@@ -201,7 +203,7 @@ impl Sockets {
             peer: Some(client),
             ..TcpSocket::new(self[listener].family, self[listener].options.clone(), self[listener].command)
         });
-        self.relay.add(accepted, stream, Peer::Program(peer), 0)?;
+        self.relay.add(accepted, stream, peer, 0)?;
         self[listener].backlog.push_back(accepted);
         self.wake(listener);
         Ok(accepted)

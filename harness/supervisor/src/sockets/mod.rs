@@ -7,6 +7,7 @@
 //! - [`connect`] makes and accepts connections.
 //! - [`relay`] moves bytes, FINs and resets between the two ends of a connection.
 //! - [`bridge`] is the caller's end of a connection.
+//! - [`links`] passes the connections between two commands through the caller.
 //! - [`errors`] reports a socket's pending error to its program.
 //! - [`options`] and [`address`] emulate options and addresses.
 //! - [`outside`] tracks real sockets, and [`descriptors`] replaces a program's descriptor.
@@ -19,6 +20,7 @@ mod bridge;
 mod connect;
 mod descriptors;
 mod errors;
+mod links;
 mod options;
 mod outside;
 mod ports;
@@ -36,7 +38,6 @@ use std::{
     },
 };
 
-pub use self::options::{KeepAlive, TcpTimeouts};
 use self::{
     address::{read_address, wildcard, write_address},
     bridge::Bridge,
@@ -46,6 +47,10 @@ use self::{
     relay::Relay,
 };
 pub(crate) use self::{bridge::Handshake, relay::BRIDGE_BUFFER_BYTES, saving::SavedSockets};
+pub use self::{
+    links::LinkEnds,
+    options::{KeepAlive, TcpTimeouts},
+};
 use crate::{
     ConnectionId, ProcessId,
     clock::{Clock, Deadline, Nanos},

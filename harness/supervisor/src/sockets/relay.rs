@@ -183,7 +183,7 @@ impl End {
         ends || self.received.len() < before
     }
 
-    fn end_receiving(&mut self) {
+    pub fn end_receiving(&mut self) {
         if self.receiving == Receiving::Open {
             self.receiving = Receiving::Ending;
         }
@@ -264,6 +264,7 @@ impl Sockets {
                 self.relay.remove(id);
                 if resets { self.reset(peer, libc::ECONNRESET) } else { self.finish(peer) }
             }
+            Peer::Caller if resets => self.bridge.links.note_reset(id),
             Peer::Closed if is_closed => self.relay.remove(id),
             Peer::Closed if !self.end(id).sent.is_empty() => self.reset(id, libc::ECONNRESET),
             _ => {}

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, io};
 
 use super::Supervisor;
 use crate::{
-    ConnectionId,
-    sockets::{Handshake, Sockets, TcpTimeouts},
+    ConnectionId, ProcessId,
+    sockets::{Handshake, LinkEnds, Sockets, TcpTimeouts},
 };
 
 impl Supervisor {
@@ -46,6 +46,34 @@ impl Supervisor {
     #[doc(hidden)]
     pub fn fail(&mut self, id: ConnectionId, errno: i32) {
         self.change_sockets(|sockets| sockets.fail(id, errno));
+    }
+
+    /// Makes the command's connections with other linked commands pass through the caller. Each is reported like one
+    /// to a port from [`Supervisor::listen_delayed`], with the server's port.
+    #[doc(hidden)]
+    pub fn link(&mut self, command: ProcessId) {
+        self.sockets.link(command);
+    }
+
+    /// Returns the commands of a connection between linked commands.
+    #[doc(hidden)]
+    pub fn link_ends(&self, id: ConnectionId) -> Option<LinkEnds> {
+        self.sockets.link_ends(id)
+    }
+
+    /// Completes the handshake of a connection between linked commands, and returns the connection to its server.
+    ///
+    /// # Errors
+    /// `ConnectionRefused` if the server no longer listens.
+    #[doc(hidden)]
+    pub fn connect_link(&mut self, id: ConnectionId) -> io::Result<ConnectionId> {
+        self.change_sockets(|sockets| sockets.connect_link(id))
+    }
+
+    /// Ends the stream to the program, which can still write.
+    #[doc(hidden)]
+    pub fn shut_down(&mut self, id: ConnectionId) {
+        self.change_sockets(|sockets| sockets.shut_down(id));
     }
 
     /// Returns the timeouts that the program has set on a connection's socket.

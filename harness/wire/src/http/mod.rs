@@ -171,6 +171,8 @@ impl Http {
 }
 
 fn reply(status: u16) -> Reply {
-    let transaction = if status / 100 == 2 { Transaction::Committed } else { Transaction::RolledBack };
+    // A form that has been accepted is answered with a redirect.
+    let transaction =
+        if matches!(status, 200..300 | 302 | 303) { Transaction::Committed } else { Transaction::RolledBack };
     Reply { is_error: status >= 400, ..Reply::success(&status.to_string(), transaction) }
 }

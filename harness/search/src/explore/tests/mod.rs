@@ -33,7 +33,8 @@ fn events(count: u64, key: impl Fn(u64) -> String) -> Vec<ProtocolEvent> {
 
 #[test]
 fn the_number_of_points_follows_the_code_paths_and_not_the_messages() {
-    let planner = Planner { application: &scenario("always").application, can_kill_nodes: true, fsyncs: &[] };
+    let planner =
+        Planner { application: &scenario("always").application, can_kill_nodes: true, fsyncs: &[], flow: None };
     let count = |messages, key: fn(u64) -> String| planner.first_faults(&events(messages, key)).len();
     let one_path = count(10, |_| "created".to_owned());
     assert_eq!(count(1_000, |number| format!("created.{number}")), one_path);
@@ -45,7 +46,7 @@ fn the_number_of_points_follows_the_code_paths_and_not_the_messages() {
 fn every_planned_timeline_is_valid() {
     let scenario = scenario("always");
     let events = events(20, |number| ["a.x", "b.x"][number as usize % 2].to_owned());
-    let planner = Planner { application: &scenario.application, can_kill_nodes: true, fsyncs: &[] };
+    let planner = Planner { application: &scenario.application, can_kill_nodes: true, fsyncs: &[], flow: None };
     let points = planner.first_faults(&events);
     let pairs = planner.second_faults(&points[0], &events, events[50].at_ns);
     assert!(!pairs.is_empty());
@@ -56,7 +57,8 @@ fn every_planned_timeline_is_valid() {
 
 #[test]
 fn faults_that_cannot_be_tried_are_left_out_and_named() {
-    let planner = Planner { application: &scenario("never").application, can_kill_nodes: false, fsyncs: &[] };
+    let planner =
+        Planner { application: &scenario("never").application, can_kill_nodes: false, fsyncs: &[], flow: None };
     let events = events(3, |_| String::new());
     assert!(planner.first_faults(&events).iter().all(|point| !point.steps[0].contains("kill")));
     let notes = planner.untested(&events).concat();
@@ -66,8 +68,8 @@ fn faults_that_cannot_be_tried_are_left_out_and_named() {
 #[test]
 fn failures_that_differ_only_in_ids_have_one_cause() {
     let application = &scenario("always").application;
-    let points =
-        Planner { application, can_kill_nodes: false, fsyncs: &[] }.first_faults(&events(3, |_| String::new()));
+    let points = Planner { application, can_kill_nodes: false, fsyncs: &[], flow: None }
+        .first_faults(&events(3, |_| String::new()));
     let runs =
         ["order-1 was never billed", "order-2, order-3 were never billed", "order-1 was billed twice"].map(|why| {
             ferret_reports::RunRecord {

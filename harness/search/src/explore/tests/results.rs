@@ -24,7 +24,7 @@ fn relay_events() -> Vec<ProtocolEvent> {
 }
 
 fn point(slug: &str) -> Point {
-    let planner = Planner { application: &application(), can_kill_nodes: true, fsyncs: &[] };
+    let planner = Planner { application: &application(), can_kill_nodes: true, fsyncs: &[], flow: None };
     planner.first_faults(&relay_events()).into_iter().find(|point| point.slug() == format!("relay-{slug}")).unwrap()
 }
 
@@ -86,7 +86,7 @@ fn connection(received_from: &[&str], subscribed_ms: u64) -> ConnectionTraffic {
 
 #[test]
 fn helpers_and_processes_without_amqp_are_not_tested() {
-    let planner = Planner { application: &application(), can_kill_nodes: true, fsyncs: &[] };
+    let planner = Planner { application: &application(), can_kill_nodes: true, fsyncs: &[], flow: None };
     let notes = planner.untested(&relay_events()).join("\n");
     for part in ["web published and received nothing", "the helper db", "connections that do not use AMQP"] {
         assert!(notes.contains(part), "{part}: {notes}");
@@ -148,6 +148,7 @@ fn advice(slug: &str, violated: Vec<InvariantResult>, traffic: &Traffic) -> Stri
         output("e-2", 200),
     ];
     let failed = FailedRun {
+        story: None,
         application: &application(),
         point: &point(slug),
         run: &run(violated),

@@ -122,7 +122,12 @@ impl<S: Simulate> Bench<'_, S> {
         let shop = self.copy(SHOP)?;
         let request = RunRequest { reuse: Reuse::Nothing, ..RunRequest::new(&shop.scenario, self.seed) };
         let seen = simulate_on_new_thread(self.simulate, request, self.interrupt).observations.unwrap_or_default();
-        let planner = Planner { application: &shop.scenario.application, can_kill_nodes: true, fsyncs: &seen.fsyncs };
+        let planner = Planner {
+            application: &shop.scenario.application,
+            can_kill_nodes: true,
+            fsyncs: &seen.fsyncs,
+            flow: Some(&seen.flow),
+        };
         let points = planner.first_faults(&seen.events).into_iter().map(|point| point.steps);
         Ok([Vec::new()].into_iter().chain(points).collect())
     }

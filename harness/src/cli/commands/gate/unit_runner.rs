@@ -94,6 +94,7 @@ impl<S: Simulate> UnitRunner<'_, S> {
     ) {
         let scenario = &Scenario { name: task.name.clone(), ..task.scenario.clone() };
         let trial = |seed| Trial {
+            reference: None,
             scenario,
             seed,
             backend: Backend::Live(broker),

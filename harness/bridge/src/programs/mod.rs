@@ -3,34 +3,37 @@
 //! The task sleeps until a timer of a process is due, or until something is sent to a process. Every byte that passes
 //! and every exit enters the trace. Output does not.
 
+mod connection;
+
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
     future::poll_fn,
     io, mem,
     os::unix::process::ExitStatusExt,
-    pin::Pin,
     process::ExitStatus,
-    rc::Rc,
-    task::{Context, Poll, Waker},
+    rc::{Rc, Weak},
+    task::{Poll, Waker},
     time::Duration,
 };
 
-use ferret_app::{Child, Launch, Network, Signal, internal::Sleep, proxy::Proxy};
+use ferret_app::{
+    Child, Launch, Network, Signal,
+    internal::{Link, Links, Sleep},
+    proxy::Proxy,
+};
 use ferret_events::Nanos;
 use ferret_run::client_address;
-use ferret_sim::{SimPlatform, internal::Socket, without_watchdog};
+use ferret_sim::{internal::Socket, without_watchdog};
 use ferret_supervisor::{
     ConnectionId, Event, ProcessId,
     internal::{Program, Session, Summary},
 };
-use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
-    sync::Notify,
-};
+use rustix::io::Errno;
+use tokio::{io::AsyncReadExt, sync::Notify};
 use warren_platform::{NodeId, Platform};
-use xxhash_rust::xxh3::xxh3_64;
 
+use self::connection::Connection;
 use crate::{
     machine::Machine,
     upstream::{Dialled, Failure, errno, simulated_timeouts},
@@ -39,10 +42,15 @@ use crate::{
 /// A restart or a check counts as started at the last multiple of this, so that more runs make the same start.
 const START_INTERVAL: u64 = 100_000_000;
 
+/// Linux gives up on a handshake after this time, with its default `tcp_syn_retries`.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(127);
+
 pub struct Programs {
     supervisor: RefCell<Session>,
     /// Why the supervisor has stopped.
     pub failure: RefCell<Option<String>>,
+    /// Set if the connections between processes pass through the simulation.
+    pub links: RefCell<Weak<Links>>,
     state: RefCell<State>,
     /// The time of the simulation.
     clock: Box<dyn Fn() -> Nanos>,
@@ -87,6 +95,7 @@ impl Programs {
         Rc::new(Self {
             supervisor: supervisor.into(),
             failure: RefCell::default(),
+            links: RefCell::default(),
             state: RefCell::default(),
             clock: Box::new(clock),
             changed: Notify::new(),
@@ -128,14 +137,16 @@ impl Programs {
         Duration::from_nanos(if rounded > earliest { rounded } else { now })
     }
 
-    pub async fn run(self: Rc<Self>, platform: SimPlatform, ports: Ports) {
+    /// `machine` runs this task, and those of the links.
+    pub async fn run(self: Rc<Self>, machine: Rc<Machine>, ports: Ports) {
+        let platform = machine.platform();
         loop {
             let now = Duration::from_nanos(platform.nanos().0);
             let (step, reconfigured) = match self.call(|supervisor| supervisor.step(now)) {
                 Ok(step) => step,
                 Err(error) => return drop(self.failure.replace(Some(error.to_string()))),
             };
-            step.events.into_iter().for_each(|event| self.dispatch(event, &platform, &ports));
+            step.events.into_iter().for_each(|event| self.dispatch(event, &machine, &ports));
             reconfigured.into_iter().for_each(|id| self.copy_timeouts(id));
             mem::take(&mut self.state.borrow_mut().writers).into_values().for_each(Waker::wake);
             // The proxy must see a frame before its process goes on, so that a crash can come right after the frame.
@@ -152,13 +163,16 @@ impl Programs {
         }
     }
 
-    fn dispatch(self: &Rc<Self>, event: Event, platform: &SimPlatform, ports: &Ports) {
+    fn dispatch(self: &Rc<Self>, event: Event, machine: &Rc<Machine>, ports: &Ports) {
+        let platform = machine.platform();
         let State { processes, readers, fsyncs, last_exit, .. } = &mut *self.state.borrow_mut();
         match event {
             Event::Connected { port, connection: id } => {
-                let route = ports.borrow()[&port].clone();
                 let programs = Rc::clone(self);
-                Rc::clone(&route.machine).spawn(Box::pin(programs.serve(id, route)));
+                match ports.borrow().get(&port).cloned() {
+                    Some(route) => Rc::clone(&route.machine).spawn(Box::pin(programs.serve(id, route))),
+                    None => machine.spawn(Box::pin(programs.serve_link(id, Rc::clone(machine)))),
+                }
             }
             Event::Readable(id) => readers.remove(&id).into_iter().for_each(Waker::wake),
             Event::Output(id, bytes) => processes.get(&id).into_iter().for_each(|it| (it.launch.output)(&bytes)),
@@ -202,6 +216,36 @@ impl Programs {
                 proxy.record_failed_dial();
             }
         }
+    }
+
+    /// Connects a process to another one, and then runs the proxy of their link.
+    async fn serve_link(self: Rc<Self>, id: ConnectionId, machine: Rc<Machine>) {
+        let platform = machine.platform();
+        let connection = |id| {
+            let failure = Failure::default();
+            Box::new(Connection { programs: Rc::clone(&self), id, platform: platform.clone(), failure })
+        };
+        let mut client = connection(id);
+        let Some(link) = self.link_of(id) else { return };
+        let timeout = async { platform.sleep(CONNECT_TIMEOUT).await };
+        let server = tokio::select! {
+            biased;
+            () = link.reachable() => self.change(|supervisor| supervisor.connect_link(id)).or(Err(Errno::CONNREFUSED)),
+            // The process has closed its socket.
+            _ = client.read_u8() => Err(Errno::CONNRESET),
+            () = timeout => Err(Errno::TIMEDOUT),
+        };
+        match server {
+            Ok(server) => link.relay(client, connection(server), machine).await,
+            Err(errno) => client.failure.set(Some(errno)),
+        }
+    }
+
+    fn link_of(&self, id: ConnectionId) -> Option<Link> {
+        let ends = self.call(|supervisor| supervisor.link_ends(id))?;
+        let processes = &self.state.borrow().processes;
+        let name = |process| processes.get(&process).map(|spawned| &spawned.launch.name);
+        self.links.borrow().upgrade()?.between(name(ends.client)?, name(ends.server)?)
     }
 
     fn copy_timeouts(&self, id: ConnectionId) {
@@ -260,6 +304,12 @@ impl Child for Process {
         self.programs.state.borrow().processes[&self.id].exit
     }
 
+    fn join_links(&self) {
+        if self.programs.links.borrow().strong_count() > 0 {
+            self.programs.call(|supervisor| supervisor.link(self.id));
+        }
+    }
+
     fn sleeps(&self) -> Vec<Sleep> {
         let waits = self.programs.call(|supervisor| supervisor.timed_waits(self.id)).into_iter();
         waits.map(|wait| Sleep { remaining: wait.remaining, waits_for_io: wait.waits_for_io }).collect()
@@ -270,72 +320,5 @@ impl Drop for Process {
     fn drop(&mut self) {
         self.signal(Signal::Kill);
         self.programs.state.borrow_mut().processes.remove(&self.id);
-    }
-}
-
-/// The proxy's end of a connection from a process.
-struct Connection {
-    programs: Rc<Programs>,
-    id: ConnectionId,
-    platform: SimPlatform,
-    failure: Failure,
-}
-
-impl Connection {
-    fn passed(&self, bytes: &[u8]) {
-        self.platform.trace(bytes.len() as u64, xxh3_64(bytes));
-        self.programs.last_traffic.set(self.platform.nanos());
-        self.programs.changed.notify_one();
-    }
-}
-
-impl AsyncRead for Connection {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let readers = &mut self.programs.state.borrow_mut().readers;
-        // While a waker is registered, the supervisor has not reported new data.
-        if !readers.contains_key(&self.id) {
-            let space = buffer.initialize_unfilled();
-            match self.programs.call(|supervisor| supervisor.read(self.id, space)) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                read => {
-                    return Poll::Ready(
-                        read.inspect(|count| self.passed(&space[..*count])).map(|count| buffer.advance(count)),
-                    );
-                }
-            }
-        }
-        readers.insert(self.id, cx.waker().clone());
-        Poll::Pending
-    }
-}
-
-impl AsyncWrite for Connection {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.programs.call(|supervisor| supervisor.write(self.id, bytes)) {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                self.programs.state.borrow_mut().writers.insert(self.id, cx.waker().clone());
-                Poll::Pending
-            }
-            written => Poll::Ready(written.inspect(|count| self.passed(&bytes[..*count]))),
-        }
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.programs.state.borrow_mut().readers.remove(&self.id);
-        self.programs.state.borrow_mut().sockets.remove(&self.id);
-        self.programs.change(|supervisor| match self.failure.get() {
-            Some(errno) => supervisor.fail(self.id, errno.raw_os_error()),
-            None => supervisor.close(self.id),
-        });
     }
 }

@@ -1,0 +1,141 @@
+//! Compares a judged run with the run without faults. That adds the finding `app-effects`, and the report's story.
+
+use ferret_flow::{
+    Flow, Protocol,
+    effects::{Comparison, Difference, compare},
+    story::Evidence,
+};
+use ferret_model::{
+    Scenario,
+    findings::{EFFECTS, Severity},
+};
+use ferret_record::{InvariantResult, InvariantVerdict, RunRecord, Verdict, WitnessEvent, WitnessKind};
+
+use crate::{
+    findings::{counted, holds},
+    run::Observations,
+};
+
+const PROMISE: &str = "handling a message makes each of its writes once";
+const REPEATED_CALL_REMEDY: &str = "Send the same idempotency key with every attempt";
+const REPEATED_WRITE_REMEDY: &str = "Store the message's id in the transaction of the write, and skip ids that are stored, \
+                                     also when you repeat a transaction whose commit failed";
+const OMITTED_REMEDY: &str = "After an error, retry or requeue the message instead of acking it, and publish a message only \
+                              after the commit of the data that its handler reads";
+/// The explanation describes at most this many differences.
+const SHOWN: usize = 3;
+
+/// Returns whether [`compare_runs`] has a use for a run without faults.
+pub fn needs_reference(record: &RunRecord, observations: &Observations) -> bool {
+    !observations.flow.calls.is_empty() && record.faults.iter().any(|fault| fault.bit)
+}
+
+/// Completes the results of a run. `reference` is the flow of the same application without faults, if there is one.
+pub fn compare_runs(
+    record: &mut RunRecord,
+    observations: &mut Observations,
+    scenario: &Scenario,
+    reference: Option<&Flow>,
+) {
+    let is_judged = !record.invariants.is_empty() && record.verdict != Verdict::Incomplete;
+    if observations.flow.calls.is_empty() || !is_judged {
+        return;
+    }
+    let has_faults = needs_reference(record, observations);
+    let Observations { flow, application, .. } = observations;
+    let reference = reference.filter(|_| has_faults);
+    let comparable = reference.filter(|reference| !reference.is_truncated && !flow.is_truncated);
+    let comparison = comparable.map(|reference| compare(flow, reference));
+    let must_hold = scenario.expect.severities.get(EFFECTS) == Some(&Severity::Fail);
+    match &comparison {
+        Some(comparison) => add_result(record, result(comparison, flow), must_hold),
+        None if has_faults => {
+            let why = match reference {
+                Some(_) => "the run has too many messages or requests",
+                None => "there is no run without faults to compare with",
+            };
+            application.notes.push(format!("{EFFECTS} was not checked, because {why}"));
+            if must_hold {
+                let verdict = InvariantVerdict::Undecided;
+                let explanation = Some(why.to_owned());
+                add_result(
+                    record,
+                    InvariantResult { verdict, explanation, ..holds(EFFECTS, PROMISE, 0, "messages") },
+                    true,
+                );
+            }
+        }
+        None => {}
+    }
+    if has_faults || record.verdict != Verdict::Pass {
+        let has_failed = |name: &String| record.violated().any(|result| result.name == *name);
+        let failed = application.checks.iter().filter(|check| has_failed(&check.name));
+        let check_lines: Vec<&str> = failed.flat_map(|check| &check.output).map(String::as_str).collect();
+        let differences = comparison.as_ref().map_or(&[][..], |comparison| &comparison.differences);
+        let faults = &record.faults;
+        application.story =
+            Evidence { flow, without_faults: reference, faults, check_lines: &check_lines, differences }.story();
+    }
+}
+
+fn add_result(record: &mut RunRecord, mut result: InvariantResult, must_hold: bool) {
+    match result.verdict {
+        InvariantVerdict::Violated if !must_hold => result.make_warning(),
+        InvariantVerdict::Violated => {
+            record.verdict = record.verdict.max(Verdict::Violated);
+            record.reasons.push(result.reason());
+        }
+        InvariantVerdict::Undecided => {
+            record.verdict = record.verdict.max(Verdict::Undecided);
+            record
+                .reasons
+                .push(format!("{EFFECTS} is undecided: {}", result.explanation.as_deref().unwrap_or_default()));
+        }
+        _ => {}
+    }
+    result.required = must_hold && result.verdict != InvariantVerdict::Vacuous;
+    record.invariants.push(result);
+}
+
+fn result(Comparison { compared, differences }: &Comparison, flow: &Flow) -> InvariantResult {
+    let result = holds(EFFECTS, PROMISE, *compared, "messages");
+    let Some(first) = differences.first() else { return result };
+    let message = |difference: &Difference| flow.message_of(&flow.works[difference.works[0]]).map(|it| &it.description);
+    let mut sentences = vec![format!(
+        "The message was {}. Without faults, its handling makes that write once",
+        message(first).map_or("unknown", String::as_str)
+    )];
+    sentences.extend(differences[1..].iter().take(SHOWN - 1).map(|it| format!("Also, {}", it.describe(flow))));
+    if differences.len() > SHOWN {
+        sentences.push(format!("In all, there are {}", counted(differences.len(), "difference", "differences")));
+    }
+    let remedy = match first.calls.first().map(|call| flow.calls[*call].protocol) {
+        None => OMITTED_REMEDY,
+        Some(Protocol::Http) => REPEATED_CALL_REMEDY,
+        Some(_) => REPEATED_WRITE_REMEDY,
+    };
+    sentences.push(remedy.to_owned());
+    InvariantResult {
+        verdict: InvariantVerdict::Violated,
+        lost: Some(first.describe(flow)),
+        explanation: Some(sentences.join(". ")),
+        witness: witness(first, flow),
+        ..result
+    }
+}
+
+/// Returns the deliveries of the message, and the calls that made its write.
+fn witness(difference: &Difference, flow: &Flow) -> Vec<WitnessEvent> {
+    let event = |at_ns, who: &str, what| WitnessEvent { at_ns, who: who.to_owned(), what, kind: WitnessKind::Client };
+    let deliveries = difference.works.iter().map(|work| &flow.works[*work]).map(|work| {
+        let message = flow.message_of(work).map_or("the message", |message| &message.description);
+        event(work.began.at_ns, &work.peer.process, format!("received {message}"))
+    });
+    let calls = difference.calls.iter().map(|call| &flow.calls[*call]).map(|call| {
+        let what = format!("sent {} to {}, and it took effect", call.request.name, call.server.process);
+        event(call.sent.at_ns, &call.client.process, what)
+    });
+    let mut events: Vec<_> = deliveries.take(2 * SHOWN).chain(calls.take(2 * SHOWN)).collect();
+    events.sort_by_key(|event| event.at_ns);
+    events
+}

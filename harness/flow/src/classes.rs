@@ -1,0 +1,114 @@
+//! Groups work by its code path. Two works have the same path if they have the same name, and make the same requests
+//! in the same order. Values and repetitions do not count, so a larger load adds no path.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_wire::{Protocol, Word};
+
+use crate::{Call, Flow, Origin};
+
+/// Further paths of one name are counted as one, because they probably differ only in data.
+pub const PATHS_MAX: usize = 8;
+
+/// The work of one process group that has one name and one path.
+#[derive(Debug)]
+pub struct WorkClass {
+    pub group: String,
+    /// The task, the route or the queue.
+    pub name: String,
+    /// Whether the name is only that of a queue.
+    pub is_unnamed: bool,
+    /// How the path differs from the commonest one of that name: " (with INSERT refunds)". Empty for that one.
+    pub difference: String,
+    /// Indices into [`Flow::works`].
+    pub works: Vec<usize>,
+    /// Whether it has works with different paths, because their name has too many.
+    pub is_mixed: bool,
+}
+
+/// A request without its values.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Statement {
+    pub server: String,
+    pub name: String,
+    pub shape: String,
+}
+
+impl Flow {
+    /// Returns the classes in the order of their first work.
+    pub fn work_classes(&self) -> Vec<WorkClass> {
+        let calls = self.calls_by_work();
+        let mut by_name: BTreeMap<_, BTreeMap<Vec<Statement>, Vec<usize>>> = BTreeMap::new();
+        for (index, work) in self.works.iter().enumerate() {
+            let mut known = BTreeSet::new();
+            let statements = calls[index].iter().map(|call| self.statement(&self.calls[*call]));
+            let path = statements.filter(|statement| known.insert(statement.clone())).collect();
+            let is_delivery = matches!(work.origin, Origin::Delivery { .. });
+            let is_unnamed = is_delivery && self.message_of(work).is_none_or(|message| message.name.is_none());
+            let paths = by_name.entry((&work.peer.group, self.name_of(work), is_unnamed)).or_default();
+            paths.entry(path).or_default().push(index);
+        }
+        let mut classes = Vec::new();
+        for ((group, name, is_unnamed), paths) in by_name {
+            let mut paths = Vec::from_iter(paths);
+            paths.sort_by_key(|(_, works)| (usize::MAX - works.len(), works[0]));
+            let rare = paths.split_off(paths.len().min(PATHS_MAX));
+            let class = |difference, works, is_mixed| WorkClass {
+                group: group.clone(),
+                name: name.to_owned(),
+                is_unnamed,
+                difference,
+                works,
+                is_mixed,
+            };
+            let mut labels = BTreeSet::new();
+            for (number, (path, works)) in (1..).zip(&paths) {
+                let label = difference(path, &paths[0].0).filter(|label| labels.insert(label.clone()));
+                let label = label.unwrap_or_else(|| format!("path {number}"));
+                classes.push(class(
+                    if number == 1 { String::new() } else { format!(" ({label})") },
+                    works.clone(),
+                    false,
+                ));
+            }
+            let others = BTreeSet::from_iter(rare.into_iter().flat_map(|(_, works)| works));
+            if !others.is_empty() {
+                classes.push(class(" (other paths)".to_owned(), Vec::from_iter(others), true));
+            }
+        }
+        classes.sort_by_key(|class| class.works[0]);
+        classes
+    }
+
+    /// Returns a call's request without its values. A path or a key can have a value that looks like a word, such as a
+    /// user's name. It is recognised if the work's message has it too.
+    pub fn statement(&self, call: &Call) -> Statement {
+        let has_keys = matches!(call.protocol, Protocol::Http | Protocol::Redis);
+        let words = call.work.filter(|_| has_keys).map_or(&[][..], |work| self.words_of(&self.works[work]));
+        let without_values = |text: &str| {
+            // The verb and the first part of a path or a key are constants.
+            let constant = text.find(' ').map_or(text.len(), |verb| verb + 2);
+            let mut result = String::new();
+            for part in text.split_inclusive(['/', ':']) {
+                let word = part.trim_end_matches(['/', ':']);
+                let is_value = result.len() > constant && words.contains(&Word::of(word));
+                result.extend(if is_value { ["*", &part[word.len()..]] } else { [part, ""] });
+            }
+            result
+        };
+        let request = &call.request;
+        Statement {
+            server: call.server.group.clone(),
+            name: without_values(&request.name),
+            shape: without_values(&request.shape),
+        }
+    }
+}
+
+fn difference(path: &[Statement], usual: &[Statement]) -> Option<String> {
+    let first_missing = |from: &[Statement], of: &[Statement]| {
+        of.iter().find(|statement| !from.contains(statement)).map(|statement| statement.name.clone())
+    };
+    let added = first_missing(usual, path).map(|name| format!("with {name}"));
+    added.or_else(|| first_missing(path, usual).map(|name| format!("without {name}")))
+}

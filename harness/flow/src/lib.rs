@@ -1,0 +1,26 @@
+//! Follows each piece of work through an application. A piece of *work* is the handling of one delivery or of one HTTP
+//! request. A *call* is a request of one process to another, with its reply.
+//!
+//! A [`Flow`] has the calls, the messages and the work of one run. This crate only analyses that data. It knows no
+//! backend, and is not a stable interface.
+//!
+//! - `attribution` finds the work that made each call and each publish.
+//! - [`classes`] groups work by its sequence of calls, for an exploration.
+//! - `jobs` groups the work that handles one message again.
+//! - [`effects`] compares the writes of each job with those of a run without faults.
+//! - [`story`] chooses the work that a report shows.
+
+mod attribution;
+pub mod classes;
+pub mod effects;
+mod jobs;
+mod model;
+pub mod story;
+#[cfg(test)]
+mod tests;
+
+pub use ferret_wire::{Protocol, RequestKind, ServerError, Transaction, Word};
+
+pub use self::model::{
+    Call, Flow, Instant, Message, Origin, Outcome, Peer, ProcessChange, TriggeredFault, Work, scenario_error,
+};

@@ -1,0 +1,227 @@
+//! Scripted runs of one worker, with the classes and the differences that they must give.
+
+use ferret_wire::{Reply, Request, RequestId, words};
+
+use super::*;
+use crate::effects::compare;
+
+/// Builds a flow. Each event takes a millisecond.
+#[derive(Default)]
+struct Script {
+    flow: Flow,
+    millis: u64,
+    connection: u64,
+    is_in_transaction: bool,
+}
+
+const NONE: [usize; 0] = [];
+
+fn peer(name: &str) -> Peer {
+    Peer { process: name.to_owned(), group: name.to_owned() }
+}
+
+impl Script {
+    fn now(&mut self) -> Instant {
+        self.millis += 1;
+        Instant::end_of(self.millis * 1_000_000)
+    }
+
+    fn wait(mut self, millis: u64) -> Self {
+        self.millis += millis;
+        self
+    }
+
+    fn deliver(mut self, body: &str) -> Self {
+        let began = self.now();
+        let words = words(body).map(Word::of).collect();
+        self.flow.messages.push(Message { words, body_hash: Word::of(body).0, published: began, ..Message::default() });
+        let message = Some(self.flow.messages.len() - 1);
+        let origin = Origin::Delivery {
+            message,
+            queue: "orders".to_owned(),
+            is_redelivery: false,
+            is_acked: false,
+            is_rejected: false,
+        };
+        self.flow.works.push(Work { peer: peer("worker"), origin, began, ended: None });
+        self
+    }
+
+    /// Settles the oldest open delivery.
+    fn settle(mut self, acks: bool) -> Self {
+        let now = self.now();
+        let work = self.flow.works.iter_mut().find(|work| work.ended.is_none()).unwrap();
+        work.ended = Some(now);
+        if let Origin::Delivery { is_acked, .. } = &mut work.origin {
+            *is_acked = acks;
+        }
+        self
+    }
+
+    /// `text` is a name, and after a colon the values.
+    fn call(mut self, text: &str) -> Self {
+        let (name, values) = text.split_once(':').unwrap_or((text, ""));
+        let kind = match name.split(' ').next().unwrap() {
+            "BEGIN" => RequestKind::Begin,
+            "COMMIT" => RequestKind::Commit,
+            "SELECT" => RequestKind::Read,
+            "UPDATE" => RequestKind::Write,
+            _ => RequestKind::Accumulate,
+        };
+        self.is_in_transaction = (self.is_in_transaction || kind == RequestKind::Begin) && kind != RequestKind::Commit;
+        let transaction = if self.is_in_transaction { Transaction::Open } else { Transaction::Committed };
+        let sent = self.now();
+        let request = Request {
+            id: RequestId(0),
+            name: name.to_owned(),
+            shape: name.to_owned(),
+            kind,
+            values: words(values).map(Word::of).collect(),
+            idempotency_key: None,
+            errors: Vec::new(),
+        };
+        self.flow.calls.push(Call {
+            client: peer("worker"),
+            server: peer("db"),
+            connection: self.connection,
+            protocol: Protocol::Postgres,
+            request,
+            sent,
+            arrived: Some(sent),
+            reply: Some((sent, Reply { status: String::new(), is_error: false, rows: Some(1), transaction })),
+            is_reply_delivered: true,
+            fault: None,
+            outcome: Outcome::Void,
+            transaction: 0,
+            work: None,
+        });
+        self
+    }
+
+    fn change(mut self, change: impl FnOnce(&mut Call)) -> Self {
+        change(self.flow.calls.last_mut().unwrap());
+        self
+    }
+
+    fn with_key(self, key: &str) -> Self {
+        self.change(|call| call.request.idempotency_key = Some(Word::of(key)))
+    }
+
+    /// The last call never arrives, and its connection breaks.
+    fn lose(mut self) -> Self {
+        self.connection += 1;
+        self.is_in_transaction = false;
+        self.change(|call| {
+            call.arrived = None;
+            call.reply = None;
+        })
+    }
+
+    fn handle(self, body: &str, call: &str) -> Self {
+        self.deliver(body).call(&format!("{call}: {body}")).settle(true)
+    }
+
+    fn finish(mut self) -> Flow {
+        self.flow.analyse();
+        self.flow
+    }
+
+    fn works(self) -> Vec<Option<usize>> {
+        self.finish().calls.iter().map(|call| call.work).collect()
+    }
+}
+
+fn script() -> Script {
+    Script::default()
+}
+
+/// Returns how often each differing write took effect.
+fn differences(run: Script, without_faults: Script) -> Vec<usize> {
+    compare(&run.finish(), &without_faults.finish()).differences.iter().map(|it| it.calls.len()).collect()
+}
+
+#[test]
+fn a_call_belongs_to_the_message_with_its_values_and_otherwise_to_the_oldest() {
+    let prefetched = || script().deliver("order-1").deliver("order-2");
+    assert_eq!(prefetched().call("INSERT a: order-2").call("INSERT a: order-1").works(), [Some(1), Some(0)]);
+    assert_eq!(prefetched().call("INSERT a").settle(true).call("INSERT a").works(), [Some(0), Some(1)]);
+    assert_eq!(prefetched().call("BEGIN").call("INSERT a: order-2").call("COMMIT").works(), [Some(1); 3]);
+}
+
+#[test]
+fn work_goes_on_after_an_early_ack_and_a_poll_belongs_to_no_work() {
+    let early = script().deliver("order-1").deliver("order-2").settle(true).call("INSERT a: order-1");
+    assert_eq!(early.works(), [Some(0)]);
+    let polling = script().call("SELECT outbox").call("SELECT outbox").deliver("order-1").call("SELECT outbox");
+    assert_eq!(polling.call("INSERT a").works(), [None, None, None, Some(0)]);
+}
+
+#[test]
+fn classes_follow_the_statements_and_not_the_load() {
+    let mut run = script().handle("refund-1", "INSERT refunds");
+    for number in 1..50 {
+        run = run.deliver(&format!("order-{number}"));
+        run = (0..number).fold(run, |run, _| run.call("INSERT items")).settle(true);
+    }
+    let classes = run.finish().work_classes();
+    let found: Vec<_> = classes.iter().map(|class| (&*class.difference, class.works.len())).collect();
+    assert_eq!(found, [(" (with INSERT refunds)", 1), ("", 49)]);
+}
+
+#[test]
+fn a_write_that_accumulates_twice_differs_unless_it_has_the_same_key_or_changes_nothing() {
+    let once = |call| script().handle("order-1", call);
+    let twice = |call| once(call).handle("order-1", call);
+    assert_eq!(differences(twice("INSERT a"), once("INSERT a")), [2]);
+    assert_eq!(differences(twice("UPDATE a"), once("UPDATE a")), NONE);
+    let skipped = twice("INSERT a").change(|call| call.reply.as_mut().unwrap().1.rows = Some(0));
+    assert_eq!(differences(skipped, once("INSERT a")), NONE);
+    let with_keys = |second| once("POST /a").with_key("k-1").handle("order-1", "POST /a").with_key(second);
+    assert_eq!(differences(with_keys("k-1"), once("POST /a")), NONE);
+    assert_eq!(differences(with_keys("k-2"), once("POST /a")), [2]);
+}
+
+#[test]
+fn a_write_counts_only_if_its_transaction_commits() {
+    let attempt = |run: Script| run.call("BEGIN").call("INSERT a: order-1").call("COMMIT");
+    let begun = || attempt(script().deliver("order-1"));
+    assert_eq!(differences(attempt(begun().lose()).settle(true), begun().settle(true)), NONE);
+    let reply_lost = begun().change(|call| call.is_reply_delivered = false);
+    assert_eq!(differences(attempt(reply_lost).settle(true), begun().settle(true)), [2]);
+}
+
+#[test]
+fn a_missing_write_differs_only_if_its_message_was_acked_after_trouble() {
+    let read = || script().deliver("order-1").call("SELECT a: order-1");
+    let whole = || read().call("UPDATE a: order-1").settle(true);
+    assert_eq!(differences(read().lose().settle(true), whole()), [0]);
+    assert_eq!(differences(read().lose().settle(false), whole()), NONE);
+    assert_eq!(differences(read().settle(true), whole()), NONE);
+    assert_eq!(differences(read().lose().settle(true).wait(5_000).handle("order-1", "UPDATE a"), whole()), NONE);
+}
+
+#[test]
+fn a_call_that_is_attributed_to_the_wrong_message_is_no_difference() {
+    let both = || script().deliver("order-1").deliver("order-2");
+    let in_order = both().call("INSERT a").settle(true).call("INSERT a").settle(true);
+    let overlapping = both().call("SELECT a").lose().call("INSERT a").call("INSERT a").settle(true).settle(true);
+    assert_eq!(differences(overlapping, in_order), NONE);
+}
+
+#[test]
+fn a_message_with_a_new_body_is_compared_with_its_class() {
+    let reference = script().handle("at-1", "INSERT a").handle("at-2", "INSERT a");
+    let run = script().handle("at-3", "INSERT a").handle("at-4", "INSERT a").handle("at-4", "INSERT a");
+    assert_eq!(differences(run, reference), [2]);
+}
+
+#[test]
+fn messages_whose_bodies_are_equal_even_without_faults_differ_by_their_ids() {
+    let with_id = |mut run: Script, id: &str| {
+        run.flow.messages.last_mut().unwrap().id = Some(Word::of(id));
+        run
+    };
+    let handle_all = |ids: &[&str]| ids.iter().fold(script(), |run, id| with_id(run.handle("one", "INSERT a"), id));
+    assert_eq!(differences(handle_all(&["a", "b", "c"]), handle_all(&["a", "b"])), NONE);
+    assert_eq!(differences(handle_all(&["a", "b", "b"]), handle_all(&["a", "b"])), [2]);
+}
