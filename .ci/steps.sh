@@ -60,6 +60,18 @@ exits_with() {
   [ "$code" -eq "$1" ] || { echo "${*:2}: exit code $code, expected $1" >&2; return 1; }
 }
 
+# fails_with TEXT COMMAND...: Ferret must report a violation, and print TEXT. Line breaks do not matter.
+fails_with() {
+  local output=$records/output-$BASHPID
+  exits_with 100 "${@:2}" | tee "$output"
+  tr -s ' \n' ' ' <"$output" | grep -F -- "$1" >/dev/null || { echo "${*:2}: did not print: $1" >&2; return 1; }
+}
+
+# without_root COMMAND...: for database servers, which refuse to run as root.
+without_root() {
+  if ((EUID == 0)); then unshare --user --map-user=1000 --map-group=1000 "$@"; else "$@"; fi
+}
+
 # install_debian COMMAND:PACKAGE...: installs each package whose command is missing.
 install_debian() {
   local pair missing=()
@@ -85,6 +97,19 @@ install_pika() {
     python3 -m venv target/pika
     target/pika/bin/python -m pip install --quiet --disable-pip-version-check pika==1.4.4
   fi
+}
+
+# Installs the libraries and servers of scenarios/services/checkout, and puts them on the PATH.
+prepare_checkout() {
+  local requirements=scenarios/services/checkout/requirements.txt
+  command -v initdb >/dev/null || install_conda bin/postgres "$PWD/target/postgres" postgresql=18.6
+  install_conda bin/redis-server "$PWD/target/redis" redis-server=8.8.0
+  if ! cmp -s $requirements target/checkout/installed; then
+    python3 -m venv target/checkout
+    target/checkout/bin/python -m pip install --quiet --disable-pip-version-check -r $requirements
+    cp $requirements target/checkout/installed
+  fi
+  export PATH=$PWD/target/checkout/bin:$PWD/target/postgres/bin:$PWD/target/redis/bin:$PATH
 }
 
 # timed FUNCTION LABEL
