@@ -38,19 +38,21 @@ pub fn compare_runs(
     reference: Option<&Flow>,
 ) {
     let is_judged = !record.invariants.is_empty() && record.verdict != Verdict::Incomplete;
-    if observations.flow.calls.is_empty() || !is_judged {
+    let must_hold = scenario.expect.severities.get(EFFECTS) == Some(&Severity::Fail);
+    let has_faults = record.faults.iter().any(|fault| fault.bit);
+    let is_unobserved = must_hold && !observations.flow.has_links;
+    if !is_judged || (observations.flow.calls.is_empty() && !is_unobserved) {
         return;
     }
-    let has_faults = needs_reference(record, observations);
     let Observations { flow, application, .. } = observations;
     let reference = reference.filter(|_| has_faults);
     let comparable = reference.filter(|reference| !reference.is_truncated && !flow.is_truncated);
     let comparison = comparable.map(|reference| compare(flow, reference));
-    let must_hold = scenario.expect.severities.get(EFFECTS) == Some(&Severity::Fail);
     match &comparison {
         Some(comparison) => add_result(record, result(comparison, flow), must_hold),
         None if has_faults => {
             let why = match reference {
+                _ if is_unobserved => "links were off. Write `links = true` under `[application]`",
                 Some(_) => "the run has too many messages or requests",
                 None => "there is no run without faults to compare with",
             };
@@ -67,7 +69,7 @@ pub fn compare_runs(
         }
         None => {}
     }
-    if has_faults || record.verdict != Verdict::Pass {
+    if !is_unobserved && (has_faults || record.verdict != Verdict::Pass) {
         let has_failed = |name: &String| record.violated().any(|result| result.name == *name);
         let failed = application.checks.iter().filter(|check| has_failed(&check.name));
         let check_lines: Vec<&str> = failed.flat_map(|check| &check.output).map(String::as_str).collect();

@@ -58,7 +58,10 @@ pub trait Host: Backend {
     async fn free_ports(&mut self, count: usize) -> Result<Vec<u16>, Self::Error>;
 
     /// Passes the connections between processes through `links`, if the host sees them whatever their ports are.
-    fn intercept_links(&mut self, _links: &Rc<Links>) {}
+    /// Returns whether it does.
+    fn intercept_links(&mut self, _links: &Rc<Links>) -> bool {
+        false
+    }
 
     /// For a host that does not: opens a port at which the link's client reaches `server_port`.
     fn open_link(&mut self, _link: Link, _server_port: u16) -> Result<Option<u16>, Self::Error> {

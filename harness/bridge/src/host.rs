@@ -160,8 +160,9 @@ impl Host for SimHost<'_> {
         (0..count).map(|_| self.programs.call(Session::free_port).map_err(Error::Port)).collect()
     }
 
-    fn intercept_links(&mut self, links: &Rc<Links>) {
+    fn intercept_links(&mut self, links: &Rc<Links>) -> bool {
         self.programs.links.replace(Rc::downgrade(links));
+        true
     }
 
     fn data_folder(&self) -> &Path {

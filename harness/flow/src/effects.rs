@@ -64,6 +64,7 @@ pub fn compare(run: &Flow, without_faults: &Flow) -> Comparison {
             };
             let calls = tallies.get(*statement).map(|tally| tally.accumulated.clone());
             let differs = match &calls {
+                Some(_) if job.may_be_periodic(run.flow) => false,
                 Some(calls) => calls.len() > 1 && grows_by(|tally| tally.accumulated.len()) > 0,
                 None => grows_by(|tally| tally.attempts) < 0 && run.was_acked_after_trouble(job, &calls_by_work),
             };

@@ -7,6 +7,9 @@ use ferret_wire::Word;
 
 use crate::{Flow, Origin, Work};
 
+/// A run waits 30 s for a publisher, so a timer with a shorter period fires twice even without faults.
+const PERIOD_MIN_NS: u64 = 25_000_000_000;
+
 pub(crate) struct Job<'a> {
     pub key: JobKey<'a>,
     /// Indices into [`Flow::works`].
@@ -41,8 +44,8 @@ enum Identity<'a> {
 /// Equal bodies mark duplicates, unless the application sends that body several times even `without_faults`.
 pub(crate) fn jobs<'a>(flow: &'a Flow, without_faults: &Flow) -> Vec<Job<'a>> {
     let mut seen = BTreeSet::new();
-    let bodies = without_faults.messages.iter().map(|message| (&message.publisher, &message.name, message.body_hash));
-    let common_bodies: BTreeSet<u64> = bodies.filter(|body| !seen.insert(*body)).map(|(_, _, hash)| hash).collect();
+    let bodies = without_faults.messages.iter().map(|message| (&message.name, message.body_hash));
+    let common_bodies: BTreeSet<u64> = bodies.filter(|body| !seen.insert(*body)).map(|(_, hash)| hash).collect();
     let mut jobs: Vec<Job<'_>> = Vec::new();
     let mut known: BTreeMap<JobKey<'_>, usize> = BTreeMap::new();
     let mut job_of_work: Vec<usize> = Vec::new();
@@ -73,6 +76,18 @@ pub(crate) fn jobs<'a>(flow: &'a Flow, without_faults: &Flow) -> Vec<Job<'a>> {
         job_of_work.push(job);
     }
     jobs
+}
+
+impl Job<'_> {
+    /// Returns whether a later message may be a timer's next one, which a shorter run without faults did not reach.
+    pub fn may_be_periodic(&self, flow: &Flow) -> bool {
+        let mut messages = self.works.iter().filter_map(|work| flow.message_of(&flow.works[*work]));
+        let Some(first) = messages.next() else { return false };
+        messages.any(|later| {
+            let is_new = later.work.is_none() && (later.id.is_none() || later.id != first.id);
+            is_new && later.published.at_ns >= first.published.at_ns + PERIOD_MIN_NS
+        })
+    }
 }
 
 fn class_of<'a>(flow: &'a Flow, work: &'a Work) -> JobClass<'a> {

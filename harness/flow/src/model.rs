@@ -18,6 +18,8 @@ pub struct Flow {
     pub triggered: Vec<TriggeredFault>,
     /// For each of the run's protocol events, the index of its message.
     pub event_messages: Vec<Option<usize>>,
+    /// Whether Ferret relayed the connections between the processes.
+    pub has_links: bool,
     /// When the timeline began.
     pub load_began_ns: u64,
     /// Whether the run had more calls or messages than Ferret keeps.
@@ -52,6 +54,8 @@ pub struct Call {
     pub sent: Instant,
     /// When the server got the request. `None` if it never did.
     pub arrived: Option<Instant>,
+    /// When the triggers counted its reply.
+    pub reply_began: Option<Instant>,
     /// The server's reply, even if the client did not get it.
     pub reply: Option<(Instant, Reply)>,
     pub is_reply_delivered: bool,
@@ -232,8 +236,10 @@ impl Flow {
             let is_error = call.reply.as_ref().is_some_and(|(_, reply)| reply.is_error);
             match kind {
                 _ if is_error || call.arrived.is_none() => {}
-                RequestKind::Savepoint => transaction.savepoint = transaction.calls.len(),
-                RequestKind::RollbackToSavepoint => transaction.calls.truncate(transaction.savepoint),
+                RequestKind::Savepoint => {
+                    transaction.savepoints.push((call.request.values.clone(), transaction.calls.len()))
+                }
+                RequestKind::RollbackToSavepoint => transaction.roll_back_to(&call.request.values),
                 _ => transaction.calls.push(index),
             }
             let would_commit = kind == RequestKind::Commit || !is_in_transaction;
@@ -254,8 +260,17 @@ struct OpenTransaction {
     first: Option<usize>,
     /// The calls that a commit would keep.
     calls: Vec<usize>,
-    /// Their number at the last savepoint.
-    savepoint: usize,
+    /// The name of each savepoint, and the number of calls before it.
+    savepoints: Vec<(Vec<Word>, usize)>,
+}
+
+impl OpenTransaction {
+    fn roll_back_to(&mut self, name: &[Word]) {
+        if let Some(position) = self.savepoints.iter().rposition(|(other, _)| other == name) {
+            self.savepoints.truncate(position + 1);
+            self.calls.truncate(self.savepoints[position].1);
+        }
+    }
 }
 
 /// Returns the error as a scenario names it.

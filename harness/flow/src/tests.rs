@@ -64,6 +64,8 @@ impl Script {
         let kind = match name.split(' ').next().unwrap() {
             "BEGIN" => RequestKind::Begin,
             "COMMIT" => RequestKind::Commit,
+            "SAVEPOINT" => RequestKind::Savepoint,
+            "ROLLBACK" => RequestKind::RollbackToSavepoint,
             "SELECT" => RequestKind::Read,
             "UPDATE" => RequestKind::Write,
             _ => RequestKind::Accumulate,
@@ -88,6 +90,7 @@ impl Script {
             request,
             sent,
             arrived: Some(sent),
+            reply_began: Some(sent),
             reply: Some((sent, Reply { status: String::new(), is_error: false, rows: Some(1), transaction })),
             is_reply_delivered: true,
             fault: None,
@@ -224,4 +227,20 @@ fn messages_whose_bodies_are_equal_even_without_faults_differ_by_their_ids() {
     let handle_all = |ids: &[&str]| ids.iter().fold(script(), |run, id| with_id(run.handle("one", "INSERT a"), id));
     assert_eq!(differences(handle_all(&["a", "b", "c"]), handle_all(&["a", "b"])), NONE);
     assert_eq!(differences(handle_all(&["a", "b", "b"]), handle_all(&["a", "b"])), [2]);
+}
+
+#[test]
+fn a_rollback_to_an_outer_savepoint_undoes_the_writes_before_an_inner_one() {
+    let begun = || script().deliver("order-1").call("BEGIN").call("SAVEPOINT: a").call("INSERT x");
+    let repeated =
+        |savepoint| begun().call("SAVEPOINT: b").call(savepoint).call("INSERT x").call("COMMIT").settle(true);
+    assert_eq!(differences(repeated("ROLLBACK TO: a"), begun().call("COMMIT").settle(true)), NONE);
+    assert_eq!(differences(repeated("ROLLBACK TO: b"), begun().call("COMMIT").settle(true)), [2]);
+}
+
+#[test]
+fn a_timer_that_fires_again_in_a_longer_run_makes_no_duplicate() {
+    let once = || script().handle("tick", "INSERT a");
+    assert_eq!(differences(once().wait(30_000).handle("tick", "INSERT a"), once()), NONE);
+    assert_eq!(differences(once().wait(3_000).handle("tick", "INSERT a"), once()), [2]);
 }

@@ -149,6 +149,11 @@ impl<'a> ServerChunk<'a> {
         }
     }
 
+    /// Makes the last part unsolicited, because it only asks the client for the rest of its request.
+    pub fn mark_interim(&mut self) {
+        self.parts.last_mut().filter(|last| last.end.is_none()).into_iter().for_each(|last| last.request = None);
+    }
+
     /// Ends the reply to the oldest unanswered request.
     pub fn end_reply(&mut self, reply: Reply) {
         let request = self.progress.answer();

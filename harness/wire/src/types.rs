@@ -45,7 +45,8 @@ pub struct ClientPart {
 pub struct ServerPart {
     /// Zero if the server skipped the request.
     pub length: usize,
-    /// The request that these bytes answer. Unsolicited bytes have none.
+    /// The request that these bytes answer. Unsolicited bytes have none, and neither has an interim answer such as
+    /// `100 Continue`.
     pub request: Option<RequestId>,
     /// Set on the last part of a reply.
     pub end: Option<Reply>,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ferret_events::nanos;
 use ferret_flow::scenario_error;
-use ferret_model::application::{LOSS_SCALE, LinkFault, ProcessAction};
+use ferret_model::application::{LOSS_SCALE, LinkFault, ProcessAction, RequestFilter};
 use ferret_wire::ServerError;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -67,6 +67,11 @@ impl LinkFaults {
         self.0.entry(number).and_modify(|fault| fault.is_over = true);
     }
 
+    /// Takes back a hit that cannot have its effect yet.
+    pub fn postpone(&mut self, number: u32) {
+        self.0.entry(number).and_modify(|fault| fault.effect.hits = 0);
+    }
+
     /// Ends the faults of a call whose connection has ended.
     pub fn forget_call(&mut self, call: usize) {
         let faults = self.0.values_mut().filter(|fault| fault.kind.targets_request() && fault.call == Some(call));
@@ -86,8 +91,9 @@ impl LinkFaults {
             let error = target.errors.iter().find(is_wanted).copied();
             let is_accepted = fault.action.request_filter().accepts(target.link.labels(target.name));
             if !is_accepted || (fault.kind == LinkFault::FailRequest && error.is_none()) {
-                // The step asks for a later request than the one that has triggered it.
-                fault.call = None;
+                // A step with its own filter goes on to a later request than the one that has triggered it.
+                fault.is_over =
+                    fault.call.take().is_some() && fault.action.request_filter() == RequestFilter::default();
                 continue;
             }
             let Link { client, server, .. } = target.link;

@@ -41,6 +41,7 @@ impl CallLog {
                 request,
                 sent,
                 arrived: None,
+                reply_began: None,
                 reply: None,
                 is_reply_delivered: false,
                 fault: None,
@@ -56,6 +57,11 @@ impl CallLog {
     pub(super) fn note_arrival(&mut self, call: usize) {
         let now = self.instant();
         self.change(call, |call| call.arrived = Some(now));
+    }
+
+    pub(super) fn note_reply_begins(&mut self, call: usize) {
+        let now = self.instant();
+        self.change(call, |call| call.reply_began = Some(now));
     }
 
     pub(super) fn note_reply(&mut self, call: usize, reply: Reply) {

@@ -11,7 +11,7 @@ use std::{
 
 use ferret_flow::scenario_error;
 use ferret_model::application::{LinkFault, Moment, RequestPart};
-use ferret_wire::{Observer, Refusal, Reply, RequestId, ServerError, Transaction};
+use ferret_wire::{Observer, Refusal, Reply, RequestId, RequestKind, ServerError, Transaction};
 
 use super::{
     Link,
@@ -80,10 +80,11 @@ struct OpenCall {
     errors: Vec<ServerError>,
     /// The last part that the triggers have counted.
     counted: Option<RequestPart>,
+    is_session: bool,
     has_passed_reply_gate: bool,
+    /// Whether the client was still sending when a fault began to delay the reply.
+    can_give_up: Option<bool>,
     refusal: Option<Refused>,
-    /// The fault that drops its reply.
-    lost_by: Option<u32>,
 }
 
 struct Refused {
@@ -108,6 +109,8 @@ pub(super) struct Relay {
     calls: BTreeMap<RequestId, OpenCall>,
     packets: u64,
     is_reset: bool,
+    /// The fault that has begun to drop a reply.
+    losing: Option<u32>,
     /// Since when a partition or a black hole has covered the link.
     pub stalled_since: Option<Time>,
     pub waker: Waker,
@@ -150,6 +153,7 @@ impl Relay {
             calls: BTreeMap::new(),
             packets: 0,
             is_reset: false,
+            losing: None,
             stalled_since: None,
             waker: Waker::noop().clone(),
         }
@@ -253,9 +257,10 @@ impl Relay {
                     name: request.name.clone(),
                     errors: request.errors.clone(),
                     counted: None,
+                    is_session: request.kind == RequestKind::Session,
                     has_passed_reply_gate: false,
+                    can_give_up: None,
                     refusal: None,
-                    lost_by: None,
                     number: log.add(self.link.peers(), self.number, self.observer.protocol(), request),
                 };
                 self.calls.extend(id.map(|id| (id, call)));
@@ -289,7 +294,12 @@ impl Relay {
 
     fn note_reply(&mut self, request: RequestId, reply: Reply) {
         if let Some(call) = self.calls.get(&request) {
-            let reply = call.refusal.as_ref().map_or(reply, |refusal| error_reply(refusal.error));
+            let reply = match &call.refusal {
+                // The server itself has raised the error, so it knows what became of the transaction.
+                Some(Refused { error, reply: None }) => Reply { transaction: reply.transaction, ..error_reply(*error) },
+                Some(Refused { error, .. }) => error_reply(*error),
+                None => reply,
+            };
             self.link.links.log.borrow_mut().note_reply(call.number, reply);
         }
     }
@@ -299,6 +309,8 @@ impl Relay {
         let now = self.link.links.now();
         {
             let faults = &mut *self.link.links.faults.borrow_mut();
+            // The step has ended before its reply did, as with a stream of events.
+            self.is_reset |= self.losing.is_some_and(|fault| faults.is_over(fault));
             self.stalled_since = faults.is_stalled(&self.link).then(|| self.stalled_since.unwrap_or(now));
             if self.stalled_since.is_some() {
                 if self.pipes.iter().any(|pipe| !pipe.queue.is_empty()) {
@@ -328,8 +340,9 @@ impl Relay {
         let Some(Segment { bytes, request, ends_reply, .. }) = self.pipe(from).pop() else { return };
         let call = request.and_then(|id| self.calls.get(&id));
         let links = &self.link.links;
-        if let Some(fault) = call.and_then(|call| call.lost_by) {
-            if ends_reply {
+        if let Some(fault) = self.losing.filter(|_| from == Side::Server) {
+            // A login takes several round trips, so its reply would never end.
+            if ends_reply || call.is_some_and(|call| call.is_session) {
                 self.is_reset = true;
                 links.faults.borrow_mut().finish(fault);
             }
@@ -373,6 +386,7 @@ impl Relay {
             (LinkFault::FailRequest, Some((error, Refusal::Close { reply }))) => {
                 let has_earlier_call = self.calls.keys().next() != Some(&id);
                 if has_earlier_call {
+                    self.link.links.faults.borrow_mut().postpone(hit.number);
                     return Gate::Closed;
                 }
                 self.refuse(id, error, reply);
@@ -404,16 +418,20 @@ impl Relay {
             return Gate::Closed;
         }
         let hit = self.hit(id, &[LinkFault::LoseReply, LinkFault::DelayReply]);
-        if let Some(Hit { number, kind: LinkFault::DelayReply, .. }) = hit {
-            if self.pipe(Side::Client).input == Input::Open {
-                return Gate::Closed;
+        let is_client_open = self.pipe(Side::Client).input == Input::Open;
+        let Some(call) = self.calls.get_mut(&id) else { return Gate::Open };
+        match hit {
+            Some(Hit { number, kind: LinkFault::DelayReply, .. }) => {
+                // A client that has shut down its side after the request still waits.
+                let has_given_up = *call.can_give_up.get_or_insert(is_client_open) && !is_client_open;
+                if !has_given_up {
+                    return Gate::Closed;
+                }
+                self.link.links.faults.borrow_mut().finish(number);
             }
-            self.link.links.faults.borrow_mut().finish(number);
+            lost => self.losing = lost.map(|hit| hit.number),
         }
-        self.calls.entry(id).and_modify(|call| {
-            call.has_passed_reply_gate = true;
-            call.lost_by = hit.filter(|hit| hit.kind == LinkFault::LoseReply).map(|hit| hit.number);
-        });
+        call.has_passed_reply_gate = true;
         Gate::Open
     }
 
@@ -422,6 +440,9 @@ impl Relay {
         let call = self.calls.get_mut(&id)?;
         if call.counted.replace(part) == Some(part) {
             return None;
+        }
+        if part == RequestPart::Reply {
+            self.link.links.log.borrow_mut().note_reply_begins(call.number);
         }
         let request = PendingRequest { part, call: call.number, labels: self.link.labels(&call.name) };
         self.link.links.interceptor.count_request(&self.link.client, &self.network, &request)

@@ -90,6 +90,20 @@ fn a_lost_request_never_arrives_and_a_lost_reply_follows_its_effect() {
 }
 
 #[test]
+fn an_interim_answer_passes_and_the_final_reply_is_lost() {
+    let links = links();
+    let connection = Connection::open(&links);
+    begin(&links, LinkFault::LoseReply, "POST");
+    connection.send(Side::Client, "POST /a HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: 1\r\n\r\n");
+    assert!(!connection.send(Side::Server, "HTTP/1.1 100 Continue\r\n\r\n").is_empty());
+    assert_eq!(connection.send(Side::Client, "x"), b"x");
+    assert!(connection.send(Side::Server, "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\npart").is_empty());
+    assert!(!connection.is_reset());
+    links.end_fault(0);
+    assert!(connection.send(Side::Server, "").is_empty() && connection.is_reset());
+}
+
+#[test]
 fn a_refused_command_of_a_pipeline_gets_its_error_in_its_place() {
     let links = links();
     let connection = Connection::open(&links);

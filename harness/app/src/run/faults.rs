@@ -44,6 +44,8 @@ struct ActiveFault {
     hits: u64,
     /// When `churn` cuts the connections next.
     next_cut: Time,
+    /// Whether it acts on one request, or began before one.
+    is_of_call: bool,
 }
 
 impl ProcessFaults {
@@ -61,12 +63,9 @@ impl ProcessFaults {
         !self.held.is_empty()
     }
 
-    /// Returns whether a request or a reply is delayed for a known time. Such a fault outlasts the load.
-    pub fn delays_call(&self) -> bool {
-        let delays = |step: &ProcessStep| {
-            matches!(step.action.fault, ProcessFault::Link(LinkFault::Hold | LinkFault::DelayReply))
-        };
-        self.active.iter().any(|fault| fault.step.lasts.is_some() && delays(&fault.step))
+    /// Returns whether a fault is active that lasts for its whole time, even past the end of the load.
+    pub fn outlasts_load(&self) -> bool {
+        self.active.iter().any(|fault| fault.step.lasts.is_some() && fault.is_of_call)
     }
 
     /// Returns the time before which [`Self::poll`] has nothing to do, unless something happens in the simulation.
@@ -137,10 +136,11 @@ impl ProcessFaults {
     fn begin(&self, now: Time, step: ProcessStep, instances: &mut [Instance]) -> ActiveFault {
         use ProcessFault::*;
         let kind = step.action.fault;
+        let call = self.held.iter().find(|held| held.fault == step.fault).and_then(|held| held.call);
+        let is_of_call = call.is_some() || matches!(kind, Link(kind) if kind.targets_request());
         if let Link(kind) = kind {
-            let call = self.held.iter().find(|held| held.fault == step.fault).and_then(|held| held.call);
             self.links.begin_fault(step.fault, kind, &step.action, call);
-            return ActiveFault { step, began: now, targets: Vec::new(), hits: 0, next_cut: now };
+            return ActiveFault { step, began: now, targets: Vec::new(), hits: 0, next_cut: now, is_of_call };
         }
         let name = step.action.process.as_deref();
         let lasts = step.lasts.is_some();
@@ -184,7 +184,7 @@ impl ProcessFaults {
                 0
             }
         };
-        ActiveFault { step, began: now, targets, hits, next_cut: now }
+        ActiveFault { step, began: now, targets, hits, next_cut: now, is_of_call }
     }
 
     fn is_over(&self, now: Time, ActiveFault { step, began, .. }: &ActiveFault) -> bool {

@@ -117,6 +117,7 @@ impl AppRun<'_> {
         let known = flow.messages.len();
         let publishes = self.interceptor.event_publishes().into_iter();
         flow.event_messages = publishes.map(|publish| publish.filter(|index| *index < known)).collect();
+        flow.has_links = self.services.has_links;
         flow.load_began_ns = self.load_began;
         flow.analyse();
         flow

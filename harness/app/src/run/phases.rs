@@ -120,7 +120,7 @@ impl AppRun<'_> {
             command.retire(now);
             let has_exited = |run: &mut Self, _: &mut H| run.services.command().is_none_or(|it| it.is_over());
             self.wait_until(host, Duration::MAX, Faults::On, has_exited).await?;
-        } else if self.interceptor.is_armed() || self.faults.is_holding() || self.faults.delays_call() {
+        } else if self.interceptor.is_armed() || self.faults.is_holding() || self.faults.outlasts_load() {
             self.wait_for_triggers(host).await?;
         }
         self.heal(host);
@@ -144,7 +144,7 @@ impl AppRun<'_> {
             if !self.is_viable() {
                 return Ok(());
             }
-            let needs_more_time = has_fired || self.faults.delays_call() || may_fire(self, host);
+            let needs_more_time = has_fired || self.faults.outlasts_load() || may_fire(self, host);
             if !needs_more_time {
                 return Ok(());
             }

@@ -54,6 +54,8 @@ pub struct Services {
     pub launcher: Launcher,
     pub instances: Vec<Instance>,
     pub start_failure: Option<StartError>,
+    /// Whether the connections between the processes are relayed.
+    pub has_links: bool,
     /// One for each of the scenario's processes, then one for the application's setup, then one for a command.
     groups: Vec<Group>,
 }
@@ -87,7 +89,8 @@ impl Services {
         launcher: Launcher,
         interceptor: &Rc<Interceptor>,
     ) -> Result<Self, H::Error> {
-        let mut services = Self { launcher, instances: Vec::new(), start_failure: None, groups: Vec::new() };
+        let mut services =
+            Self { launcher, instances: Vec::new(), start_failure: None, has_links: false, groups: Vec::new() };
         let processes = &application.processes;
         for spec in processes.iter().cloned().map(Rc::new) {
             let ports = host.free_ports(spec.count as usize).await?;
@@ -117,7 +120,7 @@ impl Services {
     /// them gives each process its own port for each of the others.
     pub fn open_links<H: Host>(&mut self, host: &mut H, links: &Rc<Links>, opens_ports: bool) -> Result<(), H::Error> {
         self.instances.iter().for_each(|instance| links.add_process(&instance.owner));
-        host.intercept_links(links);
+        self.has_links = host.intercept_links(links) || opens_ports;
         let may_serve = |instance: &&Instance| opens_ports && instance.spec.role != Role::Load;
         let with_port = |it: &Instance| Some((Rc::clone(&it.owner), it.variables.get("FERRET_PORT")?.parse().ok()?));
         let servers: Vec<(Rc<Owner>, u16)> = self.instances.iter().filter(may_serve).filter_map(with_port).collect();

@@ -34,8 +34,14 @@ pub fn open(link: Link, server_port: u16, network: Rc<dyn Network>) -> io::Resul
     let listener = TcpListener::from_std(listener)?;
     let port = listener.local_addr()?.port();
     spawn(async move {
-        while let Ok((client, _)) = listener.accept().await {
-            spawn(serve(link.clone(), Socket::new(client), server_port, Rc::clone(&network)));
+        loop {
+            match listener.accept().await {
+                Ok((client, _)) => {
+                    _ = spawn(serve(link.clone(), Socket::new(client), server_port, Rc::clone(&network)))
+                }
+                // Ferret may be out of descriptors for a moment.
+                Err(_) => sleep(RETRY_INTERVAL).await,
+            }
         }
     });
     Ok(port)

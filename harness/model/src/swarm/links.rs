@@ -84,7 +84,6 @@ fn step(rng: &mut Pcg64, swarm: &Swarm, Pair { client, server }: Pair<'_>, fault
     let mut part = RequestPart::Request;
     let mut lasts = fault.accepts_for();
     let action = match fault {
-        ProcessFault::Link(fault) if fault.targets_request() => ProcessAction::on_request(fault),
         ProcessFault::Link(fault) => {
             let mut action = ProcessAction::on_link(fault, &client.name, &server.name);
             let latency = Spread { min: Duration::from_millis(20), max: Duration::from_millis(200) };

@@ -126,7 +126,7 @@ impl Planner<'_> {
         let deliveries = self.classes(events).into_iter().map(|class| class.events[class.steady_position()]);
         let unseen: BTreeSet<&str> = deliveries
             .filter(|index| events[*index].kind == MessageCounter::Delivered)
-            .filter(|index| !self.has_calls(&events[*index].group))
+            .filter(|index| !self.sees_writes(&events[*index].group, None))
             .filter(|index| !(1..=FSYNC_DELAYS_MAX).contains(&self.fsync_delays(events, *index).len()))
             .map(|index| &*events[index].group)
             .collect();
@@ -155,8 +155,9 @@ impl Planner<'_> {
         self.flow.map(|flow| RequestPlanner { application: self.application, flow })
     }
 
-    fn has_calls(&self, group: &str) -> bool {
-        self.flow.is_some_and(|flow| flow.calls.iter().any(|call| call.client.group == group))
+    /// Returns whether Ferret sees the group's writes to this server, or to any, and may aim faults at them.
+    fn sees_writes(&self, group: &str, server: Option<&str>) -> bool {
+        self.requests().is_some_and(|requests| requests.sees_writes(group, server))
     }
 
     fn classes(&self, events: &[ProtocolEvent]) -> Vec<Class> {
@@ -176,13 +177,13 @@ impl Planner<'_> {
     }
 
     /// Returns the milliseconds from an event to the start and the end of each fsync in the work that follows it. The
-    /// fsyncs of helpers count too, because a database commits for its clients. A client whose requests Ferret sees is
+    /// fsyncs of helpers count too, because a database commits for its clients. A client whose writes Ferret sees is
     /// crashed at those instead.
     fn fsync_delays(&self, events: &[ProtocolEvent], index: usize) -> BTreeSet<u64> {
         let event = &events[index];
         let work = working_time(events, index);
         let helpers = self.application.processes.iter().filter(|process| process.role == Role::Helper);
-        let helpers = helpers.filter(|_| !self.has_calls(&event.group));
+        let helpers = helpers.filter(|helper| !self.sees_writes(&event.group, Some(&helper.name)));
         let writers: Vec<String> =
             helpers.flat_map(|helper| helper.instances()).chain([event.process.clone()]).collect();
         let own = self.fsyncs.iter().filter(|(_, process)| writers.contains(process));

@@ -95,6 +95,10 @@ impl Decoder for Http {
                 }
                 if let Some(head) = self.response_heads.read_line(&mut chunk.input)? {
                     self.download = self.begin_response(&head)?;
+                    if self.download.is_none() {
+                        chunk.pass(self.is_reply);
+                        chunk.mark_interim();
+                    }
                 }
             }
             let is_complete = match &mut self.download {

@@ -77,6 +77,8 @@ impl Replies {
                 if session.has(COMPRESS | ZSTD_COMPRESSION) {
                     return Err(Opaque);
                 }
+            } else if session.is_sending_file {
+                chunk.mark_interim();
             }
         }
         Ok(())

@@ -66,6 +66,8 @@ impl Backend {
             } else if let Some(reply) = self.message(&frame, session)? {
                 session.unanswered.pop_front();
                 chunk.end_reply(reply);
+            } else if frame.header[0] == b'G' {
+                chunk.mark_interim();
             }
             self.end_skipped(chunk, session);
         }

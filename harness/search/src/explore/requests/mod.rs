@@ -54,6 +54,8 @@ impl RequestPlanner<'_> {
                 probes.extend(is_site(first_effect.or(nearby().next())).then_some(Probe::Restart));
                 probes.extend(is_site(nearby().next()).then_some(Probe::Down));
             }
+            // A blocking read may have had no reply to aim at.
+            probes.retain(|probe| probe.start().1 == RequestPart::Request || call.reply_began.is_some());
             points.extend(probes.into_iter().filter(|it| it.fits(site.role)).map(|it| self.point(site, it, row)));
         }
         points
@@ -98,6 +100,12 @@ impl RequestPlanner<'_> {
         notes.into_iter().collect()
     }
 
+    pub fn sees_writes(&self, group: &str, server: Option<&str>) -> bool {
+        let is_write = |call: &&Call| call.is_write() && call.work.is_some() && call.client.group == group;
+        let mut writes = self.flow.calls.iter().filter(is_write);
+        writes.any(|call| server.is_none_or(|name| call.server.group == name) && self.why_spared(call).is_none())
+    }
+
     fn process(&self, group: &str) -> Option<&Process> {
         self.application.processes.iter().find(|process| process.name == group)
     }
@@ -137,12 +145,11 @@ impl RequestPlanner<'_> {
         };
         let (moment, part) = probe.start();
         let matching = self.flow.calls.iter().enumerate().filter(|(_, other)| filter.accepts(labels(other)));
-        let replied = |call: &Call| call.reply.as_ref().map(|(at, _)| *at);
         let is_counted = |(position, other): &(usize, &Call)| match part {
             RequestPart::Request => *position <= index,
-            RequestPart::Reply => replied(other).is_some() && replied(other) <= replied(call),
+            RequestPart::Reply => other.reply_began.is_some() && other.reply_began <= call.reply_began,
         };
-        let nth = matching.filter(is_counted).count().max(1) as u64;
+        let nth = matching.filter(is_counted).count() as u64;
         let trigger = RequestTrigger { moment, part, nth, filter };
         let action = probe.action(client, &call.server.process);
         let lasts = probe.lasts().map(|lasts| format!(", for = \"{}\"", format_duration(lasts)));

@@ -16,8 +16,8 @@ use ferret_flow::{
 use super::probes::Role;
 use crate::explore::planner::steady_position;
 
-/// A request that one work repeats is a site this many times.
-const REPEATS_MAX: usize = 2;
+/// A request that one work repeats is a site this many times, and at its last repetition.
+const REPEATS_MAX: usize = 3;
 /// A class of work, or a link outside any work, has at most this many sites.
 const SITES_MAX: usize = 60;
 /// A process group has at most this many classes of work.
@@ -83,9 +83,18 @@ impl<'a> Sites<'a> {
         }
         let first = self.numbered(&calls[works[0]]);
         let next_end = works.get(1).and_then(|next| flow.works[*next].ended);
-        let typical = self.numbered(&calls[works[steady_position(works.len())]]);
+        // The longest work adds the repetitions that the typical one lacks.
+        let longest = works.iter().map(|work| &calls[*work]).max_by_key(|calls| calls.len()).expect("a class has work");
+        let mut typical = self.numbered(longest);
+        if typical.len() < longest.len() {
+            self.gaps.insert(format!(
+                "the repetitions of a request of {group} in {place}, other than the first {REPEATS_MAX} and the last"
+            ));
+        }
+        typical.extend(self.numbered(&calls[works[steady_position(works.len())]]));
         let mut in_order = Vec::from_iter(&typical);
-        in_order.sort_by_key(|(_, call)| **call);
+        in_order
+            .sort_by_key(|(_, call)| (flow.calls[**call].work != Some(works[steady_position(works.len())]), **call));
         if in_order.len() > SITES_MAX {
             self.gaps.insert(format!("the requests of {group} in {place} after the first {SITES_MAX}"));
         }
@@ -117,9 +126,7 @@ impl<'a> Sites<'a> {
         for &call in calls {
             let statement = self.identify(&self.flow.calls[call]);
             let count = counts.entry(statement.clone()).or_default();
-            if *count < REPEATS_MAX {
-                numbered.insert((statement, *count), call);
-            }
+            numbered.insert((statement, REPEATS_MAX.min(*count)), call);
             *count += 1;
         }
         numbered
@@ -194,6 +201,8 @@ impl<'a> Sites<'a> {
         match call.request.kind {
             RequestKind::Session | RequestKind::Health => Role::Overhead,
             RequestKind::Unknown if call.protocol == Protocol::Other => Role::Effect,
+            // A read can call a function that writes.
+            RequestKind::Commit if commits => Role::Effect,
             _ if commits && has_write && call.outcome == Outcome::Committed => Role::Effect,
             // Redis only queues the commands of a transaction.
             _ if call.protocol == Protocol::Redis && !commits => Role::Control,
