@@ -92,6 +92,7 @@ fn message(recording: &Recording, index: usize, published: Instant) -> Message {
         words: id.into_iter().chain([&*body]).flat_map(ferret_wire::words).map(Word::of).take(WORDS_MAX).collect(),
         body_hash: publish.body.hash,
         id: id.map(Word::of),
+        id_text: properties.message_id.clone(),
         work: None,
     }
 }

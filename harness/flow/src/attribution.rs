@@ -1,9 +1,11 @@
 //! Finds the work that made each call and each publish.
 //!
 //! The wire does not say that, so it is inferred. A transaction belongs to the open work of its process with which it
-//! shares the rarest values. Without such values, it continues the work that last used its connection or its process.
-//! Failing that, it belongs to the oldest open work, because a consumer handles its prefetched messages in order.
-//! Transactions that the process also makes while it has no work are polls, and belong to none.
+//! shares the rarest values: those of the work's message, or else those of its other calls. Without such values, it
+//! continues the work that last used its connection or its process. If that work has already made the statement, and
+//! another one that is running has not, it belongs to the other. Failing all that, it belongs to the oldest open work,
+//! because a consumer handles its prefetched messages in order. Transactions that the process also makes while it has
+//! no work are polls, and belong to none.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -28,6 +30,8 @@ struct Action<'a> {
     process: &'a str,
     at: Instant,
     words: BTreeSet<Word>,
+    /// The shapes of its calls.
+    statements: Vec<&'a str>,
     subject: Subject,
 }
 
@@ -41,6 +45,13 @@ struct Choice {
     work: usize,
     /// Whether the action shares a value with the work.
     is_certain: bool,
+}
+
+/// How rare the values are that an action shares with a work. The first field decides.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Score {
+    of_message: usize,
+    of_calls: usize,
 }
 
 /// The work of one process, up to the action that is examined.
@@ -58,19 +69,26 @@ struct Attribution<'a> {
     flow: &'a Flow,
     /// The number of works that have each word.
     frequency: BTreeMap<Word, usize>,
-    /// The works that had an action before they ended.
-    worked_while_open: BTreeSet<usize>,
+    /// For each word of a call that shares a value with its work's message, the works of such calls.
+    learned: BTreeMap<Word, BTreeSet<usize>>,
+    /// The works that had an action before they ended, with the statements of those actions.
+    worked_while_open: BTreeMap<usize, BTreeSet<Vec<&'a str>>>,
 }
 
 pub(crate) fn attribute(flow: &mut Flow) {
     let actions = actions(flow);
-    let mut attribution = Attribution { flow, frequency: BTreeMap::new(), worked_while_open: BTreeSet::new() };
+    let mut attribution =
+        Attribution { flow, frequency: BTreeMap::new(), learned: BTreeMap::new(), worked_while_open: BTreeMap::new() };
     for word in flow.works.iter().flat_map(|work| BTreeSet::from_iter(flow.words_of(work))) {
         *attribution.frequency.entry(*word).or_default() += 1;
     }
     let first_choices = attribution.choose_all(&actions, &BTreeSet::new());
-    let polls = find_polls(flow, &actions, &first_choices);
-    let choices = if polls.is_empty() { first_choices } else { attribution.choose_all(&actions, &polls) };
+    let polls = find_polls(&actions, &first_choices);
+    for (action, choice) in actions.iter().zip(first_choices) {
+        let Some(Choice { work, is_certain: true }) = choice else { continue };
+        action.words.iter().for_each(|word| _ = attribution.learned.entry(*word).or_default().insert(work));
+    }
+    let choices = attribution.choose_all(&actions, &polls);
     let subjects: Vec<Subject> = actions.into_iter().map(|action| action.subject).collect();
     for (subject, choice) in subjects.into_iter().zip(choices) {
         let work = choice.map(|choice| choice.work);
@@ -90,12 +108,14 @@ fn actions(flow: &Flow) -> Vec<Action<'_>> {
         process: &flow.calls[calls[0]].client.process,
         at: flow.calls[calls[0]].sent,
         words: calls.iter().flat_map(|call| &flow.calls[*call].request.values).copied().collect(),
+        statements: calls.iter().map(|call| &*flow.calls[*call].request.shape).collect(),
         subject: Subject::Calls(calls),
     });
     let of_publishes = flow.messages.iter().enumerate().map(|(index, message)| Action {
         process: &message.publisher,
         at: message.published,
         words: message.words.iter().copied().collect(),
+        statements: Vec::new(),
         subject: Subject::Publish(index),
     });
     let mut actions: Vec<_> = of_calls.chain(of_publishes).collect();
@@ -104,12 +124,11 @@ fn actions(flow: &Flow) -> Vec<Action<'_>> {
 }
 
 /// Returns the indices of the actions that are polls.
-fn find_polls(flow: &Flow, actions: &[Action<'_>], choices: &[Option<Choice>]) -> BTreeSet<usize> {
+fn find_polls(actions: &[Action<'_>], choices: &[Option<Choice>]) -> BTreeSet<usize> {
     let mut by_statements: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, action) in actions.iter().enumerate() {
-        if let Subject::Calls(calls) = &action.subject {
-            let shapes: Vec<&str> = calls.iter().map(|call| &*flow.calls[*call].request.shape).collect();
-            by_statements.entry((action.process, shapes)).or_default().push(index);
+        if !action.statements.is_empty() {
+            by_statements.entry((action.process, &action.statements)).or_default().push(index);
         }
     }
     let is_poll = |occurrences: &Vec<usize>| {
@@ -120,15 +139,15 @@ fn find_polls(flow: &Flow, actions: &[Action<'_>], choices: &[Option<Choice>]) -
     by_statements.into_values().filter(is_poll).flatten().collect()
 }
 
-impl Attribution<'_> {
-    fn choose_all(&mut self, actions: &[Action<'_>], polls: &BTreeSet<usize>) -> Vec<Option<Choice>> {
+impl<'a> Attribution<'a> {
+    fn choose_all(&mut self, actions: &[Action<'a>], polls: &BTreeSet<usize>) -> Vec<Option<Choice>> {
         let flow = self.flow;
         self.worked_while_open.clear();
         let mut processes: BTreeMap<&str, Candidates> = BTreeMap::new();
         for (index, work) in flow.works.iter().enumerate() {
             processes.entry(&work.peer.process).or_default().waiting.push_back(index);
         }
-        let choose = |(index, action): (usize, &Action<'_>)| {
+        let choose = |(index, action): (usize, &Action<'a>)| {
             let candidates = processes.get_mut(action.process).filter(|_| !polls.contains(&index))?;
             candidates.advance(flow, action.at);
             let connection = match &action.subject {
@@ -137,7 +156,7 @@ impl Attribution<'_> {
             };
             let choice = self.choose(action, connection, candidates)?;
             if self.is_open(choice.work, action.at) {
-                self.worked_while_open.insert(choice.work);
+                self.worked_while_open.entry(choice.work).or_default().insert(action.statements.clone());
             }
             candidates.latest = Some((choice.work, action.at.at_ns));
             candidates.by_connection.extend(connection.map(|connection| (connection, choice.work)));
@@ -146,12 +165,12 @@ impl Attribution<'_> {
         actions.iter().enumerate().map(choose).collect()
     }
 
-    fn choose(&self, action: &Action<'_>, connection: Option<u64>, candidates: &Candidates) -> Option<Choice> {
+    fn choose(&self, action: &Action<'a>, connection: Option<u64>, candidates: &Candidates) -> Option<Choice> {
         let now = action.at.at_ns;
         let open = candidates.open.iter().copied().take(CANDIDATES_MAX).filter(|work| self.is_open(*work, action.at));
         let was_acked_early = |work: usize| {
             let is_acked = matches!(self.flow.works[work].origin, Origin::Delivery { is_acked: true, .. });
-            is_acked && !self.worked_while_open.contains(&work)
+            is_acked && !self.worked_while_open.contains_key(&work)
         };
         let may_go_on = |work: &usize| {
             let limit = if was_acked_early(*work) { AFTER_EARLY_ACK } else { AFTER_END };
@@ -166,11 +185,14 @@ impl Attribution<'_> {
         // Work that has done something before its end takes an action only if no other work is open.
         let has_open = open.clone().next().is_some();
         let ended = ended.filter(|work| !has_open || was_acked_early(*work));
-        let likeliest = continued.into_iter().chain(open.clone());
+        let has_made_it = |work: usize| self.worked_while_open.get(&work).map(|made| made.contains(&action.statements));
+        let is_repetition = continued.is_some_and(|work| has_made_it(work) == Some(true));
+        let concurrent = open.clone().find(|work| is_repetition && has_made_it(*work) == Some(false));
+        let likeliest = concurrent.into_iter().chain(continued).chain(open.clone());
         let scored = likeliest.clone().chain(ended.clone()).map(|work| (self.score(work, &action.words), work));
         let best = scored.reduce(|best, other| if other.0 > best.0 { other } else { best });
-        if let Some((1.., work)) = best {
-            return Some(Choice { work, is_certain: true });
+        if let Some((score, work)) = best.filter(|(score, _)| *score > Score::default()) {
+            return Some(Choice { work, is_certain: score.of_message > 0 });
         }
         let has_just_ended = |work: &usize| self.flow.works[*work].ended.is_some_and(|it| now - it.at_ns <= AFTER_END);
         let just_acked = ended.filter(|work| was_acked_early(*work)).filter(has_just_ended);
@@ -181,10 +203,14 @@ impl Attribution<'_> {
         self.flow.works[work].ended.is_none_or(|ended| at < ended)
     }
 
-    fn score(&self, work: usize, words: &BTreeSet<Word>) -> usize {
+    fn score(&self, work: usize, words: &BTreeSet<Word>) -> Score {
         let own =
             BTreeSet::from_iter(self.flow.words_of(&self.flow.works[work]).iter().filter(|it| words.contains(it)));
-        own.into_iter().map(|word| UNIQUE_SCORE / self.frequency[word]).sum()
+        let learners = words.iter().filter_map(|word| self.learned.get(word)).filter(|works| works.contains(&work));
+        Score {
+            of_message: own.into_iter().map(|word| UNIQUE_SCORE / self.frequency[word]).sum(),
+            of_calls: learners.map(|works| UNIQUE_SCORE / works.len()).sum(),
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ferret_model::application::RequestError;
+use ferret_model::application::{RequestError, RequestLabels};
 use ferret_wire::{Protocol, Reply, Request, RequestKind, ServerError, Transaction, Word};
 
 #[derive(Clone, Debug, Default)]
@@ -91,6 +91,8 @@ pub struct Message {
     pub body_hash: u64,
     /// The hash of its `message_id`, or of its task's id.
     pub id: Option<Word>,
+    /// Its `message_id`.
+    pub id_text: Option<String>,
     /// The work that published it. [`Flow::analyse`] sets this.
     pub work: Option<usize>,
 }
@@ -148,6 +150,15 @@ impl Instant {
 }
 
 impl Call {
+    pub fn labels(&self) -> RequestLabels<'_> {
+        let Self { client, server, request, .. } = self;
+        RequestLabels {
+            client: [&client.process, &client.group],
+            server: [&server.process, &server.group],
+            name: &request.name,
+        }
+    }
+
     pub fn is_write(&self) -> bool {
         matches!(self.request.kind, RequestKind::Write | RequestKind::Accumulate)
     }
@@ -216,7 +227,10 @@ impl Flow {
     /// Passes each text that the application supplied through `mask`.
     pub fn mask(&mut self, mask: impl Fn(&str) -> String) {
         let of_calls = self.calls.iter_mut().flat_map(|call| [&mut call.request.name, &mut call.request.shape]);
-        let of_messages = self.messages.iter_mut().flat_map(|it| it.name.iter_mut().chain([&mut it.description]));
+        let of_messages = self
+            .messages
+            .iter_mut()
+            .flat_map(|it| it.name.iter_mut().chain(&mut it.id_text).chain([&mut it.description]));
         let of_works = self.works.iter_mut().filter_map(|work| match &mut work.origin {
             Origin::Delivery { queue, .. } => Some(queue),
             Origin::Request(_) => None,

@@ -152,6 +152,14 @@ fn a_call_belongs_to_the_message_with_its_values_and_otherwise_to_the_oldest() {
 }
 
 #[test]
+fn concurrent_handlers_get_their_own_calls_by_a_learned_value_or_else_one_each() {
+    let running =
+        || script().deliver("order-1").deliver("order-2").call("POST /a: order-1 ann").call("POST /a: order-2 bob");
+    assert_eq!(running().call("INCR n: ann").call("INCR n: ann").works()[2..], [Some(0), Some(0)]);
+    assert_eq!(running().call("INCR n").call("INCR n").works()[2..], [Some(1), Some(0)]);
+}
+
+#[test]
 fn work_goes_on_after_an_early_ack_and_a_poll_belongs_to_no_work() {
     let early = script().deliver("order-1").deliver("order-2").settle(true).call("INSERT a: order-1");
     assert_eq!(early.works(), [Some(0)]);

@@ -15,11 +15,12 @@ mod tests;
 
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeSet,
     rc::{Rc, Weak},
 };
 
 use ferret_flow::Peer;
-use ferret_model::application::{LinkFault, ProcessAction, RequestLabels};
+use ferret_model::application::{ApplicationTrigger, LinkFault, ProcessAction, RequestFilter, RequestLabels};
 use tokio::sync::Notify;
 
 pub use self::connection::{Abort, LinkStream};
@@ -30,6 +31,9 @@ use crate::{
     proxy::interceptor::{Interceptor, Owner},
     recording::Time,
 };
+
+/// A message lists at most this many names of requests.
+const NAMES_MAX: usize = 20;
 
 /// The links of one run.
 pub struct Links {
@@ -104,6 +108,19 @@ impl Links {
                 relay.discard_held_requests();
             }
         });
+    }
+
+    /// Returns a sentence with the names of the requests that a trigger would count if it had no `name`, or nothing.
+    pub(crate) fn other_names(&self, trigger: &ApplicationTrigger) -> String {
+        let ApplicationTrigger::Request(trigger) = trigger else { return String::new() };
+        let filter = RequestFilter { name: None, ..trigger.filter.clone() };
+        let log = self.log.borrow();
+        let calls = log.calls.iter().filter(|call| filter.accepts(call.labels()));
+        let names = BTreeSet::from_iter(calls.map(|call| &*call.request.name));
+        match names.is_empty() {
+            true => String::new(),
+            false => format!(". The requests were: {}", Vec::from_iter(names.into_iter().take(NAMES_MAX)).join(", ")),
+        }
     }
 
     /// Makes every connection look at its faults and its held data again.

@@ -120,8 +120,9 @@ impl ProcessFaults {
         self.poll(scheduler, instances);
         for WaitingStep { step, seen } in self.interceptor.disarm() {
             let why = format!(
-                "its trigger never fired: it waits for {}, and the count reached {seen}",
-                step.trigger.describe()
+                "its trigger never fired: it waits for {}, and the count reached {seen}{}",
+                step.trigger.describe(),
+                self.links.other_names(&step.trigger)
             );
             scheduler.set_effect(step.fault, false, why);
         }

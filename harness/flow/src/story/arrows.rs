@@ -114,19 +114,24 @@ impl Diagram<'_> {
         calls.iter().map(|call| &flow.calls[*call]).map(draw).collect()
     }
 
-    /// Returns the writes that other work commits while a fault delays one of `calls`, if that work makes them too.
+    /// Returns the writes that other work commits while a fault delays one of `calls`, if that work later assigns
+    /// the same record.
     fn overtaking_writes(&self, calls: &BTreeSet<usize>) -> Vec<Placed> {
         let flow = self.flow;
         let own = || calls.iter().map(|call| &flow.calls[*call]);
         let Some(hit) = own().find(|call| call.fault.is_some() && call.is_reply_delivered) else { return Vec::new() };
-        let later_writes: Vec<&Call> =
-            own().filter(|it| it.is_write() && it.work == hit.work && it.sent >= hit.sent).collect();
+        let later_writes: Vec<&Call> = own()
+            .filter(|it| it.request.kind == RequestKind::Write && it.work == hit.work && it.sent >= hit.sent)
+            .collect();
         let overtakes = |(index, call): &(usize, &Call)| {
             let is_before = |late: &&Call| {
-                late.request.shape == call.request.shape && late.arrived.is_some_and(|at| call.sent < at)
+                let shares_value = late.request.values.iter().any(|word| call.request.values.contains(word));
+                late.request.shape == call.request.shape
+                    && shares_value
+                    && late.arrived.is_some_and(|at| call.sent < at)
             };
             let is_other = !calls.contains(index) && call.outcome == Outcome::Committed && call.sent > hit.sent;
-            is_other && call.protocol == hit.protocol && later_writes.iter().any(is_before)
+            is_other && later_writes.iter().any(is_before)
         };
         let draw = |(_, call)| {
             let (at, mut arrow) = self.call(call);

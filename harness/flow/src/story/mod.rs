@@ -56,7 +56,10 @@ impl Evidence<'_> {
         story.arrows = diagram.with_faults(&works, self.faults);
         let first = &self.flow.works[*works.first()?];
         let has_id = |id: &&Id<'_>| works.iter().any(|work| graph.has_word(*work, id.word));
-        story.subject = ids.iter().find(has_id).map_or(self.flow.name_of(first), |id| id.text).to_owned();
+        let message_id =
+            works.iter().find_map(|work| self.flow.message_of(&self.flow.works[*work])?.id_text.as_deref());
+        story.subject =
+            ids.iter().find(has_id).map(|id| id.text).or(message_id).unwrap_or(self.flow.name_of(first)).to_owned();
         let difference = self.differences.iter().find(|it| works.contains(&it.works[0]));
         story.summary = difference.map(|it| it.describe(self.flow)).unwrap_or_default();
         if let Some(flow) = self.without_faults {

@@ -142,7 +142,8 @@ impl Planner<'_> {
         if self.application.checks.is_empty() {
             let has_calls = self.flow.is_some_and(|flow| !flow.calls.is_empty());
             let unseen = if has_calls {
-                "wrong data is seen only as a repeated or missing write"
+                "wrong data is seen only as a repeated or missing write. To fail on those, write \
+                 `findings = { app-effects = \"fail\" }` under `[expect]`"
             } else {
                 "lost or repeated work inside a process is not seen"
             };

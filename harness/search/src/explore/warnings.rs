@@ -43,6 +43,8 @@ pub fn warnings<'a>(
             all[position].points.push(index);
         }
     }
+    // A repeated or missing write is the likeliest to be a bug.
+    all.sort_by_key(|warning| (!warning.without_faults, warning.name != EFFECTS));
     all
 }
 

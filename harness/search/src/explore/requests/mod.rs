@@ -7,9 +7,7 @@ use std::collections::BTreeSet;
 
 use ferret_flow::{Call, Flow, Protocol};
 use ferret_model::{
-    application::{
-        Application, Process, RequestFilter, RequestLabels, RequestPart, RequestTrigger, Restart, Role as ProcessRole,
-    },
+    application::{Application, Process, RequestFilter, RequestPart, RequestTrigger, Restart, Role as ProcessRole},
     faults::format_duration,
 };
 
@@ -21,6 +19,9 @@ use super::Point;
 
 /// The rows of requests follow those of AMQP events.
 const FIRST_ROW: usize = usize::MAX / 2;
+
+/// Moves a point behind those that are likelier to fail.
+const UNLIKELY_RANK: usize = 70;
 
 pub(super) struct RequestPlanner<'a> {
     pub application: &'a Application,
@@ -143,8 +144,11 @@ impl RequestPlanner<'_> {
             to: Some(server.clone()),
             name: Some(call.request.name.clone()),
         };
+        // Within a transaction, a lost request mostly repeats what its commit and its first read show.
+        let is_unlikely =
+            site.is_rare || (probe == Probe::LoseRequest && !matches!(site.role, Role::Effect | Role::Read));
         let (moment, part) = probe.start();
-        let matching = self.flow.calls.iter().enumerate().filter(|(_, other)| filter.accepts(labels(other)));
+        let matching = self.flow.calls.iter().enumerate().filter(|(_, other)| filter.accepts(other.labels()));
         let is_counted = |(position, other): &(usize, &Call)| match part {
             RequestPart::Request => *position <= index,
             RequestPart::Reply => other.reply_began.is_some() && other.reply_began <= call.reply_began,
@@ -163,17 +167,9 @@ impl RequestPlanner<'_> {
             row,
             subject: server.clone(),
             label: probe.label(),
-            rank: probe.rank(),
+            rank: probe.rank() + if is_unlikely { UNLIKELY_RANK } else { 0 },
             is_edge: false,
             site: None,
         }
-    }
-}
-
-fn labels(Call { client, server, request, .. }: &Call) -> RequestLabels<'_> {
-    RequestLabels {
-        client: [&client.process, &client.group],
-        server: [&server.process, &server.group],
-        name: &request.name,
     }
 }

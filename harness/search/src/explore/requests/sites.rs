@@ -34,9 +34,11 @@ pub(super) struct Site {
     /// The time in which the next work of its class ends.
     pub overtaking: Duration,
     pub role: Role,
+    /// Whether it is on a rarer path of its work.
+    pub is_rare: bool,
     /// "COMMIT", or "second UPDATE accounts".
     pub request: String,
-    /// The name of its class of work.
+    /// Names its class of work: " in `charge_order`".
     pub work: Option<String>,
     /// The row of the matrix.
     pub row: String,
@@ -112,6 +114,7 @@ impl<'a> Sites<'a> {
                 overtaking: (Duration::from_millis(until_next / 1_000_000) + HOLD_MARGIN)
                     .clamp(*HOLD.start(), *HOLD.end()),
                 role: self.role(&flow.calls[call]),
+                is_rare: !difference.is_empty(),
                 row: format!("{group} in {place}: {request} to {server}"),
                 request,
                 work: Some(if class.is_unnamed { format!(" in {place}") } else { format!(" in `{name}`") }),
@@ -164,7 +167,7 @@ impl<'a> Sites<'a> {
             flow.calls.iter().filter_map(|call| call.work).min().map(|it| flow.works[it].began.at_ns);
         let began_ns = first_call_of_work.unwrap_or(u64::MAX).min(flow.load_began_ns + 1);
         let mut in_order = Vec::from_iter(by_statement);
-        in_order.sort_by_key(|(_, calls)| calls[0]);
+        in_order.sort_by_key(|((group, _), calls)| (*group, calls[0]));
         let mut names: BTreeMap<(&str, String, String), usize> = BTreeMap::new();
         let mut counts: BTreeMap<(&str, String), usize> = BTreeMap::new();
         for ((group, Statement { server, name, .. }), mut calls) in in_order {
@@ -188,6 +191,7 @@ impl<'a> Sites<'a> {
                 first: calls[0],
                 overtaking: *HOLD.start(),
                 role: self.role(&flow.calls[typical]),
+                is_rare: false,
                 row: format!("{group}, outside its handlers: {request} to {server}"),
                 request,
                 work: None,
