@@ -2,8 +2,9 @@
 
 use std::sync::atomic::AtomicBool;
 
-use ferret_app::Judged;
+use ferret_app::{Judged, Observations};
 use ferret_engine::{RunOptions, progress::Progress};
+use ferret_record::RunRecord;
 use ferret_scenario::Scenario;
 
 use crate::internal;
@@ -11,6 +12,13 @@ use crate::internal;
 /// Like [`ferret_run::run`], for a scenario with processes. All events stay in memory.
 pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> Judged {
     internal::run(&scenario.to_model(), seed, options, &internal::Sharing::nothing(), stop, progress).into()
+}
+
+/// Marks a run as not replayable, with a warning that gives the reason.
+pub fn mark_unreplayable(record: &mut RunRecord, observations: &mut Observations, why: String) {
+    let mut converted = std::mem::take(observations).into();
+    internal::mark_unreplayable(record, &mut converted, why);
+    *observations = converted.into();
 }
 
 /// Checks that this machine can run the scenario's processes in virtual time.

@@ -16,7 +16,7 @@ mod start_seed;
 mod support;
 mod upstream;
 
-pub use self::{compat::*, run::mark_unreplayable};
+pub use self::compat::*;
 
 /// Items for Ferret's own crates. This module is not a stable interface.
 #[doc(hidden)]
@@ -26,7 +26,7 @@ pub mod internal {
     pub use crate::{
         probe::{ProbeError, probe, probe_snapshots},
         reference::References,
-        run::{Sharing, run},
+        run::{Sharing, mark_unreplayable, run},
         support::{SupportError, check_support},
     };
 }

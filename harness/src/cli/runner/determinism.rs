@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use ferret_bridge::{internal::Reuse, mark_unreplayable};
+use ferret_bridge::internal::{Reuse, mark_unreplayable};
 use ferret_engine::{RunOptions, progress::Progress};
 use ferret_events::{Event, History};
 use ferret_reports::Verdict;

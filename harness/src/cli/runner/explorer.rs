@@ -248,7 +248,7 @@ impl<'a> Search<'a> {
 }
 
 fn planner<'a>(application: &'a Application, can_kill_nodes: bool, observations: &'a Observations) -> Planner<'a> {
-    let flow = (application.links != Some(false)).then_some(&observations.flow);
+    let flow = observations.flow.has_links.then_some(&observations.flow);
     Planner { application, can_kill_nodes, fsyncs: &observations.fsyncs, flow }
 }
 
