@@ -28,7 +28,7 @@ struct ActiveFault {
     is_over: bool,
 }
 
-/// What a fault has done.
+/// The effect of a fault so far.
 #[derive(Default)]
 pub struct Effect {
     pub hits: u64,
@@ -91,7 +91,7 @@ impl LinkFaults {
             let error = target.errors.iter().find(is_wanted).copied();
             let is_accepted = fault.action.request_filter().accepts(target.link.labels(target.name));
             if !is_accepted || (fault.kind == LinkFault::FailRequest && error.is_none()) {
-                // A step with its own filter goes on to a later request than the one that has triggered it.
+                // If the triggering request does not match, a step with its own filter waits for a later one.
                 fault.is_over =
                     fault.call.take().is_some() && fault.action.request_filter() == RequestFilter::default();
                 continue;

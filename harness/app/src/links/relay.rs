@@ -21,7 +21,7 @@ use crate::{Network, proxy::interceptor::PendingRequest, recording::Time};
 
 /// A side is not read while this much of its data waits. Linux's loopback connections buffer about as much.
 const QUEUED_BYTES_MAX: usize = 2560 << 10;
-/// The same, for the number of segments and of unanswered requests.
+/// Limits the queued segments of a side, and the unanswered requests of a connection.
 const QUEUED_SEGMENTS_MAX: usize = 65_536;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +93,7 @@ struct Refused {
     reply: Option<Vec<u8>>,
 }
 
-/// Whether a segment may go on.
+/// Whether a segment may be forwarded.
 #[derive(PartialEq)]
 enum Gate {
     Open,
