@@ -18,8 +18,8 @@ from subjects import HERE, Refused, Result, Run, Subject, load
 
 ROOT = HERE.parents[2]
 PYTHON_BUILD = "python3 -m venv ../venv && ../venv/bin/pip install -q --disable-pip-version-check -r requirements.txt"
-# Ferret's exit codes after which there are results: pass, budget spent, violated, undecided, not covered.
-EXIT_CODES_WITH_RESULTS = (0, 5, 100, 102, 104)
+# Ferret's exit codes after which there are results: pass, budget spent, threshold, violated, undecided, not covered.
+EXIT_CODES_WITH_RESULTS = (0, 5, 99, 100, 102, 104)
 
 
 def main() -> int:

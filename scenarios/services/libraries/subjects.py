@@ -27,7 +27,7 @@ class Run:
 
     @property
     def is_failed(self) -> bool:
-        return self.verdict in ("violated", "undecided")
+        return self.verdict in ("violated", "threshold", "undecided")
 
 
 @dataclass
@@ -60,7 +60,7 @@ class Kind:
         return bool(re.search(self.point, run.point) and re.search(self.failure, run.failure))
 
     def is_reproduced_by(self, run: Run) -> bool:
-        return run.verdict == "violated" and bool(re.search(self.failure, run.failure))
+        return run.verdict in ("violated", "threshold") and bool(re.search(self.failure, run.failure))
 
 
 @dataclass
