@@ -1,0 +1,40 @@
+// The load and the work of the Node.js examples. Both leave files in FERRET_DATA for check.sh.
+import { existsSync, writeFileSync } from 'node:fs';
+import { writeFile } from 'node:fs/promises';
+import { setTimeout as sleep } from 'node:timers/promises';
+
+const JOBS = 8;
+const data = process.env.FERRET_DATA;
+
+// Keeps the process alive while it has no connection, as the listening socket of a server would.
+setInterval(() => {}, 3_600_000);
+
+/** Does a job, and stores its result. @param {string} job */
+export async function work(job) {
+  await sleep(100);
+  await writeFile(`${data}/${job}.done`, '', { flush: true });
+}
+
+/** Sends a job every 200 ms, and returns when all are sent. @param {(job: string) => Promise<unknown>} send */
+export async function produce(send) {
+  const submitted = [];
+  for (let number = 1; number <= JOBS; number++) {
+    submitted.push(submit(`job-${number}`, send));
+    await sleep(200);
+  }
+  await Promise.all(submitted);
+}
+
+/** Sends a job until the library reports success. @param {string} job @param {(job: string) => Promise<unknown>} send */
+async function submit(job, send) {
+  const mark = `${data}/${job}.sent`;
+  while (!existsSync(mark)) {
+    try {
+      await send(job);
+      writeFileSync(mark, '');
+    } catch (error) {
+      console.error(`${job} failed: ${error}`);
+      await sleep(5000);
+    }
+  }
+}
