@@ -121,6 +121,23 @@ pub trait Child {
     #[doc(hidden)]
     fn join_links(&self) {}
 
+    /// Begins or ends a stall of the command's disk. Meanwhile, each thread that changes or syncs a regular file or a
+    /// folder waits. Returns false if the host cannot do that.
+    #[doc(hidden)]
+    fn set_disk_stalled(&self, _is_stalled: bool) -> bool {
+        false
+    }
+
+    /// Returns the number of calls that have had to wait for the disk since this start of the command.
+    #[doc(hidden)]
+    fn stalled_calls(&self) -> u64 {
+        0
+    }
+
+    /// Notes that an event of the command has just fired the trigger of a fault. A replay can stop here for its stacks.
+    #[doc(hidden)]
+    fn note_trigger(&self, _fault: u32) {}
+
     /// Returns whether the command is computing or waiting for a CPU.
     fn is_busy(&self) -> bool {
         false

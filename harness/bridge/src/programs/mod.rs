@@ -310,6 +310,15 @@ impl Child for Process {
         }
     }
 
+    fn set_disk_stalled(&self, is_stalled: bool) -> bool {
+        self.programs.change(|supervisor| supervisor.set_disk_stalled(self.id, is_stalled));
+        true
+    }
+
+    fn stalled_calls(&self) -> u64 {
+        self.programs.call(|supervisor| supervisor.stalled_calls(self.id))
+    }
+
     fn sleeps(&self) -> Vec<Sleep> {
         let waits = self.programs.call(|supervisor| supervisor.timed_waits(self.id)).into_iter();
         waits.map(|wait| Sleep { remaining: wait.remaining, waits_for_io: wait.waits_for_io }).collect()

@@ -1,11 +1,13 @@
 //! The calls that change files, and the detection of files that can make two runs differ. File contents are real.
 //!
 //! - [`times`] and [`inodes`] decide the times and numbers that `stat` shows.
+//! - [`disk`] recognises the calls that wait for a stalled disk.
 //! - [`fixed`] replaces files of `/proc`.
 //! - [`listing`] and [`importer`] hide folder entries that a program does not use.
 //! - [`named_pipe`] opens named pipes without sleeping in the kernel.
 //! - [`symlinks`] follows the symbolic links in a path.
 
+mod disk;
 mod fixed;
 mod importer;
 mod inodes;
@@ -25,7 +27,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub(crate) use self::named_pipe::PipeOpen;
+pub(crate) use self::{disk::changes_disk, named_pipe::PipeOpen};
 use self::{
     fixed::FixedFiles,
     importer::Importer,

@@ -82,6 +82,15 @@ impl Session {
         self.call(Request::Signal(command, signal));
     }
 
+    pub fn set_disk_stalled(&mut self, command: ProcessId, is_stalled: bool) {
+        self.call(Request::SetDiskStalled(command, is_stalled));
+    }
+
+    pub fn stalled_calls(&mut self, command: ProcessId) -> u64 {
+        let Reply::StalledCalls(count) = self.call(Request::StalledCalls(command)) else { return 0 };
+        count
+    }
+
     pub fn timed_waits(&mut self, command: ProcessId) -> Vec<TimedWait> {
         let Reply::TimedWaits(waits) = self.call(Request::TimedWaits(command)) else { return Vec::new() };
         waits

@@ -9,11 +9,13 @@
 //! - [`threads`] adds and removes threads.
 //! - [`wakeups`] parks threads, and decides when their calls are attempted again.
 //! - [`audit`] checks those decisions.
+//! - [`disk`] holds back the threads that use a stalled disk.
 //! - [`prelude`] runs the threads of one command alone.
 //! - [`saving`] copies all of this for a snapshot.
 
 mod audit;
 mod budget;
+mod disk;
 mod prelude;
 mod saving;
 mod threads;
@@ -55,6 +57,9 @@ pub(crate) struct Scheduler {
 struct Group {
     budget: Budget,
     paused: bool,
+    is_disk_stalled: bool,
+    /// The number of calls that have had to wait for the disk.
+    stalled_calls: u64,
 }
 
 impl Scheduler {

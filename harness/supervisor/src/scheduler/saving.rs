@@ -46,6 +46,7 @@ enum SavedState {
     Ready,
     Parked { wait: Box<SavedWait>, retry: bool, woken: bool },
     Delayed(Nanos),
+    Stalled,
 }
 
 impl Thread {
@@ -65,6 +66,7 @@ impl Thread {
                 SavedState::Parked { wait, retry: *retry, woken: *woken }
             }
             State::Delayed(end) => SavedState::Delayed(*end),
+            State::Stalled => SavedState::Stalled,
             State::Vforked(_) | State::Zombie => return Err(Obstacle::Transition),
         };
         if self.deliver != 0 || pending_signals(&self.tracee.proc_file("status")) != 0 {
@@ -109,6 +111,7 @@ impl Scheduler {
                     State::Parked(Parked { wait: wait.restore(&tracee, restored), retry, woken })
                 }
                 SavedState::Delayed(end) => State::Delayed(end),
+                SavedState::Stalled => State::Stalled,
             };
             let name = ThreadName { number: self.threads_created + thread.name.number, ..thread.name.clone() };
             let command = ProcessId(self.groups.len() + thread.command.0);

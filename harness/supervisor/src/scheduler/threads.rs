@@ -31,6 +31,8 @@ pub(super) enum State {
     Parked(Parked),
     /// In `fsync` or preempted, until this time. Signals do not end the delay.
     Delayed(Nanos),
+    /// Before a call that changes a file, until the stall of the disk ends. Signals do not end the wait.
+    Stalled,
     /// In `vfork`, until this child executes a program or exits.
     Vforked(Pid),
     /// A main thread that has exited before the other threads.
@@ -73,7 +75,7 @@ impl Thread {
             State::Parked(parked) if parked.retry || self.signalled => Some(0),
             State::Parked(parked) => parked.wait.deadline.map(Deadline::due),
             State::Delayed(end) => Some(*end),
-            State::Vforked(_) | State::Zombie => None,
+            State::Stalled | State::Vforked(_) | State::Zombie => None,
         }
     }
 

@@ -6,7 +6,7 @@ use super::{Flow, Supervisor};
 use crate::{
     Event,
     clock::MILLISECOND,
-    files::can_sync,
+    files::{can_sync, changes_disk},
     guest::{
         Caller, Pid,
         call::{Call, SocketCall, WaitKind},
@@ -23,6 +23,11 @@ impl Supervisor {
         let number = caller.registers.number();
         let call = decode(number, &caller.args);
         self.scheduler.note_call(number);
+        if self.scheduler.is_disk_stalled() && changes_disk(caller, call) {
+            caller.registers.rewound().store(caller.tid)?;
+            self.scheduler.wait_for_disk(&mut self.log);
+            return Ok(Flow::Yield);
+        }
         self.log.enter_call(self.scheduler.current().name(), LoggedCall { number, fd: descriptor(caller, call) });
         self.handle(caller, call).or_else(|error| caller.answer_bad_argument(error).map(|()| Flow::Counted))
     }

@@ -254,6 +254,21 @@ impl Supervisor {
         }
     }
 
+    /// Begins or ends a stall of a command's disk. Meanwhile, each of its calls that changes or syncs a regular file or
+    /// a folder waits. Only `SIGKILL` ends that wait.
+    #[doc(hidden)]
+    pub fn set_disk_stalled(&mut self, command: ProcessId, is_stalled: bool) {
+        let event = if is_stalled { "has its disk stalled" } else { "has its disk back" };
+        self.log.note(self.programs.command(command).name().escape_debug(), event);
+        self.scheduler.set_disk_stalled(command, is_stalled);
+    }
+
+    /// Returns the number of a command's calls that have had to wait for its disk.
+    #[doc(hidden)]
+    pub fn stalled_calls(&self, command: ProcessId) -> u64 {
+        self.scheduler.stalled_calls(command)
+    }
+
     /// Lists the likely sources of a difference between two runs.
     pub fn caveats(&self) -> Vec<String> {
         self.report.caveats()

@@ -12,6 +12,7 @@ macro_rules! replays {
     )+};
 }
 
+mod disk;
 mod driver;
 mod files;
 mod limits;
