@@ -6,11 +6,12 @@ from pathlib import Path
 
 NAMES = [f"job-{number}" for number in range(1, 7)]
 INTERVAL_SECONDS = 0.2
+WORK_SECONDS = float(os.environ.get("WORK_SECONDS", "0.1"))
 
 
 def do(job: str) -> None:
     """Does a job, and stores its result. Doing a job twice is harmless."""
-    time.sleep(0.1)
+    time.sleep(WORK_SECONDS)
     with _file(job, "done").open("w") as result:
         result.write(job)
         result.flush()
