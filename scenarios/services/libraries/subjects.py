@@ -55,6 +55,7 @@ class Kind:
     failure: str
     point: str = ""
     reports: str = ""
+    known: str = ""
 
     def covers(self, run: Run) -> bool:
         return bool(re.search(self.point, run.point) and re.search(self.failure, run.failure))

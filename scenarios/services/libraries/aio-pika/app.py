@@ -24,7 +24,10 @@ async def send(channel: AbstractChannel, job: str) -> None:
         try:
             await channel.default_exchange.publish(message, routing_key="jobs")
             break
-        except Exception:
+        except (Exception, asyncio.CancelledError):
+            # A heartbeat timeout also raises CancelledError, although the task was not cancelled.
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise
             log.exception("sending %s again", job)
             await asyncio.sleep(1)
     jobs.mark_sent(job)

@@ -6,6 +6,7 @@ import sys
 import time
 from collections.abc import Callable
 
+from amqp.exceptions import MessageNacked
 from kombu import Connection, Consumer, Message, Producer, Queue
 from kombu.mixins import ConsumerMixin
 
@@ -28,11 +29,12 @@ class Worker(ConsumerMixin):
 
 
 def send(producer: Producer, job: str) -> None:
+    """Sends a job until it is confirmed. `retry` covers lost connections, but not nacks."""
     while True:
         try:
             producer.publish(job, routing_key="jobs", message_id=job, declare=[queue], retry=True, confirm_timeout=30)
             break
-        except Exception:
+        except MessageNacked:
             log.exception("sending %s again", job)
             time.sleep(1)
     jobs.mark_sent(job)
