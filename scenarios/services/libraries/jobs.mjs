@@ -4,6 +4,7 @@ import { writeFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 const JOBS = 8;
+const WORK_MS = Number(process.env.WORK_MS ?? 100);
 const data = process.env.FERRET_DATA;
 
 // Keeps the process alive while it has no connection, as the listening socket of a server would.
@@ -11,7 +12,7 @@ setInterval(() => {}, 3_600_000);
 
 /** Does a job, and stores its result. @param {string} job */
 export async function work(job) {
-  await sleep(100);
+  await sleep(WORK_MS);
   await writeFile(`${data}/${job}.done`, '', { flush: true });
 }
 

@@ -1,8 +1,9 @@
 //! A worker and a producer on lapin, with its automatic recovery. Usage: app worker|producer
 //!
-//! After an error that lapin cannot recover from, the process exits, and its supervisor restarts it.
+//! If lapin cannot recover the connection, the process exits, and its supervisor restarts it.
 
-use std::{env, error::Error, path::Path, time::Duration};
+use std::path::{Path, PathBuf};
+use std::{env, error::Error, time::Duration};
 
 use futures_lite::StreamExt;
 use lapin::options::{
@@ -18,18 +19,26 @@ const PERSISTENT: u8 = 2;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let data = env::var("FERRET_DATA")?;
+    let data = PathBuf::from(env::var("FERRET_DATA")?);
     let properties = ConnectionProperties::default().enable_auto_recover();
     let connection = Connection::connect(&env::var("AMQP_URL")?, properties).await?;
+    if env::args().nth(1).as_deref() == Some("producer") {
+        return produce(&open_channel(&connection).await?, &data).await;
+    }
+    // Recovery covers only the connection. After a channel error or a cancel, the worker needs a new channel.
+    loop {
+        if let Err(error) = work(&open_channel(&connection).await?, &data).await {
+            eprintln!("the consumer failed: {error}");
+        }
+    }
+}
+
+async fn open_channel(connection: &Connection) -> lapin::Result<Channel> {
     let channel = connection.create_channel().await?;
     let mut arguments = FieldTable::default();
     arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
     channel.queue_declare("jobs".into(), QueueDeclareOptions::durable(), arguments).await?;
-
-    match env::args().nth(1).as_deref() {
-        Some("worker") => work(&channel, Path::new(&data)).await,
-        _ => produce(&channel, Path::new(&data)).await,
-    }
+    Ok(channel)
 }
 
 async fn work(channel: &Channel, data: &Path) -> Result<(), Box<dyn Error>> {
@@ -51,7 +60,7 @@ async fn work(channel: &Channel, data: &Path) -> Result<(), Box<dyn Error>> {
             channel.wait_for_recovery(error).await?;
         }
     }
-    Err("the consumer was cancelled".into())
+    Ok(())
 }
 
 async fn produce(channel: &Channel, data: &Path) -> Result<(), Box<dyn Error>> {
