@@ -80,7 +80,8 @@ def search(subject: Subject, jobs: str) -> None:
     ferret(subject, "explore", ["explore", "scenario.toml", "--jobs", jobs])
     (subject.work / "swarm.json").unlink(missing_ok=True)
     if int(subject.swarm):
-        ferret(subject, "swarm", ["run", "scenario.toml", "--swarm", "--seeds", subject.swarm, "--jobs", jobs])
+        seeds = f"1..{subject.swarm}"
+        ferret(subject, "swarm", ["run", "scenario.toml", "--swarm", "--seeds", seeds, "--jobs", jobs])
 
 
 def reproduce(subject: Subject, only: str) -> None:
