@@ -26,15 +26,26 @@ export async function produce(send) {
   await Promise.all(submitted);
 }
 
-/** Sends a job until the library reports success. @param {string} job @param {(job: string) => Promise<unknown>} send */
+/** Sends a job that is not yet sent. @param {string} job @param {(job: string) => Promise<unknown>} send */
 async function submit(job, send) {
   const mark = `${data}/${job}.sent`;
-  while (!existsSync(mark)) {
+  if (existsSync(mark)) return;
+  await retry(job, () => send(job));
+  writeFileSync(mark, '');
+}
+
+/**
+ * Repeats an operation until it succeeds.
+ * @template T
+ * @param {string} name
+ * @param {() => Promise<T>} operation
+ */
+export async function retry(name, operation) {
+  for (;;) {
     try {
-      await send(job);
-      writeFileSync(mark, '');
+      return await operation();
     } catch (error) {
-      console.error(`${job} failed: ${error}`);
+      console.error(`${name} failed: ${error}`);
       await sleep(5000);
     }
   }

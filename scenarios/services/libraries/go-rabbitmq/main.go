@@ -18,33 +18,46 @@ const jobs = 8
 var data = os.Getenv("FERRET_DATA")
 
 func main() {
-	connection, err := rabbitmq.NewConn(os.Getenv("AMQP_URL"))
-	check(err)
-	defer connection.Close()
-	if os.Args[1] == "worker" {
-		work(connection)
-	} else {
-		produce(connection)
+	// The library reconnects by itself, but it returns the errors of the start-up.
+	for err := run(); err != nil; err = run() {
+		log.Printf("cannot start: %v", err)
+		time.Sleep(5 * time.Second)
 	}
 }
 
-func work(connection *rabbitmq.Conn) {
+func run() error {
+	connection, err := rabbitmq.NewConn(os.Getenv("AMQP_URL"))
+	if err != nil {
+		return err
+	}
+	defer connection.Close()
+	if os.Args[1] == "worker" {
+		return work(connection)
+	}
+	return produce(connection)
+}
+
+func work(connection *rabbitmq.Conn) error {
 	consumer, err := rabbitmq.NewConsumer(connection, "jobs",
 		rabbitmq.WithConsumerOptionsQueueDurable,
 		rabbitmq.WithConsumerOptionsQueueQuorum,
 		rabbitmq.WithConsumerOptionsQOSPrefetch(5))
-	check(err)
+	if err != nil {
+		return err
+	}
 	defer consumer.Close()
-	check(consumer.Run(func(delivery rabbitmq.Delivery) rabbitmq.Action {
+	return consumer.Run(func(delivery rabbitmq.Delivery) rabbitmq.Action {
 		time.Sleep(100 * time.Millisecond)
 		store(string(delivery.Body) + ".done")
 		return rabbitmq.Ack
-	}))
+	})
 }
 
-func produce(connection *rabbitmq.Conn) {
+func produce(connection *rabbitmq.Conn) error {
 	publisher, err := rabbitmq.NewPublisher(connection, rabbitmq.WithPublisherOptionsConfirm)
-	check(err)
+	if err != nil {
+		return err
+	}
 	defer publisher.Close()
 	for number := 1; number <= jobs; number++ {
 		job := fmt.Sprintf("job-%d", number)
@@ -58,6 +71,7 @@ func produce(connection *rabbitmq.Conn) {
 			time.Sleep(200 * time.Millisecond)
 		}
 	}
+	return nil
 }
 
 func publish(publisher *rabbitmq.Publisher, job string) error {

@@ -1,8 +1,8 @@
 // A worker and a producer on Rascal, whose defaults include confirms and reconnects. Usage: node app.js worker|producer
 import rascal from 'rascal';
-import { produce, work } from '../jobs.mjs';
+import { produce, retry, work } from '../jobs.mjs';
 
-const broker = await rascal.BrokerAsPromised.create(rascal.withDefaultConfig({
+const config = rascal.withDefaultConfig({
   vhosts: {
     '/': {
       connection: { url: `${process.env.AMQP_URL}/?heartbeat=10` },
@@ -11,7 +11,9 @@ const broker = await rascal.BrokerAsPromised.create(rascal.withDefaultConfig({
       subscriptions: { jobs: { queue: 'jobs', prefetch: 5 } },
     },
   },
-}));
+});
+// Rascal reconnects only after its first connection has succeeded.
+const broker = await retry('connect', () => rascal.BrokerAsPromised.create(config));
 broker.on('error', (error) => console.error(`broker: ${error}`));
 
 async function shutDown() {

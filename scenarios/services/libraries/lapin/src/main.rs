@@ -34,7 +34,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 async fn open_channel(connection: &Connection) -> lapin::Result<Channel> {
+    loop {
+        match try_open_channel(connection).await {
+            Err(_) if !connection.status().errored() => sleep(Duration::from_secs(1)).await,
+            result => return result,
+        }
+    }
+}
+
+async fn try_open_channel(connection: &Connection) -> lapin::Result<Channel> {
     let channel = connection.create_channel().await?;
+    channel.confirm_select(ConfirmSelectOptions::default()).await?;
     let mut arguments = FieldTable::default();
     arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
     channel.queue_declare("jobs".into(), QueueDeclareOptions::durable(), arguments).await?;
@@ -64,7 +74,6 @@ async fn work(channel: &Channel, data: &Path) -> Result<(), Box<dyn Error>> {
 }
 
 async fn produce(channel: &Channel, data: &Path) -> Result<(), Box<dyn Error>> {
-    channel.confirm_select(ConfirmSelectOptions::default()).await?;
     for number in 1..=JOBS {
         let job = format!("job-{number}");
         let mark = data.join(format!("{job}.sent"));
