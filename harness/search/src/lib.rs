@@ -41,6 +41,9 @@ pub mod internal {
         },
         rotation::scenario_of,
         seed_syntax::{SeedError, parse_seed, seed_range},
-        shrink::shrinker::{Reproduction, Trials, shrink},
+        shrink::{
+            shrinker::{Reproduction, Trials, shrink},
+            timeline::{Failure, ShrunkTimeline, TimelineRun, TimelineRunner, shrink_timeline},
+        },
     };
 }

@@ -8,6 +8,8 @@
 //! Scenarios are compared by number of faults, then messages, then clients, queues and nodes, then duration. A changed
 //! scenario makes different random choices, so the passes try it with several seeds.
 //!
+//! An application has its own search, in [`timeline`].
+//!
 //! This module uses no threads, clocks or files. [`Trials`] runs the proposals in parallel and enforces the time limit.
 
 mod goal;
@@ -18,6 +20,7 @@ mod size;
 mod steps;
 #[cfg(test)]
 mod tests;
+pub(crate) mod timeline;
 mod topology;
 
 pub use self::{goal::Goal, shrinker::ShrinkHints, size::Size, steps::shrink_steps};

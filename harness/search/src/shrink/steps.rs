@@ -1,4 +1,4 @@
-//! Shrinks only a timeline. The workload of an application is its own, so nothing else can be reduced.
+//! Removes steps from a list, for users of the library. `ferret shrink` also moves steps, with [`super::timeline`].
 
 /// With at most this many steps, every pair is tried.
 const PAIRS_MAX: usize = 8;

@@ -49,6 +49,10 @@ use crate::cli::{
     },
 };
 
+const BUDGET: Duration = Duration::from_secs(60);
+/// A run of an application takes about a second, and a search can need more than a hundred.
+const APPLICATION_BUDGET: Duration = Duration::from_secs(300);
+
 const EXAMPLES: &str = "\
 Examples:
   ferret shrink scenarios/gate/quorum-leader-loss.toml --seed 17
@@ -96,9 +100,9 @@ pub(crate) struct ShrinkArgs {
     #[arg(long, value_name = "KIND", value_parser = client_parser())]
     client: Option<ClientKind>,
 
-    /// The time limit for the search: 90s, 10m, 2h; the default unit is seconds
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = budget_parser)]
-    budget: Duration,
+    /// The time limit for the search: 90s, 10m, 2h; the default is 60s, or 5m with [[processes]]
+    #[arg(long, value_name = "TIME", value_parser = budget_parser)]
+    budget: Option<Duration>,
 
     /// The file to write; the default is `SCENARIO-SEED.repro.toml` in this folder
     #[arg(long, value_name = "FILE")]
@@ -173,7 +177,7 @@ pub(crate) fn shrink<S: Simulate>(
         scenario: &changed,
         seed,
         goal: args.invariant.as_deref(),
-        budget: args.budget,
+        budget: args.budget.unwrap_or(if changed.has_processes() { APPLICATION_BUDGET } else { BUDGET }),
         workers: pool::workers(args.jobs),
         found_by: &found_by,
     };
@@ -213,7 +217,7 @@ impl Search<'_> {
             return Ok(Shrunk::NoFailure(Verdict::Incomplete));
         }
         if self.scenario.has_processes() {
-            return self.shrink_application(first.record, simulate, interrupt, streams, out);
+            return self.shrink_application(first, simulate, interrupt, streams, out);
         }
         let shown = Goal::all_of(&first.record);
         let Some(goal) =
