@@ -71,6 +71,12 @@ pub trait Host: Backend {
     /// Returns the value of `FERRET_DATA`.
     fn data_folder(&self) -> &Path;
 
+    /// Returns a file whose writes the host records, and passes to [`AppRun`](crate::AppRun) at the end. Without one,
+    /// the run reads the application's assertions from files of its own.
+    fn assertion_file(&self) -> Option<PathBuf> {
+        None
+    }
+
     /// Starts the scenario's built-in clients, which connect through `proxy`.
     fn start_builtin_clients(&mut self, proxy: Proxy, state: &Rc<WorkloadState>) -> Result<(), Self::Error>;
 

@@ -1,6 +1,7 @@
 //! Items for Ferret's own crates. This module is not a stable interface.
 
 pub use crate::{
+    assertions::{ASSERTION_PREFIX, AssertionOutput, Gap, Written},
     client::{Client, ClientError, Received},
     cluster_definitions::{TestDefinitions, mask_secrets, remove_secrets, skipped_entries},
     comparison::{compare_runs, needs_reference},

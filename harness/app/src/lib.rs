@@ -5,11 +5,12 @@
 //! faults of connections. A `tracker` follows each connection, puts a `mark` on each message, and writes the
 //! `recording`. When the application is quiet, `run` runs the user's checks, and the `drain` empties the queues. The
 //! `ledger` routes every publish through the `topology` and gives it a fate. The `findings` judge the broker and the
-//! application by the ledger.
+//! application by the ledger, and `assertions` judges the lines that the application has written about itself.
 //!
 //! The connections between two processes pass through `links`. Their calls and the recording form the run's `flow`,
 //! which `comparison` holds against that of a run without faults.
 
+mod assertions;
 mod client;
 mod cluster_definitions;
 mod comparison;

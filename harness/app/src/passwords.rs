@@ -102,7 +102,7 @@ fn argument_values(text: &str) -> Vec<Range<usize>> {
 }
 
 /// Returns whether an option or a field with this name has a secret value. `--max-tokens` and `--token-file` have none.
-fn takes_secret(name: &str) -> bool {
+pub(crate) fn takes_secret(name: &str) -> bool {
     let name = name.replace('-', "_").to_uppercase();
     is_secret_name(&name) && SECRET_ENDINGS.iter().any(|ending| name.ends_with(ending))
 }

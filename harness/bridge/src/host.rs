@@ -20,7 +20,7 @@ use ferret_model::Scenario;
 use ferret_record::FaultRecord;
 use ferret_run::internal::{Management, ManagementError, SimBackend};
 use ferret_sim::SimPlatform;
-use ferret_supervisor::internal::{Session, Setup};
+use ferret_supervisor::internal::{ASSERTION_FILE, Session, Setup};
 use serde_json::Value;
 use warren_platform::{Listener, NodeId, Platform};
 
@@ -167,6 +167,10 @@ impl Host for SimHost<'_> {
 
     fn data_folder(&self) -> &Path {
         &self.data
+    }
+
+    fn assertion_file(&self) -> Option<PathBuf> {
+        Some(self.data.join(ASSERTION_FILE))
     }
 
     fn start_builtin_clients(&mut self, proxy: Proxy, state: &Rc<WorkloadState>) -> Result<(), Error> {

@@ -4,6 +4,7 @@
 //! (`programs`). Each process has a `machine` in the simulated network, on which its proxy runs. `ferret-app` drives
 //! and judges the run through the `host`, as it does for a live run.
 
+mod assertions;
 mod compat;
 mod error;
 mod host;

@@ -189,6 +189,7 @@ fn execute(trial: &Trial, stop: &Arc<AtomicBool>, progress: &Progress) -> Result
         raw.failure = Some(error.clone());
     }
     let zero = raw.load_began.0;
+    run.set_assertion_output(crate::assertions::output(programs.assertions, zero));
     let Judged { output, mut observations } = ferret_sim::without_watchdog(|| {
         let white_box: Vec<Invariant> = REPLICATION_INVARIANTS.into_iter().filter_map(Invariant::from_name).collect();
         raw.found = ferret_check::internal::check(

@@ -29,6 +29,7 @@
 //! | `image` | starts a program from a snapshot of an earlier start |
 //! | `reuse` | replays the beginning that a run shares with earlier runs, and continues from a snapshot |
 
+mod assertions;
 mod clock;
 mod compat;
 mod data;
@@ -53,6 +54,7 @@ mod wait;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        assertions::{ASSERTION_FILE, AssertionWrite, AssertionWrites},
         kernel::PageStore,
         programs::Program,
         reuse::{Counts, Reuse, Session, Snapshots, Summary},

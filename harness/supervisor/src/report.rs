@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, mem};
 
-use crate::{Event, ProcessId};
+use crate::{Event, ProcessId, assertions::AssertionWrites};
 
 /// The greatest length of the lists of caveats, outside addresses and late wake-ups.
 pub(crate) const NOTES_MAX: usize = 32;
@@ -16,6 +16,7 @@ pub(crate) struct Report {
     output_bytes: usize,
     ends_step: bool,
     caveats: BTreeSet<String>,
+    pub assertions: AssertionWrites,
 }
 
 impl Report {

@@ -97,7 +97,7 @@ impl CheckRun {
                 sentences.extend(causes(ledger.evidence, None));
                 sentences.extend(activity.explanation());
                 result.explanation = Some(sentences.join(". ") + tail);
-                result.witness = witness(messages.first(), faults);
+                result.witness = witness(messages.first().map_or(&[], |message| &message.events), faults);
             }
         }
         let mut record = CheckRecord::new(name.clone(), outcome, lines, messages);
@@ -113,14 +113,14 @@ impl CheckRun {
     }
 }
 
-/// Returns the events of `message`, and the faults that had an effect.
-fn witness(message: Option<&LinkedMessage>, faults: &[FaultRecord]) -> Vec<WitnessEvent> {
+/// Returns `events`, and the faults that had an effect.
+pub(super) fn witness(events: &[WitnessEvent], faults: &[FaultRecord]) -> Vec<WitnessEvent> {
     let began = (0..).zip(faults).filter(|(_, fault)| fault.bit).filter_map(|(number, fault)| {
         let who = "faults".to_owned();
         let what = fault.description.clone();
         Some(WitnessEvent { at_ns: fault.began_ns?, who, what, kind: WitnessKind::FaultBegan(number) })
     });
-    let mut events: Vec<_> = message.iter().flat_map(|it| it.events.clone()).chain(began.take(EVENTS_MAX)).collect();
+    let mut events: Vec<_> = events.iter().cloned().chain(began.take(EVENTS_MAX)).collect();
     events.sort_by_key(|event| event.at_ns);
     events
 }

@@ -4,11 +4,16 @@ use ferret_engine::{Clients, Evaluation, RawRun, RunOptions, RunOutput, Stall, e
 use ferret_events::{History, Nanos};
 use ferret_flow::Flow;
 use ferret_model::application::ProtocolEvent;
-use ferret_record::{ApplicationRecord, InvariantResult, InvariantVerdict, MessageLedger};
+use ferret_record::{ApplicationRecord, FaultRecord, InvariantResult, InvariantVerdict, MessageLedger};
 
-use super::{AppRun, checks::CheckRun, traffic::Stream};
+use super::{
+    AppRun,
+    checks::{CheckRun, witness},
+    traffic::Stream,
+};
 use crate::{
     Ending,
+    assertions::{AssertionOutput, AssertionResults},
     findings::{Checks, Conclusion, Wait, duration, findings},
     history::history,
     intervals::Disturbances,
@@ -16,7 +21,7 @@ use crate::{
     passwords::mask_scenario,
     pauses::standstills,
     recording::{ExitCause, Recording},
-    services::instance::Instance,
+    services::{instance::Instance, launcher::Launcher},
 };
 
 pub struct Judged {
@@ -77,6 +82,10 @@ impl AppRun<'_> {
             raw.found.push(InvariantResult { required: !has_failed, ..result });
             application.checks.push(record);
         }
+        let assertions = self.assertion_results(&raw.faults, interim.is_none());
+        let unless_failed =
+            |result: InvariantResult| InvariantResult { required: result.required && !has_failed, ..result };
+        raw.found.extend(assertions.invariants.into_iter().map(unless_failed));
 
         let History { clients, queues, mut events, .. } = history(&ledger);
         events.append(&mut raw.history.events);
@@ -89,6 +98,7 @@ impl AppRun<'_> {
             .map(|it| Stall { length_ns: it.length, queue: recording.queue(it.queue).to_string() });
         let clients = Clients::Application { standstills, longest_stall };
         let mut output = evaluate(Evaluation { scenario: &self.scenario, seed, options, raw, clients });
+        output.record.sometimes.extend(assertions.sometimes);
         if self.services.start_failure.is_some() {
             // The other reasons only say that nothing happened.
             output.record.reasons.truncate(1);
@@ -109,9 +119,27 @@ impl AppRun<'_> {
         judged
     }
 
+    /// Takes the writes to [`Host::assertion_file`](crate::host::Host::assertion_file).
+    #[doc(hidden)]
+    pub fn set_assertion_output(&mut self, output: AssertionOutput) {
+        self.services.launcher.assertions.get_mut().set_output(output);
+    }
+
+    fn assertion_results(&self, faults: &[FaultRecord], is_over: bool) -> AssertionResults {
+        let Launcher { assertions, secrets, folder, .. } = &self.services.launcher;
+        assertions.borrow_mut().poll(self.recorder.now());
+        let mut results = assertions.borrow().results(secrets, folder, is_over);
+        for result in results.invariants.iter_mut().filter(|result| result.verdict == InvariantVerdict::Violated) {
+            let failed_at = result.broken_ns();
+            result.witness = witness(&result.witness, faults);
+            result.witness.retain(|event| event.at_ns <= failed_at);
+        }
+        results
+    }
+
     fn flow(&self, recording: &Recording) -> Flow {
         if self.scenario.application.links == Some(false) {
-            return Flow::default();
+            return Flow { load_began_ns: self.load_began, ..Flow::default() };
         }
         let mut flow = crate::flow::flow(recording, &self.links.log.borrow(), &self.services.instances);
         let known = flow.messages.len();

@@ -34,6 +34,7 @@ use self::{
 };
 use crate::{
     Ending, Variables,
+    assertions::Assertions,
     client::Login,
     drain::Drain,
     findings::Conclusion,
@@ -123,7 +124,8 @@ impl<'a> AppRun<'a> {
         let words: Vec<String> = command.chain([shared["AMQP_URL"].clone()]).collect();
         let secrets = Rc::new(Secrets::of(application, &words));
         let folder = scenario.working_directory();
-        let launcher = Launcher { recorder: Rc::clone(&recorder), folder, variables: shared, secrets };
+        let assertions = Assertions::new(application, host.assertion_file()).into();
+        let launcher = Launcher { recorder: Rc::clone(&recorder), folder, variables: shared, secrets, assertions };
         let mut services = Services::new(host, application, launcher, &interceptor).await?;
         let links = Links::new(&interceptor);
         if application.links != Some(false) {

@@ -7,7 +7,7 @@ use std::{
 use ferret_model::application::Command;
 
 use super::output::Output;
-use crate::{Child, Launch, Variables, host::Host, passwords::Secrets, recording::Recorder};
+use crate::{Child, Launch, Variables, assertions::Assertions, host::Host, passwords::Secrets, recording::Recorder};
 
 pub type SharedOutput = Rc<RefCell<Output>>;
 
@@ -17,6 +17,7 @@ pub struct Launcher {
     /// The variables of every command. A process has its own addresses of the nodes.
     pub variables: Variables,
     pub secrets: Rc<Secrets>,
+    pub assertions: RefCell<Assertions>,
 }
 
 impl Launcher {
@@ -27,6 +28,7 @@ impl Launcher {
     pub fn prepare(&self, name: &str, command: &Command, own: &Variables, output: &SharedOutput) -> Launch {
         let mut variables = self.variables.clone();
         variables.extend(own.clone());
+        variables.extend(self.assertions.borrow_mut().prepare_start(name));
         let inherited = |name: &str| variables.get(name).cloned().or_else(|| env::var(name).ok());
         let set: Variables = command.env.iter().map(|(name, value)| (name.clone(), expand(value, inherited))).collect();
         variables.extend(set);

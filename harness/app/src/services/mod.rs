@@ -171,6 +171,7 @@ impl Services {
     }
 
     pub fn poll(&mut self, host: &mut impl Host, is_calm: bool) {
+        self.launcher.assertions.get_mut().poll(self.launcher.recorder.now());
         for index in 0..self.groups.len() {
             if self.start_failure.is_none() && !matches!(self.groups[index].stage, Stage::Ready) {
                 match self.next_stage(host, index) {

@@ -47,6 +47,7 @@ use crate::cli::{
         trials::{Backend, Trials},
     },
     terminal::{
+        assertions,
         escape::CLEAR_LINE,
         exploration::exploration,
         invalid::{pluralize, require_valid},
@@ -169,6 +170,7 @@ pub(crate) fn explore(
     artifacts.write_summary(&runs, &sweep, &SkippedRuns::default(), Summary::Exploration(&record));
     if format == MessageFormat::Human {
         write!(streams.out, "{}", exploration(&record, streams.out_style))?;
+        write!(streams.out, "{}", assertions::reached(&Vec::from_iter(&runs), "", streams.out_style))?;
         let counts = record.counts();
         let points = pluralize(counts.tested() as u64, "point");
         writeln!(

@@ -10,6 +10,7 @@ use std::{
 };
 
 use clap::Args;
+use ferret_app::internal::ASSERTION_PREFIX;
 use ferret_model::{
     ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds, findings::is_finding,
 };
@@ -118,7 +119,7 @@ fn check_goal(name: &str, scenario: &Scenario) -> Result<(), UsageError> {
     let checks = &scenario.application.checks;
     let mut known: Vec<&str> = Invariant::ALL.map(Invariant::name).into_iter().chain([PANIC]).collect();
     known.extend(checks.iter().map(|check| check.name.as_str()));
-    let is_application_finding = scenario.has_processes() && is_finding(name);
+    let is_application_finding = scenario.has_processes() && (is_finding(name) || name.starts_with(ASSERTION_PREFIX));
     let is_known = known.contains(&name) || Goal::from_name(name).is_some() || is_application_finding;
     if is_known {
         return Ok(());

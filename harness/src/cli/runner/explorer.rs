@@ -80,6 +80,10 @@ impl Explorer<'_> {
         }
         let mut exploration = search.finish(runs);
         exploration.record.scenario.clone_from(&self.scenario.name);
+        exploration
+            .record
+            .untested
+            .extend(crate::cli::terminal::assertions::untested(&Vec::from_iter(&exploration.runs)));
         if let Backend::Live(_) = self.backend {
             let unmeasured = unsupported_thresholds(self.scenario).map(|limit| limit.metric.name());
             let notes = unmeasured.map(|name| format!("a live run cannot measure {name}, which has a limit"));

@@ -21,6 +21,7 @@ use crate::cli::{
     },
     terminal::{
         application::{application_summary, fates_line},
+        assertions::is_builtin,
         escape::{CLEAR_LINE, Shown},
         metrics::format_metrics,
         outcome,
@@ -197,7 +198,7 @@ impl Tally {
     fn add(&mut self, record: &RunRecord) {
         self.failed += usize::from(record.verdict != Verdict::Pass);
         self.virtual_seconds += record.virtual_seconds;
-        for result in &record.sometimes {
+        for result in record.sometimes.iter().filter(|result| is_builtin(&result.name)) {
             if result.count > 0 && !self.reached.contains(&result.name) {
                 self.reached.insert(result.name.clone());
             }

@@ -1,6 +1,7 @@
 //! Output formatting: human-readable text for terminals, and JSON for programs.
 
 pub(crate) mod application;
+pub(crate) mod assertions;
 pub(crate) mod closed_pipe;
 pub(crate) mod escape;
 pub(crate) mod exploration;

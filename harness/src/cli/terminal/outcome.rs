@@ -10,7 +10,10 @@ use ferret_check::Invariant;
 use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, ScenarioWarning, Verdict, grouped, remarks};
 use ferret_text::visible;
 
-use crate::cli::terminal::style::{Style, wrapped};
+use crate::cli::terminal::{
+    assertions,
+    style::{Style, wrapped},
+};
 
 /// Formats a run's result line: verdict, scenario, seed, trace hash, time and message count. A second line has any
 /// remarks that are not violations, such as overlapping lock holders.
@@ -140,7 +143,9 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
             }
         }
     }
-    text + &chaos(records, style) + &warnings(records.iter().copied(), false, style)
+    text + &chaos(records, style)
+        + &assertions::coverage(records, style)
+        + &warnings(records.iter().copied(), false, style)
 }
 
 /// Formats each warning with its explanation, once per scenario. `named` adds the scenario's name.

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     ConnectionId, Error, ProcessId, Signal, Step, Supervisor,
+    assertions::AssertionWrites,
     programs::Program,
     sockets::{BRIDGE_BUFFER_BYTES, LinkEnds, TcpTimeouts},
     supervisor::{SnapshotError, TimedWait},
@@ -29,6 +30,7 @@ pub struct Summary {
     pub outside: Vec<String>,
     pub caveats: Vec<String>,
     pub late_wakeups: Vec<String>,
+    pub assertions: AssertionWrites,
     /// Whether the run is void, because the programs did not continue as recorded. Repeat it with
     /// [`Reuse::Nothing`](super::Reuse::Nothing).
     pub must_repeat: bool,
@@ -170,8 +172,8 @@ impl Session {
     /// Ends the run, and kills its programs. Later calls have no effect.
     pub fn finish(&mut self) -> Summary {
         let mut summary = Summary::default();
-        if let Reply::Notes { caveats, late_wakeups } = self.call(Request::Notes) {
-            summary = Summary { caveats, late_wakeups, ..summary };
+        if let Reply::Notes { caveats, late_wakeups, assertions } = self.call(Request::Notes) {
+            summary = Summary { caveats, late_wakeups, assertions, ..summary };
         }
         self.failure.get_or_insert(Error::Stopped);
         if let Some(supervisor) = self.supervisor.take() {

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, io, path::PathBuf, time::Duration};
 
 use crate::{
     ConnectionId, Error, Event, ProcessId, Signal, Step, Supervisor,
+    assertions::AssertionWrites,
     programs::Program,
     sockets::{LinkEnds, TcpTimeouts},
     supervisor::TimedWait,
@@ -61,6 +62,7 @@ pub(super) enum Reply {
     Notes {
         caveats: Vec<String>,
         late_wakeups: Vec<String>,
+        assertions: AssertionWrites,
     },
     Refused(Refusal),
     /// The supervisor cannot continue.
@@ -109,7 +111,11 @@ impl Request {
             }
             Self::Write(id, ref bytes) => supervisor.write(id, bytes).map(Reply::Count),
             Self::Timeouts(id) => Ok(Reply::Timeouts(supervisor.timeouts(id))),
-            Self::Notes => Ok(Reply::Notes { caveats: supervisor.caveats(), late_wakeups: supervisor.late_wakeups() }),
+            Self::Notes => Ok(Reply::Notes {
+                caveats: supervisor.caveats(),
+                late_wakeups: supervisor.late_wakeups(),
+                assertions: supervisor.assertion_writes(),
+            }),
         };
         result.unwrap_or_else(|error| Reply::Refused(Refusal::from(error)))
     }
@@ -131,6 +137,7 @@ impl Exchange {
             (Request::Write(_, bytes), _) | (_, Reply::Bytes(bytes)) => bytes.len(),
             (_, Reply::Step(step, _)) => step.events.iter().map(event_bytes).sum(),
             (_, Reply::TimedWaits(waits)) => size_of_val(&waits[..]),
+            (_, Reply::Notes { assertions, .. }) => assertions.bytes(),
             _ => 0,
         };
         size_of::<Self>() + contents

@@ -10,6 +10,7 @@ use std::{
 
 use super::{Flow, Supervisor};
 use crate::{
+    assertions::{AssertionWrite, AssertionWrites, is_assertion_file},
     clock::Deadline,
     guest::{
         Caller, Sysno,
@@ -48,6 +49,7 @@ impl Supervisor {
         if !can_block(&metadata) && !source_can_block() {
             if transfer.writes && kind.is_file() {
                 self.files.note_write(file, &self.clock);
+                self.record_assertions(caller, transfer)?;
             }
             return Ok(Flow::Quiet);
         }
@@ -66,6 +68,30 @@ impl Supervisor {
             wait.attempt = wait.attempt.with_arg(4, 0).with_arg(5, 0);
         }
         self.begin_wait(wait).map(|()| Flow::Counted)
+    }
+
+    /// Keeps the bytes of a write to a regular file, if that is the file of assertions.
+    fn record_assertions(&mut self, caller: &Caller, transfer: Transfer) -> io::Result<()> {
+        if !is_assertion_file(caller, transfer.fd, self.data.path()) {
+            return Ok(());
+        }
+        let thread = self.scheduler.current().name();
+        for buffer in buffers(caller, transfer.buffers)? {
+            if buffer.length > 0 && self.report.assertions.reserve(buffer.length) {
+                self.report.assertions.push(AssertionWrite {
+                    at_ns: self.clock.now(),
+                    command: thread.command.clone(),
+                    start: self.programs.starts(&thread.command),
+                    thread: thread.number,
+                    bytes: caller.read_bytes(buffer.start, buffer.length as usize)?,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn assertion_writes(&self) -> AssertionWrites {
+        self.report.assertions.checked_against(&self.init.reach(self.data.path()))
     }
 
     fn transfer_deadline(
