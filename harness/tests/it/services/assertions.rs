@@ -23,7 +23,7 @@ def observe(order):
 
 fn with_assertions(shop: Shop) -> Shop {
     let shop = shop.replace("shop.py", "\ndef main(", &format!("{ASSERTIONS}\ndef main("));
-    shop.replace("shop.py", "time.sleep(0.08)", "observe(order); time.sleep(0.08)")
+    shop.replace("shop.py", "channel.receive()", "channel.receive(); observe(order)")
 }
 
 #[test]

@@ -53,6 +53,14 @@ fn at_other_counts(step: &Step, run: &TimelineRun) -> Vec<Step> {
     counts.map(|nth| with(ProtocolTrigger { nth, ..trigger.clone() }.into())).collect()
 }
 
+/// Returns `step` with the event and the delay that make it begin at `at_ns` in `run`.
+pub(super) fn at_time(step: &Step, at_ns: u64, run: &TimelineRun) -> Option<Step> {
+    let mut events = events_of_target(step, run);
+    events.retain(|event| event.at_ns <= at_ns);
+    let delay = Duration::from_millis((at_ns - events.last()?.at_ns) / 1_000_000);
+    Some(after_last(step, &events, delay))
+}
+
 /// Returns versions of `step` that depend less on time, the best first. It `began` at this time in `run`.
 pub(super) fn without_delay(step: &Step, began: Option<u64>, run: &TimelineRun) -> Vec<Step> {
     let at_once = Spread::exactly(Duration::ZERO);
@@ -61,12 +69,9 @@ pub(super) fn without_delay(step: &Step, began: Option<u64>, run: &TimelineRun) 
         return Vec::new();
     }
     let mut steps = Vec::from_iter(has_trigger.then(|| Step { at: at_once, ..step.clone() }));
-    let mut events = events_of_target(step, run);
-    events.retain(|event| Some(event.at_ns) < began);
-    if let Some((last, began)) = events.last().zip(began) {
-        let delay = Duration::from_millis((began - last.at_ns) / 1_000_000);
-        steps.push(after_last(step, &events, Duration::ZERO));
-        steps.extend((!has_trigger).then(|| after_last(step, &events, delay)));
+    if let Some(at_event) = began.and_then(|began| at_time(step, began, run)) {
+        steps.push(Step { at: at_once, ..at_event.clone() });
+        steps.extend((!has_trigger).then_some(at_event));
     }
     steps
 }

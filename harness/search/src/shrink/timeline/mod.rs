@@ -111,11 +111,23 @@ impl<R: TimelineRunner> Search<'_, R> {
     }
 
     /// Removes one step, while the later ones keep the times at which they fired.
+    ///
+    /// A step cannot have a time after the end of the load. It keeps its trigger, and in a second attempt it gets the
+    /// event that the run without faults has at that time.
     fn remove_step_at_fixed_times(&mut self) -> bool {
-        let steps = &self.best.steps;
-        let timed = |index: usize| self.timed_step(index).unwrap_or_else(|| steps[index].clone());
-        let remove = |index: usize| steps[..index].iter().cloned().chain((index + 1..steps.len()).map(timed)).collect();
-        self.accept_first((0..steps.len()).map(remove).collect()).is_some()
+        let Some(without_faults) = self.runs.all(vec![Vec::new()]).pop() else { return false };
+        let Tried { steps, run } = &self.best;
+        let mut candidates = Vec::new();
+        for moves_late_steps in [false, true] {
+            let at_event = |index: usize| {
+                let began = run.began(index).filter(|_| moves_late_steps)?;
+                anchors::at_time(&steps[index], began, &without_faults.run)
+            };
+            let fixed = |index: usize| self.timed_step(index).or(at_event(index)).unwrap_or(steps[index].clone());
+            let remove = |index: usize| steps[..index].iter().cloned().chain((index + 1..steps.len()).map(fixed));
+            candidates.extend((0..steps.len()).map(|index| remove(index).collect::<Vec<_>>()));
+        }
+        self.accept_first(candidates).is_some()
     }
 
     /// Returns a step of the best timeline at the time at which it fired, if that lies within the load.

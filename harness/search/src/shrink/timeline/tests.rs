@@ -138,17 +138,34 @@ fn a_step_keeps_its_time_when_the_step_that_shifted_it_is_removed() {
 }
 
 #[test]
-fn both_steps_of_a_pair_move_and_a_cut_replaces_the_first() {
+fn steps_after_the_load_get_other_events_and_a_cut_replaces_the_first() {
     let steps = [
         SHIFT,
         "{ after = { acked = 8 }, delay = '3ms', cancel = { process = 'worker' } }",
         "{ after = { acked = 10 }, kill = { process = 'worker' } }",
     ];
     assert_eq!(
-        shrink(stale_ack, 160, &steps),
+        shrink(stale_ack, 45, &steps),
         [
             "{ after = { acked = 7 }, reset = { process = 'worker' } }",
             "{ after = { acked = 9 }, kill = { process = 'worker' } }"
+        ]
+    );
+}
+
+#[test]
+fn a_step_moves_if_the_removed_step_had_delayed_the_application() {
+    // A lost confirm delays the moment at which a crash does harm.
+    let bug: Bug = |faults| {
+        let second = if times(faults, &["lose-confirm"]).count() > 0 { 9 } else { 4 };
+        times(faults, &["reset"]).any(|at| at / SECOND == 2) && is_killed_in_second(faults, second)
+    };
+    let cut = "{ after = { acked = 3 }, reset = { process = 'worker' } }";
+    assert_eq!(
+        shrink(bug, 70, &[SHIFT, cut, "{ after = { acked = 10 }, kill = { process = 'worker' } }"]),
+        [
+            "{ after = { acked = 2 }, reset = { process = 'worker' } }",
+            "{ after = { acked = 4 }, kill = { process = 'worker' } }"
         ]
     );
 }
