@@ -132,7 +132,8 @@ def reproduction(subject: Subject, bug: Kind, broker: str, *, with_headline: boo
     run = result.runs[0]
     if not bug.is_reproduced_by(run):
         return f"**not reproduced** ({run.verdict})"
-    headline = re.split(r"(?<=\)):", run.headline)[0]
+    # The details are left out, because they can quote output with this machine's paths.
+    headline = re.split(r"(?<=\)):|\. |\n", run.headline)[0]
     return f"reproduced: {headline}" if with_headline else "reproduced"
 
 
